@@ -92,6 +92,7 @@ func startProcess(t *testing.T, st registry.Store, ttl time.Duration, topics map
 // it at any time, though it often looks so. No broker is registered, so that no
 // records flow; the members claim and release all the same.
 func TestNoFalseAlarm(t *testing.T) {
+	t.Parallel()
 	if race.Enabled {
 		soak.Only(t, "a long search under the race detector")
 	}

@@ -69,6 +69,7 @@ func TestDoctorUnderRandomEvents(t *testing.T) {
 }
 
 func TestFollowersUnderRandomEvents(t *testing.T) {
+	t.Parallel()
 	underChurn(t, false, func(t *testing.T, w *churn.World) []func(context.Context) error {
 		emit := func(_ time.Time, l inspect.Line) bool {
 			_, err := json.Marshal(l)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -19,15 +20,11 @@ func (r *accessRoot) start(cfg broker.Config) *broker.Daemon {
 	r.t.Helper()
 	cfg.DataDir, cfg.Listen, cfg.SessionTimeout = r.t.TempDir(), "127.0.0.1:0", registry.MaxTTL
 	cfg.Root, cfg.Etcd.Endpoints = r.root, live.daemon.EtcdEndpoints()
-	d, err := broker.Start(r.t.Context(), cfg)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	r.t.Cleanup(func() { d.Close() })
-	return d
+	return daemontest.Start(r.t, cfg)
 }
 
 func TestAccessFindings(t *testing.T) {
+	parallel(t)
 	r, authority := newAccessRoot(t), certs.New(t, "authority")
 	start := func(id int32, protocol, acls string, age, left time.Duration) *broker.Daemon {
 		cert := authority.Issue(t, "node", func(c *x509.Certificate) { c.NotBefore, c.NotAfter = time.Now().Add(-age), time.Now().Add(left) })
@@ -63,6 +60,7 @@ func TestAccessFindings(t *testing.T) {
 
 // The commands that the doctor names remove every unreadable record, and nothing else.
 func TestAccessUnreadableRecords(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	r.secure()
 	r.start(broker.Config{ID: 1, ACLs: "enforce"})
@@ -87,6 +85,7 @@ func TestAccessUnreadableRecords(t *testing.T) {
 }
 
 func TestAccessInAGuardedEtcd(t *testing.T) {
+	parallel(t)
 	g := newGuarded(t)
 	must := func(_ any, err error) {
 		t.Helper()
@@ -102,9 +101,8 @@ func TestAccessInAGuardedEtcd(t *testing.T) {
 	must(st.Client().RoleRevokePermission(t.Context(), "bob", "/kc/prod/", "/kc/prod0"))
 	must(st.Client().RoleGrantPermission(t.Context(), "bob", "/kc/prod/", "/kc/prod/coordination/", clientv3.PermissionType(clientv3.PermRead)))
 	must(st.Client().RoleGrantPermission(t.Context(), "bob", "/kc/prod/coordination0", "/kc/prod0", clientv3.PermissionType(clientv3.PermRead)))
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
 		Root: "/kc/prod", Etcd: login, ACLs: "enforce"})
-	must(d, err)
 	defer d.Close()
 	for _, c := range []struct{ user, command, says string }{
 		{"alice", "doctor", "0 findings"},

@@ -53,6 +53,7 @@ func (r *accessRoot) watch(change func(), args ...string) string {
 }
 
 func TestAccessSecretsAreNotPrinted(t *testing.T) {
+	parallel(t)
 	outer, r := newAccessRoot(t), newAccessRoot(t)
 	r.root = outer.root + "/inner"
 	r.secure()
@@ -93,6 +94,7 @@ func TestAccessSecretsAreNotPrinted(t *testing.T) {
 }
 
 func TestAccessBackup(t *testing.T) {
+	parallel(t)
 	outer, r, to := newAccessRoot(t), newAccessRoot(t), newAccessRoot(t)
 	r.root = outer.root + "/inner"
 	r.secure()

@@ -53,6 +53,7 @@ func (r *accessRoot) table() *access.Table {
 }
 
 func TestAccessWrongUse(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	const grant = "acls create --user a --operation read "
 	for command, says := range map[string]string{

@@ -3,6 +3,7 @@ package main
 import "testing"
 
 func TestACLsCreateListDelete(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	r.expect(0, "acls list", "none yet")
 	r.expect(0, "acls create --user alice --operation Read,WRITE,read --topic orders",
@@ -39,6 +40,7 @@ func TestACLsCreateListDelete(t *testing.T) {
 }
 
 func TestACLsCheck(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	r.expect(0, "users create root --super")
 	r.expect(0, "users create old --network 10.1.0.0/16")

@@ -75,6 +75,7 @@ func TestCommandLineForms(t *testing.T) {
 }
 
 func TestFlagsOfEveryCommand(t *testing.T) {
+	parallel(t)
 	root := rootCommand()
 	for path, c := range allCommands() {
 		for _, f := range c.Flags {
@@ -98,6 +99,7 @@ func TestFlagsOfEveryCommand(t *testing.T) {
 }
 
 func TestHelpOfEveryCommand(t *testing.T) {
+	parallel(t)
 	_, man, _ := call(t, "man")
 	man = strings.ReplaceAll(man, `\-`, "-")
 	for path, c := range allCommands() {
@@ -125,6 +127,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 }
 
 func TestCompletion(t *testing.T) {
+	parallel(t)
 	offers := func(line string) []string {
 		_, out, _ := call(t, strings.Split("__complete -- "+line, " ")...)
 		return strings.Fields(out)
@@ -193,7 +196,7 @@ func TestVersion(t *testing.T) {
 }
 
 func TestBrokenPipeIsQuiet(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	openLive(t)
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,7 +14,9 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry/etcd"
 )
 
@@ -61,7 +62,7 @@ func newGuarded(t *testing.T) *guarded {
 // another client, and under the race detector a check takes seconds otherwise.
 func startGuarded(t *testing.T, dir string) (endpoint string) {
 	t.Helper()
-	client, peer := url.URL{Scheme: "http", Host: freeport.Must()}, url.URL{Scheme: "http", Host: freeport.Must()}
+	client, peer := url.URL{Scheme: "http", Host: daemontest.Address(t)}, url.URL{Scheme: "http", Host: daemontest.Address(t)}
 	cfg := embed.NewConfig()
 	cfg.Name, cfg.Dir, cfg.BcryptCost = "guarded", dir, 4
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
@@ -90,29 +91,11 @@ func (g *guarded) as(user string, args ...string) []string {
 	return append(args, flag, g.endpoint, "--etcd-user", user, "--etcd-password-file", filepath.Join(g.dir, user), "--registry-root", "/kc/prod")
 }
 
-// output is what a command that goes on has printed so far.
-type output struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.buf.Write(p)
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.buf.String()
-}
-
 // start runs a command until the test ends and waits until it has printed something.
 // What it returns waits for more.
 func (g *guarded) start(prints string, args ...string) (await func(prints string)) {
 	g.t.Helper()
-	var out, errOut output
+	var out, errOut locked.Buffer
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan int, 1)
 	go func() { ended <- run(ctx, append([]string{"muster"}, args...), strings.NewReader(""), &out, &errOut) }()
@@ -124,11 +107,9 @@ func (g *guarded) start(prints string, args ...string) (await func(prints string
 	})
 	await = func(prints string) {
 		g.t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(out.String()+errOut.String(), prints); time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				g.t.Fatalf("%s has not printed %q: %s%s", args[0], prints, out.String(), errOut.String())
-			}
-		}
+		wait.For(g.t, func() string {
+			return unless(out.Contains(prints) || errOut.Contains(prints), args[0], "has not printed", prints, "in", out.String(), errOut.String())
+		})
 	}
 	await(prints)
 	return await
@@ -152,6 +133,7 @@ func callSoon(t *testing.T, soon time.Duration, args ...string) (status int, std
 // without the right to write what reads works, and what writes fails at once, saying
 // what and why.
 func TestLeastPrivilege(t *testing.T) {
+	parallel(t)
 	g := newGuarded(t)
 	g.start("ready", append(g.as("alice", "server"), "--data-dir", filepath.Join(g.dir, "data"), "--listen", "127.0.0.1:0")...)
 	does := func(user string, args ...string) string {
@@ -201,15 +183,13 @@ func TestLeastPrivilege(t *testing.T) {
 	// A group that nobody is in, for its deletion.
 	idle, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer stop()
-	var said output
+	var said locked.Buffer
 	ended := make(chan int, 1)
 	go func() {
 		ended <- run(idle, append([]string{"muster"}, g.as("alice", "consume", "--group", "idle", "--topic", "orders")...), strings.NewReader(""), &said, &said)
 	}()
 	// Its first commits, of where it begins, are what makes the group last.
-	for !strings.Contains(said.String(), "no offset was committed") && idle.Err() == nil {
-		time.Sleep(20 * time.Millisecond)
-	}
+	wait.Until(t, "the first commit", func() bool { return said.Contains("no offset was committed") })
 	stop()
 	if status := <-ended; status != 0 {
 		t.Errorf("consume: status %d: %s", status, said.String())
@@ -256,6 +236,7 @@ func TestLeastPrivilege(t *testing.T) {
 
 // A wrong password, or none where one is wanted, is said at once.
 func TestWrongPassword(t *testing.T) {
+	parallel(t)
 	g := newGuarded(t)
 	wrong := filepath.Join(g.dir, "wrong")
 	write(t, wrong, "wrong")

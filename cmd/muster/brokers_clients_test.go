@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // An operator finds the clients that a Kafka of today would turn away.
@@ -35,16 +36,14 @@ func TestBrokersClients(t *testing.T) {
 		}
 	}
 	var out string
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(out, "OffsetFetch_0"); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) { // a request is counted a moment after its answer
-			t.Fatalf("output %s", out)
-		}
+	wait.For(t, func() string { // a request is counted a moment after its answer
 		var status int
 		var trouble string
 		if status, out, trouble = ask(t, "", "brokers", "clients", "--old", "1"); status != 0 {
 			t.Fatalf("status %d: %s", status, trouble)
 		}
-	}
+		return unless(strings.Contains(out, "OffsetFetch_0"), "output", out)
+	})
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	found := false
 	for _, line := range lines[1:] {

@@ -20,7 +20,7 @@ import (
 
 // env is the environment variable of a flag.
 func env(flag string) []string {
-	return []string{"MUSTER_" + strings.ToUpper(strings.NewReplacer("-", "_", ".", "_").Replace(flag))}
+	return []string{"MUSTER_" + strings.ToUpper(strings.ReplaceAll(strings.ReplaceAll(flag, "-", "_"), ".", "_"))}
 }
 
 // The flags by which every client command finds the registry.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -23,9 +22,10 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
@@ -37,12 +37,10 @@ type front struct {
 	direct *kgo.Client
 	etcd   string
 	daemon *upstreamtest.Daemon
-	// inProcess saves starting a process for each command, in a test that is not parallel.
-	inProcess bool
 }
 
 func newFront(t *testing.T) *front {
-	t.Parallel()
+	parallel(t)
 	f := startFront(t, upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), broker.KafkaCredentials{})
 	f.direct = upstreamtest.Client(t, f.kafka.ListenAddrs(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	return f
@@ -65,12 +63,7 @@ func (f *front) startDaemon(id int32) *upstreamtest.Daemon {
 func (f *front) call(stdin, args string) (status int, out string) {
 	f.t.Helper()
 	words := append(strings.Fields(args), "--etcd-endpoints", f.etcd)
-	if f.inProcess {
-		stdout, stderr := &printed{}, &printed{}
-		status = run(f.t.Context(), append([]string{"muster"}, words...), strings.NewReader(stdin), stdout, stderr)
-		return status, strings.Join(strings.Fields(stdout.String()+stderr.String()), " ")
-	}
-	status, stdout, stderr := spawn(f.t, stdin, words...)
+	status, stdout, stderr := feed(f.t, stdin, words...)
 	return status, strings.Join(strings.Fields(stdout+stderr), " ")
 }
 
@@ -86,13 +79,12 @@ func (f *front) want(status int, args string, parts ...string) string {
 
 func (f *front) until(what func() (done bool, state string)) {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), upstreamtest.Patience)
-	defer cancel()
-	for done, state := what(); !done; done, state = what() {
-		if !pause.Sleep(ctx, 50*time.Millisecond) {
-			f.t.Fatal("still: ", state)
+	wait.For(f.t, func() string {
+		if done, state := what(); !done {
+			return "still: " + state
 		}
-	}
+		return ""
+	})
 }
 
 // await repeats a command until it prints text.
@@ -108,7 +100,7 @@ func (f *front) await(args, text string) {
 func (f *front) awaitFindings(want ...inspect.Code) (texts string) {
 	f.t.Helper()
 	f.until(func() (bool, string) {
-		_, out, _ := spawn(f.t, "", "doctor", "--settle", "1ms", "-o", "json", "--etcd-endpoints", f.etcd)
+		_, out, _ := feed(f.t, "", "doctor", "--settle", "1ms", "-o", "json", "--etcd-endpoints", f.etcd)
 		var report inspect.Report
 		err := json.Unmarshal([]byte(out), &report)
 		var codes []inspect.Code
@@ -132,8 +124,8 @@ func (f *front) write(value string) {
 }
 
 // start runs a command until stop or the end of the test.
-func (f *front) start(args ...string) (stdout, stderr *printed, stop func()) {
-	stdout, stderr = &printed{}, &printed{}
+func (f *front) start(args ...string) (stdout, stderr *locked.Buffer, stop func()) {
+	stdout, stderr = &locked.Buffer{}, &locked.Buffer{}
 	cmd := exec.Command(os.Args[0], append([]string{"--etcd-endpoints", f.etcd}, args...)...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), asMuster+"=1", "GORACE=atexit_sleep_ms=1 halt_on_error=1"), stdout, stderr
 	if err := cmd.Start(); err != nil {
@@ -153,7 +145,7 @@ func (f *front) start(args ...string) (stdout, stderr *printed, stop func()) {
 	return stdout, stderr, stop
 }
 
-func (f *front) awaitText(out *printed, parts ...string) {
+func (f *front) awaitText(out *locked.Buffer, parts ...string) {
 	f.t.Helper()
 	for _, text := range parts {
 		f.until(func() (bool, string) {
@@ -259,7 +251,7 @@ func TestGroupInKafka(t *testing.T) {
 
 func TestKafkaDeniesRights(t *testing.T) {
 	soak.Only(t, "the consumer and the doctor wait for their retries")
-	t.Parallel()
+	parallel(t)
 	describe := kfake.ACL{Resource: kmsg.ACLResourceTypeTopic, Name: "orders", Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: kmsg.ACLOperationDescribe, Allow: true}
 	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders"), kfake.EnableSASL(), kfake.EnableACLs(),
 		kfake.Superuser("PLAIN", "admin", "secret"), kfake.User("PLAIN", "muster", "secret", describe))

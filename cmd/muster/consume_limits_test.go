@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -85,7 +86,7 @@ func TestConsumeIntoClosedPipe(t *testing.T) {
 		if reset == "latest" && runtime.GOOS != "linux" {
 			continue // only a write finds the pipe closed
 		}
-		var stderr printed
+		var stderr locked.Buffer
 		args := []string{"muster", "consume", "piped", "--set", "auto.offset.reset=" + reset, "--log-level", "error", "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]}
 		if status := run(ctx, args, nil, w, &stderr); status != 0 || stderr.String() != "" || ctx.Err() != nil {
 			t.Errorf("%s: status %d, %v: %s", reset, status, ctx.Err(), &stderr)

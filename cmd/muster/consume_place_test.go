@@ -11,7 +11,7 @@ import (
 )
 
 func TestConsumeAtPlace(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	if status, _, stderr := ask(t, "", "topics", "create", "placed", "--partitions", "2"); status != 0 {
 		t.Fatal(stderr)
 	}

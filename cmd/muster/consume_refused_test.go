@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -24,7 +24,7 @@ import (
 // TestOneKindOfMembers follows a group's name from a Kafka client, through a restart of the
 // daemon, to a registry member.
 func TestOneKindOfMembers(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	check := func(err error) {
@@ -34,10 +34,9 @@ func TestOneKindOfMembers(t *testing.T) {
 		}
 	}
 	st, shop, stale := registrytest.Start(t), registry.Root("").Group("shop"), registry.Root("").Group("stale")
-	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: freeport.Must(), SessionTimeout: registry.MaxTTL,
+	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: daemontest.Address(t), SessionTimeout: registry.MaxTTL,
 		Etcd: etcd.Options{Endpoints: []string{st.Endpoint}}, OffsetsTopicPartitions: 2, GroupInitialRebalanceDelay: -1}
-	d, err := broker.Start(ctx, cfg)
-	check(err)
+	d := daemontest.Start(t, cfg)
 	defer d.Close()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(d.Address()), kgo.ClientID("billing"))
 	check(err)
@@ -66,8 +65,7 @@ func TestOneKindOfMembers(t *testing.T) {
 	// A kill can leave a key without members, and a restore leaves members without a key.
 	_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(stale.Protocol(), nil, 0), registry.Delete(shop.Protocol())}})
 	check(err)
-	restarted, err := broker.Start(ctx, cfg)
-	check(err)
+	restarted := daemontest.Start(t, cfg)
 	defer restarted.Close()
 	check(awaitProtocolKey(ctx, st, stale, false))
 	check(awaitProtocolKey(ctx, st, shop, true))

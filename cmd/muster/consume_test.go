@@ -3,41 +3,19 @@ package main
 import (
 	"context"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
 
-// printed collects what a command prints, and tells when a line is there.
-type printed struct {
-	mu   sync.Mutex
-	text strings.Builder
-	more chan struct{}
-}
-
-func (p *printed) Write(b []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	select {
-	case p.more <- struct{}{}:
-	default:
-	}
-	return p.text.Write(b)
-}
-
-func (p *printed) String() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.text.String()
-}
-
 // muster consume with expressions reads what they choose, under Kafka's settings; with
 // auto-commit off nothing of it is committed.
 func TestConsumeIncludeExclude(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	var root registry.Root
 	for _, topic := range []string{"inc.a", "inc.b", "inc.skip"} {
 		if _, err := registry.CreateTopic(t.Context(), st, root, registry.TopicSpec{Name: topic, Partitions: 1, ReplicationFactor: 1}, []int32{1}); err != nil {
@@ -50,19 +28,18 @@ func TestConsumeIncludeExclude(t *testing.T) {
 	}
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer stop()
-	out, log := &printed{more: make(chan struct{}, 1)}, &printed{more: make(chan struct{}, 1)}
+	out, log := &locked.Buffer{}, &locked.Buffer{}
 	done := make(chan int, 1)
 	args := strings.Fields("muster consume --group inc --include inc\\..* --exclude .*skip --from-beginning --strategy sticky,range --streams 2" +
 		" --set auto.commit.enable=false --set fetch.message.max.bytes=65536 --set queued.max.message.chunks=2 --set rebalance.max.retries=3 --etcd-endpoints " +
 		live.daemon.EtcdEndpoints()[0])
 	go func() { done <- run(ctx, args, strings.NewReader(""), out, log) }()
-	for strings.Count(out.String(), "\n") < 2 {
-		select {
-		case <-out.more:
-		case <-done:
+	wait.Until(t, "two records", func() bool {
+		if len(done) > 0 {
 			t.Fatalf("it has ended: %s", log)
 		}
-	}
+		return strings.Count(out.String(), "\n") >= 2
+	})
 	kvs, _, err := registry.List(t.Context(), st, root.Group("inc").IDs(), 0)
 	if err != nil || len(kvs) != 1 {
 		t.Fatalf("%d members: %v", len(kvs), err)

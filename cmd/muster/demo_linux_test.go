@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/demo"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // demoRun is a muster demo in a process of its own.
@@ -103,15 +103,6 @@ func (d *demoRun) children() map[int]string {
 	return found
 }
 
-func (d *demoRun) until(what string, done func() bool) {
-	d.t.Helper()
-	for !done() {
-		if !pause.Sleep(d.ctx, 20*time.Millisecond) {
-			d.t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // wantEnd waits for the demo, and checks its status, its message, and that it left nothing.
 func (d *demoRun) wantEnd(status int, message string) {
 	d.t.Helper()
@@ -179,7 +170,7 @@ func TestDemoScenes(t *testing.T) {
 }
 
 func TestDemoOnTerminal(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	// This browser notes the address, and fails.
 	bin := t.TempDir()
 	write(t, bin+"/script", "#!/bin/sh\necho \"$1\" >\"$0.log\"\nexit 3\n")
@@ -191,13 +182,13 @@ func TestDemoOnTerminal(t *testing.T) {
 	page := d.await(`Page (http\S+)\n`)[0]
 	etcd := d.await(`--etcd-endpoints (\S+)\n`)[0]
 	d.await("Next: a member joins. Press Enter")
-	d.until("the browser", func() bool {
+	wait.Until(d.t, "the browser", func() bool {
 		opened, _ := os.ReadFile(bin + "/xdg-open.log")
 		return string(opened) == page+"\n"
 	})
 	wantMembers := func(n int) {
 		t.Helper()
-		status, out, stderr := spawn(t, "", "groups", "describe", "shop", "-o", "json", "--etcd-endpoints", etcd)
+		status, out, stderr := feed(t, "", "groups", "describe", "shop", "-o", "json", "--etcd-endpoints", etcd)
 		if status != 0 || len(parse[struct{ Members []any }](t, out).Members) != n {
 			t.Fatalf("want %d members: status %d, %s%s", n, status, out, stderr)
 		}
@@ -220,7 +211,7 @@ func TestDemoOnTerminal(t *testing.T) {
 }
 
 func TestDemoCleansUp(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	signal := func(sig syscall.Signal) func(*demoRun) {
 		return func(d *demoRun) {
 			_ = d.cmd.Process.Signal(sig)
@@ -248,7 +239,7 @@ func TestDemoCleansUp(t *testing.T) {
 		}},
 		{"kill -9", false, func(d *demoRun) {
 			_ = d.cmd.Process.Kill()
-			d.until("the end of all children", func() bool { return len(d.children()) == 0 })
+			wait.Until(d.t, "the end of all children", func() bool { return len(d.children()) == 0 })
 		}},
 		{"daemon dies", false, killChild(" server ", "the daemon ended unexpectedly (signal: killed)")},
 		{"member dies", true, killChild(`"node-b"`, "node-b ended unexpectedly (signal: killed)")},
@@ -274,19 +265,19 @@ func TestDemoCleansUp(t *testing.T) {
 	})
 	t.Run("SIGTERM while starting", func(t *testing.T) {
 		d := startDemo(t, false, nil)
-		d.until("a child", func() bool { return len(d.children()) > 0 })
+		wait.Until(d.t, "a child", func() bool { return len(d.children()) > 0 })
 		signal(syscall.SIGTERM)(d)
 	})
 }
 
 // Seven partitions cannot be shared equally, so the scene cannot go as told.
 func TestDemoFailsWhenDisturbed(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	soak.Only(t, "waits until the demo gives up")
 	d := startDemo(t, true, nil, "join")
 	etcd := d.await(`--etcd-endpoints (\S+)\n`)[0]
 	d.await("Press Enter")
-	if status, _, stderr := spawn(t, "", "topics", "alter", "orders", "--partitions", "7", "--etcd-endpoints", etcd); status != 0 {
+	if status, _, stderr := feed(t, "", "topics", "alter", "orders", "--partitions", "7", "--etcd-endpoints", etcd); status != 0 {
 		t.Fatal(stderr)
 	}
 	d.press("\n")
@@ -294,8 +285,7 @@ func TestDemoFailsWhenDisturbed(t *testing.T) {
 }
 
 func TestDemoListsScenes(t *testing.T) {
-	t.Parallel()
-	_, out, _ := spawn(t, "", "demo", "--list")
+	_, out, _ := call(t, "demo", "--list")
 	page, err := os.ReadFile("../../docs/tour.md")
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -26,14 +27,10 @@ const faultyTTL = 8 * time.Second
 // be repaired are, and when the others are undone by hand nothing is found.
 func TestDoctorFindsTenFaults(t *testing.T) {
 	soak.Only(t, "waits for four real leases")
-	t.Parallel()
-	daemon, st, err := startDaemon(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { st.Close(); daemon.Close() })
+	parallel(t)
+	daemon, st := startDaemon(t, daemonConfig(t))
 	muster := func(stdin string, args ...string) (int, string, string) {
-		return spawn(t, stdin, append(args, "--etcd-endpoints", daemon.EtcdEndpoints()[0])...)
+		return feed(t, stdin, append(args, "--etcd-endpoints", daemon.EtcdEndpoints()[0])...)
 	}
 	var root registry.Root
 	if status, out, _ := muster("", "registry", "doctor"); status != 0 || !strings.HasPrefix(out, "healthy: ") {
@@ -169,18 +166,13 @@ func awaitTopic(t *testing.T, st registry.Store, root registry.Root, topic strin
 	for n := range int32(partitions) {
 		list = append(list, registry.Partition{Topic: topic, Home: 1, Number: n})
 	}
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	wait.Until(t, "the daemon serves topic "+topic, func() bool {
 		stated, _, err := registry.GetKey(t.Context(), st, root.TopicBroker(topic, 1))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if stated != nil && string(stated.Value) == strconv.Itoa(partitions) && len(groups.AskBrokers(st, root)(t.Context(), list)) == partitions {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the daemon does not serve topic %s", topic)
-		}
-	}
+		return stated != nil && string(stated.Value) == strconv.Itoa(partitions) && len(groups.AskBrokers(st, root)(t.Context(), list)) == partitions
+	})
 }
 
 func del(t *testing.T, st registry.Store, key string) {
@@ -248,7 +240,7 @@ func TestCase53(t *testing.T) {
 }
 
 func TestDoctorJudgesAnOffsetInTheTopic(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newClassicStage(t)
 	job := jobActor(s, "job")
 	s.until("the job has committed", func() bool { return job.commit("orders", 500) })

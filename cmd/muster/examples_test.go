@@ -11,7 +11,7 @@ var exampleCommand = regexp.MustCompile(`(?m)^muster ([^|<>\n]*)`)
 
 // The examples name other hosts and the default ports, so they are parsed and never run.
 func TestEveryCommandHasAnExample(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	root, all := rootCommand(), allCommands()
 	all[""] = root
 	for name := range examples {
@@ -40,7 +40,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 }
 
 func TestServerHelpBeginsWithTheMainFlags(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	_, help, _ := call(t, "server", "--help")
 	head, _, _ := strings.Cut(help, "  --help, -h")
 	if flags, shown := strings.Count(head, "\n  --"), strings.Count(head, "\n  # "); flags != 12 || shown != 3 {

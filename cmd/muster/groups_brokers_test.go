@@ -10,13 +10,8 @@ import (
 
 // Broker 2 is down. It coordinates the group a, and leads orders/1.
 func TestGroupsWhileABrokerIsDown(t *testing.T) {
-	t.Parallel()
-	d, st, err := startDaemon(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	defer st.Close()
+	parallel(t)
+	d, st := startDaemon(t, daemonConfig(t))
 	const root registry.Root = ""
 	for _, name := range []string{"__consumer_offsets", "orders"} {
 		spec := registry.TopicSpec{Name: name, Partitions: 2, ReplicationFactor: 1, Placement: [][]int32{{1}, {2}}}
@@ -27,7 +22,7 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 	}
 	check := func(args string, status int, stdout, stderr string) {
 		t.Helper()
-		got, out, errOut := spawn(t, "", strings.Fields("groups "+args+" --etcd-endpoints "+d.EtcdEndpoints()[0])...)
+		got, out, errOut := feed(t, "", strings.Fields("groups "+args+" --etcd-endpoints "+d.EtcdEndpoints()[0])...)
 		if got != status || !regexp.MustCompile(stdout).MatchString(out) || !strings.Contains(errOut, stderr) ||
 			regexp.MustCompile("etcd|not found|none yet").MatchString(errOut) {
 			t.Errorf("%s: status %d\n%s%s", args, got, out, errOut)
@@ -64,6 +59,7 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 }
 
 func TestEmptyGroupListSaysSo(t *testing.T) {
+	parallel(t)
 	status, out, stderr := newStage(t, "/groups-none").groups("list")
 	if status != 0 || strings.Count(out, "\n") != 1 || !strings.Contains(stderr, "none yet") {
 		t.Errorf("status %d\n%s%s", status, out, stderr)

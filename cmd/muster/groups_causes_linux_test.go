@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -18,7 +20,7 @@ import (
 // Real processes start, stop and are killed. History, watch and the moves name the same causes.
 func TestCausesReadTheSameEverywhere(t *testing.T) {
 	const name = "causes"
-	st := openLive(t)
+	st := takeLive(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	clearAfter(t, st, registry.Root("").Group(name).Prefix())
@@ -27,15 +29,16 @@ func TestCausesReadTheSameEverywhere(t *testing.T) {
 	}
 	await := func(what string, done func() bool) {
 		t.Helper()
-		for tick := time.Tick(10 * time.Millisecond); !done(); <-tick {
-			if ctx.Err() != nil {
-				_, out, _ := ask(t, "", "groups", "history", name)
-				t.Fatalf("waited in vain for %s\n%s", what, out)
+		wait.For(t, func() string {
+			if done() {
+				return ""
 			}
-		}
+			_, out, _ := ask(t, "", "groups", "history", name)
+			return "waited in vain for " + what + "\n" + out
+		})
 	}
 	start := func(id string) *exec.Cmd {
-		var log lockedBuffer
+		var log locked.Buffer
 		cmd := exec.CommandContext(ctx, "/proc/self/exe", "consume", "--etcd-endpoints", live.daemon.EtcdEndpoints()[0], "--group", name, "--topic", name,
 			"--id", id, "--set", "zookeeper.session.timeout.ms=60000", "--log-level", "debug")
 		cmd.Env, cmd.Stderr = append(os.Environ(), asMuster+"=1"), &log

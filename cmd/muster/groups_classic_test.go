@@ -16,11 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
 )
 
 // classicStage is a daemon with the topic orders, of two partitions.
@@ -38,21 +36,13 @@ type stageDaemon interface {
 }
 
 func newClassicStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
-	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(), GroupInitialRebalanceDelay: time.Millisecond}
+	cfg := daemonConfig(t)
+	cfg.GroupInitialRebalanceDelay = time.Millisecond
 	for _, f := range edit {
 		f(&cfg)
 	}
-	d, err := broker.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.Close() })
-	s := classicStage{T: t, daemon: d}
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
-	s.must(err)
-	t.Cleanup(func() { st.Close() })
-	s.st = st
+	d, st := startDaemon(t, cfg)
+	s := classicStage{t, d, st}
 	s.createTopic(offsetsTopic, 2)
 	s.createTopic("orders", 2)
 	return s
@@ -74,7 +64,7 @@ func (s classicStage) must(err error) {
 // expect runs a command, and matches its output with runs of spaces reduced to one.
 func (s classicStage) expect(args string, status int, patterns ...string) string {
 	s.Helper()
-	got, out, errOut := spawn(s.T, "", strings.Fields(args+" --etcd-endpoints "+s.daemon.EtcdEndpoints()[0])...)
+	got, out, errOut := feed(s.T, "", strings.Fields(args+" --etcd-endpoints "+s.daemon.EtcdEndpoints()[0])...)
 	text := regexp.MustCompile(` +`).ReplaceAllString(errOut+out, " ")
 	if got != status || safetext.EscapeLines(text) != text {
 		s.Fatalf("%s: status %d, want %d and no control characters:\n%s", args, got, status, text)
@@ -151,7 +141,7 @@ func (s classicStage) lead(k *kgo.Client, join *kmsg.JoinGroupRequest, assignmen
 }
 
 func TestClassicGroupFromJoinToDeletion(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newClassicStage(t)
 	old := &stage{t, s.st, "", registry.Root("").Group("old"), keptAlive(t, s.st).Lease()}
 	old.member("node:1", "range", `{"orders":1}`)
@@ -200,7 +190,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 }
 
 func TestClassicGroupsInTrouble(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newClassicStage(t)
 	const root registry.Root = ""
 	k := s.client(kgo.ClientID("odd\x1b[2J\nid"))

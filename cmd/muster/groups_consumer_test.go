@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -106,11 +107,7 @@ func (s classicStage) awaitHistory(group string, epoch int32) {
 
 func (s classicStage) until(what string, done func() bool) {
 	s.Helper()
-	for tick, limit := time.Tick(10*time.Millisecond), time.Now().Add(time.Minute); !done(); <-tick {
-		if time.Now().After(limit) {
-			s.Fatal("waited in vain until " + what)
-		}
-	}
+	wait.Until(s.T, what, done)
 }
 
 func (s classicStage) expectMetrics(patterns ...string) {
@@ -146,7 +143,7 @@ func (s classicStage) expectOffsetsLocked(group string) {
 }
 
 func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newConsumerStage(t)
 	s.expect("offsets reset cart --topic items --to-earliest --store topic --execute", 0)
 	await := s.watch("groups watch cart")
@@ -204,7 +201,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("groups plan cart", 1, "no members")
 	s.expect("offsets reset cart --topic items --to-latest --execute", 0)
 	exported := s.expect("offsets export cart", 0, "items/1-3:0$")
-	if status, _, stderr := spawn(t, exported, "offsets", "import", "-", "--etcd-endpoints", s.daemon.EtcdEndpoints()[0]); status != 0 {
+	if status, _, stderr := feed(t, exported, "offsets", "import", "-", "--etcd-endpoints", s.daemon.EtcdEndpoints()[0]); status != 0 {
 		t.Errorf("import: %s", stderr)
 	}
 	s.expect("registry doctor", 0, `^healthy.* 0 findings`)
@@ -213,7 +210,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 
 // The history records what the coordinator did, so it must repeat each plan.
 func TestPlanOfAConsumerGroupComesTrue(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newConsumerStage(t)
 	s.createTopic("many", 11)
 	wide := func(r *kmsg.ConsumerGroupHeartbeatRequest) {
@@ -254,7 +251,7 @@ func TestPlanOfAConsumerGroupComesTrue(t *testing.T) {
 }
 
 func TestMixedAndOddConsumerGroups(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newConsumerStage(t)
 	await := s.watch("groups watch shop")
 	s.consumer("shop")

@@ -12,23 +12,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
 )
 
 // awaitText calls look until its result matches all patterns.
 func (s classicStage) awaitText(look func() string, patterns ...string) {
 	s.Helper()
-	deadline := time.Now().Add(3 * time.Minute)
 	for _, p := range patterns {
-		for text := look(); !regexp.MustCompile("(?m)" + p).MatchString(text); text = look() {
-			if time.Now().After(deadline) || !pause.Sleep(s.Context(), 250*time.Millisecond) {
-				s.Fatalf("want %s in\n%s", p, text)
-			}
-		}
+		wait.Within(s.T, 3*time.Minute, func() string {
+			text := look()
+			return unless(regexp.MustCompile("(?m)"+p).MatchString(text), "want", p, "in", text)
+		})
 	}
 }
 
@@ -51,7 +48,7 @@ func (s classicStage) produce(n int) {
 // The daemon has no --http, as in the README.
 func TestToolsFindGroupsThatStandStill(t *testing.T) {
 	soak.Only(t, "a group without a known interval stalls after 90 s; TestSituations has the others")
-	t.Parallel()
+	parallel(t)
 	s := newClassicStage(t)
 	s.produce(9)
 	own := &stage{t, s.st, "", registry.Root("").Group("own"), keptAlive(t, s.st).Lease()}
@@ -98,7 +95,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 }
 
 func TestLagMetricFollowsTheStoreThatCounts(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := newClassicStage(t, func(cfg *broker.Config) { cfg.HTTP = "127.0.0.1:0" })
 	s.produce(9)
 	s.expect("offsets reset shop --topic orders:0 --to-offset 2 --execute", 0)
@@ -113,18 +110,12 @@ func TestLagMetricFollowsTheStoreThatCounts(t *testing.T) {
 }
 
 func TestDaemonObservesWithoutItsAdvertisedAddress(t *testing.T) {
-	t.Parallel()
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: freeport.Must(), HTTP: "127.0.0.1:0",
-		SessionTimeout: registry.MaxTTL, EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+	parallel(t)
+	cfg := daemonConfig(t)
+	cfg.Advertise, cfg.HTTP = daemontest.Address(t), "127.0.0.1:0"
+	d, st := startDaemon(t, cfg)
 	s := classicStage{t, d, st}
-	s.must(err)
-	defer st.Close()
-	_, err = registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "orders", Partitions: 1, ReplicationFactor: 1}, []int32{1})
+	_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "orders", Partitions: 1, ReplicationFactor: 1}, []int32{1})
 	s.must(err)
 	plant(t, st, registry.Root("").Group("g").Offset(registry.Partition{Topic: "orders", Home: 1}), "0", 0)
 	s.awaitText(s.scrape, `^muster_group_lag{group="g",topic="orders"} 0$`)

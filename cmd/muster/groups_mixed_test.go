@@ -56,7 +56,7 @@ func (s mixedStage) settle(members int, beaters ...*beater) {
 }
 
 func TestMixedGroupIsOneGroup(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s, _ := newMixedStage(t)
 	zk := zktest.Dial(t, s.daemon.(*broker.Daemon).ZooKeeperAddress())
 	zk.MkdirAll("/consumers/shop/ids")
@@ -116,7 +116,7 @@ func (s mixedStage) expectKafkaView(k *kgo.Client, want ...string) {
 }
 
 func TestHistoryAcrossChangesOfKind(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s, stopOld := newMixedStage(t)
 	await := s.watch("groups watch shop")
 	c := s.join("shop", "c")

@@ -59,7 +59,7 @@ func (s classicStage) awaitMove(n int, cause string, handovers ...string) {
 }
 
 func TestMovesOfKafkaClients(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for _, c := range []struct {
 		name          string
 		opts          []kgo.Opt

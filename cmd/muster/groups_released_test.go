@@ -22,7 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -84,6 +84,7 @@ var variations = []substitution{
 // TestReleasedOutput compares what the tools print about groups of each kind, in order and
 // not in order, with what the binary of commit f773cf7 printed.
 func TestReleasedOutput(t *testing.T) {
+	t.Parallel()
 	r := newRecording(t)
 	r.registryGroup("registry", "a", "b")
 	r.zooKeeperGroup("zookeeper", "a", "b")
@@ -141,10 +142,10 @@ func (p otherProcess) HTTPAddress() string     { return "" }
 func (p otherProcess) EtcdEndpoints() []string { return []string{p.etcd} }
 
 func newRecording(t *testing.T) *recording {
-	d := otherProcess{freeport.Must(), "http://" + freeport.Must()}
-	r := &recording{classicStage: classicStage{T: t, daemon: d}, zooKeeper: freeport.Must()}
+	d := otherProcess{daemontest.Address(t), "http://" + daemontest.Address(t)}
+	r := &recording{classicStage: classicStage{T: t, daemon: d}, zooKeeper: daemontest.Address(t)}
 	ready := r.start("server", "--data-dir", t.TempDir(), "--listen", d.kafka, "--zookeeper-listen", r.zooKeeper, "--log-level", "error",
-		"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://"+freeport.Must(), "--broker-id", "1", "--session-timeout", "60s",
+		"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://"+daemontest.Address(t), "--broker-id", "1", "--session-timeout", "60s",
 		"--group-initial-rebalance-delay-ms", "1", "--group-consumer-assignment-interval-ms", "0",
 		"--group-consumer-session-timeout-ms", "3600000", "--group-consumer-max-session-timeout-ms", "3600000")
 	if !ready.Scan() {

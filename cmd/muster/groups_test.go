@@ -123,6 +123,7 @@ func (s *stage) groups(args ...string) (status int, stdout, stderr string) {
 // Field case 08 (b): of 38 members 16 own a partition each, and 22 own none. All of
 // them are healthy.
 func TestCase08(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/groups-case08")
 	s.topic("t", 16)
 	for i := range 38 {
@@ -164,6 +165,7 @@ func TestCase08(t *testing.T) {
 // What is printed has the words of what 0.8.2.2 printed, in testdata: scripts look for
 // them. (There it printed the reasons of a group that was in order.)
 func TestVerifySpeaksAs082(t *testing.T) {
+	parallel(t)
 	data, err := os.ReadFile("testdata/verify-0.8.2.2.json")
 	if err != nil {
 		t.Fatal(err)
@@ -208,6 +210,7 @@ func TestVerifySpeaksAs082(t *testing.T) {
 
 // The line that 0.8.2's tool wrote on stdout and its reasons on stderr, but true.
 func TestVerify(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "/groups-verify")
 	s.topic("fa", 2)
 	plant(t, s.st, s.paths.Offset(s.partition("fa", 0)), "4", 0)
@@ -248,6 +251,7 @@ func TestVerify(t *testing.T) {
 
 // What roundrobin refuses is said with why, by every tool.
 func TestRefusedGroup(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/groups-refused")
 	s.topic("t", 2)
 	s.topic("u", 1)
@@ -273,6 +277,7 @@ func TestRefusedGroup(t *testing.T) {
 }
 
 func TestPlan(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/groups-plan")
 	s.topic("t", 4)
 	for i, id := range []string{"host-1:7", "host-2:8"} {
@@ -323,6 +328,7 @@ new-2     -       1
 }
 
 func TestHistory(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/groups-history")
 	s.topic("t", 2)
 	s.member("a", "range", `{"t":1}`)
@@ -409,6 +415,7 @@ func groupWatch(t *testing.T, ctx context.Context, args ...string) (lines <-chan
 // What members do is told in the words of registry watch, and what that makes of the
 // group besides.
 func TestWatchGroup(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/groups-watch")
 	s.topic("t", 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

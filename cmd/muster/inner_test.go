@@ -11,13 +11,14 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 )
 
 // As in containers whose ports are mapped only outside.
 func TestAdvertisedAddressesLeadNowhere(t *testing.T) {
-	t.Parallel()
-	c := startTrio(t, func(cfg *broker.Config) { cfg.Advertise = freeport.Must() })
+	parallel(t)
+	c := startTrio(t, func(cfg *broker.Config) { cfg.Advertise = daemontest.Address(t) })
 	c.migrateOld()
 	lines := c.produce()
 	c.forwardCommits(1)
@@ -32,12 +33,12 @@ func TestAdvertisedAddressesLeadNowhere(t *testing.T) {
 
 // As on three hosts with equal private addresses, or seen from outside the containers.
 func TestInnerAddressesLeadElsewhere(t *testing.T) {
-	t.Parallel()
-	first, log := "", &printed{}
+	parallel(t)
+	first, log := "", &locked.Buffer{}
 	c := startTrio(t, func(cfg *broker.Config) {
 		cfg.ACLs, cfg.InnerAddress, cfg.Logger = "enforce", first, slog.New(slog.NewTextHandler(log, nil))
 		if cfg.ID == 1 {
-			first, cfg.InnerAddress = cfg.Listen, freeport.Must()
+			first, cfg.InnerAddress = cfg.Listen, daemontest.Address(t)
 		}
 	})
 	c.migrateOld()
@@ -49,11 +50,11 @@ func TestInnerAddressesLeadElsewhere(t *testing.T) {
 }
 
 func TestProxyRestartIsNoDeath(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	var stops []func()
-	log := &printed{}
+	log := &locked.Buffer{}
 	c := startTrio(t, func(cfg *broker.Config) {
-		cfg.Advertise, cfg.Logger = freeport.Must(), slog.New(slog.NewTextHandler(log, nil))
+		cfg.Advertise, cfg.Logger = daemontest.Address(t), slog.New(slog.NewTextHandler(log, nil))
 		stops = append(stops, startRelay(t, cfg.Advertise, cfg.Listen))
 	})
 	c.migrateOld()
@@ -77,7 +78,7 @@ func TestProxyRestartIsNoDeath(t *testing.T) {
 	wantNoDeath(t, log)
 }
 
-func wantNoDeath(t *testing.T, log *printed) {
+func wantNoDeath(t *testing.T, log *locked.Buffer) {
 	t.Helper()
 	if n := strings.Count(log.String(), "daemon has ended"); n > 0 {
 		t.Fatalf("daemons were taken for dead %d times", n)

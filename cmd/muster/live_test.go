@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -13,7 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -22,6 +23,7 @@ import (
 // live is a daemon with its etcd, both real, shared by the tests that need one;
 // each has a root of its own where it plants something.
 var live struct {
+	turn   sync.Mutex // see takeLive
 	once   sync.Once
 	daemon *broker.Daemon
 	store  *etcd.Store
@@ -33,14 +35,13 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	if !race.Enabled {
-		soak.SetParallel(4)
-	}
+	soak.SetParallel(1000) // the function parallel sets the limit
 	dir, err := os.MkdirTemp("", "muster-cmd-")
 	if err != nil {
 		panic(err)
 	}
 	liveDir = dir
+	debug.SetGCPercent(300) // daemons that start and stop leave much garbage
 	code := m.Run()
 	if live.store != nil {
 		live.store.Close()
@@ -52,6 +53,32 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
+// slots bounds the open files of the daemons in this process, and the load on the machine.
+var slots = make(chan struct{}, 5)
+
+// parallel is t.Parallel with a wait for a slot. The few tests that wait long for real timers call
+// t.Parallel instead. They thus start first, which the testing package cannot arrange.
+func parallel(t *testing.T) {
+	t.Parallel()
+	slots <- struct{}{}
+	t.Cleanup(func() { <-slots })
+}
+
+// inOwnProcess runs a parallel test in a new process, where it has the whole limit of open files.
+func inOwnProcess(t *testing.T, test func(*testing.T)) {
+	const isChild = "TEST_IN_OWN_PROCESS"
+	if os.Getenv(isChild) != "" {
+		test(t)
+		return
+	}
+	t.Parallel()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout=15m")
+	cmd.Env = append(os.Environ(), isChild+"=1")
+	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name())) {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // asMuster in the environment has the test binary be the command itself, for tests
 // with processes that are stopped and killed. It does not begin with MUSTER_, because
 // muster demo hides such variables from its children.
@@ -61,32 +88,56 @@ var liveDir string
 
 func openLive(t *testing.T) registry.Store {
 	t.Helper()
-	live.once.Do(func() { live.daemon, live.store, live.err = startDaemon(liveDir) })
+	live.once.Do(func() { live.err = startLive() })
 	if live.err != nil {
 		t.Fatal(live.err)
 	}
 	return live.store
 }
 
-// startDaemon starts a daemon on free ports and connects to its etcd.
-func startDaemon(dir string) (*broker.Daemon, *etcd.Store, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	d, err := broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	if err != nil {
-		return nil, nil, err
-	}
-	st, err := etcd.Open(ctx, etcd.Options{Endpoints: d.EtcdEndpoints()})
-	if err != nil {
-		d.Close()
-		return nil, nil, err
-	}
-	return d, st, nil
+// takeLive is openLive for a parallel test that uses the daemon's own root. Such tests take turns.
+func takeLive(t *testing.T) registry.Store {
+	t.Helper()
+	t.Parallel()
+	live.turn.Lock()
+	t.Cleanup(live.turn.Unlock)
+	return openLive(t)
 }
 
-// spawn runs a command in a process of its own. Parallel tests use it instead of
-// ask and call, because package cli writes to global variables while it parses.
+// startLive cannot use daemontest, because its daemon outlives the test that needs it first.
+func startLive() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	live.daemon, err = broker.Start(ctx, broker.Config{ID: 1, DataDir: liveDir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: time.Millisecond, OffsetsCommitTimeout: daemontest.Timeout,
+		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
+	if err == nil {
+		live.store, err = etcd.Open(ctx, etcd.Options{Endpoints: live.daemon.EtcdEndpoints()})
+	}
+	return err
+}
+
+// daemonConfig has a small offsets topic, because each partition costs files and syncs.
+func daemonConfig(t *testing.T) broker.Config {
+	cfg := daemontest.Config(t)
+	cfg.SessionTimeout = registry.MaxTTL
+	cfg.OffsetsTopicPartitions = 3
+	return cfg
+}
+
+// startDaemon starts a daemon for one test, and connects to its etcd.
+func startDaemon(t *testing.T, cfg broker.Config) (*broker.Daemon, *etcd.Store) {
+	t.Helper()
+	d := daemontest.Start(t, cfg)
+	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { st.Close() })
+	return d, st
+}
+
+// spawn runs a command in a process of its own, which costs several times as much as feed.
 func spawn(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	var out, errOut bytes.Buffer
@@ -104,12 +155,7 @@ func spawn(t *testing.T, stdin string, args ...string) (status int, stdout, stde
 // ask runs a client command against the live daemon's etcd.
 func ask(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
-	var out, errOut bytes.Buffer
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	args = append([]string{"muster"}, append(args, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0])...)
-	status = run(ctx, args, strings.NewReader(stdin), &out, &errOut)
-	return status, out.String(), errOut.String()
+	return feed(t, stdin, append(args, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0])...)
 }
 
 func parse[T any](t *testing.T, text string) (v T) {

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"maps"
 	"os"
 	"strconv"
@@ -10,24 +11,31 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
 
 func call(t *testing.T, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
-	var out, errOut bytes.Buffer
+	return feed(t, "", args...)
+}
+
+// feed runs a command in this process.
+func feed(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	var out, errOut locked.Buffer
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	status = run(ctx, append([]string{"muster"}, args...), strings.NewReader(""), &out, &errOut)
+	status = run(ctx, append([]string{"muster"}, args...), strings.NewReader(stdin), &out, &errOut)
 	return status, out.String(), errOut.String()
 }
 
 // Wrong use is status 2 with one line that says what is wrong; a daemon that
 // cannot start is status 1.
 func TestExitStatus(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for _, c := range []struct {
 		args   string
 		status int
@@ -39,7 +47,7 @@ func TestExitStatus(t *testing.T) {
 		{"topics create a b", 2, "want one argument"},
 		{"topics create a --partitions 0", 2, "--partitions 0: want 1 to 20000"},
 		{"topics create a --partitions x", 2, "partitions"},
-		{"topics create a --replication-factor 3 --etcd-endpoints http://" + freeport.Must(), 2, "replication factor above 1"},
+		{"topics create a --replication-factor 3 --etcd-endpoints http://" + daemontest.Address(t), 2, "replication factor above 1"},
 		{"topics list --nosuch", 2, "nosuch"},
 		{"topics list -o xml", 2, `--output "xml": want table, wide, json or yaml`},
 		{"topics list --etcd-endpoints http://127.0.0.1:1", 1, "no etcd at http://127.0.0.1:1"},
@@ -177,4 +185,12 @@ func TestConfigFile(t *testing.T) {
 	if _, _, stderr := call(t, "server", "--config", file); !strings.Contains(stderr, "--broker-id -6") {
 		t.Error(stderr)
 	}
+}
+
+// unless returns what a wait still misses: nothing if it is done, and otherwise its state.
+func unless(done bool, state ...any) string {
+	if done {
+		return ""
+	}
+	return fmt.Sprintln(state...)
 }

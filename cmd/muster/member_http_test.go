@@ -13,7 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -77,7 +78,7 @@ func TestConsumerServesMetrics(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	t.Cleanup(func() { ask(t, "", "topics", "delete", "measured") })
-	at := freeport.Must()
+	at := daemontest.Address(t)
 	consume := func(ctx context.Context, http string) (status int, stderr string) {
 		var out, errOut bytes.Buffer
 		status = run(ctx, []string{"muster", "consume", "--group", "measured", "--topic", "measured", "--http", http,
@@ -92,21 +93,18 @@ func TestConsumerServesMetrics(t *testing.T) {
 		status, _ := consume(ctx, at)
 		ended <- status
 	}()
-	for {
-		status, body := readPage(t, "http://"+at+"/metrics")
-		if status == 200 && strings.Contains(body, "\nmuster_member_partitions_owned{group=\"measured\"} 2\n") {
-			for _, want := range []string{"\nmuster_member_claims_total{group=\"measured\",outcome=\"claimed\"} 2\n", "\ngo_goroutines ", "\nprocess_open_fds "} {
-				if !strings.Contains(body, want) {
-					t.Errorf("no %q", want)
-				}
-			}
-			break
+	var body string
+	wait.For(t, func() string {
+		var status int
+		status, body = readPage(t, "http://"+at+"/metrics")
+		return unless(status == 200 && strings.Contains(body, "\nmuster_member_partitions_owned{group=\"measured\"} 2\n"), status, body)
+	})
+	for _, want := range []string{"\nmuster_member_claims_total{group=\"measured\",outcome=\"claimed\"} 2\n", "\ngo_goroutines ", "\nprocess_open_fds "} {
+		if !strings.Contains(body, want) {
+			t.Errorf("no %q", want)
 		}
-		if ctx.Err() != nil {
-			t.Fatal(status, body)
-		}
-		time.Sleep(20 * time.Millisecond)
 	}
+
 	for path, want := range map[string]string{"/healthz": "healthy\n", "/readyz": "ready\n"} {
 		if status, body := readPage(t, "http://"+at+path); status != 200 || body != want {
 			t.Errorf("%s: %d %s", path, status, body)

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -41,14 +41,13 @@ func TestMemberMetricsOfANameThatIsNoText(t *testing.T) {
 	defer consuming.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	at := freeport.Must()
+	at := daemontest.Address(t)
 	consuming.Go(func() {
 		run(ctx, []string{"muster", "consume", "--group", group, "--topic", "labelled", "--http", at, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]},
 			strings.NewReader(""), io.Discard, io.Discard)
 	})
-	for body := ""; !strings.Contains(body, "muster_member_partitions_owned{group=\"label\uFFFD\"} 1"); _, body = readPage(t, "http://"+at+"/metrics") {
-		if !pause.Sleep(ctx, 20*time.Millisecond) {
-			t.Fatal(body)
-		}
-	}
+	wait.For(t, func() string {
+		_, body := readPage(t, "http://"+at+"/metrics")
+		return unless(strings.Contains(body, "muster_member_partitions_owned{group=\"label\uFFFD\"} 1"), body)
+	})
 }

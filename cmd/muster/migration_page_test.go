@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -36,6 +36,7 @@ type migrationStage struct {
 // anything within a line, and any number of blanks for one. A comment <!-- scene: NAME -->
 // before a block is what happens before it.
 func TestMigrationPage(t *testing.T) {
+	parallel(t)
 	data, err := os.ReadFile(migrationPage)
 	if err != nil {
 		t.Fatal(err)
@@ -77,17 +78,8 @@ func newMigrationStage(t *testing.T) *migrationStage {
 	p := &migrationStage{t: t}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	p.config = broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()}
-	var err error
-	if p.daemon, err = broker.Start(ctx, p.config); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = p.daemon.Close() })
-	if p.st, err = etcd.Open(ctx, etcd.Options{Endpoints: p.daemon.EtcdEndpoints()}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { p.st.Close() })
+	p.config = daemonConfig(t)
+	p.daemon, p.st = startDaemon(t, p.config)
 	if status, out := p.muster(ctx, "topics", "create", "orders", "--partitions", "3"); status != 0 {
 		t.Fatal(out)
 	}
@@ -210,15 +202,7 @@ func (p *migrationStage) offset(group string, n int) string {
 
 func (p *migrationStage) eventually(missing func() string) {
 	p.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		text := missing()
-		if text == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			p.t.Fatal(text)
-		}
-	}
+	wait.For(p.t, missing)
 }
 
 // commits is what a client of 2014 does: OffsetCommit of version 0.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -24,12 +24,7 @@ func (p *migrationStage) restart() {
 	if err := p.daemon.Close(); err != nil {
 		p.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
-	defer cancel()
-	var err error
-	if p.daemon, err = broker.Start(ctx, p.config); err != nil {
-		p.t.Fatal(err)
-	}
+	p.daemon = daemontest.Start(p.t, p.config)
 }
 
 // ends runs a command that is to end with that status, and returns what it prints.
@@ -95,6 +90,7 @@ func says(t *testing.T, out string, parts ...string) {
 // Field case 20: a topic that was made anew begins without an offset, and its lag is not
 // counted from the old one's.
 func TestCase20Lag(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
 	for _, store := range []string{"registry", "topic"} {
 		p.imports(store, "/consumers/g/offsets/orders/0:7000\n/consumers/g/offsets/orders/1:3\n")
@@ -139,6 +135,7 @@ func (p *migrationStage) imports(store, lines string) {
 // Field case 27: where there is nothing nothing is written, and what is no offset is
 // named and stays as it is.
 func TestCase27(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
 	p.ends(0, "topics create gaps --partitions 6")
 	for n, text := range map[int32]string{0: "42", 2: "", 3: " ", 4: "-1", 5: "abc"} {
@@ -160,6 +157,7 @@ func TestCase27(t *testing.T) {
 // Field case 28: run twice a migration takes nothing back; under another name it is
 // refused while somebody is alive, and a dry run writes nothing.
 func TestCase28(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
 	p.sets("g", "orders", 0, "100")
 	p.sets("g", "orders", 1, "200")
@@ -188,6 +186,7 @@ func TestCase28(t *testing.T) {
 
 // A name that nobody knows is a typing error, in whatever direction it is to go.
 func TestMigrateNobody(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
 	for _, command := range []string{"migrate nobody", "migrate advance nobody", "migrate rollback nobody", "migrate nobody --dry-run", "migrate rollback nobody --dry-run"} {
 		says(t, p.ends(1, "offsets "+command), "there is no such group")
@@ -199,6 +198,7 @@ func TestMigrateNobody(t *testing.T) {
 // Field cases 53 and 56, after a restart: groups of either store are listed as they were,
 // and what was deleted stays away.
 func TestCase56Restart(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
 	p.imports("registry", "/consumers/mix/offsets/orders/0:10\n/consumers/old/offsets/orders/0:2\n/consumers/olddead/offsets/orders/0:2\n")
 	p.imports("topic", "/consumers/mix/offsets/orders/0:90\n/consumers/simple/offsets/orders/0:3\n/consumers/dead/offsets/orders/0:3\n")

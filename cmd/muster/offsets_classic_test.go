@@ -9,12 +9,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
 func TestOffsetsOfAClassicGroup(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "switched", 10)
 	committed(t, "registry", "switcher switched 0 4")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -34,9 +35,7 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 	}
 	defer func() {
 		k.Close()
-		for tick := time.Tick(10 * time.Millisecond); len(keys(paths.Protocol())) > 0; {
-			<-tick
-		}
+		wait.Until(t, "the protocol key is gone", func() bool { return len(keys(paths.Protocol())) == 0 })
 	}()
 	if err := k.CommitRecords(ctx, k.PollRecords(ctx, 1).Records()...); err != nil {
 		t.Fatal(err)

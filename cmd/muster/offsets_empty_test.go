@@ -4,13 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 // Flink creates its offset nodes without a value, before it has anything to commit.
 func TestEmptyOffsetNodeIsNoOffset(t *testing.T) {
+	parallel(t)
 	p := newMigrationStage(t)
-	p.config.ZooKeeperListen = freeport.Must()
+	p.config.ZooKeeperListen = daemontest.Address(t)
 	p.restart()
 	for _, group := range []string{"read", "moved", "reset"} {
 		p.sets(group, "orders", 0, "2")

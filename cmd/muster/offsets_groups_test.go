@@ -7,7 +7,7 @@ import (
 
 // A spreadsheet has capitalized the first cell.
 func TestFileWithOtherGroups(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	if status, _, stderr := ask(t, "", "topics", "create", "sheet", "--partitions", "3", "--no-log"); status != 0 {
 		t.Fatal(stderr)
 	}

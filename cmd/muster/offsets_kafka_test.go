@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -66,11 +67,7 @@ func (g frontedGroup) awaitMirrored(topic string) {
 
 func (g frontedGroup) await(what string, is func() bool) {
 	g.Helper()
-	for end := time.Now().Add(upstreamtest.Patience); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			g.Fatalf("not in time: %s", what)
-		}
-	}
+	wait.Until(g.T, what, is)
 }
 
 // offsets runs muster offsets with G for the group's name, and requires a status and parts of its output.
@@ -82,7 +79,7 @@ func (g frontedGroup) offsets(status int, command string, parts ...string) strin
 func (g frontedGroup) offsetsFrom(stdin string, status int, command string, parts ...string) string {
 	g.Helper()
 	args := strings.Fields("offsets " + strings.ReplaceAll(command, "G", g.name) + " --etcd-endpoints " + g.daemon.EtcdEndpoints()[0])
-	got, stdout, stderr := spawn(g.T, stdin, args...)
+	got, stdout, stderr := feed(g.T, stdin, args...)
 	if got != status {
 		g.Fatalf("offsets %s: status %d, want %d:\n%s%s", command, got, status, stdout, stderr)
 	}
@@ -160,7 +157,7 @@ func (g frontedGroup) inKafka(want string) {
 }
 
 func TestOffsetsInFrontOfKafka(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := startFronted(t)
 	// This comes first, because the daemon has no offsets topic yet.
 	g.commit(g.kafka.ListenAddrs(), 3, 4)
@@ -180,6 +177,8 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"without-log":   migrateTopicWithoutLog,
 		"unserved":      migrateUnservedTopic,
 		"without-right": changeWithoutRights,
+		"key-only":      importBesideAKeyOnly,
+		"two-lines":     importBothStoresAfterKafkaMembers,
 		"moving":        waitForKafkasCoordinator,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -290,7 +289,7 @@ func migrateAfterTrialAtKafka(g frontedGroup) {
 }
 
 func TestFirstJoinAfterTrialAtKafka(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	var refused atomic.Bool
 	g := startFronted(t, func(cfg *broker.Config) {
 		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
@@ -306,7 +305,7 @@ func TestFirstJoinAfterTrialAtKafka(t *testing.T) {
 	giveUp() // or Close waits for the retries of the join
 	member.Close()
 	g.await("the suggested command has lowered Kafka's offsets", func() bool { // a last join may be in its way
-		spawn(t, "", "offsets", "migrate", g.name, "--force", "backwards", "--etcd-endpoints", g.daemon.EtcdEndpoints()[0])
+		feed(t, "", "offsets", "migrate", g.name, "--force", "backwards", "--etcd-endpoints", g.daemon.EtcdEndpoints()[0])
 		commits := g.kafka.GroupInfo(g.name).Commits["orders"]
 		return commits[0].Offset == 3 && commits[1].Offset == 4
 	})
@@ -334,6 +333,28 @@ func undoAfterKafkaMembers(g frontedGroup) {
 	g.inKafka("[6 5], 0 members")
 }
 
+func importBesideAKeyOnly(g frontedGroup) {
+	plant(g.T, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+	g.setInRegistry(6) // by a consumer with offsets.storage=registry
+	const line = "/consumers/key-only/offsets/orders/0:3\n"
+	g.offsetsFrom(line, 0, "import -", "kept (6 in the registry >= 3)")
+	g.offsets(0, "export G", "/orders/0-0:6\n")
+	g.offsetsFrom(line, 0, "import - --backwards")
+	g.offsets(0, "export G", "/orders/0-0:3\n")
+}
+
+func importBothStoresAfterKafkaMembers(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 4)
+	g.setInRegistry(6)
+	both := g.offsets(0, "export G --format json")
+	g.commit(g.kafka.ListenAddrs(), 1)
+	g.setInRegistry(1)
+	plant(g.T, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+	g.offsetsFrom(both, 0, "import -", "1 skipped", "copied to the registry")
+	g.offsets(0, "export G --store registry", "/orders/0-0:4\n")
+	g.inKafka("[4], 0 members")
+}
+
 func exportKeyAfterKafkaMembers(g frontedGroup) {
 	g.commit(g.kafka.ListenAddrs(), 1, 5)
 	g.setInRegistry(0, 8)
@@ -351,7 +372,7 @@ func exportKeyAfterKafkaMembers(g frontedGroup) {
 }
 
 func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	all := startFronted(t)
 	for _, name := range []string{"stopped", "dual", "mixed", "switched", "running"} {
 		t.Run(name, func(t *testing.T) {
@@ -386,6 +407,11 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 				g.commitTopic(g.kafka.ListenAddrs(), topic, 2)
 			}
 			g.awaitMirrored(topic)
+			if name == "switched" { // the tools must agree with the member
+				g.offsets(0, "export G", topic+"/0-0:7\n")
+				g.offsets(1, "release G", "Kafka is behind the registry")
+				(&front{t: t, etcd: g.daemon.EtcdEndpoints()[0]}).want(0, "groups describe switched -o json", `"offset": 7,`)
+			}
 			if name == "mixed" {
 				g.register("old-1")
 			}
@@ -402,7 +428,7 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 }
 
 func TestZooKeeperMemberWaitsForItsOffsetsInKafka(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := startFronted(t)
 	g.name = "away"
 	g.commit(g.kafka.ListenAddrs(), 3, 4)
@@ -434,7 +460,7 @@ func TestZooKeeperMemberWaitsForItsOffsetsInKafka(t *testing.T) {
 }
 
 func TestRegistryGroupNeedsNoRightInKafka(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := startFronted(t)
 	g.setInRegistry(3)
 	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1})
@@ -606,7 +632,7 @@ func waitForKafkasCoordinator(g frontedGroup) {
 }
 
 func TestOffsetsWhileKafkaIsDown(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := startFronted(t)
 	g.setInRegistry(3, 4)
 	// A running daemon would take the outage for a fail-over during the first seconds.
@@ -623,7 +649,7 @@ func TestOffsetsWhileKafkaIsDown(t *testing.T) {
 }
 
 func TestReleaseWithoutKafka(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	offsetsSay(t, 1, "", "release billing", "the daemons do not run with --kafka")
 	offsetsSay(t, 2, "", "release billing --force members", "want one of phase, behind")
 }

@@ -3,7 +3,7 @@ package main
 import "testing"
 
 func TestLateImportSaysWhatItSkips(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "late", 5, 5, 5)
 	t.Cleanup(func() { groupGone(t, "forgotten") })
 	const file = "/consumers/forgotten/offsets/late/0:3\n/consumers/forgotten/offsets/late/1:100\n"
@@ -25,7 +25,7 @@ func TestLateImportSaysWhatItSkips(t *testing.T) {
 }
 
 func TestImportListsCreatedTopics(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	const file, command = "/consumers/maker/offsets/made/1:250\n", "import - --create-missing --to-earliest"
 	t.Cleanup(func() { groupGone(t, "maker") })
 	offsetsSay(t, 0, file, command+" --dry-run", "topic made would be created with 2 partitions")

@@ -16,7 +16,7 @@ import (
 // A group's offset goes to a Kafka that requires a login, and comes back. A login that lacks
 // something gets an error that names the flag, and writes nothing.
 func TestOffsetsThroughSecuredKafka(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	server, user, stranger := certs.New(t, "kafka"), certs.New(t, "user"), certs.New(t, "stranger")
 	password, wrong := filepath.Join(t.TempDir(), "password"), filepath.Join(t.TempDir(), "wrong")
 	write(t, password, "secret\n")

@@ -21,7 +21,7 @@ func offsetsSay(t *testing.T, status int, stdin, command string, parts ...string
 }
 
 func TestImportComparesWithTheLog(t *testing.T) {
-	filled(t, openLive(t), "short", 5, 5)
+	filled(t, takeLive(t), "short", 5, 5)
 	t.Cleanup(func() { groupGone(t, "past") })
 	const file = "/consumers/past/offsets/short/0:100\n/consumers/past/offsets/short/1:5\n"
 	for _, flags := range []string{"--dry-run", "--store registry", "--store topic"} {
@@ -64,7 +64,7 @@ func TestOffsetFilesAsArgumentsOrFlags(t *testing.T) {
 }
 
 func TestImportGoesToTheStoreInUse(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "routed", 5)
 	committed(t, "registry", "in-registry routed 0 1", "in-both routed 0 1", "moved routed 0 1")
 	committed(t, "topic", "in-topic routed 0 1", "in-both routed 0 1")
@@ -89,7 +89,7 @@ func TestImportGoesToTheStoreInUse(t *testing.T) {
 }
 
 func TestImportReadsOurOutputs(t *testing.T) {
-	filled(t, openLive(t), "-cells", 5, 5)
+	filled(t, takeLive(t), "-cells", 5, 5)
 	t.Cleanup(func() { groupGone(t, "=1+1") })
 	offsetsSay(t, 0, `{"version":1,"offsets":[{"group":"=1+1","topic":"-cells","partition":0,"store":"topic","offset":3,"metadata":"=SUM(1,2)"},
 		{"group":"=1+1","topic":"-cells","partition":1,"offset":2}]}`, "import -")
@@ -104,7 +104,7 @@ func TestImportReadsOurOutputs(t *testing.T) {
 }
 
 func TestResetSaysWhatItUnderstood(t *testing.T) {
-	filled(t, openLive(t), "timed", 5)
+	filled(t, takeLive(t), "timed", 5)
 	t.Cleanup(func() { groupGone(t, "shpo") })
 	offsetsSay(t, 0, "", "reset shpo --topic timed --to-time 4102444800 --execute",
 		"no such group yet", "2100-01-01T00:00:00Z", "\n[1] no record is at or after that time")

@@ -128,7 +128,7 @@ func knownEnds(n int) func(transfer.Lag) bool {
 // Field case 51: whatever the length of names, and with blanks in values, every row of a
 // table has as many words as its header; JSON has one string a field, and so has CSV.
 func TestCase51(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	topic := strings.Repeat("t", 249)
 	filled(t, st, topic, 2)
 	document := fmt.Sprintf(`{"version":1,"offsets":[{"group":"long","topic":%q,"partition":0,"store":"topic","offset":1,"metadata":"a b\tc"}]}`, topic)
@@ -185,7 +185,7 @@ func TestCase51(t *testing.T) {
 
 // Field case 52: zero, none and unknown are three things.
 func TestCase52(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders52", 5, 12, 9)
 	committed(t, "registry", "g52 orders52 0 0", "g52 orders52 1 12")
 	l := asked(t, knownEnds(3), "offsets", "lag", "g52")
@@ -215,7 +215,7 @@ func TestCase52(t *testing.T) {
 // Field case 53 for what is in the topic: really gone, and said if it is not there. The
 // rest is in TestCase53.
 func TestCase53Topic(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders53", 9)
 	committed(t, "topic", "dead orders53 0 7", "oldlive53 orders53 0 7")
 	lease := keptAlive(t, st).Lease()
@@ -245,7 +245,7 @@ func TestCase53Topic(t *testing.T) {
 
 // Field case 54: one bad row hides no other, and past the end is below zero.
 func TestCase54(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders54", 3, 3)
 	filled(t, st, "pay54", 100)
 	committed(t, "topic", "g54 pay54 0 120")
@@ -280,7 +280,7 @@ func TestCase54(t *testing.T) {
 
 // Field case 56: a name in both stores, and groups that only have offsets.
 func TestCase56(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders56", 100)
 	committed(t, "registry", "mix orders56 0 10", "old orders56 0 20")
 	committed(t, "topic", "mix orders56 0 90", "simple orders56 0 30")
@@ -309,7 +309,7 @@ func TestCase56(t *testing.T) {
 
 // A group in both stores is reset in both, and undone in both.
 func TestResetInBothStores(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders57", 10, 10)
 	committed(t, "registry", "both orders57 0 4")
 	committed(t, "topic", "both orders57 0 6", "both orders57 1 2")
@@ -355,7 +355,7 @@ func TestResetInBothStores(t *testing.T) {
 // A signal that ends a reset says what was done, and that it can be run again; nothing is
 // left that an owner would obey later.
 func TestResetInterrupted(t *testing.T) {
-	st := openLive(t)
+	st := takeLive(t)
 	filled(t, st, "orders58", 10, 10)
 	committed(t, "registry", "cut orders58 0 4", "cut orders58 1 4")
 	paths := registry.Root("").Group("cut")

@@ -12,7 +12,7 @@ import (
 )
 
 func TestProduceInput(t *testing.T) {
-	openLive(t)
+	takeLive(t)
 	const topic = "produce-input"
 	if status, _, stderr := ask(t, "", "topics", "create", topic); status != 0 {
 		t.Fatal(stderr)

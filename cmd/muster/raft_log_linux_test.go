@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // cappedMiB is the memory limit of a daemon in a container of 512 MiB.
@@ -60,8 +60,8 @@ func TestLargeCommitsStayWithinTheMemoryLimit(t *testing.T) {
 	var args [3][]string
 	var brokers, clients, members []string
 	for i := range args {
-		peer := "http://" + freeport.Must()
-		brokers, clients, members = append(brokers, freeport.Must()), append(clients, "http://"+freeport.Must()), append(members, fmt.Sprintf("m%d=%s", i, peer))
+		peer := "http://" + daemontest.Address(t)
+		brokers, clients, members = append(brokers, daemontest.Address(t)), append(clients, "http://"+daemontest.Address(t)), append(members, fmt.Sprintf("m%d=%s", i, peer))
 		args[i] = []string{"server", "--broker-id", fmt.Sprint(i + 1), "--data-dir", t.TempDir(), "--listen", brokers[i],
 			"--etcd-name", fmt.Sprint("m", i), "--etcd-listen-client", clients[i], "--etcd-listen-peer", peer}
 	}
@@ -74,7 +74,7 @@ func TestLargeCommitsStayWithinTheMemoryLimit(t *testing.T) {
 	for _, await := range ready {
 		await()
 	}
-	if status, _, stderr := spawn(t, "", "topics", "create", "t", "--partitions", "50", "--etcd-endpoints", clients[0]); status != 0 {
+	if status, _, stderr := feed(t, "", "topics", "create", "t", "--partitions", "50", "--etcd-endpoints", clients[0]); status != 0 {
 		t.Fatal(stderr)
 	}
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.MaxVersions(kversion.V3_0_0())) // it names topics
@@ -110,13 +110,8 @@ func commitLarge(t *testing.T, client *kgo.Client, offset int64) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	for {
+	wait.Within(t, 2*time.Minute, func() string {
 		resp, err := (&kmsg.OffsetCommitRequest{Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic}}).RequestWith(ctx, client)
-		if err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0 {
-			return
-		}
-		if !pause.Sleep(ctx, 100*time.Millisecond) {
-			t.Fatalf("commit %d: %+v, %v", offset, resp, err)
-		}
-	}
+		return unless(err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0, "commit", offset, resp, err)
+	})
 }

@@ -19,7 +19,8 @@ import (
 // On real etcd, with records that flow: a group that rebalances many times,
 // and a doctor that looks all the while, finds nothing.
 func TestDoctorOfAGroupThatRebalances(t *testing.T) {
-	st := openLive(t)
+	parallel(t)
+	daemon, st := startDaemon(t, daemonConfig(t))
 	var root registry.Root
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
@@ -29,7 +30,7 @@ func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 	awaitTopic(t, st, root, "busy", 8)
 	over, stopAll := context.WithCancel(ctx)
 	produced := make(chan error, 1)
-	go func() { produced <- produceUntil(over, "busy") }()
+	go func() { produced <- produceUntil(over, daemon.Address(), "busy") }()
 	examined := make(chan struct{})
 	var examinations atomic.Int32
 	unsettled := 0
@@ -100,8 +101,8 @@ func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 }
 
 // produceUntil writes records to all partitions until ctx ends.
-func produceUntil(ctx context.Context, topic string) error {
-	k, err := kgo.NewClient(kgo.SeedBrokers(live.daemon.Address()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+func produceUntil(ctx context.Context, address, topic string) error {
+	k, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 
 // The tools lead out of an etcd that live keys have filled.
 func TestWayOutOfAFullEtcd(t *testing.T) {
+	parallel(t)
 	const quota = 320 << 10
 	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes, c.BackendBatchLimit = quota, 1 })
 	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})

@@ -13,6 +13,7 @@ import (
 )
 
 func TestRegistryDeleteInAFullEtcd(t *testing.T) {
+	parallel(t)
 	endpoint := etcdtest.Start(t, nil)
 	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
@@ -34,7 +34,7 @@ var releasedWriter = flag.String("write-07b6245b", "", "write the archives of Te
 // TestReleasedFormat4 opens the data directories that the binary of commit 07b6245b left after kill -9:
 // with __consumer_offsets on disk, with it in etcd, and in front of Kafka.
 func TestReleasedFormat4(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for _, kind := range []string{"disk", "etcd", "kafka"} {
 		archive := "testdata/data-07b6245b-" + kind + ".tar.gz"
 		if *releasedWriter != "" {
@@ -64,11 +64,11 @@ func startArchived(t *testing.T, binary, dir, kind string) *archived {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
 	a := &archived{T: t, ctx: ctx, binary: binary, dir: dir,
-		etcd: "http://" + freeport.Must(), address: freeport.Must(), login: freeport.Must(), zookeeper: freeport.Must()}
+		etcd: "http://" + daemontest.Address(t), address: daemontest.Address(t), login: daemontest.Address(t), zookeeper: daemontest.Address(t)}
 	// Retention is a century, so that the archives do not expire.
 	server := a.command("server --session-timeout 60s --offsets-retention-minutes 52560000 --offsets-topic-num-partitions 2 --group-initial-rebalance-delay-ms 0 --acls enforce")
 	server.Args = append(server.Args, "--data-dir", filepath.Join(dir, "muster"), "--listen", a.address, "--zookeeper-listen", a.zookeeper,
-		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+freeport.Must())
+		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+daemontest.Address(t))
 	if kind == "kafka" {
 		kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")),
 			kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"}))

@@ -20,14 +20,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 // TestReleasedData opens a data directory that the binary of commit 214069f left
 // after kill -9, reads all of it, and writes to it. testdata/data-214069f.sh says
 // what it holds.
 func TestReleasedData(t *testing.T) {
+	parallel(t)
 	dir := unpackArchive(t, "testdata/data-214069f.tar.gz")
 	// Commits are synced only in the journal. One of the two partitions loses its
 	// own copy, as in a power failure, so that the journal has to be read.
@@ -71,17 +71,11 @@ func startUpgraded(t *testing.T, dir string) *upgraded {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	const century = 100 * 365 * 24 * time.Hour // the archive's offsets must not expire
-	d, err := broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", ZooKeeperListen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		OffsetsRetention: century, OffsetsCommitTimeout: time.Minute,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := d.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	cfg := daemonConfig(t)
+	cfg.DataDir = dir
+	cfg.ZooKeeperListen = "127.0.0.1:0"
+	cfg.OffsetsRetention = century
+	d := daemontest.Start(t, cfg)
 	return &upgraded{d, t, ctx, dir}
 }
 

@@ -19,6 +19,7 @@ import (
 // kill -9. A member of each kind goes on without joining again. testdata/data-f773cf7.sh
 // says what they hold.
 func TestReleasedGroups(t *testing.T) {
+	parallel(t)
 	for _, store := range []string{"disk", "etcd"} {
 		t.Run(store, func(t *testing.T) {
 			dir := filepath.Join(unpackArchive(t, "testdata/data-f773cf7.tar.gz"), store)

@@ -19,7 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -81,25 +83,8 @@ type member struct {
 	g   *runGroup
 	id  string
 	cmd *exec.Cmd
-	out lockedBuffer
-	err lockedBuffer
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
+	out locked.Buffer
+	err locked.Buffer
 }
 
 // run starts a member with flags and then, after --, a command. Flags win over those given here.
@@ -234,11 +219,7 @@ func (g *runGroup) processes() []int {
 
 func (g *runGroup) eventually(what string, ok func() bool) {
 	g.t.Helper()
-	for end := time.Now().Add(runPatience); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			g.t.Fatal(what)
-		}
-	}
+	wait.Within(g.t, runPatience, func() string { return unless(ok(), what) })
 }
 
 // span is when a child, and what it had started, was seen at work.
@@ -415,7 +396,7 @@ func (g *runGroup) watchReleases() (deleted func() int) {
 // Partitions go from member to member: the child of the one, with all that it has
 // started, is gone before the owner key is, and so before the child of the other starts.
 func TestRunHandsOver(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	deleted := g.watchReleases()
 	first := g.run("--", "sh", "-c", worker)
@@ -481,6 +462,9 @@ func TestRunKilled(t *testing.T) {
 func TestRunStopped(t *testing.T) {
 	t.Parallel()
 	g := newRunGroup(t)
+	// Workers that write every 20 ms take a whole processor. watchReleases does not depend on their pace.
+	worker := strings.ReplaceAll(worker, "0.02", soak.Choose("0.3", "0.02"))
+	g.watchReleases()
 	first := g.run("--session-timeout", "20s", "--", "sh", "-c", worker)
 	g.owns(map[*member]int{first: 4})
 	second := g.run("--", "sh", "-c", worker)
@@ -497,7 +481,7 @@ func TestRunStopped(t *testing.T) {
 
 // A member that is killed while its watchdog is stopped: the kernel wakes that.
 func TestRunKilledWhileTheWatchdogIsStopped(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	first := g.run("--", "sh", "-c", worker)
 	g.owns(map[*member]int{first: 4})
@@ -514,7 +498,7 @@ func TestRunKilledWhileTheWatchdogIsStopped(t *testing.T) {
 
 // When the watchdog is killed, or stopped, its children end before others are started.
 func TestRunWithoutWatchdog(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
 			g := newRunGroup(t)
@@ -621,7 +605,7 @@ func TestRunRandomly(t *testing.T) {
 
 // A child that ends is started again, not at once; nothing of the one before is left.
 func TestRunStartsAgain(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	m := g.run("--", "sh", "-c", worker+` & until grep -qs "$MUSTER_FENCE $$ " $JOURNAL; do sleep 0.1; done; sleep 0.3; exit 1`)
 	g.eventually("nothing was started again", func() bool { return len(g.spans()) >= 8 })
@@ -641,7 +625,7 @@ func TestRunStartsAgain(t *testing.T) {
 
 // How a run ends by itself.
 func TestRunEnds(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	for _, c := range []struct {
 		args   []string
@@ -669,7 +653,7 @@ func TestRunEnds(t *testing.T) {
 
 // A child whose work is done stays done, with its partition owned.
 func TestRunDone(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	m := g.run("--on-exit", "restart-on-failure", "--", "sh", "-c", `echo done {partition} >>$JOURNAL.done; [ {partition} != 3 ]`)
 	count := func(line string) int {
@@ -693,7 +677,7 @@ func TestRunDone(t *testing.T) {
 
 // The second signal ends the grace.
 func TestRunSecondSignal(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	m := g.run("--grace", "1h", "--", "sh", "-c", `trap 'touch $JOURNAL.asked.{partition}' TERM; touch $JOURNAL.up.{partition}; while :; do sleep 0.02; done`)
 	all := func(what string) func() bool {
@@ -716,6 +700,7 @@ func TestRunSecondSignal(t *testing.T) {
 
 // A group of muster run is like any other to those who look at it.
 func TestRunSeen(t *testing.T) {
+	parallel(t)
 	g := newRunGroup(t)
 	m := g.run("--streams", "2", "--strategy", "sticky,range", "--", "sleep", "100")
 	g.eventually("not all are up", func() bool { return strings.Count(m.err.String(), "child started") >= 4 })
@@ -736,7 +721,7 @@ func TestRunSeen(t *testing.T) {
 
 // What a child is told.
 func TestRunTellsChildren(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	m := g.run("--id", "me", "--prefix", "--", "sh", "-c", `echo {topic} {partition} {group} {fence} "$@"; env | grep ^MUSTER_ | grep -v TEST; echo that is all; sleep 100`, "sh", "x{partition}")
 	g.eventually("not all has been printed", func() bool {

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/access"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -30,15 +31,14 @@ const aclDenials = "muster_acl_denials_total"
 
 // The clusters have no user and no ACL, so only the cluster key opens them.
 func TestOwnProcessesOnASecuredCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for _, name := range []string{"own logs", "kafka"} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			var kafka []string
 			if name == "kafka" {
 				kafka = upstreamtest.Kafka(t).ListenAddrs()
 			}
-			log := &printed{}
+			log := &locked.Buffer{}
 			c := startTrio(t, func(cfg *broker.Config) {
 				cfg.ACLs, cfg.Kafka, cfg.Logger = "enforce", kafka, slog.New(slog.NewTextHandler(log, nil))
 			})
@@ -82,7 +82,7 @@ func (c *trio) useSecured() {
 	c.want(0, "consume orders --tail 1 -e", "record-")
 
 	// A Kafka client makes the group a mixed one.
-	assigned := &printed{}
+	assigned := &locked.Buffer{}
 	k, err := groupapi.NewDialer(store, "").NewClient([]string{c.daemons[0].Address()}, kgo.ClientID("modern"), kgo.ConsumerGroup("shop"),
 		kgo.ConsumeTopics("orders"), kgo.Balancers(kgo.RangeBalancer()), kgo.HeartbeatInterval(100*time.Millisecond),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, share map[string][]int32) {
@@ -132,7 +132,7 @@ func (c *trio) awaitPage(path, text string) {
 }
 
 func TestRollingRestartTurnsACLsOnAndOff(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	out, _ := c.consume("shop")
 	c.awaitText(out, c.produce()...)
@@ -172,7 +172,7 @@ func (g *guarded) keyless() []string {
 }
 
 func TestProcessWithoutTheKey(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newGuarded(t)
 	carol, alice := g.keyless(), g.as("alice", "")[1:]
 	upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", ACLs: "enforce", SessionTimeout: registry.MaxTTL, Root: "/kc/prod",

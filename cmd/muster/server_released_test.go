@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 var recordSettings = flag.String("record-settings", "", "TestReleasedSettings: record the settings of this `binary`")
@@ -40,7 +40,7 @@ var changedDefaults = strings.NewReplacer("heartbeat-hold-ms=0", "heartbeat-hold
 // The daemon has every flag, variable, default and DescribeConfigs entry of the release f773cf7.
 // It may have more, and may explain them in other words.
 func TestReleasedSettings(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const recording = "testdata/settings-f773cf7.txt"
 	program := cmp.Or(*recordSettings, os.Args[0])
 	got := slices.Concat(serverFlagsOf(t, program), brokerConfigsOf(t, program, "default", ""), brokerConfigsOf(t, program, "changed", changedSettings))
@@ -92,7 +92,7 @@ func brokerConfigsOf(t *testing.T, program, name, flags string) (lines []string)
 	t.Helper()
 	dir := t.TempDir()
 	cmd := serverProcess(t, program, append(strings.Fields(flags), "--data-dir", dir, "--listen", "127.0.0.1:0", "--log-level", "error",
-		"--etcd-listen-client", "http://"+freeport.Must(), "--etcd-listen-peer", "http://"+freeport.Must())...)
+		"--etcd-listen-client", "http://"+daemontest.Address(t), "--etcd-listen-peer", "http://"+daemontest.Address(t))...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()
 	if err = cmp.Or(err, cmd.Start()); err != nil {

@@ -26,15 +26,13 @@ import (
 
 // startQueue starts daemons with the share group jobs, which is at the start of orders. Partition 0
 // has the values in a transaction that stays open, and which only some readers therefore see.
-func startQueue(t *testing.T, parallel bool, values ...string) *trio {
-	if parallel {
-		t.Parallel()
-	}
+func startQueue(t *testing.T, values ...string) *trio {
+	parallel(t)
 	c := startTrio(t, func(cfg *broker.Config) {
 		cfg.ACLs, cfg.GroupShareMinRecordLockDuration = "enforce", time.Second
 		cfg.GroupShareRecordLockDuration, cfg.GroupShareMaxRecordLockDuration = 10*time.Minute, 10*time.Minute
 	})
-	c.daemon, c.inProcess = c.daemons[0], !parallel
+	c.daemon = c.daemons[0]
 	c.payer("source").write(0, values...)
 	c.await("offsets reset jobs --share --topic orders --to-earliest", "nothing was changed; --execute does it")
 	c.want(1, "groups describe jobs", "not found")
@@ -82,7 +80,7 @@ func (c *trio) paste(text, want string) {
 	c.t.Helper()
 	var got []string
 	for _, m := range regexp.MustCompile(`muster (consume [^\n"]*?--etcd-endpoints [^\s"]+)`).FindAllStringSubmatch(text, -1) {
-		status, stdout, stderr := spawn(c.t, "", strings.Fields(m[1])...)
+		status, stdout, stderr := feed(c.t, "", strings.Fields(m[1])...)
 		value := regexp.MustCompile(`"value": ?"(\w+)"`).FindAllStringSubmatch(stdout, -1)
 		if status != 0 || len(value) != 1 {
 			c.t.Fatalf("%s: status %d: %s%s", m[0], status, stdout, stderr)
@@ -116,7 +114,7 @@ func (c *trio) awaitFrame(parts ...string) {
 }
 
 func TestShareGroupInTheTools(t *testing.T) {
-	c := startQueue(t, true, "a", "poison", "wrong", "b")
+	c := startQueue(t, "a", "poison", "wrong", "b")
 	watched, _, _ := c.start("groups", "watch", "jobs")
 	c.awaitText(watched, "empty")
 	first := c.shareMember("first\x1b<b>")
@@ -162,7 +160,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 }
 
 func TestOffsetsOfAShareGroup(t *testing.T) {
-	c := startQueue(t, false, "a", "b", "c", "d")
+	c := startQueue(t, "a", "b", "c", "d")
 	file := filepath.Join(t.TempDir(), "offsets.csv")
 	write(t, file, "jobs,orders,0,2\n")
 	for _, step := range [][2]string{{"--to-offset 3", "0 3"}, {"--shift-by -2", "3 1"}, {"--to-time 1h", "1 0"}, {"--from-file " + file, "0 2"},
@@ -194,7 +192,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 }
 
 func TestShareGroupIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	c.want(0, "topics create __share_group_state", "refuse share groups")
 	c.want(0, "registry doctor", "share-groups-refused")
@@ -205,7 +203,7 @@ func TestShareGroupIsRefused(t *testing.T) {
 }
 
 func TestShareGroupWhileDaemonsAreDown(t *testing.T) {
-	c := startQueue(t, false, "poison")
+	c := startQueue(t, "poison")
 	c.work(c.shareMember("a"), 1)
 	c.await("groups history jobs", "joined")
 	c.daemons[2].Stop()
@@ -220,7 +218,7 @@ func TestShareGroupWhileDaemonsAreDown(t *testing.T) {
 
 func TestShareGroupIsBlocked(t *testing.T) {
 	soak.Only(t, "its troubles take 20 s to show")
-	c := startQueue(t, true, append([]string{"poison"}, slices.Repeat([]string{"a"}, 120)...)...)
+	c := startQueue(t, append([]string{"poison"}, slices.Repeat([]string{"a"}, 120)...)...)
 	settings := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "jobs"}
 	for name, value := range map[string]string{"share.record.lock.duration.ms": "8000", "share.partition.max.record.locks": "100",
 		"errors.deadletterqueue.topic.name": "dlq.jobs"} {

@@ -15,7 +15,7 @@ import (
 
 // What stays until it is told to stop may be told so while it starts: that is no failure.
 func TestStopWhileStarting(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	g := newRunGroup(t)
 	for _, args := range [][]string{
 		{"run", "--group", "g", "--topic", "shards", "--", "sleep", "100"},

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect/page"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
@@ -29,11 +29,11 @@ type daemonProcess struct {
 func startNodes(t *testing.T) (nodes []*daemonProcess) {
 	var cluster []string
 	for id := range 3 {
-		n := &daemonProcess{t: t, etcd: "http://" + freeport.Must(), http: freeport.Must(), peer: "http://" + freeport.Must()}
+		n := &daemonProcess{t: t, etcd: "http://" + daemontest.Address(t), http: daemontest.Address(t), peer: "http://" + daemontest.Address(t)}
 		nodes, cluster = append(nodes, n), append(cluster, fmt.Sprintf("n%d=%s", id+1, n.peer))
 	}
 	for id, n := range nodes {
-		n.args = []string{"server", "--broker-id", fmt.Sprint(id + 1), "--data-dir", t.TempDir(), "--listen", freeport.Must(), "--http", n.http,
+		n.args = []string{"server", "--broker-id", fmt.Sprint(id + 1), "--data-dir", t.TempDir(), "--listen", daemontest.Address(t), "--http", n.http,
 			"--etcd-name", fmt.Sprint("n", id+1), "--etcd-listen-client", n.etcd, "--etcd-listen-peer", n.peer,
 			"--etcd-initial-cluster", strings.Join(cluster, ","), "--session-timeout", "60s", "--log-level", "error"}
 		n.start()
@@ -109,7 +109,7 @@ func TestSituationsOfACluster(t *testing.T) {
 
 // In front of Kafka a daemon has no partitions by which to miss it.
 func TestSituationsInFrontOfKafka(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	kafka, web := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), page.New()
 	cfg := upstreamtest.Config(t, kafka)
 	cfg.HTTP, cfg.Page = "127.0.0.1:0", web
@@ -139,7 +139,7 @@ func TestSituationsInFrontOfKafka(t *testing.T) {
 }
 
 func TestStatusSaysWhatNobodyObserves(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	c.want(0, "offsets reset shop --topic orders --to-earliest --store registry --execute")
 	var stopping sync.WaitGroup

@@ -188,8 +188,9 @@ func (p *play) hasSeenCommits() bool {
 
 // TestSituations plays all situations at once on one daemon. No group may ever have a trouble
 // but its own, and in the end the command, the page and the metrics must tell exactly those.
-func TestSituations(t *testing.T) {
-	t.Parallel()
+func TestSituations(t *testing.T) { inOwnProcess(t, playSituations) }
+
+func playSituations(t *testing.T) {
 	web := page.New()
 	s := newClassicStage(t, func(cfg *broker.Config) {
 		cfg.HTTP, cfg.Page, cfg.ZooKeeperListen = "127.0.0.1:0", web, "127.0.0.1:0"

@@ -10,8 +10,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 func fitted(t *testing.T, width int, rows ...[]any) string {
@@ -114,9 +114,10 @@ func TestEmptyListings(t *testing.T) {
 }
 
 func TestListingsWithSilentBroker(t *testing.T) {
+	parallel(t)
 	s := newStage(t, "/listings-silent")
 	s.topic("orders", 1)
-	for i, address := range []string{freeport.Must(), live.daemon.Address()} {
+	for i, address := range []string{daemontest.Address(t), live.daemon.Address()} {
 		host, port, _ := net.SplitHostPort(address)
 		plant(t, s.st, s.root.Broker(int32(i+1)), fmt.Sprintf(`{"version":1,"host":%q,"port":%s}`, host, port), s.lease)
 	}

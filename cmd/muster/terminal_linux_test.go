@@ -58,6 +58,7 @@ func askOnTerminal(t *testing.T, args ...string) string {
 
 // Every command that prints is run on a group whose names would disturb a terminal.
 func TestHostileNames(t *testing.T) {
+	parallel(t)
 	const root, name, ordinary = "/hostile-names", "=\x1b[2J\u009b\u202e\xff\t\nforged ", "vm:79c5605a-df44-4889-a1ce-5e3945712dcb"
 	s := newStage(t, root)
 	s.paths = s.root.Group(name)
@@ -71,7 +72,7 @@ func TestHostileNames(t *testing.T) {
 	plant(t, s.st, s.root.TopicConfig("orders"), `{"version":1,"config":{"\u001b":"\nforged"}}`, 0)
 	more := map[string][]string{
 		"topics describe": {"orders"}, "registry get": {name}, "groups watch": {"--count", "1"},
-		"offsets reset": {"--to-offset", "0"}, "registry doctor": {"--settle", "1ms"},
+		"offsets reset": {"--to-offset", "0"}, "registry doctor": {"--settle", "1ms"}, "status": {"--settle", "1ms"},
 	}
 	// Two would wait for input, and one would change the etcd that the tests share.
 	skipped := []string{"consume", "registry watch", "registry compact"}

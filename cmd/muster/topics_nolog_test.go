@@ -9,6 +9,7 @@ import (
 
 // Partitions that are only owned need an etcd and no daemon, in all of their life.
 func TestTopicWithoutLog(t *testing.T) {
+	parallel(t)
 	endpoint := registrytest.Start(t).Endpoint
 	for _, c := range []struct {
 		args           string
@@ -40,6 +41,7 @@ func TestTopicWithoutLog(t *testing.T) {
 }
 
 func TestDescribeTopicWithoutLog(t *testing.T) {
+	parallel(t)
 	endpoint := registrytest.Start(t).Endpoint
 	if status, _, stderr := call(t, "topics", "create", "shards", "--no-log", "--partitions", "2", "--etcd-endpoints", endpoint); status != 0 {
 		t.Fatal(stderr)

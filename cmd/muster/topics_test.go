@@ -5,8 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -14,21 +13,13 @@ import (
 // daemon runs a broker and returns how a tool finds its registry.
 func daemon(t *testing.T) (endpoint string) {
 	t.Helper()
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0",
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := d.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	d := daemontest.Start(t, daemonConfig(t))
 	return d.EtcdEndpoints()[0]
 }
 
 // The life of a topic by commands: what each prints, says beside and returns.
 func TestTopicCommands(t *testing.T) {
+	parallel(t)
 	endpoint := daemon(t)
 	for _, c := range []struct {
 		args           string

@@ -77,7 +77,7 @@ func (p *payer) end(how kgo.TransactionEndTry) {
 // reads checks all that muster consume -e prints.
 func (f *front) reads(args, want string) {
 	f.t.Helper()
-	status, stdout, stderr := spawn(f.t, "", strings.Fields("consume orders -e --etcd-endpoints "+f.etcd+" "+args)...)
+	status, stdout, stderr := feed(f.t, "", strings.Fields("consume orders -e --etcd-endpoints "+f.etcd+" "+args)...)
 	if got := strings.Join(strings.Fields(stdout), " "); status != 0 || got != want {
 		f.t.Errorf("consume %s: status %d and %q, want %q\n%s", args, status, got, want, stderr)
 	}
@@ -144,7 +144,7 @@ func (p *payer) pend(group string, offset int64) (commit func()) {
 
 // startSecuredTrio starts daemons that admit only the cluster key.
 func startSecuredTrio(t *testing.T) *trio {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(cfg *broker.Config) { cfg.ACLs = "enforce" })
 	c.daemon = c.daemons[0]
 	return c
@@ -260,7 +260,7 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 }
 
 func TestDoctorExaminesTransactions(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	c.daemon = c.daemons[0]
 	bank := c.payer("bank").write(0, "a").write(1, "b").write(2, "c")

@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
@@ -26,7 +27,7 @@ type trio struct {
 func startTrio(t *testing.T, edit func(*broker.Config)) *trio {
 	c := &trio{front: &front{t: t, etcd: registrytest.Start(t).Endpoint}}
 	for id := range int32(3) {
-		cfg := broker.Config{ID: id + 1, DataDir: t.TempDir(), Listen: freeport.Must(), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		cfg := broker.Config{ID: id + 1, DataDir: t.TempDir(), Listen: daemontest.Address(t), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
 			OffsetsCommitTimeout: upstreamtest.Patience, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
 		cfg.Etcd.Endpoints = []string{c.etcd}
 		edit(&cfg)
@@ -51,14 +52,14 @@ func (c *trio) produce() (lines []string) {
 	return lines
 }
 
-func (c *trio) consume(group string) (stdout *printed, stop func()) {
+func (c *trio) consume(group string) (stdout *locked.Buffer, stop func()) {
 	stdout, _, stop = c.start("consume", "-g", group, "-t", "orders", "--from-beginning", "--format", `%s\n`,
 		"--set", "auto.commit.interval.ms=100", "--set", "zookeeper.session.timeout.ms=60000")
 	return stdout, stop
 }
 
 // consumeAlone reads without a group, which uses a registry in memory.
-func (c *trio) consumeAlone() (stdout *printed) {
+func (c *trio) consumeAlone() (stdout *locked.Buffer) {
 	stdout, _, _ = c.start("consume", "-t", "orders", "--from-beginning", "--format", `%s\n`)
 	return stdout
 }

@@ -7,22 +7,22 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
 // The address that a server has registered leads to a laptop's own daemon.
 func TestCommandsRefuseAnotherCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	start := func() *upstreamtest.Daemon {
 		return upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 1,
-			EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
+			EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t)})
 	}
 	server, laptop := start(), start()
 	at := func(t *testing.T, d *upstreamtest.Daemon, want int, stdin, command string) string {
 		t.Helper()
-		status, out, stderr := spawn(t, stdin, append(strings.Fields(command), "--etcd-endpoints="+d.EtcdEndpoints()[0])...)
+		status, out, stderr := feed(t, stdin, append(strings.Fields(command), "--etcd-endpoints="+d.EtcdEndpoints()[0])...)
 		if status != want {
 			t.Errorf("%s: status %d, want %d\n%s%s", command, status, want, out, stderr)
 		}

@@ -8,6 +8,7 @@ import (
 )
 
 func TestUsersPasswordPrompt(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	for typed, answer := range map[string]string{"pencil\r": "created user", "pencil\x03": "no password was entered"} {
 		master, tty := openTerminal(t)

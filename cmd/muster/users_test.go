@@ -18,6 +18,7 @@ func (r *accessRoot) hasPassword(name, password string) bool {
 }
 
 func TestUsers(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	r.stdin = "pencil\n"
 	r.expect(0, "users list", "none yet")
@@ -48,6 +49,7 @@ func TestUsers(t *testing.T) {
 }
 
 func TestUsersPasswordFiles(t *testing.T) {
+	parallel(t)
 	r := newAccessRoot(t)
 	file := t.TempDir() + "/password"
 	r.expect(1, "users create a --password-file "+file, "--password-file", "no such file")

@@ -31,7 +31,7 @@ func (f *front) giveUp(stdin string, patterns map[string]string) {
 }
 
 func TestWaitForBrokerThatIsDown(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	c.produce()
 	d := parse[topicDescription](t, c.want(0, "topics describe orders -o json"))

@@ -11,8 +11,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -21,13 +21,12 @@ func TestPageNamesNoUserOrACL(t *testing.T) {
 	t.Parallel()
 	h, node, authority := New(), certs.New(t, "etcd"), certs.New(t, "clients")
 	old := authority.Issue(t, "node", func(c *x509.Certificate) { c.NotBefore = time.Now().AddDate(-1, 0, 0) })
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience, HTTP: "127.0.0.1:0", Page: h,
-		EtcdListenClient: "https://" + freeport.Must(), EtcdListenPeer: "https://" + freeport.Must(), Etcd: etcd.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key},
+	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience, HTTP: "127.0.0.1:0", Page: h,
+		EtcdListenClient: "https://" + daemontest.Address(t), EtcdListenPeer: "https://" + daemontest.Address(t), Etcd: etcd.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key},
 		ACLs: "enforce", Listeners: []string{"m=MTLS://127.0.0.1:0"}, TLSCert: old.Cert, TLSKey: old.Key, TLSCACert: authority.Cert})
-	must(t, err)
 	h.Start(Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
-	t.Cleanup(func() { h.Close(); must(t, d.Close()) })
-	_, err = d.Registry().Txn(t.Context(), registry.Txn{Then: []registry.Op{
+	t.Cleanup(h.Close)
+	_, err := d.Registry().Txn(t.Context(), registry.Txn{Then: []registry.Op{
 		registry.Put(access.UsersPrefix("")+"alice", []byte("alice"), 0),
 		registry.Put(access.ACLsPrefix("")+"1", []byte(`{"version":1,"principal":"alice"}`), 0),
 	}})

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -27,9 +27,8 @@ func TestPageReachesItsDaemonAtTheListener(t *testing.T) {
 			conn.Close()
 		}
 	})
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: outside.Addr().String(),
-		SessionTimeout: patience, OffsetsTopicPartitions: 1, EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	must(t, err)
+	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: outside.Addr().String(),
+		SessionTimeout: patience, OffsetsTopicPartitions: 1, EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t)})
 	defer func() { must(t, d.Close()) }()
 
 	// Offsets in both stores give the doctor a reason for each of its questions.

@@ -16,8 +16,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -103,11 +104,10 @@ func wantAnswer(t *testing.T, res *http.Response, status int, start string) {
 
 func startDaemon(t *testing.T, address string, httpPage bool) (url string) {
 	h := New()
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(), HTTP: address, Page: h, HTTPPage: httpPage})
-	must(t, err)
+	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience,
+		EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t), HTTP: address, Page: h, HTTPPage: httpPage})
 	h.Start(Sources{Observer: d.Observer(), Store: d.Registry()})
-	t.Cleanup(func() { h.Close(); must(t, d.Close()) })
+	t.Cleanup(h.Close)
 	_, port, _ := net.SplitHostPort(d.HTTPAddress())
 	return "http://127.0.0.1:" + port
 }
@@ -140,7 +140,7 @@ func TestBeyondLoopbackNeedsTheFlag(t *testing.T) {
 	wantAnswer(t, request(t, "GET", url+"/", "Host", "example.test"), 200, "<!doctype html>")
 	wantAnswer(t, request(t, "GET", url+"/events", "Host", "example.test"), 200, "data: {")
 
-	if _, err := broker.Start(t.Context(), broker.Config{DataDir: t.TempDir(), Listen: "127.0.0.1:0", HTTPPage: true}); !strings.Contains(fmt.Sprint(err), "--http-page needs --http") {
+	if _, err := daemontest.TryStart(t, broker.Config{DataDir: t.TempDir(), Listen: "127.0.0.1:0", HTTPPage: true}); !strings.Contains(fmt.Sprint(err), "--http-page needs --http") {
 		t.Errorf("without --http: %v", err)
 	}
 }
@@ -177,11 +177,7 @@ func TestStartLimitAndClose(t *testing.T) {
 	}
 	wantAnswer(t, request(t, "GET", url+"/events"), 503, "64 pages are open")
 	streams[0].Body.Close()
-	for end := time.Now().Add(patience); request(t, "GET", url+"/events").StatusCode != 200; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("a closed stream still counts")
-		}
-	}
+	wait.Until(t, "the closed stream no longer counts", func() bool { return request(t, "GET", url+"/events").StatusCode == 200 })
 
 	h.Close()
 	if n := o.count(0); n != 0 {

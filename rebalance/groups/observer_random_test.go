@@ -72,11 +72,8 @@ func contradiction(f *groups.Facts) string {
 }
 
 func TestObserverAndPageUnderRandomEvents(t *testing.T) {
-	rounds := soak.Rounds(8, 400)
-	if testing.Short() { // a round takes 5 s with the race detector
-		rounds /= 4
-	}
-	for _, seed := range soak.Seeds(t, rounds) {
+	t.Parallel()
+	for _, seed := range soak.Seeds(t, soak.Rounds(4, 400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := churn.New(seed)

@@ -262,6 +262,7 @@ func TestObserverDatesADeathThatNobodyRecords(t *testing.T) {
 }
 
 func TestObserverPrefersGroupsWithMembers(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow with the race detector")
 	}
@@ -282,6 +283,7 @@ func TestObserverPrefersGroupsWithMembers(t *testing.T) {
 }
 
 func TestObserverLimitsPartitions(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow with the race detector")
 	}

@@ -214,8 +214,9 @@ func TestOneStalledPartitionAmongMovingOnes(t *testing.T) {
 }
 
 func TestAConsumerThatKeepsUpNeverNeedsHelp(t *testing.T) {
+	t.Parallel()
 	seed := soak.Seed(t)
-	for run := range 300 {
+	for run := range soak.Choose(100, 300) {
 		r := rand.New(rand.NewPCG(uint64(seed), uint64(run)))
 		var list []*flow
 		every := 1 + r.IntN(60)
