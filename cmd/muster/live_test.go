@@ -54,7 +54,7 @@ func TestMain(m *testing.M) {
 }
 
 // slots bounds the open files of the daemons in this process, and the load on the machine.
-var slots = make(chan struct{}, 5)
+var slots = make(chan struct{}, 6)
 
 // parallel is t.Parallel with a wait for a slot. The few tests that wait long for real timers call
 // t.Parallel instead. They thus start first, which the testing package cannot arrange.

@@ -355,7 +355,13 @@ func (w witnesses) command() (list []string) {
 }
 
 func (w witnesses) metrics() (list []string) {
-	_, text := readPage(w.t, "http://"+w.http+"/metrics")
+	_, all := readPage(w.t, "http://"+w.http+"/metrics")
+	text := ""
+	for line := range strings.Lines(all) { // the expressions would be slow on the whole page
+		if strings.Contains(line, "_trouble") {
+			text += line
+		}
+	}
 	for _, m := range regexp.MustCompile(`(?m)^muster_(cluster|group)_trouble{\w+="(.*)",kind="(.*)"} 1$`).FindAllStringSubmatch(text, -1) {
 		subject := map[string]string{"cluster": "daemon ", "group": "group "}[m[1]] + m[2]
 		if m[2] == "" {

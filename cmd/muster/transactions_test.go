@@ -144,13 +144,13 @@ func (p *payer) pend(group string, offset int64) (commit func()) {
 
 // startSecuredTrio starts daemons that admit only the cluster key.
 func startSecuredTrio(t *testing.T) *trio {
-	parallel(t)
 	c := startTrio(t, func(cfg *broker.Config) { cfg.ACLs = "enforce" })
 	c.daemon = c.daemons[0]
 	return c
 }
 
 func TestReadersAndLagWithTransactions(t *testing.T) {
+	parallel(t)
 	c := startSecuredTrio(t)
 	c.readTransactions()
 	c.awaitLag("done", 0)
@@ -195,6 +195,7 @@ func (c *trio) askMarkers(dialer groupapi.Dialer, offsets string) (answers []str
 }
 
 func TestGroupsWaitForTransactions(t *testing.T) {
+	t.Parallel()
 	c := startSecuredTrio(t)
 	commit := c.payer("copier").pend("shop", 1)
 	bank := c.payer("bank\x1b<b>")

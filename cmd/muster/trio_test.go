@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -87,7 +88,11 @@ func (c *trio) metric(prefix string) (sum, series int) {
 	all := ""
 	for _, d := range c.daemons {
 		_, text := readPage(c.t, "http://"+d.HTTPAddress()+"/metrics")
-		all += text
+		for line := range strings.Lines(text) { // the expression would be slow on the whole page
+			if strings.HasPrefix(line, prefix) {
+				all += line
+			}
+		}
 	}
 	return sumOf(`(?m)^`+regexp.QuoteMeta(prefix)+`\S* (\d+)$`, all)
 }
