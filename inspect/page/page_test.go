@@ -163,7 +163,12 @@ func TestMethodsAndFiles(t *testing.T) {
 
 func TestStartLimitAndClose(t *testing.T) {
 	t.Parallel()
-	h, url := serve(t)
+	// With 1,024 open files, the daemon's server takes fewer connections than the page takes streams.
+	h := New()
+	server := httptest.NewServer(h)
+	defer server.Close()
+	defer h.Close()
+	url := server.URL
 	wantAnswer(t, request(t, "GET", url+"/"), 200, "<!doctype html>")
 	wantAnswer(t, request(t, "GET", url+"/events"), 503, "the daemon is starting")
 
