@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -80,7 +82,9 @@ func placed(name string, brokers ...int32) kmsg.CreateTopicsRequestTopic {
 // Every way in which a topic may be asked for, and refused.
 func TestCreateTopicsByRequest(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	cfg := config(t)
+	cfg.OffsetsTopicPartitions = 0 // the default
+	d := daemontest.Start(t, cfg)
 	a, st := requests(t, d), openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}))
 	list := a.create(topic("orders", 3, "segment.bytes", "2000000", "unclean.leader.election.enable", "false"), topic("default", -1), placed("placed", 1, 1),
@@ -143,7 +147,7 @@ func (a requester) delete(topics ...kmsg.DeleteTopicsRequestTopic) []kmsg.Delete
 
 func TestDeleteTopicsByRequest(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	a, st := requests(t, d), openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}))
 	made := a.create(topic("a", 1), topic("b", 1), topic("c", 1), topic("d", 1))
@@ -178,7 +182,7 @@ func TestDeleteTopicsByRequest(t *testing.T) {
 
 func TestCreatePartitionsByRequest(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	a := requests(t, d)
 	a.create(topic("a", 1), topic("b", 2), topic("c", 2), topic("d", 1))
 	grow := func(name string, to int32, brokers ...int32) kmsg.CreatePartitionsRequestTopic {
@@ -235,9 +239,9 @@ func (a requester) setting(kind kmsg.ConfigResourceType, resource, name string) 
 
 func TestSettingsByRequest(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.TopicConfig = map[string]string{"max.message.bytes": "3000000"}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	a := requests(t, d)
 	a.create(topic("orders", 1, "segment.bytes", "2000000"))
 	const topics, brokers = kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeBroker
@@ -286,7 +290,7 @@ func TestSettingsByRequest(t *testing.T) {
 
 func TestAlterSettingsByRequest(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	a := requests(t, d)
 	a.create(topic("orders", 1, "segment.bytes", "2000000"))
 	const set, del, add, sub = kmsg.IncrementalAlterConfigOpSet, kmsg.IncrementalAlterConfigOpDelete, kmsg.IncrementalAlterConfigOpAppend, kmsg.IncrementalAlterConfigOpSubtract
@@ -345,7 +349,7 @@ func TestAlterSettingsByRequest(t *testing.T) {
 	}
 	// And they are in effect.
 	k := newClient(t, d, kgo.DefaultProduceTopic("orders"), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		err := k.ProduceSync(t.Context(), kgo.StringRecord(strings.Repeat("x", 80_000))).FirstErr()
 		if errors.Is(err, kerr.MessageTooLarge) {
 			return ""
@@ -357,8 +361,8 @@ func TestAlterSettingsByRequest(t *testing.T) {
 // What else tools ask for: producers, directories, epochs, what has settings.
 func TestWhatToolsAskFor(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
-	d := start(t, cfg)
+	cfg := config(t)
+	d := daemontest.Start(t, cfg)
 	a := requests(t, d)
 	a.create(topic("orders", 2), topic("jobs", 1))
 	k := newClient(t, d, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -419,8 +423,8 @@ func TestWhatToolsAskFor(t *testing.T) {
 
 func TestDeleteRecordsByRequest(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
-	d := start(t, cfg)
+	cfg := config(t)
+	d := daemontest.Start(t, cfg)
 	a := requests(t, d)
 	a.create(topic("orders", 2), topic("latest", 1, "cleanup.policy", "compact"), topic("__consumer_offsets", 1))
 	k := newClient(t, d, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -448,7 +452,7 @@ func TestDeleteRecordsByRequest(t *testing.T) {
 	}
 	// It stays so after a restart, and readers begin there.
 	must(t, d.Close())
-	again := newClient(t, start(t, cfg), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().AtStart()}}))
+	again := newClient(t, daemontest.Start(t, cfg), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().AtStart()}}))
 	fetches := again.PollFetches(t.Context())
 	must(t, fetches.Err())
 	if first := fetches.Records()[0].Offset; first != 3 {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 func TestStartWaitsForTheEndOfAnAlarm(t *testing.T) {
@@ -23,7 +23,7 @@ func TestStartWaitsForTheEndOfAnAlarm(t *testing.T) {
 	for alarm, gauge := range map[pb.AlarmType]string{pb.AlarmType_NOSPACE: "muster_registry_full", pb.AlarmType_CORRUPT: "muster_registry_corrupt"} {
 		t.Run(alarm.String(), func(t *testing.T) {
 			t.Parallel()
-			cfg := withHTTP(t, func(c *broker.Config) { c.HTTP = freeport.Must() })
+			cfg := withHTTP(t, func(c *broker.Config) { c.HTTP = daemontest.Address(t) })
 			set := func(action pb.AlarmRequest_AlarmAction) {
 				conn, err := grpc.NewClient(strings.TrimPrefix(cfg.EtcdListenClient, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 				must(t, err)
@@ -31,7 +31,7 @@ func TestStartWaitsForTheEndOfAnAlarm(t *testing.T) {
 				_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: action, Alarm: alarm})
 				must(t, err)
 			}
-			d := start(t, cfg)
+			d := daemontest.Start(t, cfg)
 			set(pb.AlarmRequest_ACTIVATE)
 			probed(t, cfg.HTTP, "/readyz", http.StatusServiceUnavailable, alarm.String())
 			must(t, d.Close())
@@ -64,7 +64,7 @@ func TestNotReadyWhileGroupsCannotCommit(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
 	disk.set(storage.OpCreate, "__consumer_offsets", syscall.EMFILE)
-	d := start(t, withHTTP(t, func(c *broker.Config) { c.FS, c.OffsetsTopicPartitions = disk.fs(), 1 }))
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.FS, c.OffsetsTopicPartitions = disk.fs(), 1 }))
 	dial(t, d).ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g"})
 	probed(t, d.HTTPAddress(), "/readyz", http.StatusServiceUnavailable, "offsets: groups cannot commit to __consumer_offsets-0")
 	disk.set("", "", nil)

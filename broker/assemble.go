@@ -50,7 +50,10 @@ func (d *Daemon) assemble() {
 	d.roster = watch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
-	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
+	if d.statDisk == nil {
+		d.statDisk = diskspace.Stat
+	}
+	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: d.statDisk, Metrics: d.metrics, Logger: d.log})
 	d.dir.Spend = d.disk.Spend
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,

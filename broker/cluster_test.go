@@ -13,11 +13,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
 )
 
-// threeDaemons are daemons 1 to 3 on the etcd of a fourth, which leads nothing.
+// threeDaemons are daemons 1 to 3 on an external etcd.
 type threeDaemons struct {
 	t    *testing.T
 	st   registry.Store
@@ -26,16 +29,19 @@ type threeDaemons struct {
 }
 
 func startThree(t *testing.T, options ...func(*broker.Config)) *threeDaemons {
-	o := start(t, elsewhere(t))
-	c := &threeDaemons{t: t, st: openStore(t, o), cfg: map[int32]broker.Config{}, live: map[int32]*broker.Daemon{}}
+	endpoints := []string{etcdtest.Start(t, nil)}
+	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: endpoints})
+	must(t, err)
+	t.Cleanup(func() { st.Close() })
+	c := &threeDaemons{t: t, st: st, cfg: map[int32]broker.Config{}, live: map[int32]*broker.Daemon{}}
 	for id := range int32(3) {
-		cfg := config(t, t.TempDir())
-		cfg.ID, cfg.Etcd.Endpoints, cfg.Listen = id+1, o.EtcdEndpoints(), freeport.Must()
+		cfg := config(t)
+		cfg.ID, cfg.Etcd.Endpoints, cfg.Listen = id+1, endpoints, daemontest.Address(t)
 		for _, option := range options {
 			option(&cfg)
 		}
 		c.cfg[id+1] = cfg
-		c.live[id+1] = start(t, cfg)
+		c.live[id+1] = daemontest.Start(t, cfg)
 	}
 	for id := range c.live {
 		c.sees(id, 1, 2, 3)
@@ -71,7 +77,7 @@ func (c *threeDaemons) metadata(of int32, topics ...string) *kmsg.MetadataRespon
 // sees waits until a daemon shows exactly those brokers, each where it listens.
 func (c *threeDaemons) sees(of int32, ids ...int32) {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		var seen []int32
 		for _, b := range c.metadata(of).Brokers {
 			seen = append(seen, b.NodeID)
@@ -94,7 +100,7 @@ func (c *threeDaemons) stop(id int32) {
 
 func (c *threeDaemons) start(id int32) {
 	c.t.Helper()
-	c.live[id] = start(c.t, c.cfg[id])
+	c.live[id] = daemontest.Start(c.t, c.cfg[id])
 }
 
 // count is what stands about a topic's partitions on a broker.
@@ -112,7 +118,7 @@ func (c *threeDaemons) count(topic string, id int32) string {
 
 func (c *threeDaemons) counts(topic string, want map[int32]string) {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		for id := range int32(3) {
 			if got := c.count(topic, id+1); got != want[id+1] {
 				return fmt.Sprintf("count of %s on %d is %q, want %q", topic, id+1, got, want[id+1])
@@ -172,7 +178,7 @@ func TestThreeDaemons(t *testing.T) {
 	must(t, err)
 	c.counts("orders", map[int32]string{1: "3", 2: "3", 3: "3"})
 	for p := range int32(3) {
-		eventually(t, func() string { // the client learns of it in its time
+		wait.For(t, func() string { // the client learns of it in its time
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			if err := k.ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 6 + p, Value: []byte("c")}).FirstErr(); err != nil {
@@ -197,7 +203,7 @@ func TestThreeDaemons(t *testing.T) {
 // broker that is down have none.
 func (c *threeDaemons) knowsLeaders(of int32, rec registry.TopicRecord, down int32) {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		topic := c.metadata(of, "orders").Topics[0]
 		if len(topic.Partitions) != len(rec.Partitions) {
 			return fmt.Sprintf("daemon %d: %d partitions, error %d", of, len(topic.Partitions), topic.ErrorCode)

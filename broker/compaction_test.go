@@ -14,8 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,14 +49,14 @@ func TestACompactedTopicStaysSmall(t *testing.T) {
 	if !soak.Enabled() || race.Enabled {
 		records = 100_000
 	}
-	cfg := config(t, t.TempDir())
-	d := start(t, cfg)
+	cfg := config(t)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	_, err := registry.CreateTopic(t.Context(), st, cfg.Root, registry.TopicSpec{Name: "state", Partitions: 1, ReplicationFactor: 1,
 		Config: map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "3600000"}}, []int32{1})
 	must(t, err)
 	k := newClient(t, d, kgo.DefaultProduceTopic("state"), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if _, err := endOffset(t.Context(), k); err != nil {
 			return err.Error()
 		}
@@ -89,7 +91,7 @@ func TestACompactedTopicStaysSmall(t *testing.T) {
 			sent++
 		}
 		must(t, k.ProduceSync(t.Context(), batch...).FirstErr())
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n := diskUse(dir); n < 0 || n > most {
 				return fmt.Sprintf("%d bytes on disk after %d records", n, sent)
 			}
@@ -122,12 +124,12 @@ func TestTheOffsetsTopicStaysSmall(t *testing.T) {
 	if !soak.Enabled() || race.Enabled {
 		commits = 500
 	}
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.OffsetsTopicPartitions = 1
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, openStore(t, d), "t", partitions, 1)
 	k := newClient(t, d, kgo.MaxVersions(kversion.V3_0_0())) // which names topics
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if err := commitAll(t.Context(), k, partitions, 0); err != nil {
 			return err.Error()
 		}
@@ -138,7 +140,7 @@ func TestTheOffsetsTopicStaysSmall(t *testing.T) {
 			t.Fatalf("commit %d: %v", i, err)
 		}
 		if i%50 == 0 {
-			eventually(t, func() string {
+			wait.For(t, func() string {
 				if n := diskUse(filepath.Join(cfg.DataDir, "logs", "__consumer_offsets-0")); n <= 0 || n > most {
 					return fmt.Sprintf("%d bytes on disk after %d commits", n, i)
 				}

@@ -65,6 +65,7 @@ type Daemon struct {
 	view      *registry.View
 	dialer    groupapi.Dialer
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
+	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS
@@ -129,8 +130,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Daemon{cfg: cfg, log: cfg.Logger.With("broker", cfg.ID), failed: make(chan error, 1)}
-	d.ctx, d.cancel = context.WithCancel(context.Background())
+	d := newDaemon(cfg)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, d.Close())
@@ -156,22 +156,37 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	if err = d.openRegistry(ctx); err != nil {
 		return nil, err
 	}
+	if err = d.runParts(ctx); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+func newDaemon(cfg Config) *Daemon {
+	d := &Daemon{cfg: cfg, log: cfg.Logger.With("broker", cfg.ID), failed: make(chan error, 1)}
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	return d
+}
+
+// runParts registers an assembled daemon, starts its parts in order, and serves clients. The
+// simulations call it too, with a registry and a listener in memory.
+func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.phase.enter(stepIdentify)
 	if err = d.retryStep(ctx, d.registration.Identify); err != nil {
-		return nil, err
+		return err
 	}
 	if err = d.checkEtcdLimits(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if err = d.retryStep(ctx, d.checkKafkaCluster); err != nil {
-		return nil, err
+		return err
 	}
 	d.phase.enter(stepRegister)
 	if err = d.openGuard(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if err = d.retryStep(ctx, d.registration.Register); err != nil {
-		return nil, err
+		return err
 	}
 	d.disk.Refill() // not earlier, so that a refused start leaves no reserve behind
 	d.work.Go(func() { d.disk.Run(d.ctx) })
@@ -179,12 +194,12 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	if err = d.loadTopics(ctx, limited); err != nil {
-		return nil, errors.Join(err, d.registration.Close())
+		return errors.Join(err, d.registration.Close())
 	}
 	d.undo = append(d.undo, d.registration.Close) // unregister before the logs close
 	d.phase.enter(stepServe)
 	if err = d.serveVigil(); err != nil {
-		return nil, err
+		return err
 	}
 	d.registration.Pulse.Beat()
 	d.work.Go(func() { d.registration.Run(d.ctx) })
@@ -193,17 +208,17 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
 	if err = d.startKafka(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	d.serve()
 	d.logListeners()
 	d.work.Go(d.observe)
 	if err = d.serveZooKeeper(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	d.phase.enter(stepServing)
 	d.logReady()
-	return d, nil
+	return nil
 }
 
 // openRegistry starts the embedded etcd, or finds the external one.
@@ -257,7 +272,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 
 // checkEtcdLimits refuses an external etcd that takes smaller transactions than the daemon sends.
 func (d *Daemon) checkEtcdLimits(ctx context.Context) error {
-	if d.server != nil {
+	if len(d.cfg.Etcd.Endpoints) == 0 {
 		return nil
 	}
 	err := d.client.CheckLimits(ctx, d.cfg.Root)

@@ -1,7 +1,6 @@
 package broker_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -17,7 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -25,11 +25,7 @@ import (
 // patience is how long a test waits for what should happen soon. It is shorter than
 // what would happen without the daemon's doing: a fetch that is answered after its
 // minute, a lease of registry.MaxTTL that runs out.
-const patience = 45 * time.Second
-
-// sessionTimeout keeps a daemon's session though the machine stands still for a while:
-// who wants it lost revokes its lease.
-const sessionTimeout = 30 * time.Second
+const patience = wait.Patience
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -38,33 +34,23 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func config(t testing.TB, dir string) broker.Config {
-	return broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", SessionTimeout: sessionTimeout, AutoCreateTopics: true,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(), NumPartitions: 2,
-		OffsetsCommitTimeout: sessionTimeout} // the disk, too, may stand still
+func config(t testing.TB) broker.Config {
+	cfg := daemontest.Config(t)
+	cfg.AutoCreateTopics, cfg.NumPartitions = true, 2
+	cfg.OffsetsTopicPartitions = 4 // the default 50 take most of a test's time and open files
+	return cfg
 }
 
-func start(t testing.TB, cfg broker.Config) *broker.Daemon {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	d, err := broker.Start(ctx, cfg)
-	must(t, err)
-	t.Cleanup(func() {
-		if err := d.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return d
+func configIn(t testing.TB, dir string) broker.Config {
+	cfg := config(t)
+	cfg.DataDir = dir
+	return cfg
 }
 
 func startError(t *testing.T, cfg broker.Config) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	d, err := broker.Start(ctx, cfg)
+	_, err := daemontest.TryStart(t, cfg)
 	if err == nil {
-		d.Close()
 		t.Fatal("the daemon started")
 	}
 	return err.Error()
@@ -86,19 +72,6 @@ func newClient(t *testing.T, d *broker.Daemon, opts ...kgo.Opt) *kgo.Client {
 	return k
 }
 
-func eventually(t testing.TB, missing func() string) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for what := missing(); what != ""; what = missing() {
-		if time.Now().After(deadline) {
-			t.Fatalf("after %s: %s", patience, what)
-		}
-		<-tick.C
-	}
-}
-
 func keys(t testing.TB, st registry.Store, prefix string) map[string]registry.KV {
 	t.Helper()
 	kvs, _, err := registry.List(t.Context(), st, prefix, 0)
@@ -114,12 +87,12 @@ func keys(t testing.TB, st registry.Store, prefix string) map[string]registry.KV
 // a daemon that stops takes its keys along at once.
 func TestDaemonServesAndLeaves(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir())) // its etcd outlives the daemon under test
+	outer := daemontest.Start(t, config(t)) // its etcd outlives the daemon under test
 	st := openStore(t, outer)
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.ID, cfg.Etcd, cfg.Root = 7, etcd.Options{Endpoints: outer.EtcdEndpoints()}, "/kc/prod"
 	for run := range 3 {
-		d := start(t, cfg)
+		d := daemontest.Start(t, cfg)
 		k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		must(t, k.ProduceSync(t.Context(), &kgo.Record{Partition: 1, Value: fmt.Append(nil, "v", run)}).FirstErr())
 		k.AddConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {1: kgo.NewOffset().AtStart()}})
@@ -135,7 +108,7 @@ func TestDaemonServesAndLeaves(t *testing.T) {
 		k.Close()
 		host, _, err := net.SplitHostPort(d.Address())
 		must(t, err)
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			all := keys(t, st, "/kc/prod/")
 			if kv := all["/kc/prod/brokers/topics/orders/7"]; string(kv.Value) != "2" || kv.Lease == 0 {
 				return fmt.Sprintf("count of partitions is %q, lease %x", kv.Value, kv.Lease)
@@ -162,11 +135,11 @@ func TestDaemonServesAndLeaves(t *testing.T) {
 // A daemon whose lease is taken away registers again and keeps serving meanwhile.
 func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if _, ok := keys(t, st, "/brokers/topics/")["/brokers/topics/t/1"]; !ok {
 			return "no count"
 		}
@@ -175,7 +148,7 @@ func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
 	before := keys(t, st, "/brokers/")["/brokers/ids/1"]
 	must(t, st.Revoke(t.Context(), before.Lease))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("b")).FirstErr())
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		all := keys(t, st, "/brokers/")
 		id, count := all["/brokers/ids/1"], all["/brokers/topics/t/1"]
 		if id.Lease == 0 || id.Lease == before.Lease || count.Lease != id.Lease {
@@ -188,7 +161,7 @@ func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
 // librdkafka forgets the brokers that Metadata omits. Without any, it may never connect again.
 func TestMetadataNamesADaemonWhenNoneIsRegistered(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 	metadata := func() *kmsg.MetadataResponse {
@@ -197,7 +170,7 @@ func TestMetadataNamesADaemonWhenNoneIsRegistered(t *testing.T) {
 		return res
 	}
 	st, want := openStore(t, d), metadata().Brokers
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		// The unreadable record keeps the daemon from registering again, unless it is quicker.
 		for _, op := range []registry.Op{registry.Delete("/brokers/ids/1"), registry.Put("/brokers/ids/1", []byte("unreadable"), 0)} {
 			_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{op}})
@@ -216,9 +189,9 @@ func TestMetadataNamesADaemonWhenNoneIsRegistered(t *testing.T) {
 
 func TestAutoCreationCanBeSwitchedOff(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.AutoCreateTopics = false
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	k := newClient(t, d)
 	req := kmsg.NewPtrMetadataRequest()
 	req.AllowAutoTopicCreation = true
@@ -235,8 +208,8 @@ func TestAutoCreationCanBeSwitchedOff(t *testing.T) {
 // Producer ids differ among daemons and over restarts.
 func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
-	cfg := config(t, t.TempDir())
+	outer := daemontest.Start(t, config(t))
+	cfg := config(t)
 	cfg.ID, cfg.Etcd = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}
 	seen := map[int64]bool{}
 	ask := func(d *broker.Daemon) {
@@ -251,7 +224,7 @@ func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
 		seen[res.ProducerID] = true
 	}
 	for range 3 {
-		d := start(t, cfg)
+		d := daemontest.Start(t, cfg)
 		ask(d)
 		ask(outer)
 		ask(d)
@@ -263,14 +236,14 @@ func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
 func TestStartErrors(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, config(t, dir))
+	d := daemontest.Start(t, configIn(t, dir))
 	taken := func(change func(*broker.Config)) broker.Config {
-		cfg := config(t, t.TempDir())
+		cfg := config(t)
 		change(&cfg)
 		return cfg
 	}
 	for want, cfg := range map[string]broker.Config{
-		"is in use by another daemon: stop it, or choose another --data-dir": config(t, dir),
+		"is in use by another daemon: stop it, or choose another --data-dir": configIn(t, dir),
 		"choose another --listen":               taken(func(c *broker.Config) { c.Listen = d.Address() }),
 		"is taken by " + d.Address():            taken(func(c *broker.Config) { c.Etcd.Endpoints = d.EtcdEndpoints() }),
 		"say with --advertise host:port":        taken(func(c *broker.Config) { c.Listen = "0.0.0.0:0" }),
@@ -280,7 +253,7 @@ func TestStartErrors(t *testing.T) {
 		"--broker-id -1":                        taken(func(c *broker.Config) { c.ID = -1 }),
 		"--session-timeout 1s: want 2s to 1m0s": taken(func(c *broker.Config) { c.SessionTimeout = time.Second }),
 		"start the daemon or etcd member at": taken(func(c *broker.Config) {
-			c.Etcd = etcd.Options{Endpoints: []string{"http://" + freeport.Must()}, DialTimeout: time.Second}
+			c.Etcd = etcd.Options{Endpoints: []string{"http://" + daemontest.Address(t)}, DialTimeout: time.Second}
 		}),
 	} {
 		if got := startError(t, cfg); !strings.Contains(got, want) {
@@ -291,11 +264,11 @@ func TestStartErrors(t *testing.T) {
 	}
 	// As root every directory can be written; what lies under a file cannot be made.
 	file := filepath.Join(dir, "muster.json", "below")
-	if got := startError(t, config(t, file)); !strings.Contains(got, "choose another --data-dir") {
+	if got := startError(t, configIn(t, file)); !strings.Contains(got, "choose another --data-dir") {
 		t.Error(got)
 	}
 	must(t, d.Close())
-	other := config(t, dir)
+	other := configIn(t, dir)
 	other.ID = 2
 	if got := startError(t, other); !strings.Contains(got, "belongs to broker 1: start with --broker-id 1") {
 		t.Error(got)
@@ -306,13 +279,13 @@ func TestStartErrors(t *testing.T) {
 // so that a backup can be restored there, and does not look at half of one.
 func TestRegistryThatLostItsKeys(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
+	outer := daemontest.Start(t, config(t))
 	st := openStore(t, outer)
 	root, err := registry.ParseRoot("/muster")
 	must(t, err)
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.ID, cfg.Etcd.Endpoints, cfg.Root = 7, outer.EtcdEndpoints(), root
-	must(t, start(t, cfg).Close())
+	must(t, daemontest.Start(t, cfg).Close())
 	var file strings.Builder
 	_, err = registry.Backup(t.Context(), st, root, &file)
 	must(t, err)
@@ -322,7 +295,7 @@ func TestRegistryThatLostItsKeys(t *testing.T) {
 		t.Error(got)
 	}
 	put(t, st, root.Restoring(), "half")
-	fresh := config(t, t.TempDir())
+	fresh := config(t)
 	fresh.ID, fresh.Etcd, fresh.Root = 8, cfg.Etcd, root
 	for _, c := range []broker.Config{cfg, fresh} {
 		if got := startError(t, c); !strings.Contains(got, "run muster registry restore again") {
@@ -333,18 +306,18 @@ func TestRegistryThatLostItsKeys(t *testing.T) {
 	must(t, err)
 	_, err = registry.Restore(t.Context(), st, root, strings.NewReader(file.String()))
 	must(t, err)
-	must(t, start(t, cfg).Close())
+	must(t, daemontest.Start(t, cfg).Close())
 }
 
 // A copy of a data directory does not take the place of the daemon that uses the
 // original, though it remembers its lease.
 func TestCopiedDataDirectory(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
+	outer := daemontest.Start(t, config(t))
 	st := openStore(t, outer)
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.ID, cfg.Etcd.Endpoints = 7, outer.EtcdEndpoints()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	before := keys(t, st, "/brokers/ids/7")["/brokers/ids/7"]
 	other := cfg
 	other.DataDir = filepath.Join(t.TempDir(), "copy")

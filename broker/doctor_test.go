@@ -12,6 +12,8 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func TestDoctorFindsUnusableLogs(t *testing.T) {
@@ -27,7 +29,7 @@ func TestDoctorFindsUnusableLogs(t *testing.T) {
 		}
 		return nil
 	}}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "orders", 3, cfg.ID)
 	create(t, st, "__consumer_offsets", 3, cfg.ID)
@@ -36,7 +38,7 @@ func TestDoctorFindsUnusableLogs(t *testing.T) {
 	broken.Store(true)
 	k.Produce(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("refused")}, nil)
 	doctor := inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		r, err := doctor.Examine(t.Context())
 		must(t, err)
 		got := fmt.Sprintln(r.Healthy)

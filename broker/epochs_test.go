@@ -15,7 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,7 +46,7 @@ func readUntil(t *testing.T, k *kgo.Client, value string) (_ *kgo.Record, resetT
 func awaitEpoch(t *testing.T, st registry.Store, topic string, epoch int32) {
 	t.Helper()
 	key := registry.Root("").PartitionState(topic, 0)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if state := string(keys(t, st, key)[key].Value); !strings.Contains(state, fmt.Sprintf(`"leader_epoch":%d,`, epoch)) {
 			return fmt.Sprintf("%s is %s, want epoch %d", key, state, epoch)
 		}
@@ -71,9 +72,9 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		"emptied":    {"1", "*", 0, 1, 0},
 		"removed":    {"1", ".", 0, 1, 0},
 	}
-	cfg := config(t, t.TempDir())
-	cfg.Listen = freeport.Must()
-	d := start(t, cfg)
+	cfg := config(t)
+	cfg.Listen = daemontest.Address(t)
+	d := daemontest.Start(t, cfg)
 	k := producer(t, d, kgo.ProducerLinger(0))
 	readers := map[string]*kgo.Client{}
 	for topic, c := range cases {
@@ -100,7 +101,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		}
 	}
 
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	st, k := openStore(t, d), producer(t, d, kgo.ProducerLinger(0))
 	shown, err := kadm.NewClient(k).ListTopics(t.Context())
 	must(t, err)
@@ -121,9 +122,9 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 func TestFailedSyncBeginsALeaderEpoch(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.FS = disk.fs()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	withSettings(t, d, "orders", map[string]string{"flush.messages": "1000"})
 	k := producer(t, d, kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 	reader := newClient(t, d, kgo.ConsumeTopics("orders"))

@@ -17,13 +17,15 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
 func TestStartRefusesLowLimitsOfEtcd(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.MaxTxnOps, c.MaxRequestBytes = 64, 1<<20 })}
 	if text := startError(t, cfg); !strings.Contains(text, "--max-txn-ops=128") || !strings.Contains(text, "--max-request-bytes=1572864") {
 		t.Errorf("the error names not both flags: %s", text)
@@ -57,12 +59,12 @@ func TestLimitsOfEtcdAreLoweredUnderADaemon(t *testing.T) {
 		}
 		return handle(ctx, req)
 	}
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.OffsetMetadataMaxBytes = 8000
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) {
 		c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(limit)}
 	})}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st, s := openStore(t, d), dial(t, d)
 	create(t, st, "t", 40, 9)
 	shown(t, d, "t")
@@ -73,7 +75,7 @@ func TestLimitsOfEtcdAreLoweredUnderADaemon(t *testing.T) {
 
 	commit := func(version int16, group string, want int16, list ...at) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			for name, code := range s.commit(version, group, list...) {
 				if code != want {
 					return fmt.Sprintf("group %s gets error %d for %s, want %d", group, code, name, want)

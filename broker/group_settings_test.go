@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,7 +33,7 @@ func unset(name string) settingChange {
 }
 
 func wideGroupBounds(t *testing.T) broker.Config {
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.GroupConsumerMinSessionTimeout, cfg.GroupConsumerMinHeartbeatInterval, cfg.GroupConsumerAssignmentInterval = time.Second, 100*time.Millisecond, -1
 	onePromptCoordinator(&cfg)
 	return cfg
@@ -72,7 +74,7 @@ func (a requester) configuredGroups() (names []string) {
 
 func TestGroupSettingsByRequest(t *testing.T) {
 	t.Parallel()
-	d := start(t, wideGroupBounds(t))
+	d := daemontest.Start(t, wideGroupBounds(t))
 	st := openStore(t, d)
 	for name, test := range map[string]func(*testing.T, requester, registry.Store){
 		"alter": alterGroupSettings, "describe": describeGroupSettings, "other settings": keepOtherGroupSettings, "names": groupSettingsNames,
@@ -211,7 +213,7 @@ func toldInterval(s *socket, group string) int32 {
 
 func TestGroupSettingsReachTheCoordinator(t *testing.T) {
 	t.Parallel()
-	d := start(t, wideGroupBounds(t))
+	d := daemontest.Start(t, wideGroupBounds(t))
 	st, here := openStore(t, d), requests(t, d)
 	here.alterGroup("g", setTo(heartbeatSetting, "700"))
 	coordinated(t, d, "g")
@@ -226,13 +228,13 @@ func TestGroupSettingsReachTheCoordinator(t *testing.T) {
 
 	cfg := wideGroupBounds(t)
 	cfg.ID, cfg.Etcd.Endpoints = 2, d.EtcdEndpoints()
-	there := requests(t, start(t, cfg))
+	there := requests(t, daemontest.Start(t, cfg))
 	if got := there.configuredGroups(); !slices.Equal(got, []string{"g"}) {
 		t.Errorf("a daemon that starts later lists %q", got)
 	}
 	becomes := func(want int32) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if got := toldInterval(s, "g"); got != want {
 				return fmt.Sprintf("the interval is %d, want %d", got, want)
 			}
@@ -251,7 +253,7 @@ func TestGroupSettingsReachTheCoordinator(t *testing.T) {
 // Commits to the registry compare the revision of the key that a change of settings rewrites.
 func TestDualCommitOutlastsGroupSettings(t *testing.T) {
 	t.Parallel()
-	d := start(t, wideGroupBounds(t))
+	d := daemontest.Start(t, wideGroupBounds(t))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -21,7 +22,7 @@ import (
 // next ordinary client.
 func TestDaemonBearsMutatedRequests(t *testing.T) {
 	const frames, clients = 5000, 8
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("orders"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("before")).FirstErr())
 	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(t.Context(), k)

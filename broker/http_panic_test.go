@@ -10,13 +10,15 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
 )
 
 func TestPanicOfThePageIsLoggedAndCounted(t *testing.T) {
 	t.Parallel()
-	var log lockedBuffer
-	d := start(t, withHTTP(t, func(c *broker.Config) {
+	var log locked.Buffer
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
 		c.Page, c.Logger = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(contain.Drill) }), slog.New(slog.NewTextHandler(&log, nil))
 	}))
 	if status, _ := get(t, d.HTTPAddress(), "/", ""); status != 0 || !strings.Contains(log.String(), "http_panic_test.go") {
@@ -28,7 +30,7 @@ func TestPanicOfThePageIsLoggedAndCounted(t *testing.T) {
 func TestScrapeAfterADualCommitOfANameThatIsNoText(t *testing.T) {
 	t.Parallel()
 	const group = "\xff"
-	d := start(t, withHTTP(t))
+	d := daemontest.Start(t, withHTTP(t))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 	put(t, openStore(t, d), registry.Root("").GroupConfig(group), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)

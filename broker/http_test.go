@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,14 +19,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
 
 func withHTTP(t *testing.T, change ...func(*broker.Config)) broker.Config {
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.HTTP = "127.0.0.1:0"
 	for _, c := range change {
 		c(&cfg)
@@ -57,7 +58,7 @@ func get(t *testing.T, address, path, accept string) (status int, body string) {
 // probed waits until a probe answers with a status and says something.
 func probed(t *testing.T, address, path string, status int, says string) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got, body := get(t, address, path, ""); got != status || !strings.Contains(body, says) {
 			return fmt.Sprintf("%s: %d %q, want %d with %q", path, got, body, status, says)
 		}
@@ -68,10 +69,20 @@ func probed(t *testing.T, address, path string, status int, says string) {
 // sample reads one value; NaN is no value that we have, so ok is enough.
 func sample(t *testing.T, address, series string) (value float64, ok bool) {
 	t.Helper()
+	return sampleIn(t, scrapeMetrics(t, address), series)
+}
+
+func scrapeMetrics(t *testing.T, address string) string {
+	t.Helper()
 	status, body := get(t, address, "/metrics", "")
 	if status != http.StatusOK {
 		t.Fatalf("/metrics: %d %s", status, body)
 	}
+	return body
+}
+
+func sampleIn(t *testing.T, body, series string) (value float64, ok bool) {
+	t.Helper()
 	for line := range strings.Lines(body) {
 		if rest, found := strings.CutPrefix(line, series+" "); found {
 			value, err := strconv.ParseFloat(strings.TrimSpace(rest), 64)
@@ -85,9 +96,10 @@ func sample(t *testing.T, address, series string) (value float64, ok bool) {
 // showing waits until a daemon shows all of these values at once.
 func showing(t *testing.T, address string, want map[string]float64) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
+		body := scrapeMetrics(t, address)
 		for series, value := range want {
-			if got, ok := sample(t, address, series); got != value || !ok {
+			if got, ok := sampleIn(t, body, series); got != value || !ok {
 				return fmt.Sprintf("%s is %v, want %v", series, got, value)
 			}
 		}
@@ -96,7 +108,7 @@ func showing(t *testing.T, address string, want map[string]float64) {
 }
 
 func TestProbes(t *testing.T) {
-	d := start(t, withHTTP(t))
+	d := daemontest.Start(t, withHTTP(t))
 	at := d.HTTPAddress()
 	for path, want := range map[string]string{
 		"/":                "muster broker 1: /metrics /healthz /readyz\n",
@@ -134,7 +146,7 @@ func TestProbes(t *testing.T) {
 	if _, body := get(t, at, "/metrics", ""); !strings.Contains(body, "\netcd_server_has_leader 1\n") {
 		t.Error("metrics of the embedded etcd are missing")
 	}
-	plain := start(t, withHTTP(t, func(c *broker.Config) {
+	plain := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
 		c.HTTP, c.ID, c.Etcd.Endpoints = "", 2, d.EtcdEndpoints()
 	}))
 	if got := plain.HTTPAddress(); got != "" {
@@ -148,28 +160,10 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// lockedBuffer is a log that can be read while it is written.
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  strings.Builder
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
 // The log says that the page is open to the network, and where the start went.
 func TestStartIsLogged(t *testing.T) {
-	var log lockedBuffer
-	d := start(t, withHTTP(t, func(c *broker.Config) {
+	var log locked.Buffer
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
 		c.HTTP, c.Logger = "0.0.0.0:0", slog.New(slog.NewTextHandler(&log, nil))
 	}))
 	for _, want := range []string{"to the network", "msg=ready", " took=", " etcd=", " topics="} {
@@ -187,13 +181,13 @@ func TestStartIsLogged(t *testing.T) {
 // A lease revoked by hand is made up for at once; a daemon whose record another has
 // taken is not ready until that is gone. Neither is a reason to restart it.
 func TestReadinessFollowsTheRegistration(t *testing.T) {
-	d := start(t, withHTTP(t))
+	d := daemontest.Start(t, withHTTP(t))
 	at, st := d.HTTPAddress(), openStore(t, d)
 	if n, ok := sample(t, at, `muster_sessions_lost_total{reason="lease_gone"}`); n != 0 || !ok {
 		t.Errorf("%v losses before the first", n)
 	}
 	must(t, st.Revoke(t.Context(), keys(t, st, "/brokers/ids/")["/brokers/ids/1"].Lease))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, _ := sample(t, at, `muster_registrations_total{outcome="registered"}`); n != 2 {
 			return fmt.Sprintf("registered %v times", n)
 		}
@@ -212,7 +206,7 @@ func TestReadinessFollowsTheRegistration(t *testing.T) {
 		t.Error("muster_ready is", n)
 	}
 	probed(t, at, "/healthz", http.StatusOK, "healthy")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, _ := sample(t, at, `muster_registrations_total{outcome="held"}`); n != 1 {
 			return fmt.Sprintf("%v times held by another", n)
 		}
@@ -224,7 +218,7 @@ func TestReadinessFollowsTheRegistration(t *testing.T) {
 		`muster_sessions_lost_total{reason="lease_gone"}`:        1,
 		`muster_sessions_lost_total{reason="abandoned"}`:         1,
 		`muster_registrations_total{outcome="registered"}`:       3,
-		`muster_session_ttl_seconds`:                             sessionTimeout.Seconds(),
+		`muster_session_ttl_seconds`:                             daemontest.Timeout.Seconds(),
 		`muster_ready`:                                           1,
 		`muster_store_calls_total{call="grant",result="ok"}`:     3,
 		`muster_sessions_lost_total{reason="deadline"}`:          0,
@@ -233,7 +227,7 @@ func TestReadinessFollowsTheRegistration(t *testing.T) {
 		`muster_brokers`:                                         1,
 		`muster_store_call_duration_seconds_count{call="grant"}`: 3,
 	})
-	if n, _ := sample(t, at, "muster_session_remaining_seconds"); n <= 0 || n > sessionTimeout.Seconds() {
+	if n, _ := sample(t, at, "muster_session_remaining_seconds"); n <= 0 || n > daemontest.Timeout.Seconds() {
 		t.Errorf("session has %v s left", n)
 	}
 }
@@ -242,8 +236,8 @@ func TestReadinessFollowsTheRegistration(t *testing.T) {
 // healthy as before; while it stops it says that.
 func TestReadinessWithoutEtcd(t *testing.T) {
 	soak.Only(t, "waits for a real lease")
-	outer := start(t, config(t, t.TempDir()))
-	d := start(t, withHTTP(t, func(c *broker.Config) {
+	outer := daemontest.Start(t, config(t))
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
 		c.ID, c.Etcd, c.SessionTimeout = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}, 12*time.Second
 	}))
 	at := d.HTTPAddress()
@@ -261,7 +255,7 @@ func TestReadinessWithoutEtcd(t *testing.T) {
 	if status, body := get(t, at, "/healthz", ""); status != http.StatusOK {
 		t.Errorf("/healthz: %d %s", status, body)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, _ := sample(t, at, `muster_registrations_total{outcome="failed"}`); n == 0 {
 			return "no failed registration"
 		}
@@ -269,7 +263,7 @@ func TestReadinessWithoutEtcd(t *testing.T) {
 	})
 	closed := make(chan error, 1)
 	go func() { closed <- d.Close() }() // it tries in vain to take its keys along
-	eventually(t, func() string {       // one after the other, for it does not try for long
+	wait.For(t, func() string {         // one after the other, for it does not try for long
 		if status, body := get(t, at, "/readyz", ""); status != http.StatusServiceUnavailable || !strings.Contains(body, "not ready: phase: stopping") {
 			return fmt.Sprintf("/readyz: %d %s", status, body)
 		}
@@ -290,7 +284,7 @@ func TestReadinessWhileStarting(t *testing.T) {
 	must(t, err)
 	defer silent.Close()
 	cfg := withHTTP(t, func(c *broker.Config) {
-		c.HTTP = freeport.Must()
+		c.HTTP = daemontest.Address(t)
 		c.Etcd = etcd.Options{Endpoints: []string{"http://" + silent.Addr().String()}, DialTimeout: patience}
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -316,7 +310,7 @@ func TestReadinessWhileStarting(t *testing.T) {
 // whose series appear only with an event needs that event here, or the manual will lack it.
 func scrapeOfAllMetrics(t *testing.T) string {
 	t.Helper()
-	d := start(t, withHTTP(t, listenForZooKeeper))
+	d := daemontest.Start(t, withHTTP(t, listenForZooKeeper(t)))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 	askInVain(t, k)
@@ -337,7 +331,7 @@ func scrapeOfAllMetrics(t *testing.T) string {
 	coordinated(t, d, "both")
 	settled(t, d, "both")
 	dial(t, d).commit(0, "both", at{topic: "t"})
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		for series, want := range map[string]float64{`muster_group_members{group="g"}`: 1, `muster_group_partitions_ownerless{group="g"}`: 2,
 			`muster_cluster_trouble{broker="9",kind="daemon_down"}`: 1, `muster_group_trouble{group="typo",kind="missing_topic"}`: 1,
 			`muster_group_partitions_stalled{group="idle",topic="t"}`: 0,
@@ -372,7 +366,7 @@ func askInVain(t *testing.T, k *kgo.Client) {
 
 // What clients do is counted by key, version and result.
 func TestRequestsAreCounted(t *testing.T) {
-	d := start(t, withHTTP(t))
+	d := daemontest.Start(t, withHTTP(t))
 	at := d.HTTPAddress()
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -403,7 +397,7 @@ func TestRequestsAreCounted(t *testing.T) {
 		`muster_wire_requests_total\{api="Produce",result="ok",version="\d+"\} 3\n`,
 		`muster_wire_requests_total\{api="Metadata",result="error",version="\d+"\} [1-9]`,
 	} {
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if _, page := get(t, at, "/metrics", ""); !regexp.MustCompile(counted).MatchString(page) {
 				return "nothing is " + counted
 			}
@@ -414,14 +408,14 @@ func TestRequestsAreCounted(t *testing.T) {
 	if logged, _ := sample(t, at, `muster_log_size_bytes{partition="1",topic="t"}`); bytes < 3000 || bytes != logged {
 		t.Errorf("%v bytes appended, %v in the log", bytes, logged)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if received, _ := sample(t, at, `muster_wire_received_bytes_total{api="Produce"}`); received <= bytes {
 			return fmt.Sprintf("%v bytes received, %v appended", received, bytes)
 		}
 		return ""
 	})
 	k.Close()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, ok := sample(t, at, "muster_wire_connections"); n != 1 || !ok {
 			return fmt.Sprintf("%v connections, want only that of the daemon's observer", n)
 		}

@@ -1,47 +1,28 @@
 package broker_test
 
 import (
-	"context"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
 // startMembers starts daemons whose embedded etcds form one cluster, and returns the first.
 func startMembers(t *testing.T, n int) *broker.Daemon {
-	configs, daemons := make([]broker.Config, n), make([]*broker.Daemon, n)
+	configs := make([]broker.Config, n)
 	var initial []string
 	for i := range configs {
-		configs[i] = config(t, t.TempDir())
+		configs[i] = config(t)
 		configs[i].ID, configs[i].EtcdName = int32(i+1), fmt.Sprint("m", i)
 		initial = append(initial, configs[i].EtcdName+"="+configs[i].EtcdListenPeer)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i, cfg := range configs {
-		cfg.EtcdInitialCluster = strings.Join(initial, ",")
-		wg.Go(func() {
-			var err error
-			if daemons[i], err = broker.Start(ctx, cfg); err != nil {
-				t.Error(err)
-			}
-		})
+	for i := range configs {
+		configs[i].EtcdInitialCluster = strings.Join(initial, ",")
 	}
-	if wg.Wait(); t.Failed() {
-		t.FailNow()
-	}
-	t.Cleanup(func() {
-		for _, d := range daemons {
-			wg.Go(func() { _ = d.Close() }) // the last ones have no quorum
-		}
-		wg.Wait()
-	})
-	return daemons[0]
+	return daemontest.StartAll(t, configs)[0]
 }
 
 func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
@@ -51,13 +32,13 @@ func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 		inEtcd bool
 		start  func(*testing.T) *broker.Daemon
 	}{
-		{"one member", false, func(t *testing.T) *broker.Daemon { return start(t, config(t, t.TempDir())) }},
+		{"one member", false, func(t *testing.T) *broker.Daemon { return daemontest.Start(t, config(t)) }},
 		{"two members", false, func(t *testing.T) *broker.Daemon { return startMembers(t, 2) }},
 		{"three members", true, func(t *testing.T) *broker.Daemon { return startMembers(t, 3) }},
 		{"external, one daemon", false, func(t *testing.T) *broker.Daemon {
-			cfg := config(t, t.TempDir())
-			cfg.Etcd.Endpoints = start(t, elsewhere(t)).EtcdEndpoints()
-			return start(t, cfg)
+			cfg := config(t)
+			cfg.Etcd.Endpoints = daemontest.Start(t, elsewhere(t)).EtcdEndpoints()
+			return daemontest.Start(t, cfg)
 		}},
 		{"external, two daemons", true, func(t *testing.T) *broker.Daemon {
 			c := startThree(t)

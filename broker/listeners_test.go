@@ -27,6 +27,9 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
@@ -37,18 +40,18 @@ type everyListener struct {
 	t         *testing.T
 	authority certs.Certificate
 	editor    *access.Editor
-	log       logged
+	log       locked.Buffer
 }
 
 func startEveryListener(t *testing.T) *everyListener {
 	d := &everyListener{t: t, authority: certs.New(t, "authority")}
-	cfg, own := withHTTP(t, listenForZooKeeper), d.authority.Issue(t, "daemon", nil)
+	cfg, own := withHTTP(t, listenForZooKeeper(t)), d.authority.Issue(t, "daemon", nil)
 	for _, protocol := range strings.Fields("plaintext ssl mtls sasl_plaintext sasl_ssl") {
 		cfg.Listeners = append(cfg.Listeners, protocol+"="+protocol+"://127.0.0.1:0")
 	}
 	cfg.TLSCert, cfg.TLSKey, cfg.TLSCACert, cfg.ACLs = own.Cert, own.Key, d.authority.Cert, "enforce"
 	cfg.Logger = slog.New(slog.NewTextHandler(&d.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	d.Daemon = start(t, cfg)
+	d.Daemon = daemontest.Start(t, cfg)
 	d.editor = d.AccessEditor()
 	must(t, d.editor.ChangeUser(t.Context(), "alice", func(u *access.User, _ bool) (bool, error) { return true, u.SetPassword("alice's secret") }))
 	return d
@@ -140,7 +143,7 @@ func TestFailedLoginsAreCountedAndLoggedWithoutSecrets(t *testing.T) {
 		}
 		s.nc.Close()
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		for listener, want := range map[string]float64{"SASL_SSL": 2, "MTLS": 5} {
 			if n, _ := sample(t, d.HTTPAddress(), `muster_logins_total{listener="`+listener+`",result="failed"}`); n != want {
 				return fmt.Sprintf("%v failed logins on %s, want %v", n, listener, want)
@@ -148,7 +151,7 @@ func TestFailedLoginsAreCountedAndLoggedWithoutSecrets(t *testing.T) {
 		}
 		return ""
 	})
-	if !d.log.has(`principal=User:alice address=127.0.0.1 error="wrong password"`) || d.log.has("secret") {
+	if !d.log.Contains(`principal=User:alice address=127.0.0.1 error="wrong password"`) || d.log.Contains("secret") {
 		t.Error("the log lacks the failed login, or has a password")
 	}
 }
@@ -194,7 +197,7 @@ func TestRevocationClosesConnections(t *testing.T) {
 		own.groups()
 		must(t, replace())
 		awaitClose(t, own.nc)
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if next := d.editor.Table.Key(); next == nil || next.Equal(key) {
 				return "no new key"
 			}
@@ -236,7 +239,7 @@ func TestZooKeeperWritesNeedTheGroupsReadRight(t *testing.T) {
 	zk.Must(zktest.GetData(offset, false))
 	zk.Want(noNode, zktest.GetData(access.KeyPath(""), false))
 	zk.Want(noAuth, zktest.Mkdir("/coordination"))
-	if !d.log.has(`principal=User:old address=127.0.0.1 operation=read resource_type=group resource="a b"`) {
+	if !d.log.Contains(`principal=User:old address=127.0.0.1 operation=read resource_type=group resource="a b"`) {
 		t.Error("the refusal is not logged")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -12,13 +13,13 @@ import (
 // back like any other.
 func TestLogsOfTheLongestNames(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
+	outer := daemontest.Start(t, config(t))
 	st := openStore(t, outer)
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = 7, outer.EtcdEndpoints(), false
 	name := strings.Repeat("n", registry.MaxTopicName)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, st, name, 2, 7)
 	k := producer(t, d)
 	produce(t, k, name, 0, "a")
@@ -46,7 +47,7 @@ func TestLogsOfTheLongestNames(t *testing.T) {
 	}
 	must(t, d.Close())
 	remove() // while it is down
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	without(t, dir, "logs", "n")
 	back()
 	k = producer(t, d)

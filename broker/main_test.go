@@ -9,7 +9,8 @@ import (
 
 func TestMain(m *testing.M) {
 	if !race.Enabled {
-		soak.SetParallel(4)
+		soak.SetParallel(6) // a cluster takes about 100 of the 1,024 files that may be open
+		soak.CollectLess()
 	}
 	m.Run()
 }

@@ -19,6 +19,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -58,39 +60,20 @@ func (l *peerLinks) add(t *testing.T, listen string) {
 }
 
 func startBehindLinks(t *testing.T) (*peerLinks, []*broker.Daemon) {
-	links, daemons := &peerLinks{}, make([]*broker.Daemon, 3)
+	links := &peerLinks{}
 	links.mend()
 	var configs []broker.Config
 	var members []string
-	for i := range daemons {
-		cfg := config(t, t.TempDir())
+	for i := range 3 {
+		cfg := config(t)
 		cfg.ID, cfg.EtcdName = int32(i+1), fmt.Sprint("member-", i)
 		links.add(t, cfg.EtcdListenPeer)
 		configs, members = append(configs, cfg), append(members, cfg.EtcdName+"="+links.urls[i])
 	}
-	errs := make([]error, len(daemons))
-	var work sync.WaitGroup
-	for i, cfg := range configs {
-		cfg.EtcdInitialCluster = strings.Join(members, ",")
-		work.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
-			daemons[i], errs[i] = broker.Start(ctx, cfg)
-		})
+	for i := range configs {
+		configs[i].EtcdInitialCluster = strings.Join(members, ",")
 	}
-	work.Wait()
-	t.Cleanup(func() {
-		for _, d := range daemons {
-			if d != nil {
-				work.Go(func() { d.Close() })
-			}
-		}
-		work.Wait()
-	})
-	for _, err := range errs {
-		must(t, err)
-	}
-	return links, daemons
+	return links, daemontest.StartAll(t, configs)
 }
 
 // The daemon's session and view go on through another member, but its roster reads its own.
@@ -107,14 +90,14 @@ func TestDaemonWhoseMemberIsBehind(t *testing.T) {
 	dial(t, d).wantCode(list, nil)
 
 	links.cut()
-	eventually(t, func() string { // perhaps after an election
+	wait.For(t, func() string { // perhaps after an election
 		if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/other", nil, 0)}}); err != nil {
 			return err.Error()
 		}
 		return ""
 	})
 	registerOwner(t, st, "g", "a:1")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		ready, checks := d.Ready()
 		if ready || !slices.ContainsFunc(checks, func(c broker.Check) bool { return c.Name == "member" && !c.OK }) {
 			return fmt.Sprintf("ready: %v, %+v", ready, checks)
@@ -140,7 +123,7 @@ func TestDaemonWhoseMemberIsBehind(t *testing.T) {
 	work.Wait()
 
 	links.mend()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if ready, checks := d.Ready(); !ready {
 			return fmt.Sprintf("%+v", checks)
 		}

@@ -7,6 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,7 +30,7 @@ func TestLargeGroupRecord(t *testing.T) {
 	s.wantCode(rejoin(), kerr.UnknownServerError)
 	_, err := registry.AlterTopicConfig(t.Context(), st, "", "__consumer_offsets", map[string]string{"max.message.bytes": "8388608"}, nil)
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if code := s.ask(rejoin()).(*kmsg.SyncGroupResponse).ErrorCode; code != 0 {
 			return fmt.Sprint("SyncGroup got error ", code)
 		}
@@ -36,7 +38,7 @@ func TestLargeGroupRecord(t *testing.T) {
 	})
 	s.nc.Close()
 	must(t, d.Close())
-	s = dial(t, start(t, cfg))
+	s = dial(t, daemontest.Start(t, cfg))
 	settled(t, s.d, join.Group)
 	s.wantCode(m.heartbeat(), nil)
 }

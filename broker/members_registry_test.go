@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -108,7 +109,7 @@ func TestRegistryGroupsAreListedOnceInACluster(t *testing.T) {
 		id := coordinated(t, c.live[1], name)
 		want[id] = append(want[id], name)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		for i, s := range sockets {
 			if got := s.groups(); !slices.Equal(got, want[int32(i+1)]) {
 				return fmt.Sprintf("broker %d lists %v, want %v", i+1, got, want)
@@ -128,7 +129,7 @@ func TestRegistryMembersFollowAConsumerGroup(t *testing.T) {
 	s.wantCode(join, nil)
 	s.wantCode(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: "a", MemberEpoch: -1}, nil)
 	s.wantCode(describe, nil)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if key, _, err := registry.GetKey(t.Context(), st, registry.Root("").Group("g").Protocol()); key != nil || err != nil {
 			return "the protocol key is still there"
 		}

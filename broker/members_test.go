@@ -11,6 +11,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // onePromptCoordinator puts all groups into one partition, and lets them form at once.
@@ -76,7 +78,7 @@ func (s *socket) parkJoin(group string) <-chan error {
 		}
 		result <- err
 	}()
-	eventually(s.t, func() string {
+	wait.For(s.t, func() string {
 		if g := s.describe(5, group); len(g.Members) != 2 {
 			return fmt.Sprintf("%+v", g)
 		}
@@ -100,7 +102,7 @@ func TestClassicGroupOutlivesItsDaemon(t *testing.T) {
 		t.Errorf("the parked join got %v", err)
 	}
 
-	s = dial(t, start(t, cfg))
+	s = dial(t, daemontest.Start(t, cfg))
 	settled(t, s.d, "g")
 	if after := s.describe(5, "g"); after.State != "Stable" || !reflect.DeepEqual(after, before) {
 		t.Errorf("got %+v, want %+v", after, before)
@@ -126,14 +128,14 @@ func TestOffsetsExpireByStateAndSubscription(t *testing.T) {
 	for _, m := range append(kept, stable) {
 		s.wantCode(m.commit(at{topic: "t", offset: 1}, at{topic: "u", offset: 2}), nil)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got, _ := s.fetch(8, "stable"); len(got) != 1 || got["t-0"].offset != 1 {
 			return fmt.Sprintf("the stable group has %v, want only the subscribed topic", got)
 		}
 		return ""
 	})
 	s.wantCode(&kmsg.LeaveGroupRequest{Group: "stable", MemberID: stable.id}, nil)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got, _ := s.fetch(8, "stable"); len(got) > 0 || s.describe(5, "stable").State != "Dead" {
 			return fmt.Sprintf("the empty group still exists, with %v", got)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -30,7 +31,7 @@ func (g *movingGroup) kafkaMember(id string) *kafkaMember {
 // await sends heartbeats until it is told those partitions. The next one reports them.
 func (c *kafkaMember) await(want ...int32) {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		resp := c.ask(c.req).(*kmsg.ConsumerGroupHeartbeatResponse)
 		if resp.ErrorCode != 0 {
 			return *resp.ErrorMessage
@@ -65,7 +66,7 @@ func (c *kafkaMember) refused(cause string) {
 // awaitKeys waits until the group has exactly those keys of members and offsets.
 func (g *movingGroup) awaitKeys(want string) {
 	g.t.Helper()
-	eventually(g.t, func() string {
+	wait.For(g.t, func() string {
 		kvs, _, err := registry.List(g.t.Context(), g.st, "/consumers/g/", 0)
 		var got []string
 		for _, kv := range kvs {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 // BenchmarkOffsetCommit is the commits per second that are acknowledged, each connection
@@ -16,7 +17,7 @@ import (
 //
 //	go test ./broker -run '^$' -bench BenchmarkOffsetCommit -benchtime 3s
 func BenchmarkOffsetCommit(b *testing.B) {
-	d := start(b, config(b, b.TempDir()))
+	d := daemontest.Start(b, config(b))
 	create(b, openStore(b, d), "bench", 100, 1)
 	shown(b, d, "bench")
 	for _, c := range []struct {

@@ -20,15 +20,15 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
-// few makes few coordinators, so that tests start fast.
+// few is config, which has few coordinators, with changes.
 func few(t testing.TB, change ...func(*broker.Config)) broker.Config {
-	cfg := config(t, t.TempDir())
-	cfg.OffsetsTopicPartitions = 4
+	cfg := config(t)
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -38,7 +38,7 @@ func few(t testing.TB, change ...func(*broker.Config)) broker.Config {
 // coordinating starts a daemon that has loaded the offsets of group g, with topics.
 func coordinating(t testing.TB, cfg broker.Config, topics map[string]int32) (*broker.Daemon, registry.Store, *socket) {
 	t.Helper()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	for name, partitions := range topics {
 		create(t, st, name, partitions, cfg.ID)
@@ -59,7 +59,7 @@ type stopped struct {
 // stop has a daemon make the topic of offsets, and stops it.
 func stop(t testing.TB, cfg broker.Config, topics map[string]int32) *stopped {
 	t.Helper()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	for name, partitions := range topics {
 		create(t, st, name, partitions, cfg.ID)
@@ -124,7 +124,7 @@ func TestCase16CommitTimes(t *testing.T) {
 	s.ask(req)
 	all := []at{{topic: "t"}, {topic: "t", number: 1}, {topic: "t", number: 2}, {topic: "t", number: 3}}
 	for _, gone := range []string{"t-0", "t-3"} {
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			got, _ := s.fetch(1, "g", all...)
 			if got[gone] != (value{-1, "", 0}) {
 				return fmt.Sprintf("%s is %+v", gone, got[gone])
@@ -155,10 +155,10 @@ func TestCase18NoExpiry(t *testing.T) {
 	data.write("g", offsets.Record{Key: key, Value: v1}, offsets.Record{
 		Key:   offsets.AppendKey(nil, offsets.Key{Group: "canary", Topic: "orders"}),
 		Value: offsets.AppendValue(nil, offsets.Value{Offset: 1, Timestamp: committed - 24*3600*1000, Expiry: offsets.NoExpiry})})
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	settled(t, d, "g")
 	s := dial(t, d)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		got, _ := s.fetch(2, "canary")
 		if len(got) > 0 {
 			return "not swept yet"
@@ -178,7 +178,7 @@ func TestCase20DeletedTopic(t *testing.T) {
 	kept.RetentionTimeMillis = 3600_000
 	s.ask(kept)
 	deleteTopic(t, st, "orders")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if code := s.commit(7, "g", at{topic: "orders", offset: 7000})["orders-0"]; code != 3 {
 			return fmt.Sprintf("commit for the deleted topic: %d", code)
 		}
@@ -187,7 +187,7 @@ func TestCase20DeletedTopic(t *testing.T) {
 	same(t, "mixed commit", s.commit(7, "g", at{topic: "orders", offset: 7001}, at{topic: "pay", offset: 6}), map[string]int16{"orders-0": 3, "pay-0": 0})
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		got, _ := s.fetch(7, "g", at{topic: "orders"}, at{topic: "orders", number: 1}, at{topic: "pay"})
 		if got["orders-1"].offset != -1 {
 			return "the offset without a topic id is still there"
@@ -389,7 +389,7 @@ func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
 		}
 	}
 	data.write("g", records...)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	settled(t, d, "golden")
 	s := dial(t, d)
 	var all []recording
@@ -422,7 +422,7 @@ func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
 // said by a daemon that has just started and knows nothing yet.
 func TestNothingIsNoneDuringALoad(t *testing.T) {
 	t.Parallel()
-	cfg := few(t, func(c *broker.Config) { c.Listen, c.OffsetsTopicPartitions = freeport.Must(), 1 })
+	cfg := few(t, func(c *broker.Config) { c.Listen, c.OffsetsTopicPartitions = daemontest.Address(t), 1 })
 	data := stop(t, cfg, map[string]int32{"orders": 1})
 	var records []offsets.Record
 	for i := range 200_000 {
@@ -452,7 +452,7 @@ func TestNothingIsNoneDuringALoad(t *testing.T) {
 			}
 		}()
 		<-began
-		d := start(t, cfg)
+		d := daemontest.Start(t, cfg)
 		for v := range answers {
 			seen[v.code]++
 			switch {
@@ -507,7 +507,7 @@ func TestF24MembersKeepOffsets(t *testing.T) {
 	}
 	gone := func(group, which string) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			got, _ := s.fetch(2, group)
 			if _, there := got[which]; there {
 				return fmt.Sprintf("%s of group %s is still there", which, group)
@@ -540,7 +540,7 @@ func TestF34AnotherNumberOfPartitions(t *testing.T) {
 	}
 	must(t, d.Close())
 	cfg.OffsetsTopicPartitions = 7
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	s = dial(t, d)
 	for i, group := range groups {
 		settled(t, d, group)
@@ -553,7 +553,7 @@ func TestF34AnotherNumberOfPartitions(t *testing.T) {
 // a deleted one.
 func TestAdoptedTopicKeepsItsOffsets(t *testing.T) {
 	t.Parallel()
-	outer := start(t, elsewhere(t))
+	outer := daemontest.Start(t, elsewhere(t))
 	cfg := few(t, func(c *broker.Config) { c.Etcd.Endpoints, c.OffsetsTopicPartitions = outer.EtcdEndpoints(), 1 })
 	d, st, s := coordinating(t, cfg, map[string]int32{"t": 1})
 	same(t, "commit", s.commit(2, "g", at{topic: "t", offset: 5}), map[string]int16{"t-0": 0})
@@ -566,10 +566,10 @@ func TestAdoptedTopicKeepsItsOffsets(t *testing.T) {
 	b, err := registry.Encode(rec)
 	must(t, err)
 	put(t, st, key, string(b))
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	settled(t, d, "g")
 	s = dial(t, d)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if !strings.Contains(string(keys(t, st, "/brokers/topics/")[key].Value), id) {
 			return "the topic has no id"
 		}

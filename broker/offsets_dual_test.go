@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -64,7 +66,7 @@ func (s *socket) commits(version int16, group string, offset int64) {
 // as the group's migration record says. Field case 25 in phase registry.
 func TestDaemonCommitsToBothStores(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")
@@ -100,7 +102,7 @@ func TestDaemonCommitsToBothStores(t *testing.T) {
 // A group's settings ask for dual commit without a migration.
 func TestDualCommitBySetting(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")
@@ -117,7 +119,7 @@ func TestDualCommitBySetting(t *testing.T) {
 // A commit that is carried replaces exactly what was read.
 func TestExpectedOffset(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")
@@ -179,7 +181,7 @@ func TestMigrationUnderCommits(t *testing.T) {
 		})
 	}
 	m := migrator(t, three.live[1], st)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if len(keys(t, st, "/consumers/g/offsets/")) < 3 {
 			return "not all have committed"
 		}
@@ -236,9 +238,9 @@ func (s *socket) commitAndRead(n int32, offset int64) error {
 func TestDualCommitInEtcd(t *testing.T) {
 	t.Parallel()
 	const partitions, key = 70, "/consumers/g/offsets/orders/9-0"
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	onePromptCoordinator(&cfg)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "orders", partitions, 9)
 	_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1,

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -65,7 +65,7 @@ func (s *socket) claims(number int32, f offsets.Fence) value {
 func TestCommitOfAFormerOwnerIsRefused(t *testing.T) {
 	t.Parallel()
 	cfg := few(t)
-	cfg.Listen = freeport.Must()
+	cfg.Listen = daemontest.Address(t)
 	d, st, s := coordinating(t, cfg, map[string]int32{"t": 2})
 	illegal := kerr.IllegalGeneration.Code
 	expect := func(what string, got, want int16) {
@@ -94,7 +94,7 @@ func TestCommitOfAFormerOwnerIsRefused(t *testing.T) {
 	expect("by the owner", s.fenced(0, 20, offsets.Fence{Token: second, Sequence: 1}), 0)
 
 	must(t, d.Close())
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	st = openStore(t, d)
 	settled(t, d, "g")
 	s = dial(t, d)
@@ -106,7 +106,7 @@ func TestCommitOfAFormerOwnerIsRefused(t *testing.T) {
 	same(t, "at last", got, map[string]value{"t-0": {21, "", 0}})
 
 	must(t, d.Close())
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	settled(t, d, "g")
 	s = dial(t, d)
 	expect("without an owner key, after a restart", s.fenced(0, 14, offsets.Fence{Token: second, Sequence: 3}), illegal)
@@ -266,7 +266,7 @@ func TestGroupsThatOnlyCommit(t *testing.T) {
 func TestInternalTopicIsTheDaemons(t *testing.T) {
 	t.Parallel()
 	cfg := few(t)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	s := dial(t, d)
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 4

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -60,7 +62,7 @@ func (c committer) stands(s *socket, offset int64) {
 func opened(t *testing.T, d *broker.Daemon) *socket {
 	t.Helper()
 	s := dial(t, d)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if code := s.commit(0, "opened", at{topic: "orders"})["orders-0"]; code != 0 {
 			return fmt.Sprint("error ", code)
 		}
@@ -73,7 +75,7 @@ func opened(t *testing.T, d *broker.Daemon) *socket {
 func servesGroup(t *testing.T, d *broker.Daemon, group string) {
 	t.Helper()
 	s := dial(t, d)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if _, code := s.fetch(2, group, at{topic: "orders"}); code != 0 {
 			return fmt.Sprint("error ", code)
 		}
@@ -109,9 +111,9 @@ func TestLateCommitMovesNoOffsetBack(t *testing.T) {
 	for _, store := range []string{registry.StoreDisk, registry.StoreEtcd} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
-			cfg := config(t, t.TempDir())
+			cfg := config(t)
 			onePromptCoordinator(&cfg)
-			d := start(t, cfg)
+			d := daemontest.Start(t, cfg)
 			st := openStore(t, d)
 			createOrders(t, st)
 			_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1,
@@ -248,7 +250,7 @@ func TestLateCommitAfterOneOnAnotherDaemon(t *testing.T) {
 
 		c.stop(leader)
 		next := leader
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if next = coordinated(t, a, "g"); next == leader {
 				return "no new coordinator"
 			}
@@ -278,7 +280,7 @@ func TestLateCommitAfterTheOtherDaemonHasStopped(t *testing.T) {
 	v0, old := committer{version: 0, group: "g"}, opened(t, c.live[1])
 	v0.stores(old, 60)
 	sees := func(daemons int) { // without a new connection
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n := len(old.wantCode(&kmsg.MetadataRequest{}, nil).(*kmsg.MetadataResponse).Brokers); n != daemons {
 				return fmt.Sprint(n, " daemons")
 			}
@@ -324,9 +326,9 @@ func TestLateCommitAfterARestartOfTheCoordinator(t *testing.T) {
 // embedded etcd leaves such keys out of it.
 func TestCommitReplacesKeyNewerThanItsConnection(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	onePromptCoordinator(&cfg)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	createOrders(t, st)
 	coordinated(t, d, "g")

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // socket is a plain connection to a daemon.
@@ -207,7 +209,8 @@ func same[V comparable](t testing.TB, what string, got, want map[string]V) {
 func coordinated(t testing.TB, d *broker.Daemon, group string) (id int32) {
 	t.Helper()
 	s := dial(t, d)
-	eventually(t, func() string {
+	defer s.nc.Close()
+	wait.For(t, func() string {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.CoordinatorKey = group
 		resp := s.ask(req).(*kmsg.FindCoordinatorResponse)
@@ -226,9 +229,9 @@ func coordinated(t testing.TB, d *broker.Daemon, group string) (id int32) {
 // with its settings.
 func TestCoordinatorIsFound(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.OffsetsTopicPartitions = 3
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	if id := coordinated(t, d, "g"); id != 1 {
 		t.Errorf("coordinator is %d", id)
@@ -263,7 +266,7 @@ func TestCoordinatorIsFound(t *testing.T) {
 // Field case 25, the part of version 0; field case 62 b and e.
 func TestOffsetsOfVersion0AreInTheRegistry(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	create(t, st, "orders", 200, 1)
 	shown(t, d, "orders")
@@ -296,7 +299,8 @@ func TestOffsetsOfVersion0AreInTheRegistry(t *testing.T) {
 func shown(t testing.TB, d *broker.Daemon, topic string) {
 	t.Helper()
 	s := dial(t, d)
-	eventually(t, func() string {
+	defer s.nc.Close()
+	wait.For(t, func() string {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version = 4
 		m := kmsg.NewMetadataRequestTopic()

@@ -8,6 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,7 +40,7 @@ func TestGrownOffsetsTopicKeepsOffsets(t *testing.T) {
 	_, err := registry.AddPartitions(t.Context(), st, "", "__consumer_offsets", 7, []int32{cfg.ID})
 	must(t, err)
 	must(t, d.Close())
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	check(" after more partitions and a restart")
 }
 
@@ -55,9 +57,9 @@ func TestUnreadableOffsetRecordsAreCounted(t *testing.T) {
 		records = append(records, offsets.Record{Key: key, Value: []byte{0, 1, 2}})
 	}
 	stop(t, cfg, nil).write("g", records...)
-	var log lockedBuffer
+	var log locked.Buffer
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	settled(t, d, "g")
 	if n, _ := sample(t, d.HTTPAddress(), "muster_coordinator_bad_records_total"); n != 100 {
 		t.Errorf("%v bad records, want 100", n)

@@ -15,7 +15,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -31,7 +32,7 @@ type outliver struct {
 
 func startOutliver(t *testing.T, st registry.Store) *outliver {
 	o := &outliver{t: t, tokens: map[string][]int64{}, paths: map[string]bool{}}
-	c, err := consumer.New(consumer.Config{Store: st, Group: "g", Topics: map[string]int32{"t": 1}, Reset: consumer.Smallest, SessionTimeout: sessionTimeout},
+	c, err := consumer.New(consumer.Config{Store: st, Group: "g", Topics: map[string]int32{"t": 1}, Reset: consumer.Smallest, SessionTimeout: daemontest.Timeout},
 		func(_ context.Context, r *consumer.Record) error {
 			o.mu.Lock()
 			defer o.mu.Unlock()
@@ -59,7 +60,7 @@ func startOutliver(t *testing.T, st registry.Store) *outliver {
 // reads waits until the value has been delivered so often, and returns the last token.
 func (o *outliver) reads(value string, times int) (token int64) {
 	o.t.Helper()
-	eventually(o.t, func() string {
+	wait.For(o.t, func() string {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if list := o.tokens[value]; len(list) >= times {
@@ -73,7 +74,7 @@ func (o *outliver) reads(value string, times int) (token int64) {
 
 func (o *outliver) sees(path string) {
 	o.t.Helper()
-	eventually(o.t, func() string {
+	wait.For(o.t, func() string {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.paths[path] {
@@ -87,9 +88,9 @@ func (o *outliver) sees(path string) {
 // revision back.
 func TestRestoreInPlace(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
-	cfg.Listen = freeport.Must()
-	d := start(t, cfg)
+	cfg := config(t)
+	cfg.Listen = daemontest.Address(t)
+	d := daemontest.Start(t, cfg)
 	t.Cleanup(func() { d.Close() }) // after the consumer has left
 	st := openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}))
@@ -102,7 +103,7 @@ func TestRestoreInPlace(t *testing.T) {
 			t.Fatalf("error %v, want %q", err, want)
 		}
 	}
-	restart := func() {
+	restart := func() { // daemontest would close the daemon before the consumer has left
 		d, err = broker.Start(t.Context(), cfg)
 		must(t, err)
 	}
@@ -122,7 +123,7 @@ func TestRestoreInPlace(t *testing.T) {
 		restart()
 		produce(t, producer(t, d), "t", 0, value)
 		o.reads(value, 1)
-		eventually(t, func() string { // the former owner may have delivered it, before it knew
+		wait.For(t, func() string { // the former owner may have delivered it, before it knew
 			if now := o.reads(value, 1); now <= token {
 				return fmt.Sprintf("token %d follows %d", now, token)
 			}
@@ -135,13 +136,13 @@ func TestRestoreInPlace(t *testing.T) {
 	must(t, os.RemoveAll(dir))
 	temporary := cfg
 	temporary.DataDir, temporary.Root, temporary.Listen = t.TempDir(), "/none", "127.0.0.1:0"
-	d = start(t, temporary)
+	d = daemontest.Start(t, temporary)
 	_, err = registry.Restore(t.Context(), openStore(t, d), "", strings.NewReader(backup.String()))
 	must(t, errors.Join(err, d.Close(), os.Rename(filepath.Join(temporary.DataDir, "etcd"), dir)))
 	restart()
 	group := registry.Root("").Group("g")
 	produce(t, producer(t, d), "t", 0, "3")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if o.reads("3", 1) > token/2 {
 			return "the consumer has no token of the new etcd"
 		}
@@ -159,11 +160,11 @@ func TestRestoreInPlace(t *testing.T) {
 
 func TestDaemonOutlivesTheRestoreOfAnExternalEtcd(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
+	outer := daemontest.Start(t, config(t))
 	st, root := openStore(t, outer), registry.Root("/muster")
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.ID, cfg.Etcd, cfg.Root = 7, etcd.Options{Endpoints: outer.EtcdEndpoints()}, root
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	produce(t, producer(t, d, kgo.AllowAutoTopicCreation()), "t", 0, "before")
 	var backup strings.Builder
 	_, err := registry.Backup(t.Context(), st, root, &backup)
@@ -183,7 +184,7 @@ func TestDaemonOutlivesTheRestoreOfAnExternalEtcd(t *testing.T) {
 		_, err := registry.Restore(t.Context(), st, root, strings.NewReader(backup.String()))
 		must(t, err)
 	}
-	if offset := produce(t, producer(t, start(t, cfg)), "t", 0, "after"); offset != 1 {
+	if offset := produce(t, producer(t, daemontest.Start(t, cfg)), "t", 0, "after"); offset != 1 {
 		t.Errorf("the next record has offset %d", offset)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/pages"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
@@ -17,7 +18,7 @@ import (
 // The table of requests has a row for each request that the daemon serves.
 func TestGeneratedRequests(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "test", "1"
 	rows := [][]string{{"key", "request", "versions", "Kafka 4.4", "differences"}}
@@ -84,7 +85,7 @@ func scrapeOfKafkaMetrics(t *testing.T) string {
 	t.Helper()
 	cfg := withHTTP(t)
 	cfg.Kafka = upstreamtest.Kafka(t).ListenAddrs()
-	_, scrape := get(t, start(t, cfg).HTTPAddress(), "/metrics", "")
+	_, scrape := get(t, daemontest.Start(t, cfg).HTTPAddress(), "/metrics", "")
 	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?muster_kafka_.*\n`).FindAllString(scrape, -1), "")
 }
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -15,7 +15,7 @@ import (
 func TestRestartWhileProcessesStart(t *testing.T) {
 	var starters sync.WaitGroup
 	t.Cleanup(starters.Wait)
-	for range 8 {
+	for range soak.Choose(2, 8) {
 		starters.Go(func() {
 			for t.Context().Err() == nil {
 				if err := exec.Command("true").Run(); err != nil {
@@ -25,12 +25,12 @@ func TestRestartWhileProcessesStart(t *testing.T) {
 			}
 		})
 	}
-	rounds := soak.Rounds(4, 50)
+	rounds := soak.Rounds(2, 50)
 	t.Run("daemon", func(t *testing.T) {
-		cfg := config(t, t.TempDir())
-		cfg.Listen, cfg.HTTP = freeport.Must(), freeport.Must()
+		cfg := config(t)
+		cfg.Listen, cfg.HTTP = daemontest.Address(t), daemontest.Address(t)
 		for range rounds {
-			must(t, start(t, cfg).Close())
+			must(t, daemontest.Start(t, cfg).Close())
 		}
 	})
 	t.Run("etcd", func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/scenario"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -149,7 +150,7 @@ func recordScenario(t *testing.T, path, text string) {
 
 // virtualBroker starts a daemon whose registry, logs and connections are in memory.
 func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
-	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = t.TempDir(), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 2
+	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = scratch.Dir(t), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 2
 	if testing.Verbose() {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
@@ -192,7 +193,7 @@ func virtualCluster(t *testing.T, cfg Config) scenario.Broker {
 	cluster := scenario.Broker{DialPeer: dial}
 	for _, ln := range listeners {
 		cfg := cfg
-		cfg.ID, cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = int32(ln.port), t.TempDir(), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 3
+		cfg.ID, cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = int32(ln.port), scratch.Dir(t), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 3
 		d, err := startVirtual(cfg, store, ln)
 		if err != nil {
 			t.Fatal(err)

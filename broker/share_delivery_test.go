@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -48,7 +49,7 @@ func fetchShares(name, member string, epoch int32, id uuid.UUID, n int32, acks .
 
 func TestShareStateTopicMayBeAnOrdinaryOne(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st, s, k := openStore(t, d), dial(t, d), producer(t, d)
 	s.until(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(private.ShareStateTopic)}}}, kerr.UnknownTopicOrPartition)
 	id := create(t, st, "t", 1, 1).ID()
@@ -75,7 +76,7 @@ func TestShareStateTopicMayBeAnOrdinaryOne(t *testing.T) {
 
 func TestShareStateWaitsForAnUpgradeAndMarksTheDirectory(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	onePromptCoordinator(&cfg)
 	d, st, s := coordinating(t, cfg, nil)
 	put(t, st, "/brokers/ids/4", `{"version":1,"host":"127.0.0.1","port":1,"format":3}`)
@@ -93,9 +94,9 @@ func TestShareStateWaitsForAnUpgradeAndMarksTheDirectory(t *testing.T) {
 
 func TestShareSessionLimits(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.GroupShareMaxShareSessions = 2
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	s, id := dial(t, d), create(t, openStore(t, d), "t", 1, 1).ID()
 	s.until(initializeShares("g", id, 1), nil)
 	for _, step := range []struct {
@@ -112,7 +113,7 @@ func TestShareSessionLimits(t *testing.T) {
 
 func TestShareFetchDoesNotWaitForItsOwnAcknowledgements(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	s, id, k := dial(t, d), create(t, openStore(t, d), "t", 1, 1).ID(), producer(t, d)
 	for range 2000 {
 		k.Produce(t.Context(), &kgo.Record{Topic: "t"}, nil)
@@ -134,7 +135,7 @@ func TestShareMemoryIsBounded(t *testing.T) {
 	const partitions, records = 50, 200
 	cfg := withHTTP(t)
 	cfg.GroupMaxMemoryBytes = soak.Choose[int64](8<<20, 256<<20)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	s, st, k := dial(t, d), openStore(t, d), producer(t, d)
 	id := create(t, st, "t", partitions, 1).ID()
 	var all []*kgo.Record

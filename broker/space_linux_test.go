@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -18,35 +17,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
-
-// inChild repeats the test in a process of its own, and reports whether this is that process.
-func inChild(t *testing.T, attr *syscall.SysProcAttr) bool {
-	t.Helper()
-	if os.Getenv("TEST_IN_CHILD") == t.Name() {
-		return true
-	}
-	t.Parallel()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$")
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "TEST_IN_CHILD="+t.Name(), "TMPDIR="+t.TempDir()), attr
-	switch out, err := cmd.CombinedOutput(); {
-	case cmd.Process == nil || strings.Contains(string(out), "--- SKIP"):
-		if os.Getenv("CI") == "true" {
-			t.Fatalf("the child cannot run the test: %v\n%s", err, out)
-		}
-		t.Skipf("the child cannot run the test: %v\n%s", err, out)
-	case err != nil:
-		t.Errorf("%v\n%s", err, out)
-	}
-	return false
-}
 
 // smallDisk repeats the test in a mount namespace. There it returns an empty file system
 // of 200 MB; in the parent it returns "".
 func smallDisk(t *testing.T) string {
 	t.Helper()
-	if !inChild(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
+	if !isolate.Run(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}, GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}}) {
 		return ""
 	}
@@ -92,7 +74,7 @@ func commitsTo(t *testing.T, d *broker.Daemon, topic string) {
 	t.Helper()
 	coordinated(t, d, "g")
 	s := dial(t, d)
-	eventually(t, func() string { // the coordinator may still be loading
+	wait.For(t, func() string { // the coordinator may still be loading
 		if code := s.commit(2, "g", at{topic: topic, offset: 1})[topic+"-0"]; code != 0 {
 			return fmt.Sprint("commit: code ", code)
 		}
@@ -105,8 +87,8 @@ func TestTopicsFillTheDisk(t *testing.T) {
 	if dir == "" {
 		return
 	}
-	var log lockedBuffer
-	d := start(t, withHTTP(t, func(c *broker.Config) { c.DataDir, c.Logger = dir, slog.New(slog.NewTextHandler(&log, nil)) }))
+	var log locked.Buffer
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.DataDir, c.Logger = dir, slog.New(slog.NewTextHandler(&log, nil)) }))
 	st := openStore(t, d)
 	create(t, st, "orders", 1, 1)
 	k, value := producer(t, d, kgo.ProducerBatchCompression(kgo.NoCompression())), make([]byte, 900_000)
@@ -137,13 +119,13 @@ func TestAnotherProcessFillsTheDisk(t *testing.T) {
 		return
 	}
 	cfg := withHTTP(t, func(c *broker.Config) { c.DataDir, c.OffsetsTopicPartitions = dir, 2 })
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	for _, name := range []string{"orders", "old"} {
 		create(t, st, name, 1, 1)
 		produce(t, producer(t, d), name, 0, "kept")
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if _, err := os.Stat(filepath.Join(dir, "etcd/member/wal/1.tmp")); err != nil {
 			return err.Error()
 		}
@@ -170,7 +152,7 @@ func TestAnotherProcessFillsTheDisk(t *testing.T) {
 	must(t, errors.Join(st.Close(), d.Close()))
 
 	fill(t, dir)
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	must(t, fetchCode(t, newClient(t, d, kgo.MaxVersions(fetch11())), "orders", 0, 0))
 	fill(t, dir)
 	deleteAllRecords(t, d, "orders")
@@ -185,12 +167,12 @@ func TestAnotherProcessFillsTheDisk(t *testing.T) {
 }
 
 func TestGroupsCommitAtTheLimitOfOpenFiles(t *testing.T) {
-	if !inChild(t, nil) {
+	if !isolate.Run(t, nil) {
 		return
 	}
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 160, Max: 160})) // 80 logs, and 10 internal ones
 	cfg := withHTTP(t, func(c *broker.Config) { c.OffsetsTopicPartitions = 12 })
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	a := requests(t, d)
 	res := a.create(topic("refused", 79))[0]
 	a.is("create", res.ErrorCode, kerr.PolicyViolation, res.ErrorMessage, "can open 78 more partitions, not 79")
@@ -205,7 +187,7 @@ func TestGroupsCommitAtTheLimitOfOpenFiles(t *testing.T) {
 	commitsTo(t, d, "Wide")
 	must(t, d.Close())
 	cfg.OffsetsTopicPartitions = 1 // the topic's real size counts
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	commitsTo(t, d, "Wide")
 	showing(t, d.HTTPAddress(), map[string]float64{"muster_ready": 1, "muster_partitions_open": 90, "muster_partitions_failed": 23})
 }

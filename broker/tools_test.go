@@ -12,8 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -78,7 +80,7 @@ func settingsOf(kind kmsg.ConfigResourceType, resource string) kmsg.Request {
 
 func TestReplicasStayWhereTheyAre(t *testing.T) {
 	t.Parallel()
-	cluster := startThree(t, listenForZooKeeper)
+	cluster := startThree(t, listenForZooKeeper(t))
 	requests(t, cluster.live[2]).create(placed("orders", 1, 2)) // partition 0 is on broker 2
 	c, dir := reqtest.Dial(t, "127.0.0.1", cluster.live[2].Address()), filepath.Join(cluster.cfg[2].DataDir, "logs")
 	sameCount := reassignment("orders", 0, []int32{2, 3})
@@ -107,7 +109,7 @@ func TestReplicasStayWhereTheyAre(t *testing.T) {
 	z := &resumingClient{t: t, address: cluster.live[2].ZooKeeperAddress()}
 	wantController := func(id int) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if got := string(z.do(zk.GetData("/controller", false)).Data); !strings.HasPrefix(got, fmt.Sprintf(`{"version":1,"brokerid":%d,"timestamp":"1`, id)) {
 				return "/controller is " + got
 			}
@@ -141,7 +143,7 @@ func TestReplicasInKafkaAreLeftToKafka(t *testing.T) {
 
 func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 	t.Parallel()
-	c := reqtest.Dial(t, "127.0.0.1", start(t, config(t, t.TempDir())).Address())
+	c := reqtest.Dial(t, "127.0.0.1", daemontest.Start(t, config(t)).Address())
 	const brokers, loggers, metrics = kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics
 	root := c.Must(settingsOf(loggers, "1")).(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0]
 	wantAnswers(t, c, []toolAnswer{
@@ -202,7 +204,7 @@ func TestQuorumIsThatOfEtcd(t *testing.T) {
 	wantQuorum := func(of *broker.Daemon, want string) {
 		t.Helper()
 		c := reqtest.Dial(t, "127.0.0.1", of.Address())
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			p := c.Must(reqtest.Usual(kmsg.DescribeQuorum, 2, reqtest.Target{})).(*kmsg.DescribeQuorumResponse).Topics[0].Partitions[0]
 			var got []string
 			for _, v := range p.CurrentVoters {
@@ -223,9 +225,9 @@ func TestQuorumIsThatOfEtcd(t *testing.T) {
 
 func TestZooKeeperMemberIsDescribedWithItsHost(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
-	listenForZooKeeper(&cfg)
-	d := start(t, cfg)
+	cfg := config(t)
+	listenForZooKeeper(t)(&cfg)
+	d := daemontest.Start(t, cfg)
 	c, z := reqtest.Dial(t, "127.0.0.1", d.Address()), &resumingClient{t: t, address: d.ZooKeeperAddress()}
 	c.Prepare("orders", "other")
 	for _, dir := range []string{"/consumers/old", "/consumers/old/ids"} {

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -11,13 +12,13 @@ import (
 // has none of them does not make up another id before.
 func TestTopicWithoutIDIsAdoptedByItsLogs(t *testing.T) {
 	t.Parallel()
-	outer := start(t, config(t, t.TempDir()))
+	outer := daemontest.Start(t, config(t))
 	st := openStore(t, outer)
 	dirs := map[int32]string{7: t.TempDir(), 8: t.TempDir()}
 	run := func(id int32) (stop func()) {
-		cfg := config(t, dirs[id])
+		cfg := configIn(t, dirs[id])
 		cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = id, outer.EtcdEndpoints(), false
-		d := start(t, cfg)
+		d := daemontest.Start(t, cfg)
 		return func() { must(t, d.Close()) }
 	}
 	record := func() registry.TopicRecord {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,9 +19,9 @@ import (
 func TestTopicWithoutLogIsNoTopicToClients(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.AutoCreateTopics = true
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "shards", Partitions: 3, NoLog: true}, []int32{1})
 	must(t, err)

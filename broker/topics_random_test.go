@@ -11,7 +11,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -39,14 +41,14 @@ type world struct {
 func TestTopicsAtRandom(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
-	o := start(t, elsewhere(t))
+	o := daemontest.Start(t, elsewhere(t))
 	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 5)), st: openStore(t, o), cfg: map[int32]broker.Config{},
 		live: map[int32]*broker.Daemon{}, topics: map[string]*topicModel{}}
 	for id := range int32(2) {
-		cfg := config(t, t.TempDir())
+		cfg := config(t)
 		cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = id+1, o.EtcdEndpoints(), false
 		w.cfg[id+1] = cfg
-		w.live[id+1] = start(t, cfg)
+		w.live[id+1] = daemontest.Start(t, cfg)
 	}
 	for range 120 {
 		w.step()
@@ -103,7 +105,7 @@ func (w *world) toggle(id int32, up bool) {
 	d := w.live[id]
 	switch {
 	case up && d == nil:
-		w.live[id] = start(w.t, w.cfg[id])
+		w.live[id] = daemontest.Start(w.t, w.cfg[id])
 	case !up && d != nil:
 		must(w.t, d.Close())
 		delete(w.live, id)
@@ -146,7 +148,7 @@ func (w *world) settled() {
 			}
 		}
 		slices.Sort(want)
-		eventually(w.t, func() string {
+		wait.For(w.t, func() string {
 			got := logDirs(w.t, cfg.DataDir, "logs")
 			if !slices.Equal(got, want) {
 				return fmt.Sprintf("daemon %d has %v, want %v", id, got, want)

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -41,10 +43,10 @@ func withSettings(t *testing.T, d *broker.Daemon, topic string, settings map[str
 
 func TestRetention(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.RetentionCheck = 100 * time.Millisecond
 	cfg.TopicConfig = map[string]string{"segment.bytes": "1048576"}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	k := producer(t, d)
 	withSettings(t, d, "small", map[string]string{"retention.bytes": "2000000"})
 	withSettings(t, d, "brief", map[string]string{"retention.ms": "600000"})
@@ -58,7 +60,7 @@ func TestRetention(t *testing.T) {
 			must(t, k.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte(fmt.Sprint(i)), Timestamp: old}).FirstErr())
 		}
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		// 12 records in segments of 3 take 3.6 MB: one segment can go, and leaves 2.7.
 		if at := earliest(t, k, "small"); at != 3 {
 			return fmt.Sprint("by size it starts at ", at)
@@ -85,7 +87,7 @@ func TestRetention(t *testing.T) {
 	must(t, err)
 	_, err = registry.AlterTopicConfig(t.Context(), openStore(t, d), "", "kept", map[string]string{"retention.ms": "5000"}, nil)
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if at := earliest(t, k, "kept"); at != 12 {
 			return fmt.Sprint("it starts at ", at)
 		}
@@ -96,7 +98,7 @@ func TestRetention(t *testing.T) {
 // As in Kafka, the smaller of the setting and the replication factor counts.
 func TestMinInSyncReplicas(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	withSettings(t, d, "careful", map[string]string{"min.insync.replicas": "2"})
 	if at := produce(t, producer(t, d), "careful", 0, "a"); at != 0 {
 		t.Errorf("offset %d", at)
@@ -106,9 +108,9 @@ func TestMinInSyncReplicas(t *testing.T) {
 // With a flush policy, set while it is used, records are as visible as ever.
 func TestFlushPolicy(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.TopicConfig = map[string]string{"flush.messages": "9223372036854775807", "segment.bytes": "1048576"}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	withSettings(t, d, "quick", nil)
 	k := producer(t, d)
 	value := strings.Repeat("x", 300_000)
@@ -136,7 +138,7 @@ func TestFlushPolicy(t *testing.T) {
 // What the settings of a topic say of batches holds for what clients send, and they are told.
 func TestBatchSettings(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	withSettings(t, d, "stamped", map[string]string{"message.timestamp.type": "LogAppendTime", "compression.type": "zstd"})
 	k := producer(t, d)
 	before := time.Now().Add(-time.Second)

@@ -1,7 +1,6 @@
 package broker_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,31 +18,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
-
-// logged is what a daemon has said.
-type logged struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logged) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logged) has(text string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Contains(l.b.String(), text)
-}
 
 // elsewhere is for a daemon whose etcd another one uses, under another root: clients
 // of the one do not hear of the other, which may be behind.
 func elsewhere(t *testing.T) broker.Config {
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.ID, cfg.Root = 9, "/elsewhere"
 	return cfg
 }
@@ -99,7 +82,7 @@ func logDirs(t *testing.T, dir, under string) []string {
 
 func without(t *testing.T, dir, under, prefix string) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		for _, name := range logDirs(t, dir, under) {
 			if strings.HasPrefix(name, prefix) {
 				return under + "/" + name + " is there"
@@ -137,9 +120,9 @@ func fetchCodeOf(t *testing.T, k *kgo.Client, broker int, topic string, offset i
 func TestDeletedTopicGoesFromTheDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.AutoCreateTopics = false
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	for round := range 3 {
 		create(t, st, "orders", 2, 1)
@@ -193,7 +176,7 @@ func shows(t *testing.T, d *broker.Daemon, topic string, id uuid.UUID, partition
 	asked := kmsg.NewMetadataRequestTopic()
 	asked.Topic = &topic
 	req.Topics = append(req.Topics, asked)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		res, err := k.SeedBrokers()[0].Request(t.Context(), req) // this daemon and no other
 		must(t, err)
 		got := res.(*kmsg.MetadataResponse).Topics[0]
@@ -209,12 +192,12 @@ func shows(t *testing.T, d *broker.Daemon, topic string, id uuid.UUID, partition
 // that it was to be deleted.
 func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 	t.Parallel()
-	outer := start(t, elsewhere(t))
+	outer := daemontest.Start(t, elsewhere(t))
 	st := openStore(t, outer)
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = 7, outer.EtcdEndpoints(), false
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, st, "orders", 1, 7)
 	k := producer(t, d)
 	produce(t, k, "orders", 0, "old")
@@ -233,7 +216,7 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 	must(t, d.Close())
 	deleteTopic(t, st, "orders")
 	create(t, st, "orders", 1, 7)
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	if at := produce(t, producer(t, d), "orders", 0, "newer"); at != 0 {
 		t.Errorf("after the restart the first record has offset %d", at)
 	}
@@ -246,13 +229,13 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 // the registry knows it again.
 func TestStrayLogs(t *testing.T) {
 	t.Parallel()
-	outer := start(t, elsewhere(t))
+	outer := daemontest.Start(t, elsewhere(t))
 	st := openStore(t, outer)
 	dir := t.TempDir()
-	said := &logged{}
-	cfg := config(t, dir)
+	said := &locked.Buffer{}
+	cfg := configIn(t, dir)
 	cfg.ID, cfg.Etcd.Endpoints, cfg.Logger = 7, outer.EtcdEndpoints(), slog.New(slog.NewTextHandler(said, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, st, "orders", 1, 7)
 	create(t, st, "pay-ments", 1, 7)
 	k := producer(t, d)
@@ -266,7 +249,7 @@ func TestStrayLogs(t *testing.T) {
 	must(t, os.MkdirAll(filepath.Join(dir, "deleting", "old-0.1", "x"), 0o750))
 	old := filepath.Join(dir, "stray", fmt.Sprintf("old-0.%d", time.Now().Add(-25*time.Hour).UnixMilli()))
 	must(t, os.MkdirAll(filepath.Join(old, "x"), 0o750))
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	without(t, dir, "logs", "orders-")
 	without(t, dir, "stray", "old-")
 	without(t, dir, "deleting", "old-")
@@ -276,14 +259,14 @@ func TestStrayLogs(t *testing.T) {
 	if got := fmt.Sprint(logDirs(t, dir, "logs")); got != "[no partition pay-ments-0]" {
 		t.Errorf("logs: %s", got)
 	}
-	if !said.has("moved aside") {
+	if !said.Contains("moved aside") {
 		t.Error("not a word of it")
 	}
 	must(t, d.Close())
 	for key, kv := range before {
 		put(t, st, key, string(kv.Value))
 	}
-	d = start(t, cfg)
+	d = daemontest.Start(t, cfg)
 	if at := produce(t, producer(t, d), "orders", 0, "b"); at != 1 {
 		t.Errorf("what came back ends at %d", at)
 	}
@@ -305,7 +288,7 @@ func TestStrayLogs(t *testing.T) {
 // drops the id later does not make another topic of it.
 func TestTopicWithoutIDIsAdopted(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	st := openStore(t, d)
 	put(t, st, "/brokers/topics/old", `{"version":1,"partitions":{"0":[1]}}`)
 	k := producer(t, d)
@@ -323,7 +306,7 @@ func TestTopicWithoutIDIsAdopted(t *testing.T) {
 		t.Errorf("id %q", first)
 	}
 	put(t, st, "/brokers/topics/old", `{"version":1,"partitions":{"0":[1],"1":[1]}}`)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if now := id(); now != first {
 			return "the id is " + now
 		}
@@ -342,7 +325,7 @@ func TestTopicWithoutIDIsAdopted(t *testing.T) {
 func TestDaemonFinishesDeletions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, config(t, dir))
+	d := daemontest.Start(t, configIn(t, dir))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	k := producer(t, d)
@@ -359,21 +342,21 @@ func TestDaemonFinishesDeletions(t *testing.T) {
 		}
 		return ""
 	}
-	eventually(t, gone)
+	wait.For(t, gone)
 	without(t, dir, "logs", "orders-")
 	put(t, st, group.Offset(p), "1")
 	put(t, st, registry.Root("").PartitionState("orders", 0), `{"isr":[1]}`)
 	put(t, st, registry.Root("").DeletedTopic("orders"), `{"version":1,"topic_id":"x"}`) // last: its turn comes by the clock
-	eventually(t, gone)
+	wait.For(t, gone)
 }
 
 // The leader that a state names is followed, though a person wrote it.
 func TestLeaderChangedByHand(t *testing.T) {
 	t.Parallel()
-	said := &logged{}
-	cfg := config(t, t.TempDir())
+	said := &locked.Buffer{}
+	cfg := config(t)
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "orders", 1, 1)
 	k := producer(t, d)
@@ -386,7 +369,7 @@ func TestLeaderChangedByHand(t *testing.T) {
 	}
 	answers := func(want error) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if err := fetchCode(t, reader, "orders", 0, 0); !errors.Is(err, want) {
 				return fmt.Sprintf("fetch: %v, want %v", err, want)
 			}
@@ -402,8 +385,8 @@ func TestLeaderChangedByHand(t *testing.T) {
 	}
 	// An epoch that goes back is told, since it stops all appends, and heals.
 	state(1, 1)
-	eventually(t, func() string {
-		if !said.has("leader_epoch=1 log_epoch=2") {
+	wait.For(t, func() string {
+		if !said.Contains("leader_epoch=1 log_epoch=2") {
 			return "not a word of it"
 		}
 		return ""
@@ -419,7 +402,7 @@ func TestLeaderChangedByHand(t *testing.T) {
 func TestTopicSettingsAreHonoured(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, config(t, dir))
+	d := daemontest.Start(t, configIn(t, dir))
 	st := openStore(t, d)
 	create(t, st, "orders", 1, 1)
 	k := producer(t, d)
@@ -427,7 +410,7 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 	produce(t, k, "orders", 0, large)
 	_, err := registry.AlterTopicConfig(t.Context(), st, "", "orders", map[string]string{"max.message.bytes": "5000", "segment.bytes": "1048576"}, nil)
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		r := &kgo.Record{Topic: "orders", Value: []byte(large)}
 		if err := k.ProduceSync(t.Context(), r).FirstErr(); !errors.Is(err, kerr.MessageTooLarge) {
 			return fmt.Sprintf("a large record: %v", err)
@@ -437,7 +420,7 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 	produce(t, k, "orders", 0, "small")
 	_, err = registry.AlterTopicConfig(t.Context(), st, "", "orders", nil, []string{"max.message.bytes"})
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		r := &kgo.Record{Topic: "orders", Value: []byte(large)}
 		if err := k.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 			return fmt.Sprintf("a large record: %v", err)
@@ -458,14 +441,14 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 func TestOpeningIsTriedAgain(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, config(t, dir))
+	d := daemontest.Start(t, configIn(t, dir))
 	st := openStore(t, d)
 	file := filepath.Join(dir, "logs", "orders-0")
 	must(t, os.MkdirAll(filepath.Dir(file), 0o750))
 	must(t, os.WriteFile(file, []byte("in the way"), 0o600))
 	create(t, st, "orders", 1, 1)
 	reader := newClient(t, d, kgo.MaxVersions(fetch11()))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if err := fetchCode(t, reader, "orders", 0, 0); !errors.Is(err, kerr.KafkaStorageError) {
 			return fmt.Sprint("fetch: ", err)
 		}
@@ -477,7 +460,7 @@ func TestOpeningIsTriedAgain(t *testing.T) {
 
 func TestNamesThatCollideAreRefusedToClients(t *testing.T) {
 	t.Parallel()
-	d := start(t, config(t, t.TempDir()))
+	d := daemontest.Start(t, config(t))
 	create(t, openStore(t, d), "or.ders", 1, 1)
 	k := newClient(t, d)
 	req := kmsg.NewPtrMetadataRequest()

@@ -6,13 +6,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
 // Kafka Streams ends if a setting is refused, and MirrorMaker drops all settings of that topic.
 func TestSettingsWithoutEffect(t *testing.T) {
 	t.Parallel()
-	a := requests(t, start(t, config(t, t.TempDir())))
+	a := requests(t, daemontest.Start(t, config(t)))
 	a.create(topic("replaced", 1), topic("changed", 1))
 	stored := map[string]string{
 		"errors.deadletterqueue.group.enable": "true", "file.delete.delay.ms": "1", "follower.replication.throttled.replicas": "*",

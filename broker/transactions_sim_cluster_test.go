@@ -11,7 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"runtime/debug"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +25,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -102,7 +103,7 @@ func runSim(t *testing.T, daemons int, seed uint64, newDisk func() *storage.MemF
 	bubble.Test(t, func(t *testing.T) {
 		s := &sim{t: t, seed: seed, log: soak.Logger(t), store: memory.New(), random: rand.New(rand.NewPCG(seed, 0)), routes: map[string]int{}}
 		for range daemons {
-			s.nodes = append(s.nodes, &simNode{dir: t.TempDir()})
+			s.nodes = append(s.nodes, &simNode{dir: scratch.Dir(t)})
 		}
 		t.Cleanup(s.work.Wait)
 		for n := range s.nodes {
@@ -255,13 +256,27 @@ func (b *simBoot) beforeFile(op storage.Op, name string) error {
 	if err := b.event("file " + string(op) + " " + filepath.Base(filepath.Dir(name))); err != nil || op != storage.OpSync {
 		return err
 	}
-	switch stack := string(debug.Stack()); { // other syncs, such as those of a recovery, hold mutexes
+	switch stack := callers(); { // other syncs, such as those of a recovery, hold mutexes
 	case strings.Contains(stack, "(*Journal).writeFrame"):
 		return b.event("store")
 	case strings.Contains(name, "/out-") && strings.Contains(stack, "(*Log).syncLoop"):
 		return b.event("sync")
 	}
 	return nil
+}
+
+// callers names the functions on the stack. debug.Stack would take most of a sync's time.
+func callers() string {
+	var pcs [32]uintptr
+	var names strings.Builder
+	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])])
+	for {
+		frame, more := frames.Next()
+		names.WriteString(frame.Function)
+		if !more {
+			return names.String()
+		}
+	}
 }
 
 func (b *simBoot) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {

@@ -19,6 +19,8 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,7 +41,7 @@ func initRequest(id string) *kmsg.InitProducerIDRequest {
 func (s *socket) until(req kmsg.Request, want *kerr.Error) (resp kmsg.Response) {
 	s.t.Helper()
 	var got *kerr.Error
-	eventually(s.t, func() string {
+	wait.For(s.t, func() string {
 		resp, got = s.ask(req), nil
 		api.ErrorCodes(resp, func(code int16) { got = kerr.TypedErrorForCode(code) })
 		if got != nil && got != want && (got.Retriable || got == kerr.ConcurrentTransactions) {
@@ -69,7 +71,7 @@ func (c *txnClient) offset(topic string, offset int64) *kmsg.TxnOffsetCommitRequ
 func (c *txnClient) end(commit bool) {
 	c.t.Helper()
 	c.epoch = c.until(&kmsg.EndTxnRequest{Version: 5, TransactionalID: c.id, ProducerID: c.producer, ProducerEpoch: c.epoch, Commit: commit}, nil).(*kmsg.EndTxnResponse).ProducerEpoch
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		resp := c.until(&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{c.id}}, nil).(*kmsg.DescribeTransactionsResponse)
 		if state := resp.TransactionStates[0].State; !strings.HasPrefix(state, "Complete") {
 			return state
@@ -90,7 +92,7 @@ func stableFetch(topics ...string) kmsg.Request {
 // startTransactional starts a daemon with the topic orders and one coordinator.
 func startTransactional(t *testing.T, cfg broker.Config) (*txnClient, registry.Store) {
 	onePromptCoordinator(&cfg)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
 	shown(t, d, "orders")
@@ -100,7 +102,7 @@ func startTransactional(t *testing.T, cfg broker.Config) (*txnClient, registry.S
 
 func TestTransactionsInEveryPhase(t *testing.T) {
 	t.Parallel()
-	c, st := startTransactional(t, config(t, t.TempDir()))
+	c, st := startTransactional(t, config(t))
 	m, last, key := migrator(t, c.d, st), int64(10), "10"
 	c.commits(0, "g", last)
 	for i, phase := range []string{registry.StorageRegistry, registry.StorageDual, registry.StorageTopic, registry.StorageDual, registry.StorageRegistry} {
@@ -127,7 +129,7 @@ func TestTransactionsInEveryPhase(t *testing.T) {
 // The first join copies the registry's offset to the topic, after the pending one.
 func TestFirstJoinKeepsAPendingOffset(t *testing.T) {
 	t.Parallel()
-	c, _ := startTransactional(t, config(t, t.TempDir()))
+	c, _ := startTransactional(t, config(t))
 	c.commits(0, "g", 10)
 	c.until(c.offset("orders", 20), nil)
 	c.formGroup(newJoin(3, "g", "orders"))
@@ -138,7 +140,7 @@ func TestFirstJoinKeepsAPendingOffset(t *testing.T) {
 
 func TestOffsetsDoNotExpireInATransaction(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.OffsetsRetentionCheck = 20 * time.Millisecond
 	c, _ := startTransactional(t, cfg)
 	c.until(c.offset("orders", 20), nil)
@@ -147,11 +149,11 @@ func TestOffsetsDoNotExpireInATransaction(t *testing.T) {
 		req.RetentionTimeMillis = 1
 		c.until(req, nil)
 	}
-	eventually(t, func() string { return strings.TrimPrefix(strings.Join(c.groups(), ""), "g") })
+	wait.For(t, func() string { return strings.TrimPrefix(strings.Join(c.groups(), ""), "g") })
 	got, _ := c.fetch(2, "g", at{topic: "orders"})
 	same(t, "offsets", got, map[string]value{"orders-0": {10, "", 0}})
 	c.end(false)
-	eventually(t, func() string { return strings.Join(c.groups(), "") })
+	wait.For(t, func() string { return strings.Join(c.groups(), "") })
 }
 
 func TestOldConsumerTakesOverAfterTheTransaction(t *testing.T) {
@@ -210,7 +212,7 @@ func TestTransactionsWaitForAnUpgradeAndMarkTheDirectory(t *testing.T) {
 
 func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	c, st := startTransactional(t, cfg)
 	c.until(c.offset("orders", 10), nil)
 	_, err := registry.ChangeTopicConfig(t.Context(), st, "", private.OffsetsTopic, false, func(settings map[string]string) error {
@@ -218,7 +220,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 		return nil
 	})
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		const key = "/brokers/topics/__consumer_offsets/partitions/0/state"
 		if state := string(keys(t, st, key)[key].Value); !strings.Contains(state, `"store":"etcd"`) {
 			return state
@@ -247,7 +249,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
-	s := dial(t, start(t, cfg))
+	s := dial(t, daemontest.Start(t, cfg))
 	s.until(c.offset("orders", 30), kerr.InvalidProducerIDMapping)
 	if got := s.until(stableFetch("orders"), nil).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != 10 || s.transactional("tx").producer == c.producer {
 		t.Errorf("offset %d after a recovery, want 10 and a new producer id", got)
@@ -256,7 +258,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 
 func TestRefusedTransactionsDisturbNobody(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.TransactionMaxMemoryBytes = 1 << 20
 	c, st := startTransactional(t, cfg)
 	c.until(initRequest(strings.Repeat("x", 1<<15)), kerr.InvalidRequest)
@@ -279,9 +281,9 @@ func TestRefusedTransactionsDisturbNobody(t *testing.T) {
 
 func TestOffsetsOfATransactionNeedNotFitASegment(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.OffsetMetadataMaxBytes = 10_000
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: private.OffsetsTopic, Partitions: 1, ReplicationFactor: 1, Config: map[string]string{"segment.bytes": "1048576"}}))
 	create(t, st, "orders", 1, 1)
@@ -302,7 +304,7 @@ func TestOffsetsOfATransactionNeedNotFitASegment(t *testing.T) {
 
 func TestLateEndTxnLosesItsConnection(t *testing.T) {
 	t.Parallel()
-	c, _ := startTransactional(t, config(t, t.TempDir()))
+	c, _ := startTransactional(t, config(t))
 	newer, end := dial(t, c.d), &kmsg.EndTxnRequest{Version: 3, TransactionalID: c.id, ProducerID: c.producer, ProducerEpoch: c.epoch}
 	newer.until(&kmsg.AddOffsetsToTxnRequest{TransactionalID: c.id, ProducerID: c.producer, ProducerEpoch: c.epoch, Group: "g"}, nil)
 	if resp, err := c.try(end); err == nil {
@@ -347,7 +349,7 @@ func TestTransactionsOnASecuredCluster(t *testing.T) {
 
 func TestOffsetDeleteOfARepeatedPartition(t *testing.T) {
 	t.Parallel()
-	c, _ := startTransactional(t, config(t, t.TempDir()))
+	c, _ := startTransactional(t, config(t))
 	c.until(c.offset("orders", 10), nil)
 	c.until(&kmsg.OffsetDeleteRequest{Group: "g",
 		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1000)}}}, nil)

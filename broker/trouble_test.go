@@ -18,6 +18,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,10 +54,10 @@ func (b *badDisk) fs() storage.FS {
 func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
-	var log lockedBuffer
+	var log locked.Buffer
 	cfg := withHTTP(t)
 	cfg.FS, cfg.Logger = disk.fs(), slog.New(slog.NewTextHandler(&log, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, openStore(t, d), "orders", 2, 1)
 	k := producer(t, d)
 	reader := newClient(t, d, kgo.MaxVersions(fetch11()))
@@ -90,7 +93,7 @@ func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 				done <- err
 			})
 		}
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n, _ := sample(t, d.HTTPAddress(), "muster_partitions_failed"); n != 1 {
 				return fmt.Sprintf("%s: %v partitions failed", c.name, n)
 			}
@@ -112,7 +115,7 @@ func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 			t.Errorf("%s: %s", c.name, said)
 		}
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, _ := sample(t, d.HTTPAddress(), "muster_partitions_failed"); n != 0 {
 			return fmt.Sprintf("%v partitions failed", n)
 		}
@@ -128,7 +131,7 @@ func TestStatusNamesALogThatHasFailed(t *testing.T) {
 			var disk badDisk
 			cfg := withHTTP(t)
 			cfg.FS = disk.fs()
-			d := start(t, cfg)
+			d := daemontest.Start(t, cfg)
 			told := func(n float64) {
 				showing(t, d.HTTPAddress(), map[string]float64{`muster_troubles{kind="logs_failed"}`: n})
 			}
@@ -146,15 +149,15 @@ func TestStatusNamesALogThatHasFailed(t *testing.T) {
 func TestTheJournalRecoversFromItsDisk(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.FS = disk.fs()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, openStore(t, d), "t", 1, 1)
 	s := dial(t, d)
 	commit := func(offset int64) int16 { return s.commit(2, "g", at{topic: "t", offset: offset})["t-0"] }
 	commits := func(offset int64) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if code := commit(offset); code != 0 {
 				return fmt.Sprintf("commit of %d: code %d", offset, code)
 			}
@@ -168,7 +171,7 @@ func TestTheJournalRecoversFromItsDisk(t *testing.T) {
 		t.Error("a commit was acknowledged without a sync")
 	}
 	disk.set("", "", nil)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		values, code := s.fetch(1, "g", at{topic: "t"})
 		if v := values["t-0"]; code != 0 || v.code != 0 || v.offset != 1 && v.offset != 2 {
 			return fmt.Sprintf("%+v, code %d", values, code)
@@ -182,11 +185,11 @@ func TestTheJournalRecoversFromItsDisk(t *testing.T) {
 // where it is.
 func TestDamageIsToldToTheClient(t *testing.T) {
 	t.Parallel()
-	var log lockedBuffer
+	var log locked.Buffer
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, openStore(t, d), "orders", 2, 1)
 	k := producer(t, d)
 	for i := range 5 {
@@ -223,9 +226,9 @@ func TestRetentionMakesRoomOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.FS, cfg.RetentionCheck = disk.fs(), 20*time.Millisecond
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "orders", 1, 1)
 	_, err := registry.AlterTopicConfig(t.Context(), st, "", "orders", map[string]string{"segment.bytes": "1048576"}, nil)
@@ -245,7 +248,7 @@ func TestRetentionMakesRoomOnAFullDisk(t *testing.T) {
 	disk.set(storage.OpCreate, ".log", syscall.ENOSPC)
 	_, err = registry.AlterTopicConfig(t.Context(), st, "", "orders", map[string]string{"retention.ms": "1"}, nil)
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := segments(); n != 1 {
 			return fmt.Sprintf("%d segments", n)
 		}
@@ -258,11 +261,11 @@ func TestRetentionMakesRoomOnAFullDisk(t *testing.T) {
 func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 	t.Parallel()
 	var disk badDisk
-	var log lockedBuffer
+	var log locked.Buffer
 	dir := t.TempDir()
-	cfg := config(t, dir)
+	cfg := configIn(t, dir)
 	cfg.FS, cfg.Logger = disk.fs(), slog.New(slog.NewTextHandler(&log, nil))
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	_, err := registry.CreateTopic(t.Context(), openStore(t, d), cfg.Root, registry.TopicSpec{Name: "state", Partitions: 1, ReplicationFactor: 1,
 		Config: map[string]string{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}}, []int32{1})
 	must(t, err)
@@ -272,14 +275,14 @@ func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 		r := &kgo.Record{Topic: "state", Key: []byte("key"), Value: []byte(value)}
 		must(t, k.ProduceSync(t.Context(), r).FirstErr())
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if !strings.Contains(log.String(), "log cannot be compacted") {
 			return "no compaction failed"
 		}
 		return ""
 	})
 	disk.set("", "", nil)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		names, err := filepath.Glob(filepath.Join(dir, "logs", "state-0", "*.log"))
 		must(t, err)
 		for _, name := range names {
@@ -298,7 +301,7 @@ func TestAConsumerGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 	var disk badDisk
 	cfg := withHTTP(t)
 	cfg.FS = disk.fs()
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	create(t, openStore(t, d), "orders", 1, 1)
 	k := producer(t, d)
 	consumer := newClient(t, d, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().AtStart()}}))
@@ -326,7 +329,7 @@ func TestAConsumerGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 	disk.set(storage.OpSync, "orders-0", syscall.EIO)
 	done := make(chan error, 1)
 	k.Produce(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("fourth")}, func(_ *kgo.Record, err error) { done <- err })
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n, _ := sample(t, d.HTTPAddress(), "muster_partitions_failed"); n != 1 {
 			return fmt.Sprintf("%v partitions failed", n)
 		}

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
 )
@@ -50,7 +52,7 @@ func TestConsumerThatIsKilled(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "local")
 	root, err := registry.ParseRoot("/kc")
 	must(t, err)
-	d := start(t, withHTTP(t, func(c *broker.Config) { c.Root, c.LocalSocket = root, path }))
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.Root, c.LocalSocket = root, path }))
 	at, st := d.HTTPAddress(), openStore(t, d)
 	cluster := string(keys(t, st, "/kc/cluster/")["/kc/cluster/id"].Value)
 	if got := startError(t, withHTTP(t, func(c *broker.Config) {
@@ -87,14 +89,14 @@ func TestConsumerThatIsKilled(t *testing.T) {
 			}
 		}
 		must(t, c.Process.Kill())
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if _, stands := keys(t, st, key)[key]; stands {
 				return "the registration stands"
 			}
 			return ""
 		})
 		_ = c.Wait() // killed
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			for series, want := range map[string]float64{
 				`muster_vigil_revocations_total{result="revoked"}`:    float64(n + 1),
 				`muster_vigil_revocation_duration_seconds_count`:      float64(n + 1),

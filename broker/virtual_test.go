@@ -2,8 +2,10 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/telemetry"
@@ -18,8 +20,10 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	if err != nil {
 		return nil, err
 	}
-	d := &Daemon{cfg: cfg, log: cfg.Logger, failed: make(chan error, 1), listener: ln, advertise: advertise, dial: ln.dialPeer}
-	d.ctx, d.cancel = context.WithCancel(context.Background())
+	d := newDaemon(cfg)
+	d.listener, d.advertise = ln, advertise
+	d.dial = ln.dialPeer
+	d.statDisk = func(string) (total, free int64) { return 0, 0 } // the real disk must not matter
 	if d.dir, err = datadir.Open(d.ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err
 	}
@@ -27,20 +31,9 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	d.metrics = telemetry.New(d.log)
 	d.assemble()
 	d.store.Store, d.rosterStore.Store = store, store
-	loadTopics := func(ctx context.Context) error { return d.loadTopics(ctx, ctx) }
-	for _, step := range []func(context.Context) error{d.registration.Identify, d.registration.Register, loadTopics} {
-		if err := step(d.ctx); err != nil {
-			d.Close()
-			return nil, err
-		}
+	if err := d.runParts(d.ctx); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
-	d.undo = append(d.undo, d.registration.Close)
-	d.work.Go(func() { d.registration.Run(d.ctx) })
-	d.work.Go(func() { d.coordinator.Run(d.ctx) })
-	d.work.Go(func() { d.shares.Run(d.ctx) })
-	d.work.Go(func() { d.offsets.Run(d.ctx, nil, nil) })
-	d.work.Go(func() { d.leaders.Run(d.ctx, nil) })
-	d.serve()
 	return d, nil
 }
 
@@ -49,19 +42,23 @@ type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
+	dialed atomic.Int32 // numbers the clients' ports, by which the daemon tells connections apart
 
 	port     int
 	dialPeer func(context.Context, string) (net.Conn, error) // how its daemon reaches the others
 }
 
 func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{}), port: 1}
+	l := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{}), port: 1}
+	l.dialPeer = func(context.Context, string) (net.Conn, error) { return l.Dial() }
+	return l
 }
 
 func (l *pipeListener) Dial() (net.Conn, error) {
 	client, server := net.Pipe()
+	remote := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: int(1024 + l.dialed.Add(1)%64_000)}
 	select {
-	case l.conns <- pipeConn{server, l.Addr()}:
+	case l.conns <- pipeConn{server, remote}:
 		return client, nil
 	case <-l.closed:
 		return nil, net.ErrClosed

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -19,14 +21,14 @@ func TestRegistrySurvivesZeroedSegments(t *testing.T) {
 	if diskspace.ReallocationNeedsSpace(filepath.Dir(cfg.DataDir)) {
 		t.Skip("the daemon prepares no segments on this file system")
 	}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st, dir := openStore(t, d), filepath.Join(cfg.DataDir, "etcd", "member", "wal")
 	var keys []string
 	value := func(key string) []byte { return bytes.Repeat([]byte(key), 100_000) }
 	fillSegment := func() {
 		for range 9 {
 			key := fmt.Sprintf("/big/%04d", len(keys))
-			eventually(t, func() string {
+			wait.For(t, func() string {
 				if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(key, value(key), 0)}}); err != nil {
 					return err.Error()
 				}
@@ -47,7 +49,7 @@ func TestRegistrySurvivesZeroedSegments(t *testing.T) {
 			t.Fatal("no segment was filled with zeros")
 		}
 		fillSegment()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if files, _ := filepath.Glob(filepath.Join(dir, "[01].tmp")); len(files) < 2 {
 				return "the next segments are not prepared"
 			}
@@ -58,7 +60,7 @@ func TestRegistrySurvivesZeroedSegments(t *testing.T) {
 	fillSegment()
 	must(t, d.Close())
 
-	st = openStore(t, start(t, cfg))
+	st = openStore(t, daemontest.Start(t, cfg))
 	for _, key := range keys {
 		kv, _, err := registry.GetKey(t.Context(), st, key)
 		if must(t, err); kv == nil || !bytes.Equal(kv.Value, value(key)) {

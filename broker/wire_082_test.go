@@ -21,6 +21,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -174,20 +176,22 @@ var recordedPorts = map[int32]string{1: "00004a93", 2: "00004a94"}
 const recordedPortAlone = "00004a97"
 
 func recordedCluster(t *testing.T) *recorded {
-	outer := start(t, elsewhere(t))
+	outer := daemontest.Start(t, elsewhere(t))
 	c := &recorded{t: t, st: openStore(t, outer), d: map[int32]*broker.Daemon{}}
 	for id := range int32(2) {
-		cfg := config(t, t.TempDir())
+		cfg := config(t)
 		cfg.ID, cfg.Etcd.Endpoints, cfg.NumPartitions = id+1, outer.EtcdEndpoints(), 1
-		c.d[id+1] = start(t, cfg)
+		cfg.OffsetsTopicPartitions = 0 // the default, as in the recording
+		c.d[id+1] = daemontest.Start(t, cfg)
 	}
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	cfg.Root, cfg.Etcd.Endpoints, cfg.AutoCreateTopics, cfg.OffsetsTopicPartitions = "/alone", outer.EtcdEndpoints(), false, 2
-	c.alone = start(t, cfg)
+	c.alone = daemontest.Start(t, cfg)
 	c.create(c.alone, "/alone", "topic1", []int32{1}, []int32{1}, []int32{1}, []int32{1})
 	for _, d := range c.d {
-		eventually(t, func() string {
-			if n := len(dial(t, d).ask(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers); n != 2 {
+		s := dial(t, d)
+		wait.For(t, func() string {
+			if n := len(s.ask(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers); n != 2 {
 				return fmt.Sprintf("%d brokers", n)
 			}
 			return ""
@@ -276,7 +280,8 @@ func (c *recorded) do(step string) {
 func settled(t testing.TB, d *broker.Daemon, group string) {
 	t.Helper()
 	s := dial(t, d)
-	eventually(t, func() string {
+	defer s.nc.Close()
+	wait.For(t, func() string {
 		if _, code := s.fetch(2, group); code != 0 {
 			return fmt.Sprintf("fetch for group %s: error %d", group, code)
 		}

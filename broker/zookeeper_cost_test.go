@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
@@ -26,9 +27,9 @@ func etcdCounter(t *testing.T, name string) int {
 
 // The test is not parallel, because all etcds of a process share their counters.
 func TestWatchesOfADaemonCostEtcdLittle(t *testing.T) {
-	cfg := withHTTP(t, listenForZooKeeper)
+	cfg := withHTTP(t, listenForZooKeeper(t))
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.UnsafeNoFsync = true })}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st, c := openStore(t, d), &resumingClient{t: t, address: d.ZooKeeperAddress()}
 	const puts = 20 * 100
 	cost := func(prefix string) (reads, events int) {

@@ -9,19 +9,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 func TestZooKeeperConnectionsShareFilesWithLogs(t *testing.T) {
-	if !inChild(t, nil) {
+	if !isolate.Run(t, nil) {
 		return
 	}
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 160, Max: 160})) // 90 files for logs
-	d := start(t, withHTTP(t, listenForZooKeeper, func(c *broker.Config) { c.OffsetsTopicPartitions = 12 }))
+	d := daemontest.Start(t, withHTTP(t, listenForZooKeeper(t), func(c *broker.Config) { c.OffsetsTopicPartitions = 12 }))
 	create(t, openStore(t, d), "wide", 75, 1)
 	showing(t, d.HTTPAddress(), map[string]float64{"muster_partitions_open": 75})
 	a := requests(t, d)
-	eventually(t, func() string { // again if a stall made the daemon drop its clients
+	wait.For(t, func() string { // again if a stall made the daemon drop its clients
 		for i, want := range []int{zk.OK, zk.OK, zk.OK, zk.ConnectionLoss} {
 			c := &resumingClient{t: t, address: d.ZooKeeperAddress()}
 			code := c.connect()

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -35,7 +37,7 @@ func newMovingGroup(t *testing.T, partitions int32) *movingGroup {
 
 // newMovingGroupIn is newMovingGroup with a choice of the offsets topic's store.
 func newMovingGroupIn(t *testing.T, partitions int32, store string) *movingGroup {
-	g := &movingGroup{threeDaemons: startThree(t, listenForZooKeeper, onePromptCoordinator, func(c *broker.Config) { c.HTTP = "127.0.0.1:0" })}
+	g := &movingGroup{threeDaemons: startThree(t, listenForZooKeeper(t), onePromptCoordinator, func(c *broker.Config) { c.HTTP = "127.0.0.1:0" })}
 	g.createOffsetsTopic(1, store)
 	create(t, g.st, "t", partitions, 1)
 	for _, d := range g.live {
@@ -80,7 +82,8 @@ func (g *movingGroup) kafka() *socket { return dial(g.t, g.live[g.coordinator]) 
 func (g *movingGroup) inTopic() (offset int64) {
 	g.t.Helper()
 	s := g.kafka()
-	eventually(g.t, func() string {
+	defer s.nc.Close()
+	wait.For(g.t, func() string {
 		got, _ := s.fetch(1, "g", at{topic: "t"})
 		if offset = got["t-0"].offset; got["t-0"].code != 0 {
 			return fmt.Sprint("fetch: ", got)
@@ -103,9 +106,11 @@ func (g *movingGroup) wantOffsets(when string, inTopic, read int64) {
 		g.t.Errorf("%s: the topic has %d, want %d", when, got, inTopic)
 	}
 	for id := range g.live {
-		if got := g.connectTo(id).read(0); got != read {
+		c := g.connectTo(id)
+		if got := c.read(0); got != read {
 			g.t.Errorf("%s: daemon %d returns %d, want %d", when, id, got, read)
 		}
+		c.conn.Close()
 	}
 }
 
@@ -147,7 +152,7 @@ func (c *oldClient) mkdirs(dirs ...string) {
 
 func (c *oldClient) leave() {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		if c.conn.Do(zk.CloseSession()).Err == zk.OK || c.connect() == zk.SessionExpired {
 			return ""
 		}
@@ -216,8 +221,8 @@ func TestZooKeeperMemberMigrates(t *testing.T) {
 // Some commit is always on its way from the registry to the topic, and each step must end nevertheless.
 func TestMigrationUnderZooKeeperCommits(t *testing.T) {
 	t.Parallel()
-	const members = 30
-	g := newMovingGroup(t, members)
+	members := soak.Choose(9, 30)
+	g := newMovingGroup(t, int32(members))
 	running, stop := context.WithCancel(t.Context())
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -349,7 +354,7 @@ func TestZooKeeperCommitWaitsForTheCoordinator(t *testing.T) {
 	if code := member.conn.Receive().Err; code != zk.ConnectionLoss {
 		t.Errorf("a commit without the coordinator: error %d, want a closed connection", code)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		const want = `muster_offset_divergence{ahead="registry",group="g",partition="0",topic="t"} 5`
 		if _, metrics := get(t, g.live[g.other].HTTPAddress(), "/metrics", ""); !strings.Contains(metrics, want+"\n") {
 			return "the metrics lack " + want
@@ -462,7 +467,7 @@ func TestDescribeZooKeeperMemberInTheTopic(t *testing.T) {
 
 func (g *movingGroup) awaitEndOfClassicGroup() {
 	g.t.Helper()
-	eventually(g.t, func() string { return keys(g.t, g.st, "/consumers/g/")["/consumers/g/protocol"].Key })
+	wait.For(g.t, func() string { return keys(g.t, g.st, "/consumers/g/")["/consumers/g/protocol"].Key })
 }
 
 // pykafka commits partitions that it has just released, and an error in some partitions stops it.

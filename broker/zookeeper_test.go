@@ -19,14 +19,18 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-func listenForZooKeeper(c *broker.Config) { c.ZooKeeperListen = freeport.Must() }
+func listenForZooKeeper(t testing.TB) func(*broker.Config) {
+	return func(c *broker.Config) { c.ZooKeeperListen = daemontest.Address(t) }
+}
 
 // resumingClient is a ZooKeeper client that resumes its session when it loses its
 // connection, as it may whenever the machine stalls.
@@ -52,7 +56,7 @@ func (c *resumingClient) connect() (code int) {
 
 func (c *resumingClient) do(r zk.Request) (reply zk.Reply) {
 	c.t.Helper()
-	eventually(c.t, func() string {
+	wait.For(c.t, func() string {
 		if c.conn == nil {
 			if code := c.connect(); code != zk.OK {
 				return fmt.Sprint("connect: error ", code)
@@ -81,7 +85,7 @@ func awaitRenewedLease(t *testing.T, st registry.Store, id int64, act func()) {
 	first, err := st.Remaining(t.Context(), registry.LeaseID(id))
 	must(t, err)
 	latestEnd := time.Now().Add(first + time.Second)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		act()
 		asked := time.Now()
 		left, err := st.Remaining(t.Context(), registry.LeaseID(id))
@@ -97,7 +101,7 @@ func TestZooKeeperSettingsAreChecked(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer taken.Close()
-	cfg := config(t, t.TempDir())
+	cfg := config(t)
 	for listen, want := range map[string]string{
 		"0.0.0.0:0":           "--zookeeper-allow 10.",
 		"[::]:0":              "--zookeeper-allow 10.",
@@ -118,8 +122,8 @@ func TestZooKeeperSettingsAreChecked(t *testing.T) {
 
 func TestZooKeeperSessionSurvivesASlowRestart(t *testing.T) {
 	t.Parallel()
-	cfg := withHTTP(t, listenForZooKeeper)
-	d := start(t, cfg)
+	cfg := withHTTP(t, listenForZooKeeper(t))
+	d := daemontest.Start(t, cfg)
 	probed(t, d.HTTPAddress(), "/readyz?verbose", http.StatusOK, "serving at "+cfg.ZooKeeperListen)
 	create(t, openStore(t, d), "orders", 1, 1)
 	shown(t, d, "orders")
@@ -141,7 +145,7 @@ func TestZooKeeperSessionSurvivesASlowRestart(t *testing.T) {
 		return nil
 	}}
 	var starting sync.WaitGroup
-	starting.Go(func() { defer begin(); start(t, cfg) })
+	starting.Go(func() { defer begin(); daemontest.Start(t, cfg) })
 	finish := sync.OnceFunc(func() { close(recovered); starting.Wait() })
 	defer finish()
 	<-recovering
@@ -156,7 +160,7 @@ func TestZooKeeperSessionSurvivesASlowRestart(t *testing.T) {
 
 func TestZooKeeperMultiOfAThousand(t *testing.T) {
 	t.Parallel()
-	c := &resumingClient{t: t, address: start(t, withHTTP(t, listenForZooKeeper)).ZooKeeperAddress()}
+	c := &resumingClient{t: t, address: daemontest.Start(t, withHTTP(t, listenForZooKeeper(t))).ZooKeeperAddress()}
 	var creates, deletes []zk.Request
 	for i := range 1000 {
 		creates, deletes = append(creates, zk.Mkdir(fmt.Sprint("/n", i))), append(deletes, zk.Delete(fmt.Sprint("/n", i), -1))
@@ -169,11 +173,11 @@ func TestZooKeeperMultiOfAThousand(t *testing.T) {
 
 func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 	t.Parallel()
-	var log lockedBuffer
-	cfg := withHTTP(t, listenForZooKeeper)
+	var log locked.Buffer
+	cfg := withHTTP(t, listenForZooKeeper(t))
 	cfg.Logger = slog.New(slog.NewTextHandler(io.MultiWriter(&log, t.Output()), nil))
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })}
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	must(t, d.Close())
 
 	admin, ctx := openStore(t, d).Client(), t.Context()
@@ -186,7 +190,7 @@ func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 	check(admin.RoleGrantPermission(ctx, "muster", "/kafka/", "/kafka0", clientv3.PermissionType(clientv3.PermReadWrite)))
 	check(admin.AuthEnable(ctx))
 	cfg.DataDir, cfg.Root, cfg.Etcd.User, cfg.Etcd.Password = t.TempDir(), "/kafka", "muster", "muster"
-	c := &resumingClient{t: t, address: start(t, cfg).ZooKeeperAddress()}
+	c := &resumingClient{t: t, address: daemontest.Start(t, cfg).ZooKeeperAddress()}
 	if n := strings.Count(log.String(), "other applications' keys"); n != 1 {
 		t.Errorf("%d warnings, want one for the root / and none for /kafka", n)
 	}
@@ -203,9 +207,9 @@ func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 
 func TestZooKeeperSessionSurvivesAFullEtcd(t *testing.T) {
 	t.Parallel()
-	cfg := withHTTP(t, listenForZooKeeper)
+	cfg := withHTTP(t, listenForZooKeeper(t))
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, nil)} // the daemon would repair its own
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	alarm := func(action pb.AlarmRequest_AlarmAction) {
 		_, err := pb.NewMaintenanceClient(st.Client().ActiveConnection()).Alarm(t.Context(), &pb.AlarmRequest{Action: action, Alarm: pb.AlarmType_NOSPACE})
@@ -226,10 +230,10 @@ func TestZooKeeperSessionSurvivesAFullEtcd(t *testing.T) {
 
 func TestZooKeeperTreeFollowsTheQuotaOrItsFlag(t *testing.T) {
 	t.Parallel()
-	cfg := withHTTP(t, listenForZooKeeper)
+	cfg := withHTTP(t, listenForZooKeeper(t))
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 8 << 20 })}
 	large := zk.Create("/large", strings.Repeat("x", 600<<10), zk.Persistent)
-	d := start(t, cfg)
+	d := daemontest.Start(t, cfg)
 	(&resumingClient{t: t, address: d.ZooKeeperAddress()}).want(large, zk.SystemError)
 	must(t, d.Close())
 
@@ -238,5 +242,5 @@ func TestZooKeeperTreeFollowsTheQuotaOrItsFlag(t *testing.T) {
 		t.Error(got)
 	}
 	cfg.ZooKeeperMaxBytes = 4 << 20
-	(&resumingClient{t: t, address: start(t, cfg).ZooKeeperAddress()}).want(large, zk.OK, zk.NodeExists)
+	(&resumingClient{t: t, address: daemontest.Start(t, cfg).ZooKeeperAddress()}).want(large, zk.OK, zk.NodeExists)
 }

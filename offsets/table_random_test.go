@@ -375,7 +375,7 @@ func testID(rng *rand.Rand) (id uuid.UUID) {
 func TestTableIsItsLog(t *testing.T) {
 	runs := 100
 	if testing.Short() || !soak.Enabled() {
-		runs = 30
+		runs = soak.Size(1, 30, 30)
 	}
 	for seed := range uint64(runs) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -410,7 +410,7 @@ func TestTableIsItsLog(t *testing.T) {
 func TestNamesOfChangesComeAgain(t *testing.T) {
 	runs := 50
 	if testing.Short() || !soak.Enabled() {
-		runs = 15
+		runs = soak.Size(1, 15, 15)
 	}
 	for seed := range uint64(runs) {
 		rng := rand.New(rand.NewPCG(seed, 8))

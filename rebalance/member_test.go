@@ -685,7 +685,7 @@ func TestMembersInRandomOrder(t *testing.T) {
 	if first == 0 {
 		first, runs = soak.Seed(t), soak.Rounds[uint64](150, 1000)
 		if testing.Short() {
-			runs /= 5
+			runs = max(1, runs/5)
 		}
 	}
 	for seed := first; seed < first+runs; seed++ {

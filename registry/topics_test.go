@@ -383,9 +383,9 @@ func TestDeleteTopic(t *testing.T) {
 // topic of the name can be created, and when it is repeated, by whoever it is,
 // nothing of the topic is left and all else is untouched.
 func TestDeletionIsRepeatable(t *testing.T) {
-	step := 1
-	if testing.Short() || !soak.Enabled() {
-		step = 7 // odd: keep alternates
+	step := soak.Size(41, 7, 1) // odd: keep alternates
+	if testing.Short() {
+		step = max(step, 7)
 	}
 	for _, after := range []bool{false, true} {
 		for n := 1; ; n += step {

@@ -260,7 +260,7 @@ func TestViewSnapshotsAreSafeToReadMeanwhile(t *testing.T) {
 }
 
 func TestViewEverySnapshotIsTheStoreAtOneRevision(t *testing.T) {
-	for seed := range soak.Choose[uint64](60, 300) {
+	for seed := range soak.Size[uint64](1, 60, 300) {
 		w := newViewWorld(t, seed)
 		for range 120 {
 			switch n := w.r.IntN(20); {

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // From kill -9 until another process sees the registration gone.
@@ -75,7 +77,7 @@ func BenchmarkIdle(b *testing.B) {
 			_, _ = c.Write([]byte(`{"op":"bye"}` + "\n"))
 			_ = c.Close()
 		}
-		eventually(b, func() string {
+		wait.For(b, func() string {
 			if s.Connections() != 0 {
 				return "still connected"
 			}

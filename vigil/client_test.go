@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,11 +52,12 @@ func toldOf(t *testing.T, events <-chan ClientEvent, lease registry.LeaseID) Cli
 // A session that is named before its registration stands is named again; one that is
 // taken back is forgotten at once, and so are all with the client.
 func TestClient(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve()
 	sessions := func(want int) {
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if s.Sessions() != want {
 				return "the sessions are others"
 			}
@@ -86,7 +88,7 @@ func TestClient(t *testing.T) {
 	sessions(1)
 	c.Remove(lease)
 	sessions(0)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if s.Connections() != 0 {
 			return "connected for nothing"
 		}
@@ -171,6 +173,7 @@ func (s *failing) Revoke(ctx context.Context, id registry.LeaseID) error {
 
 // What fails is tried again, unless it is not allowed.
 func TestRevocationIsTriedAgain(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	st := &failing{Store: f.st}
 	s := f.serve(func(o *ServerOptions) { o.Store = st })
@@ -191,7 +194,7 @@ func TestRevocationIsTriedAgain(t *testing.T) {
 	st.revoke = []error{registry.ErrPermission}
 	st.mu.Unlock()
 	s.settle([]session{{lease: leaseB, key: b.key, notice: b.secret.Notice()}}, &process{})
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := f.results(); n[DeathFailed] != 1 || n[DeathRevoked] != 1 {
 			return "not settled"
 		}

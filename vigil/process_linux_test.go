@@ -7,7 +7,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // Who is watched no more, as after every orderly leave, is no trouble to be told of.
@@ -51,11 +52,7 @@ func TestWaitEndsWithClose(t *testing.T) {
 				b := make([]byte, 1<<20)
 				return strings.Contains(string(b[:runtime.Stack(b, true)]), "(*rawConn).Read")
 			}
-			for end := time.Now().Add(20 * time.Second); !waits(); time.Sleep(time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatal("it does not wait")
-				}
-			}
+			wait.Until(t, "a blocked read", waits)
 			p.close()
 		}
 		if err := <-done; err != nil {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -157,7 +158,7 @@ func TestConnectionEndsBeforeTheProcess(t *testing.T) {
 			}
 		}
 		end(c)
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if s.Sessions() != 0 || s.Connections() != 0 {
 				return fmt.Sprintf("%d sessions of %d processes", s.Sessions(), s.Connections())
 			}
@@ -195,7 +196,7 @@ func TestLimits(t *testing.T) {
 		c := f.dial(t)
 		talk(c)
 		c.ended()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n := f.countRefused(RefusedMessage); n != before+1 {
 				return fmt.Sprintf("%s: refused %d times", name, n-before)
 			}
@@ -220,6 +221,7 @@ func TestLimits(t *testing.T) {
 // A connection without a session has its time, whether it asks for one or not; those that
 // are watched are not cut off for saying nothing.
 func TestIdleConnectionsEnd(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve(func(o *ServerOptions) { o.idle = 300 * time.Millisecond })
 	a, lease := f.registered("a")
@@ -251,7 +253,7 @@ func TestIdleConnectionsEnd(t *testing.T) {
 		return nil
 	}
 	stays := watched()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := s.Connections(); n != 1 {
 			return fmt.Sprintf("%d connections", n)
 		}
@@ -272,7 +274,7 @@ func TestIdleConnectionsEnd(t *testing.T) {
 		if f.countRefused(RefusedMessage) == before {
 			t.Errorf("%s: not refused", name)
 		}
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n := s.Connections(); n != 1 {
 				return fmt.Sprintf("%s: %d connections", name, n)
 			}
@@ -341,7 +343,7 @@ func TestNumberOfAnotherProcess(t *testing.T) {
 		t.Fatal("nobody asks who it is")
 	}
 	close(found)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if s.Connections() != 0 && s.Sessions() == 0 {
 			return "still connected"
 		}
@@ -349,7 +351,7 @@ func TestNumberOfAnotherProcess(t *testing.T) {
 	})
 	must(t, stranger.Process.Kill())
 	_ = stranger.Wait()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if s.Connections() != 0 {
 			return "still connected"
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -40,19 +41,6 @@ func deadline(t testing.TB) <-chan struct{} {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(cancel)
 	return ctx.Done()
-}
-
-func eventually(t testing.TB, missing func() string) {
-	t.Helper()
-	end := time.Now().Add(patience)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for what := missing(); what != ""; what = missing() {
-		if time.Now().After(end) {
-			t.Fatalf("after %s: %s", patience, what)
-		}
-		<-tick.C
-	}
 }
 
 // fixture is an etcd and what is known of the deaths that a server has settled.
@@ -210,7 +198,7 @@ func TestStopped(t *testing.T) {
 	one.says("watched by 1")
 	two.says("watched by 1")
 	one.signal(syscall.SIGSTOP)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", one.cmd.Process.Pid))
 		must(t, err)
 		if !strings.Contains(string(stat), ") T ") {
@@ -229,6 +217,7 @@ func TestStopped(t *testing.T) {
 
 // The sessions of one process are settled together, those removed before are not.
 func TestManySessionsOfOneProcess(t *testing.T) {
+	t.Parallel()
 	many := soak.Choose(100, 500)
 	f := newFixture(t)
 	s := f.serve()
@@ -238,7 +227,7 @@ func TestManySessionsOfOneProcess(t *testing.T) {
 		t.Errorf("%d sessions of %d processes", n, s.Connections())
 	}
 	c.tell("remove")
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := s.Sessions(); n != many-1 {
 			return fmt.Sprintf("%d sessions", n)
 		}
@@ -246,7 +235,7 @@ func TestManySessionsOfOneProcess(t *testing.T) {
 	})
 	began := time.Now()
 	c.signal(syscall.SIGKILL)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := f.results()[DeathRevoked]; n != many-1 {
 			return fmt.Sprintf("%d revoked", n)
 		}
@@ -287,7 +276,7 @@ func TestRegistryAway(t *testing.T) {
 	c.says("watched by 1")
 	f.st.StopServer()
 	c.signal(syscall.SIGKILL)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if s.Sessions() != 0 {
 			return "the death was not noticed"
 		}
@@ -313,7 +302,7 @@ func TestSessionOverBeforeTheProcess(t *testing.T) {
 	must(t, err)
 	f.registered("c1") // somebody else's
 	c.signal(syscall.SIGKILL)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := f.results(); n[DeathOver] != 2 {
 			return fmt.Sprint(n)
 		}
@@ -347,7 +336,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 				c.signal(syscall.SIGKILL)
 			} else {
 				c.tell("close")
-				eventually(t, func() string {
+				wait.For(t, func() string {
 					if s.Connections() != len(children)-i && s.Connections() != len(children)-i-1 {
 						return fmt.Sprintf("%d connections", s.Connections())
 					}
@@ -359,7 +348,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 			}
 			_ = c.cmd.Wait()
 		}
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if s.Connections() != 0 || s.Sessions() != 0 {
 				return fmt.Sprintf("%d connections, %d sessions", s.Connections(), s.Sessions())
 			}
@@ -371,7 +360,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	for range 3 {
 		round()
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if a, b := count(); a > files || b > goroutines {
 			return fmt.Sprintf("%d files, %d goroutines; before: %d, %d", a, b, files, goroutines)
 		}

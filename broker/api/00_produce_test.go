@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // produceRequest sends records to the partitions of one topic.
@@ -207,7 +208,7 @@ func TestPipelinedProducesAppendBeforeTheFirstIsAnswered(t *testing.T) {
 		c.send(req)
 		reqs = append(reqs, req)
 	}
-	waitFor(t, "five appends", func() bool { return stuck.End() == n })
+	wait.Until(t, "five appends", func() bool { return stuck.End() == n })
 	if first := <-stuck.waiting; first != 1 || len(stuck.waiting) != 0 {
 		t.Fatalf("the first wait is for %d, %d more wait", first, len(stuck.waiting))
 	}
@@ -289,16 +290,6 @@ type keepingPartition struct {
 func (p *keepingPartition) Append(b []byte) (partition.Appended, error) {
 	p.batches = append(p.batches, b)
 	return p.Partition.Append(b)
-}
-
-// waitFor waits for a condition that nothing signals.
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited too long for %s", what)
-		}
-	}
 }
 
 // The memory of a large request is taken for the next one, also of another connection:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // sessionClient goes on with a session as clients do.
@@ -146,7 +147,7 @@ func TestFetchSessionErrors(t *testing.T) {
 	if resp := c.fetch(0); resp.ErrorCode != 70 {
 		t.Errorf("after the end: %+v", resp)
 	}
-	waitFor(t, "an answer without a pause to who only ends his session", func() bool { // as Java's consumer does when it closes
+	wait.Until(t, "an answer without a pause to who only ends his session", func() bool { // as Java's consumer does when it closes
 		last, began := c.request(60_000), time.Now()
 		last.SessionEpoch = -1
 		return ask[*kmsg.FetchResponse](c.rawClient, last).ErrorCode == 0 && time.Since(began) < 100*time.Millisecond
@@ -174,7 +175,7 @@ func TestFetchSessionEndsWithItsConnection(t *testing.T) {
 	_ = moved.nc.Close()
 	<-b.gone
 	other := b.dial(t)
-	waitFor(t, "the end of the session", func() bool {
+	wait.Until(t, "the end of the session", func() bool {
 		req := fetchRequest(12, first.topic)
 		req.Topics, req.SessionID, req.SessionEpoch = nil, first.id, 77
 		return ask[*kmsg.FetchResponse](other, req).ErrorCode == 70

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func client(t *testing.T, b *broker, opts ...kgo.Opt) *kgo.Client {
@@ -106,7 +107,7 @@ func TestClientAcksOneAndNone(t *testing.T) {
 			t.Fatal(err)
 		}
 		p, _ := b.Partition("orders", 0)
-		waitFor(t, "the record", func() bool { return p.End() == int64(i+1) })
+		wait.Until(t, "the record", func() bool { return p.End() == int64(i+1) })
 	}
 }
 

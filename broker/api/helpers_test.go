@@ -23,6 +23,8 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 )
 
 // patience is how long a test waits for what should happen at once. It is shorter
@@ -50,7 +52,7 @@ type fakeCluster struct {
 func newCluster(t testing.TB) *fakeCluster {
 	c := &fakeCluster{
 		t:          t,
-		dir:        t.TempDir(),
+		dir:        scratch.Dir(t),
 		partitions: make(map[string][]partition.Partition),
 		snap:       api.Snapshot{ClusterID: "test-cluster", Controller: self},
 	}
@@ -152,7 +154,7 @@ type broker struct {
 	*fakeCluster
 	srv  *wire.Server
 	addr string
-	log  *lockedBuffer
+	log  *locked.Buffer
 	done chan wire.RequestInfo // every request that is done, if it has room
 	gone chan error            // every connection that has ended
 }
@@ -161,7 +163,7 @@ func start(t *testing.T, o api.Options) *broker {
 	t.Helper()
 	b := &broker{
 		fakeCluster: newCluster(t),
-		log:         &lockedBuffer{},
+		log:         &locked.Buffer{},
 		done:        make(chan wire.RequestInfo, 10_000),
 		gone:        make(chan error, 100),
 	}
@@ -272,24 +274,6 @@ func (r *rawClient) closed() {
 	if n, err := r.nc.Read(make([]byte, 1)); err != io.EOF {
 		r.t.Fatalf("read %d bytes, error %v, want the end", n, err)
 	}
-}
-
-// lockedBuffer collects log lines.
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 // testBatch is a record batch of n records, uncompressed, as a producer sends it.

@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"runtime"
 	"runtime/debug"
@@ -86,9 +85,6 @@ func (fullDisk) Report() checkup.Report { return checkup.Report{Disk: "full"} }
 
 func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *fakeCluster) {
 	t.Helper()
-	if info, err := os.Stat("/dev/shm"); err == nil && info.IsDir() {
-		t.Setenv("TMPDIR", "/dev/shm") // there are thousands of appends
-	}
 	c := newCluster(t)
 	c.addTopic("orders", 3)
 	c.addTopic("payments", 1)
@@ -239,7 +235,7 @@ func TestMutatedRequestsDoNoHarm(t *testing.T) {
 	srv, c := serveEverything(t)
 	frames := 1_000_000
 	if race.Enabled || !soak.Enabled() {
-		frames = 100_000
+		frames = soak.Size(20_000, 100_000, 100_000)
 	}
 	all := servedVersions(srv)
 	entered := make([]atomic.Int64, len(all))

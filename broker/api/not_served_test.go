@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // What Kafka 4.4 serves is served, in all of its versions and from the first on, or
@@ -50,11 +51,12 @@ func TestVersionsAgainstThoseOfKafka(t *testing.T) {
 
 // A client that asks regardless finds the reason in the broker's log.
 func TestLogSaysWhyAKeyIsNotServed(t *testing.T) {
+	t.Parallel()
 	b := start(t, api.Options{})
 	c := b.dial(t)
 	c.send(kmsg.NewPtrPushTelemetryRequest())
 	c.closed()
-	waitFor(t, "the log", func() bool {
+	wait.Until(t, "the log", func() bool {
 		return containsAll(b.log.String(), "PushTelemetry", "telemetry of clients is not collected")
 	})
 }

@@ -187,10 +187,12 @@ func TestErrorsPage(t *testing.T) {
 }
 
 func TestRefusalsKeepTheirCodes(t *testing.T) {
-	eachFailedResponse(t, fmt.Errorf("refused: %w", kerr.InvalidRequest), func(name string, version int16, codes []int16) {
-		if !slices.Equal(codes, []int16{kerr.InvalidRequest.Code}) {
-			t.Errorf("%s %d has the codes %v", name, version, codes)
-		}
+	bubble.Test(t, func(t *testing.T) {
+		eachFailedResponse(t, fmt.Errorf("refused: %w", kerr.InvalidRequest), func(name string, version int16, codes []int16) {
+			if !slices.Equal(codes, []int16{kerr.InvalidRequest.Code}) {
+				t.Errorf("%s %d has the codes %v", name, version, codes)
+			}
+		})
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // faults are those of a disk: each is on or off.
@@ -126,11 +127,8 @@ func TestCrashes(t *testing.T) {
 			return n
 		}
 		more := func(n int) {
-			for from, end := total(), time.Now().Add(deadline); total() < from+n; time.Sleep(time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("%d more operations do not come", n)
-				}
-			}
+			from := total()
+			wait.Until(t, "more operations", func() bool { return total() >= from+n })
 		}
 		more(20 + rng.IntN(100))
 		f.full.Store(true)
@@ -243,7 +241,7 @@ func TestRetiredUnderneath(t *testing.T) {
 		if f := <-failed; !errors.Is(f.Err, want) {
 			t.Errorf("told %v, want %v", f.Err, want)
 		}
-		if err := wait(t, r.Submit(0, put("a", "2"))); !errors.Is(err, want) {
+		if err := awaitCall(t, r.Submit(0, put("a", "2"))); !errors.Is(err, want) {
 			t.Errorf("a call: %v, want %v", err, want)
 		}
 		r.Close()
@@ -272,7 +270,7 @@ func TestAnswersWaitForTheDisk(t *testing.T) {
 	call := r.Submit(0, put("a", "2"))
 	var state, shown map[string]string
 	for state["a"] != "2" {
-		if err := wait(t, r.Submit(0, look(&state, &shown))); err != nil {
+		if err := awaitCall(t, r.Submit(0, look(&state, &shown))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -285,7 +283,7 @@ func TestAnswersWaitForTheDisk(t *testing.T) {
 	default:
 	}
 	close(proceed)
-	if err := wait(t, call); !errors.Is(err, kerr.NotCoordinator) {
+	if err := awaitCall(t, call); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("after a failed sync: %v", err)
 	}
 	if err := log.Close(); err == nil {

@@ -47,12 +47,12 @@ func TestHeldCallsEndByALaterEvent(t *testing.T) {
 		}
 		r.Submit(0, func(*toy, time.Time) Result { return release(0) })
 		for i, by := range []string{"a request", "a timer"} {
-			if err := wait(t, held[i]); err != nil || !isOpen(held[i+1]) {
+			if err := awaitCall(t, held[i]); err != nil || !isOpen(held[i+1]) {
 				t.Errorf("released by %s: %v; the next call is open: %v", by, err, isOpen(held[i+1]))
 			}
 		}
 		r.Resign(0)
-		if err := wait(t, held[2]); !errors.Is(err, ErrNotCoordinator) {
+		if err := awaitCall(t, held[2]); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("after Resign: %v", err)
 		}
 	})
@@ -62,7 +62,7 @@ func TestPostIgnoresTheQueueLimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r, _ := leadMemLog(t, Options[*toy]{MaxQueued: 1})
 		r.Submit(0, put("a", "1"))
-		if err := wait(t, r.Submit(0, barrier)); !errors.Is(err, ErrOverloaded) {
+		if err := awaitCall(t, r.Submit(0, barrier)); !errors.Is(err, ErrOverloaded) {
 			t.Fatalf("second call: %v", err)
 		}
 		ran := false
@@ -104,7 +104,7 @@ func TestOnceLearnsTheOutcomeOfItsWrite(t *testing.T) {
 					}}
 				})
 				close(sameTurn)
-				if err := wait(t, call); err != nil || !errors.Is(got, c.want) || !slices.Equal(ran, []string{"change", "write", "written"}) {
+				if err := awaitCall(t, call); err != nil || !errors.Is(got, c.want) || !slices.Equal(ran, []string{"change", "write", "written"}) {
 					t.Errorf("call: %v; ran %q; write: %v, want %v", err, ran, got, c.want)
 				}
 			})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 const (
@@ -25,7 +26,7 @@ func openLog(t testing.TB, fs storage.FS, epoch int32) *partition.Local {
 	return log
 }
 
-func wait(t testing.TB, call *Call) error {
+func awaitCall(t testing.TB, call *Call) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
@@ -39,15 +40,12 @@ func wait(t testing.TB, call *Call) error {
 // do submits until the partition is loaded.
 func do(t testing.TB, r *Runtime[*toy], op func(*toy, time.Time) Result) error {
 	t.Helper()
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
-		err := wait(t, r.Submit(0, op))
-		if !errors.Is(err, ErrLoading) {
-			return err
-		}
-		if time.Now().After(end) {
-			t.Fatalf("not loaded within %s", deadline)
-		}
-	}
+	var err error
+	wait.Until(t, "the load", func() bool {
+		err = awaitCall(t, r.Submit(0, op))
+		return !errors.Is(err, ErrLoading)
+	})
+	return err
 }
 
 func TestStateComesBack(t *testing.T) {
@@ -55,7 +53,7 @@ func TestStateComesBack(t *testing.T) {
 	log := openLog(t, fs, 0)
 	r := New(Options[*toy]{New: newToy, CommitTimeout: deadline})
 	defer r.Close()
-	if err := wait(t, r.Submit(0, put("a", "1"))); !errors.Is(err, ErrNotCoordinator) {
+	if err := awaitCall(t, r.Submit(0, put("a", "1"))); !errors.Is(err, ErrNotCoordinator) {
 		t.Errorf("before it is led: %v", err)
 	}
 	r.Lead(0, log)
@@ -77,7 +75,7 @@ func TestStateComesBack(t *testing.T) {
 	}
 	check()
 	r.Resign(0)
-	if err := wait(t, r.Submit(0, put("a", "1"))); !errors.Is(err, ErrNotCoordinator) {
+	if err := awaitCall(t, r.Submit(0, put("a", "1"))); !errors.Is(err, ErrNotCoordinator) {
 		t.Errorf("resigned: %v", err)
 	}
 	if err := log.Close(); err != nil {
@@ -116,11 +114,11 @@ func TestBatchesAreThoseOfTheLog(t *testing.T) {
 		}
 		close(letGo)
 		for _, call := range calls {
-			if err := wait(t, call); err != nil {
+			if err := awaitCall(t, call); err != nil {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		if err := wait(t, r.Submit(0, put("a", string(make([]byte, 500))))); !errors.Is(err, ErrTooLarge) {
+		if err := awaitCall(t, r.Submit(0, put("a", string(make([]byte, 500))))); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%s, a record that is too large: %v", what, err)
 		}
 		r.Close()

@@ -148,6 +148,7 @@ func survives(c *compactLife, left *storage.MemFS, done bool) error {
 }
 
 func TestACrashAtEachOperationOfACompactionLosesNothing(t *testing.T) {
+	t.Parallel()
 	seeds := uint64(3)
 	if race.Enabled || !soak.Enabled() {
 		seeds = 1
@@ -209,6 +210,9 @@ func TestACrashAtEachOperationOfACompactionLosesNothing(t *testing.T) {
 // Each sync and each rename of a compaction is needed: with one left out there is a
 // crash that does harm.
 func TestEachSyncOfACompactionIsNeeded(t *testing.T) {
+	if race.Enabled {
+		t.Skip("nothing here runs at once, and it is long")
+	}
 	// The counts are the same for a seed, as all of it is on one goroutine.
 	kinds := map[string]int{}
 	const seed = 2

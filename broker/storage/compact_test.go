@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // compactLife is one random life of a compacted log.
@@ -186,7 +187,8 @@ func (c *compactLife) step() {
 }
 
 func TestCompactionMatchesTheModel(t *testing.T) {
-	for seed := range soak.Choose[uint64](5, 20) {
+	t.Parallel()
+	for seed := range soak.Size[uint64](1, 5, 20) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			c := newCompactLife(t, seed)
@@ -465,7 +467,7 @@ func TestCloseStopsACompaction(t *testing.T) {
 	<-reached
 	closed := make(chan error, 1)
 	go func() { closed <- l.Close() }()
-	eventually(t, "the log is closed to appends", func() bool {
+	wait.Until(t, "the log is closed to appends", func() bool {
 		_, err := l.Append(plain(1, 0, 1), 0, 0)
 		return errors.Is(err, storage.ErrClosed)
 	})

@@ -479,6 +479,7 @@ func (s *scripted) goesOn(l *storage.Log) error {
 // TestACrashAtEachFileOperation lets the machine die before each operation on the disk in
 // the life of a log: all that was acknowledged is there, nothing half is, and it goes on.
 func TestACrashAtEachFileOperation(t *testing.T) {
+	t.Parallel()
 	clones := 3
 	if race.Enabled || !soak.Enabled() {
 		clones = 1

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func change(t *testing.T, l *storage.Log, f func(*storage.Options)) {
@@ -27,7 +28,7 @@ func TestAFlushPolicyAcknowledgesWhatWaits(t *testing.T) {
 	before := g.syncs.Load()
 	at := appendTo(t, l, plain(1, 0, 10))
 	waits := l.DurablePast(at.Base)
-	eventually(t, "the sync begins", func() bool { return g.syncs.Load() == before+1 })
+	wait.Until(t, "the sync begins", func() bool { return g.syncs.Load() == before+1 })
 	change(t, l, func(o *storage.Options) { o.FlushMessages = 1000 })
 	if err := l.Roll(); err != nil {
 		t.Fatal(err)
@@ -49,10 +50,10 @@ func TestAShorterFlushTimeHoldsAtOnce(t *testing.T) {
 	appendTo(t, l, plain(1, 0, 10))
 	before := g.syncs.Load()
 	change(t, l, func(o *storage.Options) { o.FlushAfter = time.Millisecond })
-	eventually(t, "what was there is synced", func() bool { return g.syncs.Load() > before })
+	wait.Until(t, "what was there is synced", func() bool { return g.syncs.Load() > before })
 	before = g.syncs.Load()
 	appendTo(t, l, plain(1, 0, 10))
-	eventually(t, "what came then is synced", func() bool { return g.syncs.Load() > before })
+	wait.Until(t, "what came then is synced", func() bool { return g.syncs.Load() > before })
 	closeLog(t, l)
 }
 

@@ -162,13 +162,3 @@ func readOn(l *storage.Log, from int64, read func(offset int64) ([]byte, error))
 	}
 	return all, nil
 }
-
-// await waits for a condition by asking for it again and again.
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(deadline); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", deadline, what)
-		}
-	}
-}

@@ -186,8 +186,8 @@ func (s *shared) abandon() {
 }
 
 // after is the world that a crash leaves.
-func (s *shared) after(c crash) *shared {
-	after := &shared{t: s.t, rng: s.rng, chance: rand.New(rand.NewPCG(s.rng.Uint64(), 0)), disk: c.disk, opts: s.opts, maxFile: s.maxFile, buffer: s.buffer, acked: maps.Clone(c.acked), full: map[string]bool{}, made: s.made}
+func (s *shared) after(c crash, rng *rand.Rand) *shared {
+	after := &shared{t: s.t, rng: rng, chance: rand.New(rand.NewPCG(rng.Uint64(), 0)), disk: c.disk, opts: s.opts, maxFile: s.maxFile, buffer: s.buffer, acked: maps.Clone(c.acked), full: map[string]bool{}, made: s.made}
 	after.opts.VerifyAll = true
 	for _, l := range s.logs {
 		after.logs = append(after.logs, &sharer{dir: l.dir, id: l.id, sent: bytes.Clone(l.sent)})
@@ -228,10 +228,11 @@ func (s *shared) check(depth int) (points int, err error) {
 	crashes := s.crashes
 	s.crashes = nil
 	s.mu.Unlock()
+	checks := rand.New(rand.NewPCG(s.rng.Uint64(), 1)) // the number of crashes varies, and must not change the steps
 	for _, c := range crashes {
 		points++
-		after := s.after(c)
-		if depth > 0 && s.rng.IntN(64) == 0 {
+		after := s.after(c, checks)
+		if depth > 0 && after.rng.IntN(soak.Choose(256, 64)) == 0 {
 			after.every = everyOperation()
 		}
 		if err := after.verify(c); err != nil {
@@ -240,8 +241,8 @@ func (s *shared) check(depth int) (points int, err error) {
 		if after.every == 0 {
 			err = after.close()
 		} else {
-			err = after.live(1 + s.rng.IntN(3))
-			if err == nil && s.rng.IntN(2) == 0 {
+			err = after.live(1 + after.rng.IntN(3))
+			if err == nil && after.rng.IntN(2) == 0 {
 				err = after.close()
 			} else {
 				after.abandon()
@@ -308,8 +309,9 @@ func (s *shared) script() (points int, err error) {
 }
 
 func TestJournalCrashesAtEveryOperation(t *testing.T) {
+	t.Parallel()
 	total := 0
-	for seed := range uint64(2) {
+	for seed := range uint64(2) { // without and with a buffer
 		s := newShared(t, rand.New(rand.NewPCG(seed, 3)))
 		s.buffer = seed == 1
 		points, err := s.script()
@@ -321,6 +323,7 @@ func TestJournalCrashesAtEveryOperation(t *testing.T) {
 }
 
 func TestJournalRandomRunsCrashAtEveryOperation(t *testing.T) {
+	t.Parallel()
 	total := 0
 	for seed := range soak.Choose[uint64](1, 2) {
 		s := newShared(t, rand.New(rand.NewPCG(seed, 4)))
@@ -371,7 +374,7 @@ func (s *shared) wander(steps int) (points int, err error) {
 				c := crash{s.disk.CrashClone(s.chance.Uint64()), maps.Clone(s.acked), "at random"}
 				s.mu.Unlock()
 				s.abandon()
-				next := s.after(c)
+				next := s.after(c, s.rng)
 				next.every = everyOperation()
 				if err = next.verify(c); err == nil {
 					n, err := next.wander(steps / 2)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func openJournal(t testing.TB, fs storage.FS, opts storage.JournalOptions) *storage.Journal {
@@ -96,7 +97,7 @@ func TestLogsOfAJournalShareOneSync(t *testing.T) {
 	h.closed.Store(true)
 	before, others := h.syncs.Load(), h.others.Load()
 	appendTo(t, open[0], plain(1, 0, 10))
-	eventually(t, "the first append starts a sync", func() bool { return h.syncs.Load() == before+1 })
+	wait.Until(t, "the first append starts a sync", func() bool { return h.syncs.Load() == before+1 })
 	if b, err := open[0].Read(first.Next, first.Next+1, 1000); open[0].Durable() != first.Next || len(b) > 0 || err != nil {
 		t.Errorf("durable %d before the sync, %d bytes can be read, %v", open[0].Durable(), len(b), err)
 	}
@@ -386,7 +387,7 @@ func TestFilesOfAJournalRotate(t *testing.T) {
 	var removed atomic.Int64
 	j := openJournal(t, mem, storage.JournalOptions{MaxBytes: 1000, Listener: storage.JournalListener{FileRemoved: func(string) { removed.Add(1) }}})
 	l, _ := openShared(t, mem, j, 0, storage.Listener{})
-	eventually(t, "files are removed", func() bool {
+	wait.Until(t, "files are removed", func() bool {
 		appendDurably(t, l, plain(1, 0, 100)) // a file grows for as long as those before it are being checkpointed
 		return removed.Load() > 3 && len(journalFiles(t, mem)) <= 2
 	})

@@ -96,7 +96,8 @@ type run struct {
 }
 
 func TestRandomRunsMatchTheModel(t *testing.T) {
-	for seed := range soak.Choose[uint64](10, 40) {
+	t.Parallel()
+	for seed := range soak.Size[uint64](1, 10, 40) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 1))

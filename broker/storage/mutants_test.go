@@ -59,5 +59,5 @@ var mutants = []mutant{
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	mutate.Run(t, mutate.CaughtBy("TestTransaction.*", mutants), `--- FAIL: \w+`)
+	mutate.Run(t, mutate.CaughtBy("TestTransaction.*", mutants), `--- FAIL: \w+`, "SEEDS=16")
 }

@@ -26,7 +26,7 @@ type deletions struct {
 // What was deleted stays so, whatever a crash leaves; what was not can be read. With a
 // flush policy a crash takes no more than what was never synced, and from the end.
 func TestDeletionsAndFlushPoliciesMatchTheModel(t *testing.T) {
-	for seed := range soak.Choose[uint64](15, 60) {
+	for seed := range soak.Size[uint64](1, 15, 60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 2))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // gate is a file system whose syncs of log files wait for permission.
@@ -46,7 +47,7 @@ func TestAppendsShareOneSync(t *testing.T) {
 	g.closed.Store(true)
 	before := g.syncs.Load()
 	first := appendTo(t, l, plain(1, 0, 10))
-	eventually(t, "the first append starts a sync", func() bool { return g.syncs.Load() == before+1 })
+	wait.Until(t, "the first append starts a sync", func() bool { return g.syncs.Load() == before+1 })
 	const appenders = 50
 	var wg sync.WaitGroup
 	for range appenders {
@@ -60,7 +61,7 @@ func TestAppendsShareOneSync(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all have appended while the sync runs", func() bool { return l.End() == first.Next+appenders })
+	wait.Until(t, "all have appended while the sync runs", func() bool { return l.End() == first.Next+appenders })
 	g.closed.Store(false)
 	close(g.open)
 	wg.Wait()
@@ -102,7 +103,7 @@ func TestNothingIsDurableBeforeTheSyncIsOver(t *testing.T) {
 	g.closed.Store(true)
 	before := g.syncs.Load()
 	at := appendTo(t, l, plain(3, 0, 10))
-	eventually(t, "the sync begins", func() bool { return g.syncs.Load() == before+1 })
+	wait.Until(t, "the sync begins", func() bool { return g.syncs.Load() == before+1 })
 
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -429,7 +430,7 @@ func TestCloseWaitsForReads(t *testing.T) {
 	<-reading
 	closed := make(chan error)
 	go func() { closed <- l.Close() }()
-	eventually(t, "the close begins", func() bool { return l.AwaitDurable(t.Context(), 99) != nil })
+	wait.Until(t, "the close begins", func() bool { return l.AwaitDurable(t.Context(), 99) != nil })
 	close(proceed)
 	if err := <-read; err != nil {
 		t.Errorf("the read under way: %v", err)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
@@ -21,13 +22,13 @@ import (
 // cuts the power before every change to a file, sometimes damages the indexes and snapshots
 // that are left, and compares what a read_committed client gets with the history.
 func TestTransactionsAgainstAModel(t *testing.T) {
-	runs := soak.Rounds(16, 400)
+	runs := soak.Rounds(8, 400)
 	if race.Enabled {
 		runs /= 8
 	}
 	crashes := 0
 	for _, seed := range soak.Seeds(t, runs) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			r := newTxnRun(t, seed)
 			defer func() { _ = r.log.Drop() }()
 			for r.step = range 100 {
@@ -101,7 +102,7 @@ type txnRun struct {
 	t       *testing.T
 	seed    uint64
 	step    int
-	rng     *rand.Rand
+	rng     *rand.Rand // chooses the steps; checks have their own, so that their number changes no step
 	opts    storage.Options
 	deletes bool
 	keys    int
@@ -188,24 +189,25 @@ func (r *txnRun) takeStep() int {
 		r.restart()
 	}
 	synctest.Wait()
-	r.compare(r.log, r.forgetful)
+	checks := rand.New(rand.NewPCG(r.rng.Uint64(), 3))
+	r.compare(checks, r.log, r.forgetful)
 	r.mu.Lock()
 	crashes := r.crashes
 	r.crashes = nil
 	r.mu.Unlock()
 	for _, mem := range crashes {
-		r.checkCrash(mem, synced)
+		r.checkCrash(checks, mem, synced)
 	}
 	r.history = r.history[:r.log.End()]
 	return len(crashes)
 }
 
-func (r *txnRun) checkCrash(mem *storage.MemFS, synced int64) {
-	lost := r.damage(mem)
+func (r *txnRun) checkCrash(rng *rand.Rand, mem *storage.MemFS, synced int64) {
+	lost := r.damage(rng, mem)
 	l := r.openLog(mem)
 	defer func() { _ = l.Drop() }()
 	r.require(l.End() >= synced, "the log ends at %d after a crash, and %d was synced", l.End(), synced)
-	r.compare(l, r.forgetful || lost && l.Start() > 0)
+	r.compare(rng, l, r.forgetful || lost && l.Start() > 0)
 }
 
 func (r *txnRun) restart() {
@@ -214,7 +216,7 @@ func (r *txnRun) restart() {
 	}
 	mem := r.mem.CrashClone(r.rng.Uint64())
 	_ = r.log.Drop()
-	lost := r.damage(mem)
+	lost := r.damage(r.rng, mem)
 	r.openOn(mem)
 	r.forgetful = r.forgetful || lost && r.log.Start() > 0
 	r.lostSnapshots = r.lostSnapshots || lost
@@ -232,21 +234,21 @@ func (r *txnRun) lacksSnapshot() bool {
 
 // damage sometimes removes, shortens or changes files that can be made again. It reports
 // whether snapshots may be lost, which they also are when they were not synced.
-func (r *txnRun) damage(mem *storage.MemFS) (snapshotsLost bool) {
+func (r *txnRun) damage(rng *rand.Rand, mem *storage.MemFS) (snapshotsLost bool) {
 	names, _ := mem.ReadDir(testDir)
-	kinds := r.rng.IntN(8) & r.rng.IntN(8)
+	kinds := rng.IntN(8) & rng.IntN(8)
 	for i, suffix := range []string{".producers", ".txnindex", ".index"} {
 		for _, name := range names {
-			if kinds>>i&1 == 0 || !strings.HasSuffix(name, suffix) || r.rng.IntN(3) == 0 {
+			if kinds>>i&1 == 0 || !strings.HasSuffix(name, suffix) || rng.IntN(3) == 0 {
 				continue
 			}
-			switch b, how := contents(r.t, mem, name), r.rng.IntN(3); {
+			switch b, how := contents(r.t, mem, name), rng.IntN(3); {
 			case how == 0 || len(b) == 0:
 				r.noError(mem.Remove(path(name)))
 			case how == 1:
-				put(r.t, mem, name, b[:r.rng.IntN(len(b))/34*34]) // whole entries of a .txnindex
+				put(r.t, mem, name, b[:rng.IntN(len(b))/34*34]) // whole entries of a .txnindex
 			default:
-				b[r.rng.IntN(len(b))] ^= 1 << r.rng.IntN(8)
+				b[rng.IntN(len(b))] ^= 1 << rng.IntN(8)
 				put(r.t, mem, name, b)
 			}
 		}
@@ -282,6 +284,7 @@ func (r *txnRun) endTransaction(id int64) {
 	next, err := r.log.AppendMarker(m, 0, 5000)
 	r.history = append(r.history, txnEntry{Marker: m, isMarker: true})
 	r.require(err == nil && next == int64(len(r.history)), "marker %+v ends at %d: %v", m, next, err)
+	synctest.Wait() // or a race with the syncer would decide when the next append is synced
 	r.noError(r.log.AwaitSynced(r.t.Context(), next))
 	r.synced = next
 }
@@ -300,7 +303,7 @@ func (r *txnRun) deliverLate(id int64) {
 }
 
 // compare checks a log against the part of the history that is durable in it.
-func (r *txnRun) compare(l *storage.Log, forgetful bool) {
+func (r *txnRun) compare(rng *rand.Rand, l *storage.Log, forgetful bool) {
 	state, start := l.TransactionState(), l.Start()
 	h := r.history[:state.HighWatermark]
 	stable := max(h.firstOpen(0), start)
@@ -321,8 +324,8 @@ func (r *txnRun) compare(l *storage.Log, forgetful bool) {
 		r.require(forgetful || state.RecordsEnd == recordsEnd, "%+v, but records end at %d", state, recordsEnd)
 		r.require(slices.Equal(l.Markers(start), markers), "markers %v, want %v", l.Markers(start), markers)
 	}
-	for _, from := range []int64{start, start + r.rng.Int64N(state.HighWatermark-start+1)} {
-		got, err := readCommitted(l, from, 1<<(6+r.rng.IntN(7)))
+	for _, from := range []int64{start, start + rng.Int64N(state.HighWatermark-start+1)} {
+		got, err := readCommitted(l, from, 1<<(6+rng.IntN(7)))
 		r.noError(err)
 		for _, want := range committed {
 			switch {

@@ -58,9 +58,10 @@ func TestTheTableIsBounded(t *testing.T) {
 	for range 10 {
 		table.Count("busy", 0, 0, "h:1")
 	}
+	long := strings.Repeat("x", 10_000)
 	for i := range 50_000 {
 		clock.forward(10 * time.Millisecond)
-		table.Count(fmt.Sprint(i, strings.Repeat("x", 10_000)), 0, 0, "h:1")
+		table.Count(fmt.Sprint(i)+long, 0, 0, "h:1")
 	}
 	r := table.Report()
 	names, total := map[string]bool{}, r.Others

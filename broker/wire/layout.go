@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"reflect"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -35,6 +36,19 @@ const (
 	fieldOptional           // a struct after a byte that says whether it is there
 	fieldTags               // a section of tagged fields
 )
+
+// learned caches layoutOf. A layout depends only on the codec and is never changed, and learning
+// them all is most of the time that it takes to create a server.
+var learned sync.Map
+
+func layoutOf(key, version int16) layout {
+	id := [2]int16{key, version}
+	l, ok := learned.Load(id)
+	if !ok {
+		l, _ = learned.LoadOrStore(id, learnLayout(key, version))
+	}
+	return l.(layout)
+}
 
 // learnLayout asks the codec for the layout of a key's requests in a version.
 func learnLayout(key, version int16) layout {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
@@ -101,6 +102,9 @@ func eachArray(v reflect.Value, f func(reflect.Value)) {
 func TestMemoryIsBoundedWhateverIsClaimed(t *testing.T) {
 	if race.Enabled {
 		t.Skip("memory is measured without the race detector")
+	}
+	if !isolate.Run(t, nil) {
+		return
 	}
 	s := New(Options{})
 	everyRequest(func(key, version int16) {

@@ -21,7 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // Environment of a process that holds connections for a test: each process may have only
@@ -56,6 +58,9 @@ func TestHoldConnections(t *testing.T) {
 // Thousands of connections on which nothing happens cost little, and do not keep others
 // from being served.
 func TestIdleConnectionsAreCheap(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	want := 10_000
 	if race.Enabled {
 		want = 1000 // their memory is not that of the program
@@ -66,7 +71,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	}
 	n := min(want, int(limit.Cur)-500)
 	s := serve(t, Options{MaxConnections: want + 1}, func(_ context.Context, r *Request) Answer { return Ready(answerTo(r)) })
-	before := inUse()
+	before, others := inUse(), runtime.NumGoroutine()
 	hold := exec.Command(os.Args[0], "-test.run=^TestHoldConnections$")
 	hold.Env = append(os.Environ(), holdAddress+"="+s.addr, holdCount+"="+strconv.Itoa(n))
 	end, err := hold.StdinPipe()
@@ -89,11 +94,12 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 			break
 		}
 	}
-	for deadline := time.Now().Add(patience); runtime.NumGoroutine() > n+100; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) { // it takes dozeAfter until one is left for each
-			t.Fatalf("%d goroutines for %d connections", runtime.NumGoroutine(), n)
+	wait.For(t, func() string {
+		if running := runtime.NumGoroutine(); running > n+others+5 {
+			return fmt.Sprintf("%d goroutines for %d dozing connections", running, n)
 		}
-	}
+		return ""
+	})
 	each := (inUse() - before) / n
 	t.Logf("%d connections, %d bytes each", n, each)
 	if each > 8<<10 && !race.Enabled {
@@ -163,11 +169,12 @@ func TestStormOfConnections(t *testing.T) {
 	}
 	storm.Wait()
 	// Some still wait to be accepted, and take places in their turn.
-	for deadline := time.Now().Add(patience); !s.serves() || s.open() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("nobody is served, or connections are left: %d", s.open())
+	wait.For(t, func() string {
+		if !s.serves() || s.open() > 0 {
+			return fmt.Sprintf("nobody is served, or connections are left: %d", s.open())
 		}
-	}
+		return ""
+	})
 }
 
 // serves tells whether somebody new gets an answer.
@@ -192,7 +199,8 @@ func (s *Server) open() int {
 // A client that asks and does not read is held up by itself: it is not read from beyond
 // the bounds, others are served, and it is cut off in the end.
 func TestClientThatDoesNotRead(t *testing.T) {
-	const limit = 2 * time.Second
+	t.Parallel()
+	const limit = 4 * time.Second // the other client must not be idle for as long
 	handled := make(chan struct{}, 1000)
 	s := serve(t, Options{IdleTimeout: limit, MaxInFlight: 4}, func(_ context.Context, r *Request) Answer {
 		if number(r) == 7 {

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
 )
 
 // patience is how long a test waits for what should happen at once.
@@ -29,7 +29,7 @@ type served struct {
 	t      *testing.T
 	addr   string
 	reach  func() (net.Conn, error)
-	log    lockedBuffer
+	log    locked.Buffer
 	handle Handler // of InitProducerId
 	result chan error
 	cancel context.CancelFunc
@@ -180,23 +180,6 @@ func receive1[T any](t *testing.T, what string, c <-chan T) T {
 		t.Fatalf("waited too long for %s", what)
 		panic("unreachable")
 	}
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 func TestAnswersComeInTheOrderOfRequests(t *testing.T) {

@@ -67,7 +67,7 @@ func (s *Server) Register(key, min, max int16, h Handler) {
 	}
 	e := entry{min: min, max: max, handler: h}
 	for version := min; version <= max; version++ {
-		e.layouts = append(e.layouts, learnLayout(key, version))
+		e.layouts = append(e.layouts, layoutOf(key, version))
 	}
 	s.table.entries[key] = e
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 func appendRecord(b []byte, r kmsg.Record) []byte {
@@ -218,6 +220,9 @@ func TestDataLossDoesNotFinishHeldRecords(t *testing.T) {
 
 // Batches that wait for the budget must not stay decompressed, however many partitions wait.
 func TestWaitingBatchesStayCompressed(t *testing.T) {
+	if race.Enabled {
+		soak.Only(t, "decompressing 96 MiB is slow with the race detector")
+	}
 	const partitions, size = 64, 3 << 19
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -112,7 +113,7 @@ func TestCase57(t *testing.T) {
 	c1.stop(t)
 	ids := root.Group(group).IDs()
 	var revision int64
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		kvs, rev, err := registry.List(t.Context(), shared.store, ids, 0)
 		must(t, err)
 		if len(kvs) != 2 || kvs[1].Key != root.Group(group).ID("c3") {

@@ -1,18 +1,17 @@
 package consumer
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -31,20 +30,7 @@ type bench struct {
 	stops  atomic.Int64   // how often the driver asked to leave
 	// what a membership does to the ownership of a delivery
 	revokes, ends map[*delivery]func()
-	mu            sync.Mutex
-	lines         bytes.Buffer // of the log
-}
-
-func (b *bench) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.lines.Write(p)
-}
-
-func (b *bench) log() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.lines.String()
+	log           locked.Buffer
 }
 
 func quiet(context.Context, *Record) error { return nil }
@@ -62,7 +48,7 @@ func newBenchOf(t *testing.T, cfg Config, h Handler, wrap func(registry.Store) r
 	if wrap != nil {
 		st = wrap(st)
 	}
-	cfg.Store, cfg.Group, cfg.ID, cfg.Logger = st, "g", "c", slog.New(slog.NewTextHandler(b, nil))
+	cfg.Store, cfg.Group, cfg.ID, cfg.Logger = st, "g", "c", slog.New(slog.NewTextHandler(&b.log, nil))
 	if cfg.Include == "" {
 		cfg.Topics = map[string]int32{"t": 2}
 	}
@@ -147,17 +133,17 @@ func (b *bench) answered(answer <-chan bool, want bool, within time.Duration) {
 	select {
 	case got := <-answer:
 		if got != want {
-			b.t.Errorf("the last commit is answered %v, want %v; log:\n%s", got, want, b.log())
+			b.t.Errorf("the last commit is answered %v, want %v; log:\n%s", got, want, b.log.String())
 		}
 	case <-time.After(within):
-		b.t.Fatalf("the last commit is not answered within %s; log:\n%s", within, b.log())
+		b.t.Fatalf("the last commit is not answered within %s; log:\n%s", within, b.log.String())
 	}
 }
 
 func (b *bench) says(text string) {
 	b.t.Helper()
-	if !strings.Contains(b.log(), text) {
-		b.t.Errorf("the log does not say %q:\n%s", text, b.log())
+	if !strings.Contains(b.log.String(), text) {
+		b.t.Errorf("the log does not say %q:\n%s", text, b.log.String())
 	}
 }
 
@@ -224,7 +210,7 @@ func TestLostReplyIsRecognised(t *testing.T) {
 		if kv == nil || string(kv.Value) != "7" || kv.ModRevision != kv.CreateRevision || o.committed.Revision != kv.ModRevision {
 			t.Errorf("the key is %+v, known as %+v; want one write", kv, o.committed)
 		}
-		if strings.Contains(b.log(), "somebody else") {
+		if strings.Contains(b.log.String(), "somebody else") {
 			t.Error("our own commit is taken for another's")
 		}
 	})

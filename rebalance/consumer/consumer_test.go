@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -46,7 +47,7 @@ func TestEachRecordOnceWhileMembersComeAndGo(t *testing.T) {
 			join()
 		}
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := j.total(); n < rounds*each*6 {
 			return fmt.Sprintf("%d of %d records", n, rounds*each*6)
 		}
@@ -133,6 +134,7 @@ func TestCase11(t *testing.T) {
 // Field case 14: partitions that a topic gets while the group is stable are read from
 // their start, though the group begins at the end where nothing is committed.
 func TestCase14(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	old := createTopic(t, topic, 4)
 	produce(t, topic, 4, 0, 3)
@@ -149,7 +151,7 @@ func TestCase14(t *testing.T) {
 	ownedAs(t, group, topic, "0:c1 1:c1 2:c2 3:c2")
 	// What nobody has begun to read is new to the group, as are the partitions to come.
 	for _, p := range old {
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if got := committed(t, group, p); got != "3" {
 				return fmt.Sprintf("partition %s: committed %q, want the end, 3", p.Name(), got)
 			}
@@ -162,7 +164,7 @@ func TestCase14(t *testing.T) {
 	want := map[string]bool{}
 	for p := int32(4); p < 8; p++ {
 		want[fmt.Sprintf("c2: partition %d offset 0", p)] = true
-		eventually(t, func() string { // the producer has to hear of them
+		wait.For(t, func() string { // the producer has to hear of them
 			if err := k.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: p, Value: []byte("v")}).FirstErr(); err != nil {
 				k.ForceMetadataRefresh()
 				return err.Error()
@@ -250,7 +252,7 @@ func TestCase15(t *testing.T) {
 		}
 		return ""
 	}
-	eventually(t, ids)
+	wait.For(t, ids)
 	c1.cancel()
 	// Longer than a commit interval and a renewal: ownership must outlast the record.
 	select {
@@ -283,15 +285,17 @@ func TestCase15(t *testing.T) {
 // Field case 01, through the front door: owner keys are never seen empty, nor
 // without a lease, nor naming a thread that is not registered.
 func TestCase01(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 4)
 	paths := root.Group(group)
 	stop := groupEvents(t, group)
 	quiet := func(context.Context, *consumer.Record) error { return nil }
-	for i := range 50 {
+	every := soak.Size(2, 10, 10)
+	for i := range 5 * every {
 		a := start(t, consumer.Config{ID: "a", Group: group, Topics: map[string]int32{topic: 1}}, quiet)
 		b := start(t, consumer.Config{ID: "b", Group: group, Topics: map[string]int32{topic: 1}}, quiet)
-		if i%10 == 0 {
+		if i%every == 0 {
 			ownedAs(t, group, topic, "0:a 1:a 2:b 3:b")
 		}
 		a.stop(t)
@@ -347,7 +351,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 		func(context.Context, *consumer.Record) error { return nil })
 	begun := func() { // the owner key comes before: what is taken away by then was not begun, and is not told to be lost
 		t.Helper()
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if len(c.Assigned()) == 0 {
 				return "partition is not handed over"
 			}
@@ -363,7 +367,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 	if reason := isLost(); reason != "owner key is gone" && reason != "commit was fenced" {
 		t.Errorf("lost: %s", reason)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if again := owners(t, group)[p]; again.CreateRevision <= first.CreateRevision {
 			return "owner key is not back"
 		}
@@ -372,7 +376,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 
 	_, err = shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.ID("c"))}})
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		kv, _, err := registry.GetKey(t.Context(), shared.store, paths.ID("c"))
 		must(t, err)
 		if kv == nil || kv.Lease != first.Lease {
@@ -384,7 +388,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 	begun()
 	must(t, shared.store.Revoke(t.Context(), first.Lease))
 	isLost()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if again, ok := owners(t, group)[p]; !ok || again.Lease == first.Lease {
 			return "partition is not owned under a new lease"
 		}
@@ -411,7 +415,7 @@ func TestWhereItBegins(t *testing.T) {
 	if got := <-assigned; got != young+" 0" {
 		t.Errorf("got %s", got)
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got := committed(t, group, p); got != "0" {
 			return "the start is committed as " + got
 		}
@@ -429,7 +433,7 @@ func TestOffsetOutOfRange(t *testing.T) {
 	j := newJournal(t)
 	start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest,
 		CommitInterval: 20 * time.Millisecond}, j.handler("c", nil))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got := committed(t, group, p); got != "5" {
 			return "committed " + got
 		}
@@ -449,7 +453,7 @@ func TestBadOffsetHoldsUpItsOwnPartitionOnly(t *testing.T) {
 	j := newJournal(t)
 	start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest,
 		CommitInterval: 20 * time.Millisecond}, j.handler("c", nil))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got := committed(t, group, ps[1]); got != "3" {
 			return "partition 1 is at " + got
 		}
@@ -460,7 +464,7 @@ func TestBadOffsetHoldsUpItsOwnPartitionOnly(t *testing.T) {
 	}
 	_, err = shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(paths.Offset(ps[0]), []byte("1"), 0)}})
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got := committed(t, group, ps[0]); got != "3" {
 			return "partition 0 is at " + got
 		}
@@ -488,7 +492,7 @@ func TestBackPressure(t *testing.T) {
 			last[r.Partition]++
 			return nil
 		}))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if got := j.total(); got < n*len(partitions) {
 			return fmt.Sprintf("%d records", got)
 		}
@@ -544,7 +548,7 @@ func TestStuckHandlerIsLeftBehind(t *testing.T) {
 	})
 	<-inHand
 	c.cancel()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := len(owners(t, group)); n != 0 {
 			return "the partition is still owned"
 		}
@@ -574,7 +578,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	run := func() {
 		j := newJournal(t)
 		c := start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 2}, Reset: consumer.Smallest}, j.handler("c", nil))
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if n := len(owners(t, group)); n < 4 {
 				return fmt.Sprintf("%d partitions owned", n)
 			}
@@ -591,7 +595,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	for range runs {
 		run()
 	}
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := runtime.NumGoroutine(); n > goroutines+others {
 			return fmt.Sprintf("%d goroutines, before %d", n, goroutines)
 		}

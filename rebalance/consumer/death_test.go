@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -48,7 +50,7 @@ func TestDeathIsNoticedByTheDaemon(t *testing.T) {
 	createTopic(t, topic, 2)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), victimEndpoint+"="+shared.daemon.EtcdEndpoints()[0], victimTopic+"="+topic, victimGroup+"="+group)
-	var log logged
+	var log locked.Buffer
 	cmd.Stderr = &log
 	must(t, cmd.Start())
 	killed := false
@@ -68,8 +70,8 @@ func TestDeathIsNoticedByTheDaemon(t *testing.T) {
 	}
 	start(t, consumer.Config{ID: "heir", Group: group, Topics: map[string]int32{topic: 1}}, func(context.Context, *consumer.Record) error { return nil })
 	ownedAs(t, group, topic, "0:heir 1:victim")
-	eventually(t, func() string { // from a moment after its registration on
-		if !log.says("the watch on a session has changed", "watched=true") {
+	wait.For(t, func() string { // from a moment after its registration on
+		if !log.HasLine("the watch on a session has changed", "watched=true") {
 			return "the victim is not watched"
 		}
 		return ""

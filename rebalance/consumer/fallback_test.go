@@ -12,6 +12,7 @@ import (
 )
 
 func TestStartAtOffsetOfOtherStore(t *testing.T) {
+	t.Parallel()
 	topic := name(t, "t")
 	ps := createTopic(t, topic, 1)
 	produce(t, topic, 1, 0, 10)

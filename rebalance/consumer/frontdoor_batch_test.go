@@ -9,13 +9,18 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 )
 
 func TestOversizedBatchStopsOnlyItsPartition(t *testing.T) {
+	t.Parallel()
 	for codecName, codec := range map[string]kgo.CompressionCodec{"gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression()} {
 		t.Run(codecName, func(t *testing.T) {
+			if testing.Short() && codecName != "snappy" {
+				soak.Only(t, "this codec is slow with the race detector")
+			}
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -37,10 +39,7 @@ func newLossyCluster(t *testing.T) *lossyCluster {
 }
 
 func (l *lossyCluster) startDaemon() {
-	d, err := broker.Start(l.t.Context(), l.cfg)
-	must(l.t, err)
-	l.t.Cleanup(func() { d.Close() })
-	l.daemon = d
+	l.daemon = daemontest.Start(l.t, l.cfg)
 }
 
 // write appends one batch, with a record for each letter.
@@ -69,7 +68,7 @@ func (l *lossyCluster) keepFirstBatch() {
 
 func (l *lossyCluster) awaitCommit(group, want string) {
 	l.t.Helper()
-	eventually(l.t, func() string {
+	wait.For(l.t, func() string {
 		kv, _, err := registry.GetKey(l.t.Context(), shared.store, l.cfg.Root.Group(group).Offset(l.p))
 		if err != nil || kv == nil || string(kv.Value) != want {
 			return fmt.Sprintf("group %s has not committed %s (error %v)", group, want, err)
@@ -99,7 +98,7 @@ func TestConsumersGoBackAfterLostRecords(t *testing.T) {
 		return members[group]
 	}
 	awaitShare := func(c *running, want int) {
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			if list := c.Assigned(); len(list) != want {
 				return fmt.Sprintf("assigned %v, want %d partitions", list, want)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
@@ -32,7 +33,7 @@ func inTopic(t *testing.T, group string, ps []registry.Partition) map[registry.P
 // bothAs waits until the stores have all partitions at these offsets; "none" is none.
 func bothAs(t *testing.T, group string, ps []registry.Partition, inRegistry, topic string) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		found := inTopic(t, group, ps)
 		for _, p := range ps {
 			got := fmt.Sprint(found[p])
@@ -60,7 +61,7 @@ func migrate(t *testing.T, group, phase string) (revision int64) {
 // told waits until so many members tell that they have obeyed the record.
 func told(t *testing.T, group, phase string, revision int64, members int) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		kvs, _, err := registry.List(t.Context(), shared.store, root.Group(group).Storages(), 0)
 		must(t, err)
 		n := 0
@@ -110,6 +111,7 @@ func TestOffsetsInTheTopic(t *testing.T) {
 // A group goes from the registry to the topic and back while it reads and members come
 // and go: nothing is left out, nothing is handed over twice.
 func TestMigrationOfARunningGroup(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 6)
 	s := newSequence(t)
@@ -138,7 +140,7 @@ func TestMigrationOfARunningGroup(t *testing.T) {
 		case phase == "dual":
 			bothAs(t, group, ps, at, at)
 		case phase == "topic":
-			eventually(t, func() string {
+			wait.For(t, func() string {
 				for p, offset := range inTopic(t, group, ps) {
 					if fmt.Sprint(offset) != at {
 						return fmt.Sprintf("%s is at %d in the topic", p, offset)
@@ -170,7 +172,7 @@ func TestResetOfARunningGroup(t *testing.T) {
 	must(t, err)
 	key := root.Group(group).Reset(ps[1])
 	write(t, registry.Put(key, value, 0))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		kv, _, err := registry.GetKey(t.Context(), shared.store, key)
 		must(t, err)
 		if kv != nil {
@@ -178,7 +180,7 @@ func TestResetOfARunningGroup(t *testing.T) {
 		}
 		return ""
 	})
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := j.total(); n != 130 {
 			return fmt.Sprintf("%d records, want 130", n)
 		}
@@ -199,6 +201,7 @@ func TestResetOfARunningGroup(t *testing.T) {
 // Field case 25: what was committed to the registry is found by a consumer that has
 // changed over to the topic, which has nothing yet; it does not begin at the end.
 func TestCase25(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 1)
 	produce(t, topic, 1, 0, 50)

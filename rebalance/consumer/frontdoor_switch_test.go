@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	migration "github.com/muster-io/muster/offsets/migrate"
@@ -29,7 +30,8 @@ import (
 // where the step before it left the group. A step moves the group 5 records on, or to the
 // offset after its colon. See relay.step for the words.
 func TestSwitchBetweenKinds(t *testing.T) {
-	var scripts sync.WaitGroup // they mostly wait, so all run at once
+	t.Parallel()
+	shortScripts := []string{"default", "rolled", "phase-dual", "pending-reset", "version-1", "deleted", "recreated", "intruders"}
 	for title, script := range map[string]string{
 		"default":           "muster kafka phase-topic muster kafka muster kafka",
 		"pinned-registry":   "registry kafka registry kafka registry kafka",
@@ -77,9 +79,14 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"dual-commit-new":   "setting mirrored mirrored muster",
 		"intruders":         "intruded no-keys muster intruded muster",
 	} {
-		scripts.Go(func() { t.Run(title, func(t *testing.T) { playRelay(t, script) }) })
+		t.Run(title, func(t *testing.T) {
+			if testing.Short() && !slices.Contains(shortScripts, title) {
+				soak.Only(t, "it runs the same goroutines as other scripts")
+			}
+			t.Parallel()
+			playRelay(t, script)
+		})
 	}
-	scripts.Wait()
 }
 
 func playRelay(t *testing.T, script string) {
@@ -263,7 +270,7 @@ func (r *relay) kafka(word string, to int64) int64 {
 	}
 	must(t, k.LeaveGroupContext(r.ctx))
 	r.awaitRelease()
-	eventually(t, func() string { // the release does not wait for it
+	wait.For(t, func() string { // the release does not wait for it
 		if !strings.Contains(r.values(r.paths.History()), fmt.Sprintf(`"generation":%d`, generation+1)) {
 			return "the history lacks the last rebalance"
 		}
@@ -281,7 +288,7 @@ func (r *relay) join(k *kgo.Client) *kmsg.JoinGroupResponse {
 }
 
 func (r *relay) awaitRelease() {
-	eventually(r.t, func() string { return r.values(r.paths.Protocol()) })
+	wait.For(r.t, func() string { return r.values(r.paths.Protocol()) })
 }
 
 func (r *relay) reset(aim transfer.Aim) {

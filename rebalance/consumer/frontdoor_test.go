@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
@@ -86,7 +88,7 @@ func TestSeekBack(t *testing.T) {
 	committedAs(t, group, ps, "50")
 	// Not in the log: the reset policy decides.
 	must(t, c.Seek(ps[0], 1000))
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		mu.Lock()
 		defer mu.Unlock()
 		if n := len(got); n < 130 {
@@ -166,12 +168,12 @@ func TestFilterWithATopicWithoutLog(t *testing.T) {
 	ps := createTopic(t, prefix+".a", 1)
 	produce(t, prefix+".a", 1, 0, 3)
 	s := newSequence(t)
-	var log logged
-	c := start(t, consumer.Config{ID: "c", Group: group, Include: prefix + ".*", Reset: consumer.Smallest, Logger: log.logger()}, s.handle)
+	var log locked.Buffer
+	c := start(t, consumer.Config{ID: "c", Group: group, Include: prefix + ".*", Reset: consumer.Smallest, Logger: warningsTo(&log)}, s.handle)
 	s.reach(ps, 3)
 	ownedAs(t, group, prefix+".none", "0:c")
-	eventually(t, func() string { // the owner key comes first
-		if !log.says("its topic has no log", prefix+".none") {
+	wait.For(t, func() string { // the owner key comes first
+		if !log.HasLine("its topic has no log", prefix+".none") {
 			return "no word of the topic that is not read"
 		}
 		return ""

@@ -15,7 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -33,50 +35,27 @@ func TestMain(m *testing.M) {
 	if endpoint := os.Getenv(victimEndpoint); endpoint != "" {
 		victim(endpoint)
 	}
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "muster-consumer")
+	soak.SetParallel(8) // they mostly wait, but a daemon with 1,024 open files takes only 256 connections
+	soak.CollectLess()
+	cfg := broker.Config{ID: 1, OffsetsTopicPartitions: 4, OffsetsCommitTimeout: daemontest.Timeout,
+		SessionTimeout: registry.MaxTTL, GroupInitialRebalanceDelay: -1}
+	err := daemontest.Share(cfg, func(d *broker.Daemon) {
+		store, err := etcd.Open(context.Background(), etcd.Options{Endpoints: d.EtcdEndpoints()})
 		if err != nil {
 			panic(err)
 		}
-		defer os.RemoveAll(dir)
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		shared.daemon, err = broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, GroupInitialRebalanceDelay: -1,
-			EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-		if err != nil {
-			panic(err)
-		}
-		defer shared.daemon.Close()
-		shared.store, err = etcd.Open(ctx, etcd.Options{Endpoints: shared.daemon.EtcdEndpoints()})
-		if err != nil {
-			panic(err)
-		}
-		defer shared.store.Close()
-		return m.Run()
-	}())
+		defer store.Close()
+		shared.daemon, shared.store = d, store
+		m.Run()
+	})
+	if err != nil {
+		panic(err)
+	}
 }
 
 // patience bounds every wait; what takes this long has gone wrong, however slow the
 // machine is.
 const patience = time.Minute
-
-// eventually waits until ok says nothing is missing; it fails with what was.
-func eventually(t *testing.T, missing func() string) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		what := missing()
-		if what == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("after %s: %s", patience, what)
-		}
-		<-tick.C
-	}
-}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -113,6 +92,7 @@ func newProducer(t *testing.T) *kgo.Client {
 func produce(t *testing.T, topic string, partitions int, from, n int) {
 	t.Helper()
 	k := newProducer(t)
+	defer k.Close()
 	var records []*kgo.Record
 	for p := range partitions {
 		for i := range n {
@@ -249,7 +229,7 @@ func owners(t *testing.T, group string) map[registry.Partition]registry.KV {
 // "0:a 1:b" by consumer id.
 func ownedAs(t *testing.T, group, topic, want string) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		got := []string{}
 		byNumber := map[int32]string{}
 		for p, kv := range owners(t, group) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -34,7 +35,7 @@ func TestF12(t *testing.T) {
 	st.fail.Store(true)
 	produce(t, topic, 2, 5, 5)
 	s.reach(ps, 10)
-	eventually(t, func() string { // at the interval; the stop may be too short for another attempt
+	wait.For(t, func() string { // at the interval; the stop may be too short for another attempt
 		if st.failed.Load() == 0 {
 			return "no commit has failed"
 		}
@@ -121,8 +122,10 @@ func TestF38(t *testing.T) {
 	must(t, c.err)
 	rec, err := registry.AddPartitions(t.Context(), shared.store, root, topic, 2, []int32{1})
 	must(t, err)
-	eventually(t, func() string { // the daemon shows it a moment later
-		if err := newProducer(t).ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: 1, Value: []byte("0")}).FirstErr(); err != nil {
+	wait.For(t, func() string { // the daemon shows it a moment later
+		k := newProducer(t)
+		defer k.Close()
+		if err := k.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: 1, Value: []byte("0")}).FirstErr(); err != nil {
 			return err.Error()
 		}
 		return ""

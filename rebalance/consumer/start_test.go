@@ -16,35 +16,15 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
 
-// logged collects what a consumer logs from Warn up, as lines of text.
-type logged struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-func (l *logged) logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn}))
-}
-
-func (l *logged) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lines = append(l.lines, string(p))
-	return len(p), nil
-}
-
-// says tells whether a line holds all of these.
-func (l *logged) says(parts ...string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.ContainsFunc(l.lines, func(line string) bool {
-		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
-	})
+func warningsTo(log *locked.Buffer) *slog.Logger {
+	return slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
 // sequence watches that the records of each partition are handed over from a
@@ -80,7 +60,7 @@ func (s *sequence) from(p registry.Partition, offset int64) {
 // reach waits until every partition has come to an offset.
 func (s *sequence) reach(partitions []registry.Partition, offset int64) {
 	s.t.Helper()
-	eventually(s.t, func() string {
+	wait.For(s.t, func() string {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, p := range partitions {
@@ -114,7 +94,7 @@ func write(t *testing.T, op registry.Op) {
 
 func committedAs(t *testing.T, group string, partitions []registry.Partition, want string) {
 	t.Helper()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		for _, p := range partitions {
 			if got := committed(t, group, p); got != want {
 				return fmt.Sprintf("%s: committed %s, want %s", p, got, want)
@@ -145,8 +125,8 @@ func TestCommittedBeyondTheEnd(t *testing.T) {
 				for _, p := range ps {
 					write(t, registry.Put(root.Group(group).Offset(p), []byte("500"), 0))
 				}
-				var log logged
-				cfg.Logger = log.logger()
+				var log locked.Buffer
+				cfg.Logger = warningsTo(&log)
 				begun := make(chan int64, 10)
 				cfg.Listener.Assigned = func(_ context.Context, a consumer.Assignment) { begun <- a.Offset }
 				s := newSequence(t)
@@ -170,7 +150,7 @@ func TestCommittedBeyondTheEnd(t *testing.T) {
 				}
 				s.reach(ps, before+after)
 				committedAs(t, group, ps, fmt.Sprint(before+after))
-				if !log.says("offset out of range", "was=500") || log.says("somebody else") {
+				if !log.HasLine("offset out of range", "was=500") || log.HasLine("somebody else") {
 					t.Error("the log does not say what happened")
 				}
 			})
@@ -182,6 +162,7 @@ func TestCommittedBeyondTheEnd(t *testing.T) {
 // second, while records flow: nothing is skipped, repeated or out of order, for
 // nothing that was fetched for one ownership reaches the next.
 func TestOwnedAgainAndAgain(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 4)
 	s := newSequence(t)
@@ -245,7 +226,7 @@ func TestOwnedAgainAndAgain(t *testing.T) {
 			was := s.total()
 			write(t, registry.Put(ghost, value, lease.ID))
 			write(t, registry.Delete(ghost))
-			eventually(t, func() string {
+			wait.For(t, func() string {
 				if s.total() == was {
 					return "nothing is handed over"
 				}
@@ -256,7 +237,7 @@ func TestOwnedAgainAndAgain(t *testing.T) {
 		b := run("b")
 		want := 1 + round%2 // in every second round it ends while it takes its share, of two
 		moved += int64(want)
-		eventually(t, func() string {
+		wait.For(t, func() string {
 			n := 0
 			for _, kv := range owners(t, group) {
 				if string(kv.Value) == "b-0" {
@@ -286,6 +267,7 @@ func TestOwnedAgainAndAgain(t *testing.T) {
 // A partition whose reading is paused, since its handler is slow, is given up or
 // lost, and owned again: the pause is not left behind.
 func TestNoPauseIsLeftBehind(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"given up", "lost"} {
 		t.Run(how, func(t *testing.T) {
 			topic, group := name(t, "t"), name(t, "g")
@@ -319,7 +301,7 @@ func TestNoPauseIsLeftBehind(t *testing.T) {
 			token := owners(t, group)[p].CreateRevision
 			if how == "lost" {
 				write(t, registry.Delete(root.Group(group).Owner(p)))
-				eventually(t, func() string {
+				wait.For(t, func() string {
 					if now := owners(t, group)[p].CreateRevision; now <= token {
 						return "not owned again"
 					}
@@ -334,7 +316,7 @@ func TestNoPauseIsLeftBehind(t *testing.T) {
 				must(t, err)
 				write(t, registry.Put(ghost, value, lease.ID))
 				close(finish)
-				eventually(t, func() string {
+				wait.For(t, func() string {
 					if _, owned := owners(t, group)[p]; owned {
 						return "not given up"
 					}
@@ -500,11 +482,11 @@ func TestSameIDTwice(t *testing.T) {
 	start(t, cfg, quiet)
 	ownedAs(t, group, topic, "0:c")
 	before := owners(t, group)
-	var log logged
-	cfg.Logger = log.logger()
+	var log locked.Buffer
+	cfg.Logger = warningsTo(&log)
 	second := start(t, cfg, quiet)
-	eventually(t, func() string {
-		if !log.says("another process has this consumer id") {
+	wait.For(t, func() string {
+		if !log.HasLine("another process has this consumer id") {
 			return "the second does not say why it cannot register"
 		}
 		return ""
@@ -514,7 +496,7 @@ func TestSameIDTwice(t *testing.T) {
 	if took := time.Since(began); second.err != nil || took > consumer.DefaultLeaveTimeout/2 {
 		t.Errorf("stopped after %s: %v", took, second.err)
 	}
-	if log.says("handlers") {
+	if log.HasLine("handlers") {
 		t.Error("handlers are blamed")
 	}
 	for p, kv := range owners(t, group) {
@@ -565,13 +547,13 @@ func TestRegistrationWithoutLease(t *testing.T) {
 	createTopic(t, topic, 2)
 	paths := root.Group(group)
 	quiet := func(context.Context, *consumer.Record) error { return nil }
-	var log logged
+	var log locked.Buffer
 	waits := make(chan string, 100)
-	start(t, consumer.Config{ID: "c1", Group: group, Topics: map[string]int32{topic: 1}, Logger: log.logger(),
+	start(t, consumer.Config{ID: "c1", Group: group, Topics: map[string]int32{topic: 1}, Logger: warningsTo(&log),
 		Listener: consumer.Listener{Waiting: func(p registry.Partition, holder string) { waits <- fmt.Sprintf("%d held by %s", p.Number, holder) }}}, quiet)
 	ownedAs(t, group, topic, "0:c1 1:c1")
-	var own logged
-	start(t, consumer.Config{ID: "c2", Group: group, Topics: map[string]int32{topic: 1}, Logger: own.logger()}, quiet)
+	var own locked.Buffer
+	start(t, consumer.Config{ID: "c2", Group: group, Topics: map[string]int32{topic: 1}, Logger: warningsTo(&own)}, quiet)
 	ownedAs(t, group, topic, "0:c1 1:c2")
 
 	kv, _, err := registry.GetKey(t.Context(), shared.store, paths.ID("c2"))
@@ -586,12 +568,12 @@ func TestRegistrationWithoutLease(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatal("c1 goes on assigning to c2")
 	}
-	if !log.says("level=WARN", paths.ID("c2"), "no lease") {
+	if !log.HasLine("level=WARN", paths.ID("c2"), "no lease") {
 		t.Error("no warning")
 	}
 	// c2 notices that the registration is not its own any more, and keeps what it has.
-	eventually(t, func() string {
-		if !own.says("another process has this consumer id", "without a lease") {
+	wait.For(t, func() string {
+		if !own.HasLine("another process has this consumer id", "without a lease") {
 			return "c2 does not say what is wrong"
 		}
 		return ""
@@ -642,9 +624,9 @@ func TestFailingCommitAtAShortInterval(t *testing.T) {
 	produce(t, topic, 2, 0, 5)
 	st := &failing{Store: shared.store, prefix: root.Group(group).Offsets()}
 	s := newSequence(t)
-	var log logged
+	var log locked.Buffer
 	c := start(t, consumer.Config{ID: "c", Group: group, Store: st, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest,
-		CommitInterval: 20 * time.Millisecond, Logger: log.logger()}, s.handle)
+		CommitInterval: 20 * time.Millisecond, Logger: warningsTo(&log)}, s.handle)
 	s.reach(ps, 5)
 	committedAs(t, group, ps, "5")
 	st.fail.Store(true)
@@ -652,7 +634,7 @@ func TestFailingCommitAtAShortInterval(t *testing.T) {
 	s.reach(ps, 10)
 	failed := st.failed.Load()
 	c.cancel()
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		if n := st.failed.Load() - failed; n < 10 {
 			return fmt.Sprintf("%d commits failed", n)
 		}
@@ -670,7 +652,7 @@ func TestFailingCommitAtAShortInterval(t *testing.T) {
 	c.wait(t)
 	must(t, c.err)
 	committedAs(t, group, ps, "10")
-	if !log.says("commit failed, trying again") {
+	if !log.HasLine("commit failed, trying again") {
 		t.Error("no word of the failed commits")
 	}
 }

@@ -596,8 +596,7 @@ func TestUnreadableRecordChangesNothing(t *testing.T) {
 // Whatever the record says, and whatever fails on the way: what is acknowledged is in
 // every store that the consumer tells of, at any time.
 func TestWhatIsToldIsTrue(t *testing.T) {
-	seeds := []uint64{soak.Seed(t), 1, 2, 3}
-	for _, seed := range seeds {
+	for _, seed := range soak.Seeds(t, soak.Choose(3, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { toldIsTrue(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }

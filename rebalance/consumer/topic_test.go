@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -21,12 +22,14 @@ func served(t *testing.T, topic string) {
 	must(t, err)
 	_, rec, _, err := root.ParseTopic(*kv)
 	must(t, err)
-	eventually(t, func() string {
+	wait.For(t, func() string {
 		req := kmsg.NewPtrMetadataRequest()
 		one := kmsg.NewMetadataRequestTopic()
 		one.Topic = kmsg.StringPtr(topic)
 		req.Topics = append(req.Topics, one)
-		res, err := req.RequestWith(t.Context(), newProducer(t))
+		k := newProducer(t)
+		defer k.Close()
+		res, err := req.RequestWith(t.Context(), k)
 		must(t, err)
 		if id := res.Topics[0].TopicID; id != [16]byte(rec.ID()) {
 			return fmt.Sprintf("the daemon shows topic id %x, error %d", id, res.Topics[0].ErrorCode)
@@ -70,7 +73,7 @@ func TestTopicDeletedAndMadeAnew(t *testing.T) {
 				t.Errorf("deletion: %+v", d)
 			}
 			if noticed {
-				eventually(t, func() string { // the owner keys are gone with the topic
+				wait.For(t, func() string { // the owner keys are gone with the topic
 					for _, m := range members {
 						if list := m.Assigned(); len(list) > 0 {
 							return fmt.Sprintf("%s reads a topic that is deleted: %v", m.ID(), list)

@@ -300,7 +300,7 @@ func TestRefused(t *testing.T) {
 		a.write(registry.Put(a.group.ID("c2"), value, a.list(a.group.ID("c1"))[0].Lease))
 		time.Sleep(time.Second)
 		a.ownedAs(0, "t/0:c1-0 t/1:c1-0")
-		if got := <-told; !strings.Contains(got, rebalance.ErrNotUniform.Error()) || !a.says("the group cannot be assigned") {
+		if got := <-told; !strings.Contains(got, rebalance.ErrNotUniform.Error()) || !a.log.Contains("the group cannot be assigned") {
 			t.Errorf("refused for: %s", got)
 		}
 		a.write(registry.Delete(a.group.ID("c2")))
@@ -404,7 +404,7 @@ func TestIDTakenWhileLeaving(t *testing.T) {
 		way.cut.Store(false)
 		m.cancel()
 		time.Sleep(10 * time.Second)
-		if !a.says("another process has this consumer id") {
+		if !a.log.Contains("another process has this consumer id") {
 			t.Error("it has not found out")
 		}
 		close(finish)

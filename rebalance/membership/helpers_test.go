@@ -1,7 +1,6 @@
 package membership_test
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -33,23 +33,12 @@ type arena struct {
 	mu      sync.Mutex
 	holder  map[registry.Partition]*membership.Ownership
 	damaged bool
-	lines   bytes.Buffer // of all logs
+
+	log locked.Buffer // shared by all members
 }
 
 func newArena(t *testing.T) *arena {
 	return &arena{t: t, st: memory.New(), group: registry.Root("").Group("g"), holder: map[registry.Partition]*membership.Ownership{}}
-}
-
-func (a *arena) Write(p []byte) (int, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.lines.Write(p)
-}
-
-func (a *arena) says(text string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return strings.Contains(a.lines.String(), text)
 }
 
 func (a *arena) must(err error) {
@@ -153,7 +142,7 @@ func (a *arena) join(cfg membership.Config, drain func(o *membership.Ownership) 
 	if cfg.Subscription.Topics == nil && cfg.Subscription.Pattern == "" {
 		cfg.Subscription.Topics = map[string]int32{"t": 1}
 	}
-	cfg.Logger = slog.New(slog.NewTextHandler(a, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	cfg.Logger = slog.New(slog.NewTextHandler(&a.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	m, err := membership.New(cfg)
 	a.must(err)
 	ctx, cancel := context.WithCancel(context.Background())

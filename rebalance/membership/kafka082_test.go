@@ -114,7 +114,7 @@ func TestF04(t *testing.T) {
 		st.on.Store(true)
 		m := a.join(membership.Config{ID: "c1", Store: st}, nil)
 		time.Sleep(time.Minute)
-		if a.owners() != "" || len(a.list(a.group.ID("c1"))) != 1 || !a.says("claim failed, trying again") {
+		if a.owners() != "" || len(a.list(a.group.ID("c1"))) != 1 || !a.log.Contains("claim failed, trying again") {
 			t.Errorf("owned: %q; registered: %d", a.owners(), len(a.list(a.group.ID("c1"))))
 		}
 		st.on.Store(false)

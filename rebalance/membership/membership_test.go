@@ -102,7 +102,7 @@ func TestOwnershipLastsUntilDrained(t *testing.T) {
 		if got := m.story(); got != "" { // what does not move is not touched
 			t.Errorf("told: %s", got)
 		}
-		if !a.says("the previous owner has not released the partition") {
+		if !a.log.Contains("the previous owner has not released the partition") {
 			t.Error("nobody complains")
 		}
 		close(finish)
@@ -484,7 +484,7 @@ func TestCase63(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		c.still.Store(false)
 		synctest.Wait()
-		if !a.says("session lost") {
+		if !a.log.Contains("session lost") {
 			t.Fatal("the waiter does not notice that its session is over")
 		}
 		time.Sleep(14 * time.Second)

@@ -24,7 +24,7 @@ func TestMissingTopicsAreReported(t *testing.T) {
 			expect := func(missing, logged string) {
 				t.Helper()
 				time.Sleep(time.Minute)
-				if len(reports) != 1 || strings.Join(<-reports, " ") != missing || !a.says(logged) {
+				if len(reports) != 1 || strings.Join(<-reports, " ") != missing || !a.log.Contains(logged) {
 					t.Errorf("want one report of %q, and %q in the log", missing, logged)
 				}
 			}

@@ -151,7 +151,7 @@ func outliveRestore(t *testing.T, strategy string, writes int) {
 	if len(owners) != 2 {
 		t.Fatalf("owned as %q after %d writes", a.owners(), a.st.Revision()-before)
 	}
-	if n := a.st.Revision() - before; n > 10 || a.says("registering again") {
-		t.Errorf("%d writes; registered again: %v", n, a.says("registering again"))
+	if n := a.st.Revision() - before; n > 10 || a.log.Contains("registering again") {
+		t.Errorf("%d writes; registered again: %v", n, a.log.Contains("registering again"))
 	}
 }

@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -132,6 +134,9 @@ func (b *bench) ownedAgain() (former int, loseSecond func()) {
 // A partition that is lost and owned again by the same member gets a new child only
 // when nothing of the old one is left; and is not given up before, either.
 func TestRunnerWaitsForTheFormerChild(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	for i := range 20 {
 		t.Run(strconv.Itoa(i), func(t *testing.T) { // which ends one run before the next begins
 			b := newBench(t, `if [ -s $D/former ]; then
@@ -232,6 +237,9 @@ func TestRunnerLosesBetweenWatchdogs(t *testing.T) {
 
 // A watchdog that is stopped when all is done does not keep the run from its end.
 func TestRunnerEndsThoughTheWatchdogIsStopped(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	b := newBench(t, `echo $$ >$D/leader; exec sleep 100`)
 	o, end := b.own(1)
 	b.pid("leader")
@@ -247,6 +255,9 @@ func TestRunnerEndsThoughTheWatchdogIsStopped(t *testing.T) {
 
 // A watchdog that is stopped for good is replaced, and the child with it.
 func TestRunnerReplacesAWatchdogThatDoesNotAnswer(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	b := newBench(t, `[ -s $D/first ] && echo $$ >$D/second || echo $$ >$D/first; exec sleep 100`)
 	o, end := b.own(1)
 	first := b.pid("first")
@@ -261,6 +272,9 @@ func TestRunnerReplacesAWatchdogThatDoesNotAnswer(t *testing.T) {
 
 // One that is slow to start is not, though it answers only then.
 func TestRunnerWaitsForAWatchdogThatStarts(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -341,16 +355,10 @@ func TestWatchdogRevokesTheLease(t *testing.T) {
 	b := newBench(t, `exec sleep 100`)
 	eventually := func(what string, ok func() bool) {
 		t.Helper()
-		for end := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
-			var is bool
+		wait.Until(t, what, func() (is bool) {
 			b.within(func() { is = ok() })
-			if is {
-				return
-			}
-			if time.Now().After(end) {
-				t.Fatal(what)
-			}
-		}
+			return is
+		})
 	}
 	revoked := func() string {
 		text, err := os.ReadFile(b.dir + "/revoked")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,6 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -40,6 +44,8 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	// A test ends by killing all descendants of its process, so the parallel ones are isolated.
+	soak.SetParallel(8)
 	os.Exit(m.Run())
 }
 
@@ -118,14 +124,15 @@ func (k *kennel) gone(id uint64) {
 // pid waits for a process to write its id into a file, which says that it is ready.
 func (k *kennel) pid(name string) int {
 	k.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	var pid int
+	wait.Until(k.t, "a process id in "+name, func() bool {
 		data, _ := os.ReadFile(filepath.Join(k.dir, name))
-		if pid, err := strconv.Atoi(strings.TrimSuffix(string(data), "\n")); err == nil && strings.HasSuffix(string(data), "\n") {
-			return pid
-		}
-	}
-	k.t.Fatalf("nobody writes %s", name)
-	return 0
+		line, complete := strings.CutSuffix(string(data), "\n")
+		var err error
+		pid, err = strconv.Atoi(line)
+		return complete && err == nil
+	})
+	return pid
 }
 
 func running(pid int) bool {
@@ -136,18 +143,7 @@ func running(pid int) bool {
 // await waits until a process runs no more.
 func await(t *testing.T, pids ...int) {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		left := 0
-		for _, pid := range pids {
-			if running(pid) {
-				left++
-			}
-		}
-		if left == 0 {
-			return
-		}
-	}
-	t.Fatalf("of %v, some run still", pids)
+	wait.Until(t, fmt.Sprint("the end of ", pids), func() bool { return !slices.ContainsFunc(pids, running) })
 }
 
 const (
@@ -174,33 +170,46 @@ func TestWatchdogTellsHowChildrenEnd(t *testing.T) {
 	}
 }
 
+const sleeper = "while :; do sleep 1; done"
+
+// killedAfter requires that a child is killed as overdue, and not before its deadline.
+func (k *kennel) killedAfter(id uint64, until time.Duration) {
+	k.t.Helper()
+	if e := k.exited(id); !e.Overdue || e.Failure != "signal: killed" {
+		k.t.Errorf("%+v", e)
+	}
+	if now := boottime(); now < until {
+		k.t.Errorf("killed %s before its deadline had passed", until-now)
+	}
+	k.gone(id)
+}
+
+func TestWatchdogKillsAtTheFirstDeadline(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
+	k := newKennel(t)
+	k.send(command{Number: 1})
+	k.next(func(p report) bool { return p.Number == 1 }) // it is ready, and starts a child in a moment
+	until := boottime() + 4*time.Second
+	brief, _ := k.start(sleeper, 4*time.Second)
+	k.killedAfter(brief, until)
+}
+
 // A child is killed when its time is over, with all that descends from it; one whose
 // time is renewed is not.
 func TestWatchdogKillsInTime(t *testing.T) {
-	k := newKennel(t)
-	const sleeper = "while :; do sleep 1; done"
-	killed := func(id uint64, until time.Duration) {
-		t.Helper()
-		if e := k.exited(id); !e.Overdue || e.Failure != "signal: killed" {
-			t.Errorf("%+v", e)
-		}
-		if now := boottime(); now < until {
-			t.Errorf("killed %s before its deadline had passed", until-now)
-		}
-		k.gone(id)
+	if !isolate.Run(t, nil) {
+		return
 	}
-	k.send(command{Number: 1})
-	k.next(func(p report) bool { return p.Number == 1 }) // it is ready, and starts a child in a moment
-	until := boottime() + 3*time.Second
-	brief, _ := k.start(sleeper, 3*time.Second)
-	killed(brief, until)
+	k := newKennel(t)
 	overdue, pid := k.start(family+forever, 10*patience)
 	pids := append(k.family(), pid)
 	renewed, other := k.start(sleeper, 10*patience)
-	until = boottime() + 4*time.Second
+	until := boottime() + 4*time.Second
 	k.send(command{Until: map[uint64]time.Duration{renewed: until, overdue: until}})
 	k.send(command{Until: map[uint64]time.Duration{renewed: boottime() + 10*patience, 99: 0}})
-	killed(overdue, until)
+	k.killedAfter(overdue, until)
 	for _, pid := range pids {
 		if running(pid) {
 			t.Errorf("process %d is left of what is gone", pid)
@@ -310,6 +319,9 @@ func TestWatchdogKillsAllWhenLeftAlone(t *testing.T) {
 
 // Nothing is left either when the watchdog is stopped and has to be killed.
 func TestNothingIsLeftOfAStoppedWatchdog(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	k := newKennel(t)
 	_, pid := k.start(family+forever, 10*patience)
 	pids := append(k.family(), pid)
@@ -439,9 +451,10 @@ func TestWatchdogCopiesLines(t *testing.T) {
 		}
 	}
 	var text []byte
-	for end := time.Now().Add(patience); time.Now().Before(end) && strings.Count(string(text), "\n") < len(want); time.Sleep(time.Millisecond) {
+	wait.Until(t, "all lines", func() bool {
 		text, _ = os.ReadFile(dir + "/out")
-	}
+		return strings.Count(string(text), "\n") >= len(want)
+	})
 	if err := k.close(); err != nil {
 		t.Error(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -26,7 +27,7 @@ type node struct {
 }
 
 func newNode(t testing.TB, configure ...func(*logs.Options)) *node {
-	o := logs.Options{DataDir: t.TempDir(), MaxOpen: 1000, Pulse: new(monitor.Pulse), Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
+	o := logs.Options{DataDir: scratch.Dir(t), MaxOpen: 1000, Pulse: new(monitor.Pulse), Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
 	for _, f := range configure {
 		f(&o)
 	}

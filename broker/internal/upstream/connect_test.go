@@ -3,6 +3,7 @@ package upstream_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -10,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,11 +21,12 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func textFile(t *testing.T, text string) string {
@@ -117,7 +118,7 @@ func TestPlainPasswordStaysOnLoopback(t *testing.T) {
 
 func TestWrongAdvertisedAddress(t *testing.T) {
 	t.Parallel()
-	kafka, nobody := upstreamtest.Kafka(t, kfake.NumBrokers(1)), netip.MustParseAddrPort(freeport.Must())
+	kafka, nobody := upstreamtest.Kafka(t, kfake.NumBrokers(1)), netip.MustParseAddrPort(daemontest.Address(t))
 	kafka.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		resp := req.ResponseKind().(*kmsg.MetadataResponse)
 		resp.ClusterID, resp.Brokers = new("blue"), []kmsg.MetadataResponseBroker{{Host: nobody.Addr().String(), Port: int32(nobody.Port())}}
@@ -131,7 +132,7 @@ func TestWrongAdvertisedAddress(t *testing.T) {
 
 func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 	t.Parallel()
-	address := freeport.Must()
+	address := daemontest.Address(t)
 	port := int(netip.MustParseAddrPort(address).Port())
 	blue := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
 	c, err := connectTo(t, []string{address}, client.Credentials{})
@@ -221,7 +222,7 @@ func TestOnlyKafkaSaysThatATopicIsUnknown(t *testing.T) {
 
 func TestStartWithoutKafka(t *testing.T) {
 	t.Parallel()
-	address := freeport.Must()
+	address := daemontest.Address(t)
 	port := int(netip.MustParseAddrPort(address).Port())
 	first := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
 	cfg, fresh := upstreamtest.Config(t, first), upstreamtest.Config(t, first)
@@ -236,11 +237,10 @@ func TestStartWithoutKafka(t *testing.T) {
 		t.Errorf("a daemon that has run before: ready %v, checks %v", ready, checks)
 	}
 	upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
-	for deadline := time.Now().Add(upstreamtest.Patience); ; time.Sleep(10 * time.Millisecond) {
-		if ready, checks := d.Ready(); ready {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("not ready after Kafka's return: %v", checks)
+	wait.For(t, func() string {
+		if ready, checks := d.Ready(); !ready {
+			return fmt.Sprintf("not ready after Kafka's return: %v", checks)
 		}
-	}
+		return ""
+	})
 }

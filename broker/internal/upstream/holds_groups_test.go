@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -152,7 +153,7 @@ func holdsLostUnderMembers(r *holdsRig) {
 	r.want("heartbeat", beat.ErrorCode, kerr.RebalanceInProgress.Code)
 
 	r.leaveKafka(m)
-	r.until("the hold, although the member asks for nothing", func() bool { return r.hold().Held })
+	wait.Until(r, "the hold, although the member asks for nothing", func() bool { return r.hold().Held })
 	r.want("fetch", r.fetch(1, "t"), int64(50))
 }
 
@@ -237,7 +238,7 @@ func holdsZooKeeper(r *holdsRig) {
 	c.Must(zk.Create(dir+"/owners/t/0", "m-0", zk.Ephemeral))
 	c.Must(zk.Create(node, "5", zk.Persistent))
 	r.advance(registry.StorageDual)
-	r.until("the hold, although the member commits nothing", func() bool { return r.hold().Held })
+	wait.Until(r, "the hold, although the member commits nothing", func() bool { return r.hold().Held })
 	c.Must(zk.SetData(node, "6", -1))
 	r.want("in Kafka", r.inKafka("t").Offset, int64(6))
 	r.advance(registry.StorageTopic)
@@ -284,7 +285,7 @@ func holdsTakenUnderOwners(r *holdsRig) {
 
 func (r *holdsRig) untilUnowned() {
 	r.Helper()
-	r.until("the end of the member's session", func() bool {
+	wait.Until(r, "the end of the member's session", func() bool {
 		owner, _, err := registry.GetKey(r.Context(), r.daemon.Registry(), registry.Root("").Group(r.group).Owner(registry.Partition{Topic: "t"}))
 		return owner == nil && err == nil
 	})
@@ -364,7 +365,7 @@ func holdsMissingRight(r *holdsRig) {
 	member, _ := r.zooKeeperMember()
 	_, code := r.tryFetch(1, "t")
 	r.want("fetch, on which 0.8 must not reset", code, kerr.CoordinatorLoadInProgress.Code)
-	r.until("the cause", func() bool {
+	wait.Until(r, "the cause", func() bool {
 		r.tryFetch(1, "t")
 		return strings.Contains(r.hold().Problem, "GROUP_AUTHORIZATION_FAILED")
 	})
@@ -382,7 +383,7 @@ func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
 	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 4, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
 	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1, 2})
 	r.must(err)
-	r.until("a group of daemon 2", func() bool {
+	wait.Until(r, "a group of daemon 2", func() bool {
 		r.group += "g"
 		resp := r.once(2, &kmsg.FindCoordinatorRequest{CoordinatorKey: r.group, CoordinatorKeys: []string{r.group}}).(*kmsg.FindCoordinatorResponse)
 		return resp.Coordinators[0].NodeID == 2
@@ -413,7 +414,7 @@ func TestHoldsLeaveADaemonThatIsCutOff(t *testing.T) {
 	}))
 	m := there.joinHere()
 	cut.Store(new("muster-2"))
-	r.until("daemon 1 to hold the group", func() bool {
+	wait.Until(r, "daemon 1 to hold the group", func() bool {
 		found, _ := r.tool.Holds(t.Context(), r.group)
 		return found[r.group].Holder == 1
 	})
@@ -430,7 +431,7 @@ func TestHoldsPassToTheNextCoordinator(t *testing.T) {
 	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
 
 	there.daemon.Stop()
-	r.until("daemon 1 to hold the group, although its member is idle", func() bool { return r.hold().Holder == 1 })
+	wait.Until(r, "daemon 1 to hold the group, although its member is idle", func() bool { return r.hold().Holder == 1 })
 	r.want("leaves", leaves.Hits(), 0)
 	late := r.commitRequest(holdsMember{former.MemberID, 1}, "t", 1)
 	late.InstanceID = former.InstanceID

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -65,7 +66,7 @@ func TestHoldsAndReads(t *testing.T) {
 		r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "hidden", Err: kerr.TopicAuthorizationFailed, Count: -1})
 		_, code := r.tryFetch(1, "hidden")
 		r.want("fetch of 0.8", code, kerr.CoordinatorLoadInProgress.Code)
-		r.until("Kafka's refusal", func() bool {
+		wait.Until(r, "Kafka's refusal", func() bool {
 			_, code := r.tryFetch(5, "hidden")
 			r.want("taken for no offset", code == 0, false)
 			return code == kerr.TopicAuthorizationFailed.Code

@@ -1,12 +1,10 @@
 package upstream_test
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -14,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -37,7 +35,7 @@ type holdsRig struct {
 func newHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
 	kafka := upstreamtest.Kafka(t, append(opts, kfake.SeedTopics(2, "t", "u"))...)
 	cfg := upstreamtest.Config(t, kafka)
-	cfg.HTTP, cfg.ZooKeeperListen = "127.0.0.1:0", freeport.Must()
+	cfg.HTTP, cfg.ZooKeeperListen = "127.0.0.1:0", daemontest.Address(t)
 	return (&holdsRig{kafka: kafka, daemon: upstreamtest.Start(t, cfg)}).with(t, "g")
 }
 
@@ -80,17 +78,6 @@ func (r *holdsRig) want(what string, got, want any) {
 	}
 }
 
-func (r *holdsRig) until(what string, done func() bool) {
-	r.Helper()
-	ctx, cancel := context.WithTimeout(r.Context(), upstreamtest.Patience)
-	defer cancel()
-	for !done() {
-		if !pause.Sleep(ctx, 20*time.Millisecond) {
-			r.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // once sends a request to the daemon, without a retry.
 func (r *holdsRig) once(version int16, req kmsg.Request) kmsg.Response {
 	r.Helper()
@@ -128,7 +115,7 @@ func (r *holdsRig) commitRequest(m holdsMember, topic string, offset int64) *kms
 // commit commits partition 0 at the daemon, and returns the first code that does not ask for a retry.
 func (r *holdsRig) commit(version int16, m holdsMember, topic string, offset int64) (code int16) {
 	r.Helper()
-	r.until("the outcome of a commit", func() bool {
+	wait.Until(r, "the outcome of a commit", func() bool {
 		code = r.once(version, r.commitRequest(m, topic, offset)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
 		return !kerr.IsRetriable(kerr.ErrorForCode(code))
 	})
@@ -148,7 +135,7 @@ func (r *holdsRig) tryFetch(version int16, topic string) (offset int64, code int
 
 func (r *holdsRig) fetch(version int16, topic string) (offset int64) {
 	r.Helper()
-	r.until("an offset", func() (ok bool) {
+	wait.Until(r, "an offset", func() (ok bool) {
 		var code int16
 		offset, code = r.tryFetch(version, topic)
 		return code == 0
@@ -188,7 +175,7 @@ func (r *holdsRig) joinRequest(id string) *kmsg.JoinGroupRequest {
 // joinHere joins the group at the daemon, as Kafka 0.10 does.
 func (r *holdsRig) joinHere() (m holdsMember) {
 	r.Helper()
-	r.until("a join", func() bool {
+	wait.Until(r, "a join", func() bool {
 		resp := r.once(2, r.joinRequest("")).(*kmsg.JoinGroupResponse)
 		m = holdsMember{resp.MemberID, resp.Generation}
 		return resp.ErrorCode == 0

@@ -8,6 +8,7 @@ import (
 
 // These tests spend most of their time waiting for the daemon's timers.
 func TestMain(m *testing.M) {
-	soak.SetParallel(4)
+	soak.SetParallel(8)
+	soak.CollectLess()
 	m.Run()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -132,7 +133,7 @@ func TestMirrorADaemonThatIsCutOff(t *testing.T) {
 	second := upstreamtest.Start(t, r.daemon.Peer(t, 2))
 	awaitLeader := func(id int32) {
 		t.Helper()
-		mirrorUntil(t, "the leader", func() bool { return mirrorTopic(t, second, "orders", false).Partitions[0].Leader == id })
+		wait.Until(t, "the leader", func() bool { return mirrorTopic(t, second, "orders", false).Partitions[0].Leader == id })
 	}
 	cut.Store(new("muster-2"))
 	if !soak.Enabled() { // a daemon that starts without Kafka need not wait for 10 s of silence
@@ -153,5 +154,5 @@ func TestMirrorADaemonThatIsCutOff(t *testing.T) {
 		t.Error("the topic is gone")
 	}
 	cut.Store(nil)
-	mirrorUntil(t, "Kafka", func() bool { return mirrorOffsets(t, second, 0, -1, 1).ErrorCode == 0 })
+	wait.Until(t, "Kafka", func() bool { return mirrorOffsets(t, second, 0, -1, 1).ErrorCode == 0 })
 }

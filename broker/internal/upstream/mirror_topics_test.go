@@ -1,7 +1,6 @@
 package upstream_test
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -17,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	report "github.com/muster-io/muster/internal/kafka/behind"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -73,7 +72,7 @@ func (r *mirrorRig) commit(topic string) (kept func() bool) {
 // report returns the daemon's report. It makes the daemon ask Kafka about the topics at once.
 func (r *mirrorRig) report(topics ...string) (told report.Report) {
 	r.Helper()
-	mirrorUntil(r.T, "a report without trouble", func() bool {
+	wait.Until(r.T, "a report without trouble", func() bool {
 		var err error
 		told, err = report.Ask(r.Context(), r.daemon.Dialer(), r.daemon.Address(), topics...)
 		r.must(err)
@@ -85,29 +84,19 @@ func (r *mirrorRig) report(topics ...string) (told report.Report) {
 // mirrorAsk sends a request to one daemon.
 func mirrorAsk[R kmsg.Response](t *testing.T, d *upstreamtest.Daemon, req kmsg.Request, opts ...kgo.Opt) R {
 	t.Helper()
-	resp, err := upstreamtest.Client(t, []string{d.Address()}, opts...).SeedBrokers()[0].Request(t.Context(), req)
+	client := upstreamtest.Client(t, []string{d.Address()}, opts...)
+	defer client.Close() // callers poll
+	resp, err := client.SeedBrokers()[0].Request(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return resp.(R)
 }
 
-// mirrorUntil waits for a condition that no event announces.
-func mirrorUntil(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), upstreamtest.Patience)
-	defer cancel()
-	for !done() {
-		if !pause.Sleep(ctx, 20*time.Millisecond) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // mirrorTopic returns a daemon's metadata of a topic, once it has no error that asks for another try.
 func mirrorTopic(t *testing.T, d *upstreamtest.Daemon, name string, create bool) (topic kmsg.MetadataResponseTopic) {
 	t.Helper()
-	mirrorUntil(t, "metadata of "+name, func() bool {
+	wait.Until(t, "metadata of "+name, func() bool {
 		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}, AllowAutoTopicCreation: create}
 		topic = mirrorAsk[*kmsg.MetadataResponse](t, d, req).Topics[0]
 		return topic.ErrorCode != kerr.LeaderNotAvailable.Code
@@ -169,11 +158,11 @@ func TestMirrorFollowsKafka(t *testing.T) {
 	if told := r.report("orders").Topics["orders"]; len(told.Partitions) != 3 || told.Partitions[2].Leader != r.kafka.LeaderFor("orders", 2) {
 		t.Errorf("report: %+v", told)
 	}
-	mirrorUntil(t, "the growth", func() bool { return len(r.record("orders").Partitions) == 3 })
+	wait.Until(t, "the growth", func() bool { return len(r.record("orders").Partitions) == 3 })
 
 	lost := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "orders", Err: kerr.UnknownTopicOrPartition, Count: -1})
 	r.report("orders")
-	mirrorUntil(t, "the topic to be hidden", func() bool { return r.record("orders").Gone != "" && len(mirrorNames(t, r.daemon)) == 0 })
+	wait.Until(t, "the topic to be hidden", func() bool { return r.record("orders").Gone != "" && len(mirrorNames(t, r.daemon)) == 0 })
 	lost.Remove()
 	if got := mirrorTopic(t, r.daemon, "orders", false); got.ErrorCode != 0 || r.record("orders").Gone != "" || !kept() {
 		t.Fatalf("the same topic is back: %+v, offset kept: %v", got, kept())
@@ -182,7 +171,7 @@ func TestMirrorFollowsKafka(t *testing.T) {
 	r.must(r.kafka.DeleteTopic("orders"))
 	r.must(r.kafka.CreateTopic("orders", 2, nil))
 	r.report("orders")
-	mirrorUntil(t, "the successor", func() bool { return r.record("orders").ID() == r.kafka.TopicInfo("orders").TopicID })
+	wait.Until(t, "the successor", func() bool { return r.record("orders").ID() == r.kafka.TopicInfo("orders").TopicID })
 	if got := mirrorTopic(t, r.daemon, "orders", false); len(got.Partitions) != 2 || kept() {
 		t.Errorf("the successor: %+v, offset kept: %v", got, kept())
 	}
@@ -195,10 +184,10 @@ func TestMirrorKeepsWhatKafkaDoesNotDisown(t *testing.T) {
 	metadata := []kmsg.Key{kmsg.Metadata}
 	r.kafka.Fault(kfake.Fault{Keys: metadata, Topic: "secret", Err: kerr.TopicAuthorizationFailed, Count: -1},
 		kfake.Fault{Keys: metadata, Nodes: []int32{0}, Topic: "lagging", Err: kerr.UnknownTopicOrPartition, Count: -1})
-	mirrorUntil(t, "an answer of a broker that lags", func() bool { return r.report("secret", "lagging").Topics["lagging"].Error != "" })
+	wait.Until(t, "an answer of a broker that lags", func() bool { return r.report("secret", "lagging").Topics["lagging"].Error != "" })
 	r.must(r.kafka.DeleteTopic("marker"))
 	r.report("marker")
-	mirrorUntil(t, "a pass", func() bool { return r.record("marker").Gone != "" })
+	wait.Until(t, "a pass", func() bool { return r.record("marker").Gone != "" })
 	if r.record("secret").Gone != "" || r.record("lagging").Gone != "" || !kept() {
 		t.Errorf("secret: %+v, lagging: %+v", r.record("secret"), r.record("lagging"))
 	}
@@ -282,7 +271,7 @@ func TestMirrorDeletesWhatIsGoneForADay(t *testing.T) {
 	put("young", uuid.New(), 23*time.Hour)
 	put("old", uuid.New(), 25*time.Hour)
 	upstreamtest.Start(t, r.daemon.Peer(t, 2)) // a daemon looks for such topics when it starts
-	mirrorUntil(t, "the deletion", func() bool { return !keptOld() })
+	wait.Until(t, "the deletion", func() bool { return !keptOld() })
 	if r.record("old").Kafka || !r.record("young").Kafka || !r.record("hidden").Kafka || !keptHidden() {
 		t.Errorf("old: %+v, young: %+v, hidden: %+v", r.record("old"), r.record("young"), r.record("hidden"))
 	}
@@ -305,7 +294,7 @@ func TestMirrorAPatternThatChanges(t *testing.T) {
 		cfg.KafkaTopics = pattern
 		r.daemon = upstreamtest.Start(t, cfg)
 		r.store = r.daemon.Registry()
-		mirrorUntil(t, "the record to follow the pattern", func() bool { return (r.record("audit").Gone == "") == (pattern == "") })
+		wait.Until(t, "the record to follow the pattern", func() bool { return (r.record("audit").Gone == "") == (pattern == "") })
 	}
 	if !kept() {
 		t.Error("the offset is lost")
@@ -330,7 +319,7 @@ func TestMirrorNamesALeaderWhileKafkaElectsOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got kmsg.MetadataResponseTopicPartition
-	mirrorUntil(t, "the new epoch", func() bool {
+	wait.Until(t, "the new epoch", func() bool {
 		got = mirrorTopic(t, d, "orders", false).Partitions[0]
 		return got.LeaderEpoch == 7
 	})

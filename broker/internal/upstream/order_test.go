@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // A move to the daemon that is asked would let later records overtake those in flight.
@@ -26,7 +27,7 @@ func TestOldProducerStaysWithItsDaemon(t *testing.T) {
 	if _, err := upstreamtest.Client(t, []string{second.Address()}, old("producer-1")...).SeedBrokers()[0].Request(t.Context(), &kmsg.ProduceRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	mirrorUntil(t, "the first daemon to name the second", func() bool { return leader(old("producer-1")...) == 2 })
+	wait.Until(t, "the first daemon to name the second", func() bool { return leader(old("producer-1")...) == 2 })
 	if other, modern := leader(old("producer-2")...), leader(kgo.ClientID("producer-1")); other != 1 || modern != 1 {
 		t.Errorf("another producer is sent to daemon %d, and a new one to daemon %d", other, modern)
 	}

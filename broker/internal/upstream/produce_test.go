@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func TestProduceInEveryVersion(t *testing.T) {
@@ -305,7 +306,7 @@ func produceToARecreatedTopic(t *testing.T, rig *produceRig) {
 	}
 	away.Remove()
 	p.receive(kerr.UnknownTopicOrPartition)
-	mirrorUntil(t, "the new topic", func() bool {
+	wait.Until(t, "the new topic", func() bool {
 		return mirrorTopic(t, rig.daemon, p.topic, false).TopicID == rig.kafka.TopicInfo(p.topic).TopicID
 	})
 	p.send("new")
@@ -406,7 +407,7 @@ func TestProduceReachesKafkaBeforeTheDaemonStops(t *testing.T) {
 	p.hangUp()
 	stopped := make(chan struct{})
 	go func() { p.daemon.Stop(); close(stopped) }()
-	mirrorUntil(t, "the listener to close", func() bool {
+	wait.Until(t, "the listener to close", func() bool {
 		conn, err := net.Dial("tcp", p.daemon.Address())
 		if err == nil {
 			conn.Close()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 var (
@@ -29,7 +30,7 @@ type step struct {
 // assignor makes some of the previous targets, as when the members' preference changes.
 func walk(t *testing.T, name string, l limits, check func(step) error) {
 	t.Helper()
-	for seed := range uint64(60) {
+	for seed := range soak.Size[uint64](1, 15, 60) {
 		g := &group{rand: rand.New(rand.NewPCG(seed, 0))}
 		l.alike = seed%3 == 0
 		for n := range 30 {

@@ -3,6 +3,9 @@ package daemontest
 
 import (
 	"context"
+	"errors"
+	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -60,4 +63,47 @@ func TryStart(t testing.TB, cfg broker.Config) (*broker.Daemon, error) {
 		}
 	})
 	return d, nil
+}
+
+// StartAll starts daemons at the same time, as the members of a new etcd cluster need.
+func StartAll(t testing.TB, configs []broker.Config) []*broker.Daemon {
+	t.Helper()
+	daemons, errs := make([]*broker.Daemon, len(configs)), make([]error, len(configs))
+	var work sync.WaitGroup
+	for i, cfg := range configs {
+		work.Go(func() { daemons[i], errs[i] = TryStart(t, cfg) })
+	}
+	work.Wait()
+	t.Cleanup(func() {
+		for _, d := range daemons {
+			if d != nil {
+				work.Go(func() { _ = d.Close() }) // the last ones have no quorum to unregister with
+			}
+		}
+		work.Wait()
+	})
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+	return daemons
+}
+
+// Share is for a TestMain whose tests share one daemon. It completes cfg with a directory and
+// ports, and calls run while the daemon serves.
+func Share(cfg broker.Config, run func(*broker.Daemon)) error {
+	dir, err := os.MkdirTemp("", "muster-test")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	cfg.DataDir, cfg.Listen = dir, "127.0.0.1:0"
+	cfg.EtcdListenClient, cfg.EtcdListenPeer = "http://"+freeport.Must(), "http://"+freeport.Must()
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Patience)
+	defer cancel()
+	d, err := broker.Start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	run(d)
+	return d.Close()
 }

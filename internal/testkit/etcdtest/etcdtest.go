@@ -34,8 +34,13 @@ func StartCluster(t testing.TB, n int, change func(*embed.Config)) []string {
 			cfg.TickMs, cfg.ElectionMs = 10, 50 // the election is most of the start
 		}
 		cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
-		cfg.ListenClientUrls = []url.URL{{Scheme: "http", Host: freeport.Must()}}
-		cfg.ListenPeerUrls = []url.URL{{Scheme: "http", Host: freeport.Must()}}
+		client, peer := freeport.Must(), freeport.Must()
+		t.Cleanup(func() {
+			freeport.Release(client)
+			freeport.Release(peer)
+		})
+		cfg.ListenClientUrls = []url.URL{{Scheme: "http", Host: client}}
+		cfg.ListenPeerUrls = []url.URL{{Scheme: "http", Host: peer}}
 		cfg.AdvertiseClientUrls, cfg.AdvertisePeerUrls = cfg.ListenClientUrls, cfg.ListenPeerUrls
 		configs, peers = append(configs, cfg), append(peers, cfg.Name+"="+cfg.ListenPeerUrls[0].String())
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 const patience = time.Minute
@@ -78,15 +79,15 @@ func (c *Conn) Ask(req kmsg.Request) kmsg.Response {
 // Until repeats a request until its response is as wanted.
 func (c *Conn) Until(req kmsg.Request, wanted func(kmsg.Response) bool) kmsg.Response {
 	c.t.Helper()
-	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
-		resp := c.Ask(req)
-		if wanted(resp) {
-			return resp
+	var resp kmsg.Response
+	wait.For(c.t, func() string {
+		resp = c.Ask(req)
+		if !wanted(resp) {
+			return fmt.Sprintf("the response to %s %d stays %+v", kmsg.NameForKey(req.Key()), req.GetVersion(), resp)
 		}
-		if time.Since(began) > patience {
-			c.check(req, fmt.Errorf("the response stays %+v", resp))
-		}
-	}
+		return ""
+	})
+	return resp
 }
 
 // Must repeats a request until its response has no error.

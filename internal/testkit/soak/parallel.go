@@ -2,6 +2,7 @@ package soak
 
 import (
 	"flag"
+	"runtime/debug"
 	"strconv"
 )
 
@@ -11,5 +12,13 @@ import (
 func SetParallel(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(n)); err != nil {
 		panic(err)
+	}
+}
+
+// CollectLess trades memory for time in a package whose tests make much garbage and keep little.
+// Call it from TestMain. It leaves a full run alone, whose heaps can be large.
+func CollectLess() {
+	if !Enabled() {
+		debug.SetGCPercent(400)
 	}
 }

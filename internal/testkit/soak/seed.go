@@ -26,9 +26,14 @@ func Seed(t testing.TB) uint64 {
 }
 
 // Seeds returns n consecutive seeds that start at Seed, so that SEED set to any of them replays
-// that one first. Unless SEED is set, the seeds that once found a fault follow.
+// that one first. Unless SEED is set, the seeds that once found a fault follow. n is at least 1,
+// and exactly 1 with -short outside a full run. SEEDS in the environment replaces it.
 func Seeds(t testing.TB, n int, foundFault ...uint64) []uint64 {
 	t.Helper()
+	n = max(1, Size(1, n, n))
+	if given, err := strconv.Atoi(os.Getenv("SEEDS")); err == nil {
+		n = given
+	}
 	first, seeds := Seed(t), make([]uint64, n)
 	for i := range seeds {
 		seeds[i] = first + uint64(i)

@@ -7,8 +7,13 @@ import (
 
 func TestOnlyAFullRunDrawsNewSeeds(t *testing.T) {
 	t.Setenv("SEED", "")
+	t.Setenv("SEEDS", "")
 	t.Setenv("SOAK", "")
-	if got := Seeds(t, 2, 99); !slices.Equal(got, []uint64{1, 2, 99}) {
+	want := []uint64{1, 2, 99}
+	if testing.Short() {
+		want = []uint64{1, 99}
+	}
+	if got := Seeds(t, 2, 99); !slices.Equal(got, want) {
 		t.Errorf("seeds of a short run = %v", got)
 	}
 	t.Setenv("SOAK", "1")

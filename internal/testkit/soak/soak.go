@@ -5,6 +5,7 @@
 package soak
 
 import (
+	"flag"
 	"os"
 	"strconv"
 	"testing"
@@ -25,10 +26,11 @@ func Only(t testing.TB, reason string) {
 // fullHours is the value of SOAK_HOURS at which searches have their full size.
 const fullHours = 4
 
-// Rounds is [Choose] for the size of a search, which grows with SOAK_HOURS.
+// Rounds is [Choose] for the size of a search, which grows with SOAK_HOURS. With -short, a
+// search outside a full run has one round.
 func Rounds[N int | uint64](short, full N) N {
 	if !Enabled() {
-		return short
+		return Size(1, short, full)
 	}
 	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && hours > 0 {
 		return max(short, full*N(hours)/fullHours)
@@ -42,4 +44,13 @@ func Choose[T any](short, full T) T {
 		return full
 	}
 	return short
+}
+
+// Size is [Choose] with a third size, for -short outside a full run. The gate uses that with the
+// race detector, which needs each path once and slows it down tenfold.
+func Size[T any](least, short, full T) T {
+	if flag.Parsed() && testing.Short() {
+		short = least
+	}
+	return Choose(short, full)
 }

@@ -2,7 +2,6 @@
 package upstreamtest
 
 import (
-	"context"
 	"sync"
 	"testing"
 	"time"
@@ -11,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 // Patience bounds a wait that should end at once, on a machine that may stand still.
@@ -30,9 +29,11 @@ func Kafka(t testing.TB, opts ...kfake.Opt) *kfake.Cluster {
 
 // Config returns the settings of daemon 1 in front of kafka, with an embedded etcd.
 func Config(t testing.TB, kafka *kfake.Cluster) broker.Config {
-	return broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", Kafka: kafka.ListenAddrs(),
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(),
-		SessionTimeout: 20 * time.Second, OffsetsCommitTimeout: 20 * time.Second, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
+	cfg := daemontest.Config(t)
+	cfg.Kafka = kafka.ListenAddrs()
+	cfg.OffsetsTopicPartitions = 3
+	cfg.GroupInitialRebalanceDelay = -1
+	return cfg
 }
 
 // A Daemon is a running daemon that the test may stop early.
@@ -46,18 +47,12 @@ type Daemon struct {
 // Start starts a daemon, which stops with the test.
 func Start(t testing.TB, cfg broker.Config) *Daemon {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
-	defer cancel()
-	d, err := broker.Start(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	d := daemontest.Start(t, cfg)
 	stop := sync.OnceFunc(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	t.Cleanup(stop)
 	return &Daemon{d, cfg, stop}
 }
 

@@ -10,8 +10,8 @@ import (
 // registry.MaxTTL, so that a lease which merely expires does not satisfy a test.
 const Patience = 45 * time.Second
 
-// maxPause is the longest time between two polls.
-const maxPause = 20 * time.Millisecond
+// The pause between polls grows to usualPause, or up to maxPause if a poll is costly.
+const usualPause, maxPause = 20 * time.Millisecond, 500 * time.Millisecond
 
 // For calls missing until it returns "". After Patience, the test fails with the last result.
 func For(t testing.TB, missing func() string) {
@@ -43,6 +43,7 @@ func Within(t testing.TB, limit time.Duration, missing func() string) {
 		if waited >= limit {
 			t.Fatalf("after %s: %s", limit, what)
 		}
-		time.Sleep(min(time.Millisecond+waited/4, maxPause))
+		cost := time.Since(began) - waited
+		time.Sleep(min(time.Millisecond+waited/4, max(usualPause, 10*cost), maxPause))
 	}
 }

@@ -62,8 +62,9 @@ func Open() []ACL { return []ACL{{31, "world", "anyone"}} }
 type Raw []byte
 
 // Encode returns the fields in ZooKeeper's encoding. An int has 32 bits, and a nil []byte is null.
-func Encode(fields ...any) []byte {
-	b := []byte{}
+func Encode(fields ...any) []byte { return appendFields([]byte{}, fields...) }
+
+func appendFields(b []byte, fields ...any) []byte {
 	for _, field := range fields {
 		switch v := field.(type) {
 		case int:
@@ -73,22 +74,22 @@ func Encode(fields ...any) []byte {
 		case Raw:
 			b = append(b, v...)
 		case string:
-			b = append(b, Encode(len(v), Raw(v))...)
+			b = append(appendFields(b, len(v)), v...)
 		case []byte:
 			if v == nil {
-				b = append(b, Encode(-1)...)
+				b = appendFields(b, -1)
 			} else {
-				b = append(b, Encode(len(v), Raw(v))...)
+				b = append(appendFields(b, len(v)), v...)
 			}
 		case []string:
-			b = append(b, Encode(len(v))...)
+			b = appendFields(b, len(v))
 			for _, s := range v {
-				b = append(b, Encode(s)...)
+				b = appendFields(b, s)
 			}
 		case []ACL:
-			b = append(b, Encode(len(v))...)
+			b = appendFields(b, len(v))
 			for _, a := range v {
-				b = append(b, Encode(a.Perms, a.Scheme, a.ID)...)
+				b = appendFields(b, a.Perms, a.Scheme, a.ID)
 			}
 		default:
 			panic(fmt.Sprintf("zktest: cannot encode %T", field))

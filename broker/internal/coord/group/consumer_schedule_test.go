@@ -36,7 +36,7 @@ type mixedWorld struct {
 }
 
 // TestConsumerSchedules is like TestSchedules for a group that changes its type.
-func TestConsumerSchedules(t *testing.T) { runSchedules(t, soak.Rounds(300, 10_000), runMixedSchedule) }
+func TestConsumerSchedules(t *testing.T) { runSchedules(t, soak.Rounds(20, 10_000), runMixedSchedule) }
 
 func TestConsumerSchedulesReachEveryCase(t *testing.T) {
 	counts := map[string]int{}

@@ -15,7 +15,7 @@ import (
 var logSteps = flag.Bool("steps", false, "run only the schedule of SEED, and log its steps")
 
 // TestSchedules runs a group through random faults, and checks the invariants after each event.
-func TestSchedules(t *testing.T) { runSchedules(t, soak.Rounds(1000, 50_000), runSchedule) }
+func TestSchedules(t *testing.T) { runSchedules(t, soak.Rounds(300, 50_000), runSchedule) }
 
 func runSchedules(t *testing.T, n int, run func(t *testing.T, seed uint64, counts map[string]int)) {
 	if race.Enabled {

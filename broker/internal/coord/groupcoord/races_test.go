@@ -29,6 +29,8 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/testkit/scratch"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -56,7 +58,7 @@ type raced struct {
 func race(t *testing.T) *raced {
 	r := &raced{T: t, st: memory.New(), retention: -1, timestamp: -1}
 	log, metrics, pulse := slog.New(slog.DiscardHandler), prometheus.NewRegistry(), new(monitor.Pulse)
-	dir, err := datadir.Open(t.Context(), t.TempDir(), 9)
+	dir, err := datadir.Open(t.Context(), scratch.Dir(t), 9)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,16 +149,13 @@ const noID = -1
 // loaded waits until the partition is loaded.
 func (r *raced) loaded() {
 	r.Helper()
-	for deadline := time.Now().Add(time.Minute); ; {
+	wait.For(r, func() string {
 		err := r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(r.Context())
-		if err == nil {
-			return
+		if err != nil {
+			return err.Error()
 		}
-		if time.Now().After(deadline) {
-			r.Fatal(err)
-		}
-		time.Sleep(time.Millisecond)
-	}
+		return ""
+	})
 }
 
 // reload has the coordinator begin anew, as after it has moved away and come back.
@@ -365,15 +364,13 @@ func TestCommitsForATopicMadeAnewStay(t *testing.T) {
 	r.topic("t", 3)
 	close(log.may)
 	r.loaded()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	wait.Until(t, "the load", func() bool {
 		err := r.commits("", 20, offsets.Fence{})
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, kerr.CoordinatorLoadInProgress) || time.Now().After(deadline) {
+		if err != nil && !errors.Is(err, kerr.CoordinatorLoadInProgress) {
 			t.Fatal(err)
 		}
-	}
+		return err == nil
+	})
 	r.purges.Wait() // nothing is removed any more
 	if at, err := r.fetches(offsets.Fence{}); at != 20 || err != nil {
 		t.Errorf("offset %d, %v", at, err)

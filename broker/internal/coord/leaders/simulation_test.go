@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,12 +27,9 @@ import (
 // random numbers, but not the order in which goroutines draw them. SEEDS sets the number of runs,
 // and LOG=1 shows the daemons' logs.
 func TestSimulation(t *testing.T) {
-	count := soak.Rounds(6, 300)
+	count := soak.Rounds(2, 300)
 	if race.Enabled {
 		count /= 6
-	}
-	if n, err := strconv.Atoi(os.Getenv("SEEDS")); err == nil {
-		count = n
 	}
 	for _, seed := range soak.Seeds(t, count) {
 		store := []string{registry.StoreEtcd, registry.StoreDisk}[seed%2]

@@ -37,6 +37,7 @@ import (
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -68,7 +69,7 @@ type world struct {
 // inWorld runs a test on a cluster whose offsets topic has some partitions in a store, and whose
 // topic t has 200.
 func inWorld(t *testing.T, seed uint64, partitions int32, store string, test func(*world)) {
-	dir := t.TempDir()
+	dir := scratch.Dir(t)
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w := &world{t: t, ctx: ctx, began: time.Now(), dir: dir, log: soak.Logger(t), etcd: memory.New(), partitions: partitions,

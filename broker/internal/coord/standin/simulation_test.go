@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -29,11 +27,9 @@ func TestSimulation(t *testing.T) {
 	if race.Enabled {
 		count /= fewSeeds
 	}
-	if n, err := strconv.Atoi(os.Getenv("SEEDS")); err == nil {
-		count = n
-	}
 	reached := map[string]int{}
-	for _, seed := range soak.Seeds(t, count) {
+	seeds := soak.Seeds(t, count)
+	for _, seed := range seeds {
 		passed := t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, seed, func(w *world) {
 				newSchedule(w).play()
@@ -50,9 +46,9 @@ func TestSimulation(t *testing.T) {
 	for _, situation := range slices.Sorted(maps.Keys(reached)) {
 		t.Logf("%6d %s", reached[situation], situation)
 	}
-	for _, situation := range expected(count) {
+	for _, situation := range expected(len(seeds)) {
 		if reached[situation] == 0 {
-			t.Errorf("%d runs never reach this: %s", count, situation)
+			t.Errorf("%d runs never reach this: %s", len(seeds), situation)
 		}
 	}
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -84,7 +85,7 @@ type world struct {
 
 // inWorld runs a test on an empty group in phase dual.
 func inWorld(t *testing.T, seed uint64, test func(*world)) {
-	dir := t.TempDir()
+	dir := scratch.Dir(t)
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w := &world{t: t, ctx: ctx, seed: seed, began: time.Now(), dir: dir, log: soak.Logger(t), etcd: memory.New(),
