@@ -55,6 +55,10 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	for _, kv := range kvs {
 		plant(t, server.Registry(), "/far"+kv.Key, strings.ReplaceAll(string(kv.Value), port(server), port(laptop)), kv.Lease)
 	}
+	// This runs alone, because a member that is just joining is a reason to check again.
+	if out := at(t, server, 1, "", "doctor --settle 1ms --registry-root /far"); regexp.MustCompile(`checking again in [1-9]`).MatchString(out) {
+		t.Errorf("the doctor waits for the daemon's lease:\n%s", out)
+	}
 	var running sync.WaitGroup
 	for _, command := range []string{"consume orders --from-beginning -e", "consume orders -G reader --from-beginning -e", "produce orders",
 		"offsets reset shop --to-latest --execute", "offsets lag shop", "groups describe shop", "status --settle 1ms"} {
@@ -62,9 +66,6 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 			out := at(t, server, 1, "stray\n", command+" --registry-root /far")
 			if !strings.Contains(out, laptop.Address()+" belongs to another cluster") || strings.Contains(out, "private") {
 				t.Errorf("%s printed:\n%s", command, out)
-			}
-			if regexp.MustCompile(`checking again in [1-9]`).MatchString(out) {
-				t.Errorf("%s waits for the daemon's lease:\n%s", command, out)
 			}
 		})
 	}
