@@ -411,7 +411,7 @@ func TestZooKeeperMemberStartsAtTheLastCommit(t *testing.T) {
 		}
 		member.commit(0, offset+5)
 		member.leave()
-		s := g.kafka() // a reset succeeds once the coordinator has seen the member leave
+		s := g.kafka()
 		same(t, "reset", s.commit(2, "g", at{topic: "t", offset: 50}), map[string]int16{"t-0": 0})
 	}
 	tool.want(zk.Delete(offsetNode(0), -1), zk.OK, zk.NoNode)

@@ -36,7 +36,7 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	if r.opts.Roster != nil {
 		r.opts.Roster.Start() // it calls SawOffsetKey
 	}
-	if !r.modes.mayHaveKeys(ctx, group, connected) || r.showsMembers(ctx, r.opts.Root.Group(group)) {
+	if !r.modes.mayHaveKeys(ctx, group, connected) || r.hasMembers(ctx, group, connected) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -106,6 +106,29 @@ func (r *Router) fetchAll(ctx context.Context, group string, partitions []regist
 		list[i] = api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None}
 	}
 	return list, afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list, toCompare) })
+}
+
+// hasMembers reports whether a group has members in the registry. The daemon's copy can still show
+// one that has just left, so a client that has connected since the last read causes another. While
+// the registry is unavailable, the copy stands.
+func (r *Router) hasMembers(ctx context.Context, group string, connected time.Time) bool {
+	paths := r.opts.Root.Group(group)
+	if !r.showsMembers(ctx, paths) {
+		return false
+	}
+	if r.modes.membersSince(group, connected) {
+		return true
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, modeWait)
+	defer cancel()
+	// Without a Get, etcd would compare the keys on one member, which may be behind too.
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}, Then: []registry.Op{registry.Get(paths.Migration())}})
+	if err == nil && res.Succeeded {
+		return false
+	}
+	r.modes.noteMembers(group, began)
+	return true
 }
 
 // showsMembers reports whether the daemon's copy of the registry has members of a group.

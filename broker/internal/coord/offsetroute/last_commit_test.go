@@ -1,14 +1,20 @@
 package offsetroute
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 // The old key would count in place of the acknowledged commit.
@@ -60,4 +66,58 @@ func TestUnreadableTopicIsNotTakenForAnEmptyOne(t *testing.T) {
 			}
 		})
 	}
+}
+
+// lateWatches delivers the responses of watches late.
+type lateWatches struct{ registry.Store }
+
+func (s lateWatches) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+	go func() {
+		defer close(out)
+		for res := range in {
+			pause.Sleep(ctx, 50*time.Millisecond)
+			select {
+			case out <- res:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return out
+}
+
+func TestResetRightAfterTheLastMemberReplacesTheKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, paths := route(t), registry.Root("").Group("g")
+		r.opts.Roster = watch.NewRoster(lateWatches{r.st}, "", registry.ViewOptions{}, func(watch.Update) {})
+		r.work.Go(func() { r.opts.Roster.Run(t.Context()) })
+		commit := func(sender *api.Sender, offset int64, wantKey string) {
+			t.Helper()
+			commits := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: offset, Sender: sender}}
+			err := r.Commit(&api.OffsetCommitRequest{Group: "g", Version: 2, Commits: commits})(t.Context())
+			key, _, _ := registry.GetKey(t.Context(), r.st, paths.Offset(first))
+			if err != nil || string(key.Value) != wantKey {
+				t.Errorf("after the commit of %d: key %s, error %v; want key %s", offset, key.Value, err, wantKey)
+			}
+		}
+		r.put(paths.Offset(first), "85")
+		r.put(paths.ID("a"), `{"version":1,"subscription":{"t":1},"pattern":"static"}`)
+		member := &api.Sender{Connected: time.Now()}
+		time.Sleep(time.Second)
+		commit(member, 86, "85")
+		r.st.SetHooks(memory.Hooks{Before: func(_ context.Context, op string) error {
+			if op == "txn" {
+				t.Error("a member's second commit reads the registry")
+			}
+			return nil
+		}})
+		commit(member, 87, "85")
+		r.st.SetHooks(memory.Hooks{})
+
+		time.Sleep(time.Second)
+		if _, err := r.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.ID("a"))}}); err != nil {
+			t.Fatal(err)
+		}
+		commit(&api.Sender{Connected: time.Now()}, 10, "10")
+	})
 }

@@ -67,8 +67,9 @@ type cachedMode struct {
 	// keyless is when a read last found no offsets or resets of the group in the registry. It is zero
 	// if there are some, or may be.
 	keyless   time.Time
-	keyed     bool  // a read has found some
-	missingAt int64 // see modeCache.missingAt
+	keyed     bool      // a read has found some
+	missingAt int64     // see modeCache.missingAt
+	running   time.Time // when a read last found members in the registry
 }
 
 // modeSettleTime is how long commits are not pipelined after a change of mode. Commits
@@ -189,6 +190,7 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 	}
 	if old, ok := g.known[group]; !ok || old.revision <= revision {
 		now.since, now.keyless, now.keyed, now.missingAt = old.since, old.keyless, old.keyed, old.missingAt
+		now.running = old.running
 		if now.mode != old.mode {
 			now.since = now.at
 		}

@@ -57,6 +57,23 @@ func (g *modeCache) missingAt(group string) int64 {
 	return g.known[group].missingAt
 }
 
+// noteMembers remembers that a read, which was sent at a time, found members of a group.
+func (g *modeCache) noteMembers(group string, sent time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if k, ok := g.known[group]; ok && sent.After(k.running) {
+		k.running = sent
+		g.known[group] = k
+	}
+}
+
+// membersSince reports whether such a read was sent after a time.
+func (g *modeCache) membersSince(group string, at time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.known[group].running.After(at)
+}
+
 // SawOffsetKey must be called when an offset or reset of a group changes in the registry.
 // The embedded etcd calls it during the write, so it must never wait for the registry.
 func (r *Router) SawOffsetKey(group string) {
