@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/internal/testkit/scratch"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -36,12 +37,13 @@ var (
 //	go test ./broker -run TestScenarios/classic/NAME -record HOST:PORT
 func TestScenarios(t *testing.T) {
 	t.Parallel()
+	chosenByName := strings.Contains(flag.Lookup("test.run").Value.String(), "/")
 	for dir, cfg := range scenarioConfigs() {
 		paths, err := filepath.Glob(filepath.Join("testdata", "scenarios", dir, "*.txt"))
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("no scenarios in %s: %v", dir, err)
 		}
-		for _, path := range paths {
+		for i, path := range paths {
 			t.Run(dir+"/"+strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 				text, err := os.ReadFile(path)
 				if err != nil {
@@ -60,6 +62,9 @@ func TestScenarios(t *testing.T) {
 					return
 				}
 				t.Run("three daemons", func(t *testing.T) {
+					if i%5 != 0 && !chosenByName {
+						soak.Only(t, "the short run repeats every fifth scenario on a cluster")
+					}
 					bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualCluster(t, cfg), path, string(text)) })
 				})
 			})

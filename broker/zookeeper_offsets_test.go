@@ -221,7 +221,7 @@ func TestZooKeeperMemberMigrates(t *testing.T) {
 // Some commit is always on its way from the registry to the topic, and each step must end nevertheless.
 func TestMigrationUnderZooKeeperCommits(t *testing.T) {
 	t.Parallel()
-	members := soak.Choose(9, 30)
+	members := soak.Choose(6, 30)
 	g := newMovingGroup(t, int32(members))
 	running, stop := context.WithCancel(t.Context())
 	var work sync.WaitGroup

@@ -235,7 +235,7 @@ func TestMutatedRequestsDoNoHarm(t *testing.T) {
 	srv, c := serveEverything(t)
 	frames := 1_000_000
 	if race.Enabled || !soak.Enabled() {
-		frames = soak.Size(20_000, 100_000, 100_000)
+		frames = 100_000
 	}
 	all := servedVersions(srv)
 	entered := make([]atomic.Int64, len(all))

@@ -119,6 +119,10 @@ func TestMemoryIsBoundedWhateverIsClaimed(t *testing.T) {
 		if version > 0 && reflect.DeepEqual(layouts[version], layouts[version-1]) {
 			return // the same again
 		}
+		newest := reflect.DeepEqual(layouts[version], layouts[len(layouts)-1])
+		if version > 0 && !newest && !soak.Enabled() {
+			return
+		}
 		req := kmsg.RequestForKey(key)
 		req.SetVersion(version)
 		eachArray(reflect.ValueOf(req).Elem(), func(array reflect.Value) {

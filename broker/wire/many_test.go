@@ -71,6 +71,18 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	}
 	n := min(want, int(limit.Cur)-500)
 	s := serve(t, Options{MaxConnections: want + 1}, func(_ context.Context, r *Request) Answer { return Ready(answerTo(r)) })
+	// What the process allocates once would dominate where it may open only a few hundred files.
+	var first []*rawConn
+	for range 400 {
+		c := s.dial()
+		c.send(initRequest(1))
+		c.answer()
+		first = append(first, c)
+	}
+	for _, c := range first {
+		_ = c.Close()
+		receive1(t, "the end of a connection", s.ended)
+	}
 	before, others := inUse(), runtime.NumGoroutine()
 	hold := exec.Command(os.Args[0], "-test.run=^TestHoldConnections$")
 	hold.Env = append(os.Environ(), holdAddress+"="+s.addr, holdCount+"="+strconv.Itoa(n))

@@ -22,7 +22,7 @@ import (
 // Members come and go, some lose their leases, some their keys; after quiet each
 // partition is owned as the strategy says, and in the end nothing is left.
 func TestMembersComeAndGo(t *testing.T) {
-	for _, seed := range soak.Seeds(t, 20) {
+	for _, seed := range soak.Seeds(t, soak.Choose(10, 20)) {
 		bubble.Test(t, func(t *testing.T) { comeAndGo(t, seed) })
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

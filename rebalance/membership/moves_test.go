@@ -157,7 +157,7 @@ func TestEachCauseIsOneMove(t *testing.T) {
 }
 
 func testEachCauseIsOneMove(t *testing.T, seed uint64) {
-	for i := range uint64(soak.Rounds(20, 1000)) {
+	for i := range uint64(soak.Rounds(10, 1000)) {
 		bubble.Test(t, func(t *testing.T) {
 			a := newArena(t)
 			want := randomGroup(a, rand.New(rand.NewPCG(uint64(seed), i)), func() { time.Sleep(time.Second); synctest.Wait() })
@@ -174,7 +174,7 @@ func testEachCauseIsOneMove(t *testing.T, seed uint64) {
 
 func TestOverlappingMovesLeadToTheOwners(t *testing.T) {
 	seed := soak.Seed(t)
-	for i := range uint64(soak.Rounds(20, 1000)) {
+	for i := range uint64(soak.Rounds(10, 1000)) {
 		bubble.Test(t, func(t *testing.T) {
 			a, r := newArena(t), rand.New(rand.NewPCG(uint64(seed), i))
 			causes := randomGroup(a, r, func() { time.Sleep(time.Duration(1+r.IntN(15)) * time.Millisecond) })

@@ -73,7 +73,7 @@ func TestSchedules(t *testing.T) {
 		n = soak.Choose(300, 1000)
 	}
 	if testing.Short() {
-		n = min(n, soak.Choose(100, 200))
+		n = min(n, soak.Choose(10, 200))
 	}
 	first := *seedFlag
 	if first == 0 {

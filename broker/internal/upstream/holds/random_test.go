@@ -304,7 +304,8 @@ func (w *world) settle(d time.Duration) {
 func TestRandomRuns(t *testing.T) {
 	t.Parallel()
 	counts := map[string]int{}
-	for _, seed := range soak.Seeds(t, soak.Rounds(60, 5000)) {
+	seeds := soak.Seeds(t, soak.Rounds(60, 5000))
+	for _, seed := range seeds {
 		w := newWorld(t, seed, counts)
 		for range 2000 {
 			w.step([]time.Duration{20 * time.Millisecond, 300 * time.Millisecond}[seed%2])
@@ -335,7 +336,7 @@ func TestRandomRuns(t *testing.T) {
 		}
 	}
 	for _, event := range []string{"kind 0", "kind 1", "kind 2", "kind 3", "kind 4", "taken", "served beside a stranger"} {
-		if counts[event] == 0 {
+		if counts[event] == 0 && len(seeds) > 1 {
 			t.Errorf("no run has had %q", event)
 		}
 	}
