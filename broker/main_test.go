@@ -9,7 +9,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if !race.Enabled {
-		soak.SetParallel(8) // a cluster takes up to 90 of the 1,024 files that may be open
+		soak.SetParallel(6) // a cluster takes about 100 of the 1,024 files that may be open
 		soak.CollectLess()
 	}
 	m.Run()
