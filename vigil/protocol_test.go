@@ -385,6 +385,9 @@ func TestNumberIsUsedAgain(t *testing.T) {
 	var again *exec.Cmd
 	for range 100 { // others on this machine start processes too
 		_, err := f.WriteAt([]byte(strconv.Itoa(c.Process.Pid-1)), 0)
+		if os.IsPermission(err) { // anybody may open the file
+			t.Skipf("only root chooses the number of a process: %v", err)
+		}
 		must(t, err)
 		again = exec.Command("sleep", "1000")
 		must(t, again.Start())
