@@ -26,7 +26,7 @@ const (
 	etcdFull       outage = "full etcd"
 )
 
-// outages repeat in this order. The short run plays the first three; in round 1 etcd's leader is
+// outages repeat in this order. In round 1 etcd's leader is
 // sure to coordinate too. Most are kills, which take the least time.
 var outages = []outage{
 	etcdLeadKilled, frozen, cutOff, killed, terminated, killed, etcdLeadKilled, killed, terminated, etcdFull,
@@ -40,15 +40,11 @@ type coordinatorRounds struct {
 }
 
 // 64 groups on three daemons go on while one daemon after the other is away. With the race
-// detector the load would take all of two cores, and the rounds three times as long. The short run
-// has 16 groups of the same kinds, which leave room for another test.
+// detector the load would take all of two cores, and the rounds three times as long.
 func TestCoordinatorRounds(t *testing.T) {
 	soakOnly(t, besideTheGate)
-	if !soaking() {
-		t.Parallel()
-	}
 	b := newSandbox(t)
-	playRounds(b, plainBinary(b), soakRounds(3, 200), shortOrFull(6, 12), shortOrFull(4, 46))
+	playRounds(b, plainBinary(b), soakRounds(3, 200), 12, 46)
 }
 
 // With 64 groups, the etcd of a daemon that was stopped can take over a minute to catch up under

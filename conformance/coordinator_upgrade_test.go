@@ -49,7 +49,7 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	c.use(old)
 	c.startAll()
 	w := newCrowd(c)
-	w.addGroups(byKadm, shortOrFull(4, 12), 0) // the released version has no classic groups
+	w.addGroups(byKadm, 12, 0) // the released version has no classic groups
 	w.addGroups("topic", 1, 1)
 	w.addGroups("dual", 1, 0)
 	c.muster = current

@@ -141,7 +141,7 @@ func TestFullDisk(t *testing.T) {
 	soakOnly(t, besideTheGate)
 	t.Parallel()
 	const connections = 9
-	rounds := shortOrFull(2, 3)
+	rounds := 3
 	b := newSandbox(t)
 	var d *disk
 	c := newKept(b, 3, func(one *cluster) []string {

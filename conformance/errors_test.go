@@ -231,9 +231,6 @@ func TestReadersOutlastTheirCoordinator(t *testing.T) {
 	t.Parallel()
 	for _, fault := range coordinatorFaults {
 		t.Run(fault.name, func(t *testing.T) {
-			if !fault.brief {
-				soakOnly(t, "it starts three more daemons")
-			}
 			readThroughFault(t, fault, offsetReaders("kcat", "franz-go"), func() {})
 		})
 	}

@@ -164,7 +164,7 @@ func (g *groupRun) awaitLog(m *groupMember, text string) {
 func TestStaticMembers(t *testing.T) {
 	soakOnly(t, besideTheGate)
 	t.Parallel()
-	for _, client := range shortOrFull([]*groupClient{clientNamed("Java-4.4")}, groupClients) {
+	for _, client := range groupClients {
 		if !client.static {
 			continue
 		}

@@ -41,14 +41,12 @@ func TestLoginByNetwork(t *testing.T) {
 		l.addConsumer(group, scalaClient, append(settings, "auto.offset.reset=largest")...)
 	}
 	consume("old-registry", "registry")
-	if soaking() {
-		consume("old-topic", "topic", "offsets.storage=kafka", "dual.commit.enabled=false")
-		l.addProducer("java", java08, 200, "acks=all")
-	}
+	consume("old-topic", "topic", "offsets.storage=kafka", "dual.commit.enabled=false")
+	l.addProducer("java", java08, 200, "acks=all")
 	l.flows("the network has a user")
 
 	steps := [][]string{{read}, {write}, {join}, {write, read, join}}
-	for _, rights := range shortOrFull(steps[:2], steps) {
+	for _, rights := range steps {
 		change("delete", rights...)
 		g.createUser("after "+strings.Join(rights, " "), "any-secret") // waits for the ACLs
 		switch rights[0] {

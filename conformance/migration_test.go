@@ -64,7 +64,7 @@ func TestMigrationInEtcd(t *testing.T) {
 	c.coordinatorID(t, scriptGroup) // creates the topic
 	c.awaitStore("etcd")
 	m := newMigrationOn(c.cluster, []kind{commandConsumer, libraryConsumer}, migrationLease, "")
-	for _, st := range shortOrFull(steps[:2], steps) {
+	for _, st := range steps {
 		var had map[place]held
 		until(t, patience, "a member that has delivered is killed", func() bool {
 			before := slices.Clone(m.slots)

@@ -216,9 +216,7 @@ func TestOffsetsReaders(t *testing.T) {
 	c.awaitStore("etcd")
 	kcat := c.start("kcat", nil, nil, c.kcatOffsetsArgs()...)
 	r.followers = map[string]func() commitLog{"kcat": func() commitLog { return kcatCommits(t, kcat.output()) }, "sarama": c.followLikeBurrow(partitions)}
-	if soaking() { // Kafka's tools are a large download
-		_, r.followers["the console consumer"] = c.followWithConsole()
-	}
+	_, r.followers["the console consumer"] = c.followWithConsole()
 	r.awaitFollowers("at the start")
 
 	offset := int64(0)

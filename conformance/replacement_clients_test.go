@@ -40,9 +40,9 @@ func TestReplacementRefusals(t *testing.T) {
 		{"protocol", "connect", tryOtherProtocol}, {"user-data", "user data", tryUserData},
 		{"streams", "user data", tryStreams}, {"kafka-go", "cannot be read", tryKafkaGo},
 	}
-	for _, c := range shortOrFull(misfits[:2], misfits) {
+	for _, c := range misfits {
 		t.Run(c.name, func(t *testing.T) {
-			l := startDual(t, shortOrFull(musterOwn, oldZooKeeper))
+			l := startDual(t, oldZooKeeper)
 			l.keepsOwners("a registry group refuses", func() { c.try(l) })
 			l.awaitRefusal("join refused.*" + c.reason)
 			l.admit(franz848)

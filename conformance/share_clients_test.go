@@ -52,11 +52,11 @@ var shareTools = []toolRun{
 	{shareGroupsTool, "AT --list", []string{`^busy$`}, "idle|new"},
 }
 
-// Kafka's tools work with share groups, and read the daemon's files. The short run has one daemon.
+// Kafka's tools work with share groups, and read the daemon's files.
 func TestShareTools(t *testing.T) {
 	soakOnly(t, besideTheGate)
 	t.Parallel()
-	s := startTxnSite(newSandbox(t), must(t, musterBinary), shortOrFull(1, 3))
+	s := startTxnSite(newSandbox(t), must(t, musterBinary), 3)
 	client := s.connect(kgo.ManualFlushing())
 	s.createTopic(client, shareTopic, 3)
 	s.createTopic(client, "texts", 1)
