@@ -52,3 +52,26 @@ func TestUpgradeRevokesPartitionsOfADeletedTopic(t *testing.T) {
 		wantErr(t, d.Heartbeat(&kmsg.HeartbeatRequest{Group: name, Generation: g.Generation, MemberID: g.Leader}, d.now), want)
 	}
 }
+
+// Random schedules rarely upgrade a group while a follower waits for its assignment.
+func TestUpgradeAnswersAParkedSync(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 2)
+	for _, instance := range []string{"a", "b"} {
+		wantErr(t, d.join(staticJoin(instance, "range", kmsg.ConsumerMemberMetadata{Version: 3, Topics: []string{topic}})), nil)
+	}
+	d.tick(0)
+	g, _ := d.Describe(name)
+	follower := g.Members[0].MemberID
+	if follower == g.Leader {
+		follower = g.Members[1].MemberID
+	}
+	call := &group.Call{}
+	d.carryOut(d.Sync(call, &kmsg.SyncGroupRequest{Group: name, Generation: g.Generation, MemberID: follower}, d.now))
+	if call.Response != nil {
+		t.Fatalf("the follower does not wait: %+v", call.Response)
+	}
+	wantErr(t, d.beat("new"), nil)
+	if resp, _ := call.Response.(*kmsg.SyncGroupResponse); resp == nil || resp.ErrorCode != kerr.RebalanceInProgress.Code {
+		t.Errorf("a parked sync gets %+v, want REBALANCE_IN_PROGRESS", resp)
+	}
+}
