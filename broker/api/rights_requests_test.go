@@ -9,9 +9,11 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -159,8 +161,13 @@ func (g *guarded) watchKafka() *atomic.Pointer[kmsg.Request] {
 	own := []kmsg.Key{kmsg.ApiVersions, kmsg.Metadata, kmsg.Fetch, kmsg.ListOffsets, kmsg.FindCoordinator, kmsg.OffsetFetch, kmsg.ListGroups,
 		kmsg.DescribeGroups, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.LeaveGroup}
 	if g.kafka != nil {
+		// The daemon refreshes a topic's settings now and then. Relayed requests would come in a burst.
+		refreshes := rate.NewLimiter(rate.Every(10*time.Second), 2)
 		g.kafka.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
-			if mentions(req, "absent") || !slices.Contains(own, kmsg.Key(req.Key())) {
+			key := kmsg.Key(req.Key())
+			isRefresh := key == kmsg.DescribeConfigs && refreshes.Allow()
+			isOwn := isRefresh || slices.Contains(own, key)
+			if mentions(req, "absent") || !isOwn {
 				relayed.Store(&req)
 			}
 			return nil, nil, false
