@@ -462,6 +462,9 @@ func TestCoordinatorKilled(t *testing.T) {
 				admin = name
 			}
 		}
+		if i == 0 {
+			commitToRegistry(t, victim, g)
+		}
 		var answer <-chan error
 		c.startInWindow(t, g, func() {
 			victim.daemon.signal(syscall.SIGKILL)
@@ -559,6 +562,20 @@ func (c *three) withoutCoordinator(t *testing.T, group string, other *cluster) {
 		return looked
 	}
 	until(t, patience, "the look-up tells that there is no coordinator", func() bool { return ask() == codeNoCoordinator })
+	commitToRegistry(t, other, group)
+	// A first commit must overrule the topic's offset, which only the coordinator knows.
+	if code, err := w.commit(0, group, "late", 2, committed, ""); err != nil || !retriableCommit(code) {
+		t.Fatalf("first commit to the registry: code %d, %v", code, err)
+	}
+	ask()
+	t.Logf("without the coordinator: %v", seen)
+}
+
+// commitToRegistry commits partition 1 of the topic late with version 0.
+func commitToRegistry(t *testing.T, at *cluster, group string) {
+	t.Helper()
+	w := must(t, func() (*wire, error) { return dialWire(at.kafka) })
+	defer w.close()
 	until(t, patience, "a commit to the registry", func() bool {
 		code, err := w.commit(0, group, "late", 1, committed, "")
 		if err != nil || code != 0 && !retriableCommit(code) && code != -1 {
@@ -566,6 +583,4 @@ func (c *three) withoutCoordinator(t *testing.T, group string, other *cluster) {
 		}
 		return code == 0
 	})
-	ask()
-	t.Logf("without the coordinator: %v", seen)
 }
