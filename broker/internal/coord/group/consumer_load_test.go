@@ -74,3 +74,16 @@ func TestLoadRepairsPartialWrites(t *testing.T) {
 		}
 	}
 }
+
+// Until its first audit, a new coordinator knows only from the log that it must not assign all partitions.
+func TestMixedGroupIsLoadedAsMixed(t *testing.T) {
+	d, next := newConsumerDriver(group.Config{}, 2), newConsumerDriver(group.Config{}, 2)
+	wantErr(t, d.beat("a"), nil)
+	out, err := d.Mix(name, d.now)
+	wantErr(t, err, nil)
+	d.carryOut(out)
+	d.loadInto(t, next.driver)
+	if g, _ := next.Summary(name); !g.Mixed {
+		t.Errorf("a loaded group is not mixed: %+v", g)
+	}
+}

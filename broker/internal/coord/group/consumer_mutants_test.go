@@ -81,6 +81,7 @@ var consumerMutants = []mutant{
 	{"upgrade forgets owned partitions", "convert.go", "c.adopt(mb, owned[i])", "_ = i"},
 	{"upgrade drops a parked join", "convert.go", "s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))", ""},
 	{"upgrade drops a parked sync", "convert.go", "s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))", ""},
+	{"mixed group is loaded as a Kafka group", "consumer_load.go", "if v.Mixed {", "if false {"},
 	{"classic record stays", "convert.go", `s.touch(classicRecord, "")`, ""},
 	{"downgrade forgets partitions", "convert.go", "has := slices.Collect(in.partitions)", "var has []grant"},
 	{"downgrade forgets epochs", "convert.go", "converted: rebalance && in.epoch > epochJoin,", ""},

@@ -82,9 +82,9 @@ var mutants = []mutant{
 func TestMutantsAreCaught(t *testing.T) { checkMutants(t, "TestSchedules", mutants) }
 
 func TestConsumerMutantsAreCaught(t *testing.T) {
-	checkMutants(t, "(TestUpgradeAnswersAParkedSync|TestLoadRepairsPartialWrites|TestAssignmentOfAGroupThatHasEmptiedIsDropped|TestConsumerSchedules)", consumerMutants)
+	checkMutants(t, "(TestUpgradeAnswersAParkedSync|TestMixedGroupIsLoadedAsMixed|TestLoadRepairsPartialWrites|TestAssignmentOfAGroupThatHasEmptiedIsDropped|TestConsumerSchedules)", consumerMutants)
 }
 
 func checkMutants(t *testing.T, test string, mutants []mutant) {
-	mutate.Run(t, mutate.CaughtBy(test, mutants), `(SEED=\d+, at|repair of|a late result|a parked sync) .{1,100}`, "SOAK=1", "SEED=1")
+	mutate.Run(t, mutate.CaughtBy(test, mutants), `(SEED=\d+, at|repair of|a late result|a parked sync|a loaded group) .{1,100}`, "SOAK=1", "SEED=1")
 }

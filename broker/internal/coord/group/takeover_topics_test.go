@@ -20,7 +20,10 @@ func staticJoin(instance, assignor string, subscription kmsg.ConsumerMemberMetad
 
 // reloaded returns a driver that has loaded the records of d.
 func (d *driver) reloaded(t *testing.T) *driver {
-	next := newDriver(group.Config{})
+	return d.loadInto(t, newDriver(group.Config{}))
+}
+
+func (d *driver) loadInto(t *testing.T, next *driver) *driver {
 	for _, w := range d.writes {
 		for _, r := range w.Records {
 			wantErr(t, next.Load(r.Key, r.Value), nil)

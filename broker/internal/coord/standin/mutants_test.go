@@ -44,7 +44,6 @@ var mutants = []mutant{
 	{"orphans are not sought", "../groupcoord/audit.go", "m.standIns.Wake(g.Group)", ""},
 
 	{"unmix without the protocol key", machine + "mixed.go", " || !hasKey && g.occupied()", ""},
-	{"load as a Kafka group", machine + "consumer_load.go", "if v.Mixed {", "if false {"},
 	{"downgrade while mixed", machine + "convert.go", "s.isMixed() || ", ""},
 	{"overtaken heartbeat counts", machine + "consumer_reconcile.go", "return errOvertaken", "return nil"},
 	{"close in any phase", "plan.go", "wanted || len(s.held) == 0", "wanted"},
