@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -64,16 +62,6 @@ func (o *fakeObserver) count(n int) int {
 	defer o.mu.Unlock()
 	o.subscribers += n
 	return o.subscribers
-}
-
-// serve serves a new Handler with the daemon's server and its timeouts.
-func serve(t *testing.T) (h *Handler, url string) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	h = New()
-	t.Cleanup(monitor.Serve(ln, h, slog.New(slog.DiscardHandler)))
-	t.Cleanup(h.Close)
-	return h, "http://" + ln.Addr().String()
 }
 
 // request sends a request with headers given as names and values.
