@@ -12,7 +12,7 @@ import (
 // TCP without a user. Cert, Key and PasswordFile are read for each connection.
 type KafkaCredentials struct {
 	TLS       bool   // --kafka-tls; implied by CACert and Cert
-	CACert    string // --kafka-cacert, a PEM file; empty means the system's authorities
+	CACert    string // --kafka-cacert, a PEM file; empty means the system's CAs
 	Cert, Key string // --kafka-cert and --kafka-key, the PEM files of a client certificate
 
 	SASL         string // --kafka-sasl: plain, scram-sha-256 or scram-sha-512
@@ -25,7 +25,7 @@ func (c *KafkaCredentials) Settings() []Setting {
 	return []Setting{
 		{Flag: "kafka-tls", field: &c.TLS, Default: false,
 			Help: "connect to Kafka with TLS; implied by --kafka-cacert and --kafka-cert"},
-		{Flag: "kafka-cacert", field: &c.CACert, Default: "", DefaultText: "the system's authorities",
+		{Flag: "kafka-cacert", field: &c.CACert, Default: "", DefaultText: "the system's CAs",
 			Help: "PEM `FILE` with the CAs that sign the certificates of Kafka's brokers"},
 		{Flag: "kafka-cert", field: &c.Cert, Default: "", Help: "PEM `FILE` with a client certificate for Kafka"},
 		{Flag: "kafka-key", field: &c.Key, Default: "", Help: "PEM `FILE` with the key of --kafka-cert"},

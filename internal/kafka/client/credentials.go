@@ -25,7 +25,7 @@ import (
 // The zero value means plain TCP without a user.
 type Credentials struct {
 	TLS    bool   // --kafka-tls; implied by CACert and Cert
-	CACert string // --kafka-cacert, a PEM file; empty means the system's authorities
+	CACert string // --kafka-cacert, a PEM file; empty means the system's CAs
 	// Cert and Key are --kafka-cert and --kafka-key, the PEM files of a client certificate. They
 	// are read for each connection, like PasswordFile, so that they can be replaced.
 	Cert, Key string
