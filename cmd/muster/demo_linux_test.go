@@ -120,7 +120,7 @@ func (d *demoRun) wantEnd(status int, message string) {
 }
 
 func TestDemoScenes(t *testing.T) {
-	t.Parallel()
+	parallelUnlessSoak(t)
 	const took = `[\d.]+ m?s`
 	const once = ` Records handled twice: 0. Records skipped: 0.`
 	want := map[string][]string{

@@ -64,6 +64,13 @@ func parallel(t *testing.T) {
 	t.Cleanup(func() { <-slots })
 }
 
+// parallelUnlessSoak is t.Parallel for a test whose processes, at full size, would starve the other tests.
+func parallelUnlessSoak(t *testing.T) {
+	if !soak.Enabled() {
+		t.Parallel()
+	}
+}
+
 // inOwnProcess runs a parallel test in a new process, where it has the whole limit of open files.
 func inOwnProcess(t *testing.T, test func(*testing.T)) {
 	const isChild = "TEST_IN_OWN_PROCESS"
@@ -71,7 +78,7 @@ func inOwnProcess(t *testing.T, test func(*testing.T)) {
 		test(t)
 		return
 	}
-	t.Parallel()
+	parallelUnlessSoak(t)
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout=15m")
 	cmd.Env = append(os.Environ(), isChild+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name())) {

@@ -460,7 +460,7 @@ func TestRunKilled(t *testing.T) {
 // has its partitions, and starts new ones when it goes on. Its watchdog has a tenth of the
 // lease for that: 2 s, longer than a busy machine keeps it from its work.
 func TestRunStopped(t *testing.T) {
-	t.Parallel()
+	parallelUnlessSoak(t)
 	g := newRunGroup(t)
 	// Workers that write every 20 ms take a whole processor. watchReleases does not depend on their pace.
 	worker := strings.ReplaceAll(worker, "0.02", soak.Choose("0.3", "0.02"))
