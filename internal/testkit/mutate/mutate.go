@@ -55,10 +55,16 @@ func Run[C ~Case](t *testing.T, cases []C, failure string, env ...string) {
 			if !combined[i] {
 				binary = build(t, map[string]string{e.File: e.apply(0, len(e.source))})
 			}
-			cmd := exec.CommandContext(t.Context(), binary, "-test.failfast", "-test.timeout=10m", "-test.run=^"+e.Test+"$")
-			cmd.Env = append(os.Environ(), "SOAK=", "SEED=", "LOG=", fmt.Sprint(switchVariable, "=", i))
-			cmd.Env = append(cmd.Env, env...)
-			out, err := cmd.CombinedOutput()
+			run := func(failFast bool) ([]byte, error) {
+				cmd := exec.CommandContext(t.Context(), binary, fmt.Sprint("-test.failfast=", failFast), "-test.timeout=10m", "-test.run=^"+e.Test+"$")
+				cmd.Env = append(os.Environ(), "SOAK=", "SEED=", "LOG=", fmt.Sprint(switchVariable, "=", i))
+				cmd.Env = append(cmd.Env, env...)
+				return cmd.CombinedOutput()
+			}
+			out, err := run(true)
+			if err != nil && !sign.Match(out) { // another failure came first
+				out, err = run(false)
+			}
 			if err == nil || !sign.Match(out) {
 				t.Fatalf("%s does not fail with %q (%v):\n%s", e.Test, failure, err, out)
 			}
