@@ -19,13 +19,16 @@ func TestDirected(t *testing.T) {
 	if race.Enabled {
 		soak.Only(t, "each schedule starts three daemons")
 	}
-	for name, play := range directed {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, func(w *world) {
-				play(w)
-				w.settle()
+	// The order of goroutines differs between plays, and only some orders need a guard.
+	for range soak.Choose(1, 5) {
+		for name, play := range directed {
+			t.Run(name, func(t *testing.T) {
+				inWorld(t, 1, func(w *world) {
+					play(w)
+					w.settle()
+				})
 			})
-		})
+		}
 	}
 }
 
