@@ -27,6 +27,8 @@ type comparedClient struct {
 	conns    map[string]*wire
 	setbacks map[string]int // by "request: cause"
 	log      *producedLog
+
+	usedRegistry bool // it has sent a commit of version 0
 }
 
 // producedLog is what the responses to producers say about a topic.
@@ -284,7 +286,11 @@ func (c *comparedClient) commitOnce(version int16, group, member string, generat
 }
 
 func (c *comparedClient) commit(version int16, group string, offset int64) error {
-	return c.retry("OffsetCommit", func() error { return c.commitOnce(version, c.topic+group, "", -1, offset) })
+	request := "OffsetCommit"
+	if version == 0 && !c.usedRegistry {
+		request, c.usedRegistry = "first version 0 OffsetCommit", true
+	}
+	return c.retry(request, func() error { return c.commitOnce(version, c.topic+group, "", -1, offset) })
 }
 
 func (c *comparedClient) committed(version int16, group string) string {

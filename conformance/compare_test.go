@@ -55,6 +55,8 @@ var harmlessSetbacks = []struct{ pattern, why string }{
 		"Kafka sends the same while a leader changes, and chance decides which client meets that moment"},
 	{`restarting broker: Produce: REQUEST_TIMED_OUT`,
 		"no broker has run for the request's whole timeout; the client at Kafka has had no connection meanwhile"},
+	{`(frozen broker|restarting broker|without controller|broker down): first version 0 OffsetCommit: REQUEST_TIMED_OUT`,
+		"it must overrule the group's offset in Kafka, or a later member could skip records; nothing is stored, and the client's next commit succeeds once the coordinator answers"},
 	{`without controller: ListOffsets: ` + string(staleEnd),
 		"the deposed leader says so until the daemon next compares the brokers, within seconds; a client at Kafka that keeps its metadata believes it for minutes"},
 }
