@@ -249,7 +249,14 @@ func TestAnnounceWaitsForAKeyLostToAnother(t *testing.T) {
 		st := memory.New()
 		other := openSession(t, st)
 		var events eventLog[registry.AnnounceEvent]
-		a, err := registry.Announce(t.Context(), st, registry.AnnounceOptions{Key: "/ids/a", Value: []byte("a"), Listener: events.note})
+		stolen := make(chan struct{})
+		listener := func(e registry.AnnounceEvent) {
+			events.note(e)
+			if e.Kind == registry.AnnounceLost {
+				<-stolen // or the announcement may get the key back first
+			}
+		}
+		a, err := registry.Announce(t.Context(), st, registry.AnnounceOptions{Key: "/ids/a", Value: []byte("a"), Listener: listener})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -258,6 +265,7 @@ func TestAnnounceWaitsForAKeyLostToAnother(t *testing.T) {
 		if _, err := registry.Register(t.Context(), st, other, "/ids/a", []byte("thief")); err != nil {
 			t.Fatal(err)
 		}
+		close(stolen)
 		time.Sleep(5*time.Minute + 10*time.Second)
 		got := events.take()
 		want(t, "while held", announceKinds(got), "lost held")
