@@ -13,10 +13,12 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func TestDoctorFindsUnusableLogs(t *testing.T) {
+	soak.Only(t, "waits 15 s for real timers")
 	t.Parallel()
 	cfg := few(t)
 	var broken atomic.Bool

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
@@ -78,6 +79,7 @@ func startBehindLinks(t *testing.T) (*peerLinks, []*broker.Daemon) {
 
 // The daemon's session and view go on through another member, but its roster reads its own.
 func TestDaemonWhoseMemberIsBehind(t *testing.T) {
+	soak.Only(t, "waits 20 s for real timers")
 	t.Parallel()
 	links, daemons := startBehindLinks(t)
 	d, st := daemons[2], openStore(t, daemons[0])

@@ -37,7 +37,6 @@ var (
 //	go test ./broker -run TestScenarios/classic/NAME -record HOST:PORT
 func TestScenarios(t *testing.T) {
 	t.Parallel()
-	chosenByName := strings.Contains(flag.Lookup("test.run").Value.String(), "/")
 	for dir, cfg := range scenarioConfigs() {
 		paths, err := filepath.Glob(filepath.Join("testdata", "scenarios", dir, "*.txt"))
 		if err != nil || len(paths) == 0 {
@@ -62,9 +61,7 @@ func TestScenarios(t *testing.T) {
 					return
 				}
 				t.Run("three daemons", func(t *testing.T) {
-					if i%5 != 0 && !chosenByName {
-						soak.Only(t, "the short run repeats every fifth scenario on a cluster")
-					}
+					soak.Every(t, 20, i)
 					bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualCluster(t, cfg), path, string(text)) })
 				})
 			})

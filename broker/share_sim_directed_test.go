@@ -21,7 +21,7 @@ import (
 // partition 2, of which the first holds all four records.
 func TestShareDirected(t *testing.T) {
 	memory := storage.NewMemFS
-	for _, test := range []struct {
+	for i, test := range []struct {
 		name    string
 		daemons int
 		disk    func() *storage.MemFS
@@ -55,6 +55,9 @@ func TestShareDirected(t *testing.T) {
 		{"letter not archived", 3, memory, (*shareSim).letterNotArchived},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if test.daemons > 1 {
+				soak.Every(t, 4, i)
+			}
 			if testing.Short() && test.daemons > 1 {
 				soak.Only(t, "three daemons are slow under the race detector")
 			}

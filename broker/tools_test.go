@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
@@ -199,6 +200,7 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 }
 
 func TestQuorumIsThatOfEtcd(t *testing.T) {
+	soak.Only(t, "waits 10 s for real timers")
 	t.Parallel()
 	_, daemons := startBehindLinks(t) // the members are named member-0 to member-2
 	wantQuorum := func(of *broker.Daemon, want string) {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -20,7 +21,7 @@ import (
 // TestTransactionsDirected plays the interleavings that random schedules rarely reach. With three
 // daemons, node 0 coordinates the producer, and nodes 1 and 2 the groups.
 func TestTransactionsDirected(t *testing.T) {
-	for _, test := range []struct {
+	for i, test := range []struct {
 		name              string
 		daemons, protocol int
 		play              func(*sim, *simProducer)
@@ -49,6 +50,9 @@ func TestTransactionsDirected(t *testing.T) {
 		{"dead daemon", 3, 2, (*sim).deadDaemon},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if test.daemons > 1 {
+				soak.Every(t, 4, i)
+			}
 			simulate(t, test.daemons, 0, func(s *sim) { test.play(s, s.producer(0, test.protocol, simTimeout)) })
 		})
 	}

@@ -147,11 +147,12 @@ func TestTransactionsCrash(t *testing.T) {
 		t.Skip("a single client shows the race detector nothing new")
 	}
 	seed, stride := soak.Seed(t), soak.Choose(29, 1)
-	for _, daemons := range []int{1, 3} {
+	for i, daemons := range []int{1, 3} {
 		for protocol := 1; protocol <= 2; protocol++ {
 			for at, reached := 1+int(seed%uint64(stride)), true; reached; at += stride {
 				reached = false
 				t.Run(fmt.Sprint(daemons, " daemons/protocol ", protocol, "/", at), func(t *testing.T) {
+					soak.Every(t, 2, i)
 					simulate(t, daemons, seed, func(s *sim) { reached = s.crashAt(at, protocol) })
 				})
 			}

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
@@ -124,6 +125,7 @@ func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 }
 
 func TestStatusNamesALogThatHasFailed(t *testing.T) {
+	soak.Only(t, "waits 10 s for real timers")
 	t.Parallel()
 	for op, file := range map[storage.Op]string{storage.OpMkdir: "orders-0", storage.OpWrite: "00.log"} { // while it opens, and later
 		t.Run(string(op), func(t *testing.T) {

@@ -93,11 +93,9 @@ func startProcess(t *testing.T, st registry.Store, ttl time.Duration, topics map
 // records flow; the members claim and release all the same.
 func TestNoFalseAlarm(t *testing.T) {
 	t.Parallel()
-	if race.Enabled {
-		soak.Only(t, "a long search under the race detector")
-	}
+	soak.Only(t, "a long search")
 	rounds := 100
-	if race.Enabled || !soak.Enabled() {
+	if race.Enabled {
 		rounds = 30
 	}
 	examined, suspected := 0, 0

@@ -683,7 +683,7 @@ func (w *world) verify() {
 func TestMembersInRandomOrder(t *testing.T) {
 	first, runs := *simSeed, uint64(1)
 	if first == 0 {
-		first, runs = soak.Seed(t), soak.Rounds[uint64](150, 1000)
+		first, runs = soak.Seed(t), soak.Rounds[uint64](75, 1000)
 		if testing.Short() {
 			runs = max(1, runs/5)
 		}

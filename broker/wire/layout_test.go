@@ -100,6 +100,7 @@ func eachArray(v reflect.Value, f func(reflect.Value)) {
 // Whatever an array claims, at any place of any request, decoding stays below 64 MiB and
 // four times the frame; garbage is counted as well, so the heap cannot have been larger.
 func TestMemoryIsBoundedWhateverIsClaimed(t *testing.T) {
+	soak.Only(t, "decodes hundreds of the largest frames")
 	if race.Enabled {
 		t.Skip("memory is measured without the race detector")
 	}
@@ -118,10 +119,6 @@ func TestMemoryIsBoundedWhateverIsClaimed(t *testing.T) {
 		layouts := s.table.entries[key].layouts
 		if version > 0 && reflect.DeepEqual(layouts[version], layouts[version-1]) {
 			return // the same again
-		}
-		newest := reflect.DeepEqual(layouts[version], layouts[len(layouts)-1])
-		if version > 0 && !newest && !soak.Enabled() {
-			return
 		}
 		req := kmsg.RequestForKey(key)
 		req.SetVersion(version)

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
@@ -61,7 +62,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	if !isolate.Run(t, nil) {
 		return
 	}
-	want := 10_000
+	want := soak.Choose(2000, 10_000)
 	if race.Enabled {
 		want = 1000 // their memory is not that of the program
 	}

@@ -18,7 +18,7 @@ type accessRoot struct {
 }
 
 func newAccessRoot(t *testing.T) *accessRoot {
-	return &accessRoot{t: t, store: openLive(t), root: registry.Root("/access-" + rand.Text())}
+	return &accessRoot{t: t, store: live.store, root: registry.Root("/access-" + rand.Text())}
 }
 
 // expect runs a command, in which "·" stands for a space within a word, and returns its stdout.

@@ -197,7 +197,6 @@ func TestVersion(t *testing.T) {
 
 func TestBrokenPipeIsQuiet(t *testing.T) {
 	parallel(t)
-	openLive(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

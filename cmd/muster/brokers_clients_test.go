@@ -16,7 +16,6 @@ import (
 
 // An operator finds the clients that a Kafka of today would turn away.
 func TestBrokersClients(t *testing.T) {
-	openLive(t)
 	nc, err := net.Dial("tcp", live.daemon.Address())
 	if err != nil {
 		t.Fatal(err)

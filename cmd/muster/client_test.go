@@ -16,7 +16,7 @@ import (
 )
 
 func TestWrongRegistryRoot(t *testing.T) {
-	plant(t, openLive(t), "/tpyo/consumers/stray/since", "1", 0)
+	plant(t, live.store, "/tpyo/consumers/stray/since", "1", 0)
 	for _, command := range []string{"topics list", "groups list -o json", "groups describe g", "brokers list", "offsets export",
 		"registry tree", "registry doctor", "registry backup", "produce --topic t"} {
 		if _, _, stderr := ask(t, "", strings.Fields(command+" --registry-root /tpyo")...); !strings.Contains(stderr, "--registry-root /tpyo") {
@@ -29,7 +29,7 @@ func TestWrongRegistryRoot(t *testing.T) {
 }
 
 func TestKafkaPortAsEtcdEndpoint(t *testing.T) {
-	brokers, _, err := registry.LiveBrokers(t.Context(), openLive(t), "")
+	brokers, _, err := registry.LiveBrokers(t.Context(), live.store, "")
 	if err != nil || len(brokers) == 0 {
 		t.Fatal(brokers, err)
 	}

@@ -18,7 +18,7 @@ import (
 // numberedTopic creates a topic with n records, whose keys and values are their numbers.
 func numberedTopic(t *testing.T, topic string, partitions int32, n int) registry.Store {
 	t.Helper()
-	st := openLive(t)
+	st := live.store
 	if _, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: topic, Partitions: partitions, ReplicationFactor: 1}, []int32{1}); err != nil {
 		t.Fatal(err)
 	}

@@ -192,7 +192,7 @@ func TestDoctorUse(t *testing.T) {
 
 // Field case 53 at the command line.
 func TestCase53(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	root, err := registry.ParseRoot("/case53")
 	if err != nil {
 		t.Fatal(err)

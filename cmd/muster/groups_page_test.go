@@ -95,7 +95,7 @@ func settled(text string) string {
 // The transcript shows what the commands print, and the guide quotes from it.
 func TestGeneratedGroupsPage(t *testing.T) {
 	const page = "cmd/muster/testdata/groups.txt"
-	st := openLive(t)
+	st := live.store
 	p := &pageStage{&stage{t, st, "", registry.Root("").Group("billing"), keptAlive(t, st).Lease()}, time.Now().Add(-5 * time.Minute)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

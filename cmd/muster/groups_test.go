@@ -30,7 +30,7 @@ type stage struct {
 
 func newStage(t *testing.T, path string) *stage {
 	t.Helper()
-	st := openLive(t)
+	st := live.store
 	root, err := registry.ParseRoot(path)
 	if err != nil {
 		t.Fatal(err)
@@ -455,7 +455,7 @@ func TestWatchGroup(t *testing.T) {
 
 // Real members leave a history that says why partitions moved, and a group that verifies.
 func TestGroupOfConsumers(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	var root registry.Root
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -24,10 +23,8 @@ import (
 // each has a root of its own where it plants something.
 var live struct {
 	turn   sync.Mutex // see takeLive
-	once   sync.Once
 	daemon *broker.Daemon
-	store  *etcd.Store
-	err    error
+	store  registry.Store
 }
 
 func TestMain(m *testing.M) {
@@ -35,22 +32,22 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	soak.SetParallel(1000) // the function parallel sets the limit
-	dir, err := os.MkdirTemp("", "muster-cmd-")
+	soak.SetParallel(1000)  // the function parallel sets the limit
+	debug.SetGCPercent(300) // daemons that start and stop leave much garbage
+	cfg := broker.Config{ID: 1, SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 3,
+		GroupInitialRebalanceDelay: time.Millisecond, OffsetsCommitTimeout: daemontest.Timeout}
+	err := daemontest.Share(cfg, func(d *broker.Daemon) {
+		store, err := etcd.Open(context.Background(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+		if err != nil {
+			panic(err)
+		}
+		defer store.Close()
+		live.daemon, live.store = d, store
+		m.Run()
+	})
 	if err != nil {
 		panic(err)
 	}
-	liveDir = dir
-	debug.SetGCPercent(300) // daemons that start and stop leave much garbage
-	code := m.Run()
-	if live.store != nil {
-		live.store.Close()
-	}
-	if live.daemon != nil {
-		live.daemon.Close()
-	}
-	os.RemoveAll(dir)
-	os.Exit(code)
 }
 
 // slots bounds the open files of the daemons in this process, and the load on the machine.
@@ -71,57 +68,18 @@ func parallelUnlessSoak(t *testing.T) {
 	}
 }
 
-// inOwnProcess runs a parallel test in a new process, where it has the whole limit of open files.
-func inOwnProcess(t *testing.T, test func(*testing.T)) {
-	const isChild = "TEST_IN_OWN_PROCESS"
-	if os.Getenv(isChild) != "" {
-		test(t)
-		return
-	}
-	parallelUnlessSoak(t)
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout=15m")
-	cmd.Env = append(os.Environ(), isChild+"=1")
-	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name())) {
-		t.Errorf("%v\n%s", err, out)
-	}
-}
-
 // asMuster in the environment has the test binary be the command itself, for tests
 // with processes that are stopped and killed. It does not begin with MUSTER_, because
 // muster demo hides such variables from its children.
 const asMuster = "TEST_AS_MUSTER"
 
-var liveDir string
-
-func openLive(t *testing.T) registry.Store {
-	t.Helper()
-	live.once.Do(func() { live.err = startLive() })
-	if live.err != nil {
-		t.Fatal(live.err)
-	}
-	return live.store
-}
-
-// takeLive is openLive for a parallel test that uses the daemon's own root. Such tests take turns.
+// takeLive returns the store for a parallel test that uses the daemon's own root. Such tests take turns.
 func takeLive(t *testing.T) registry.Store {
 	t.Helper()
 	t.Parallel()
 	live.turn.Lock()
 	t.Cleanup(live.turn.Unlock)
-	return openLive(t)
-}
-
-// startLive cannot use daemontest, because its daemon outlives the test that needs it first.
-func startLive() (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	live.daemon, err = broker.Start(ctx, broker.Config{ID: 1, DataDir: liveDir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: time.Millisecond, OffsetsCommitTimeout: daemontest.Timeout,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-	if err == nil {
-		live.store, err = etcd.Open(ctx, etcd.Options{Endpoints: live.daemon.EtcdEndpoints()})
-	}
-	return err
+	return live.store
 }
 
 // daemonConfig has a small offsets topic, because each partition costs files and syncs.

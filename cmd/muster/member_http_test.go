@@ -72,7 +72,7 @@ func TestProbesOfAMember(t *testing.T) {
 
 // A consumer serves what it counts from its start to its end, and only if asked to.
 func TestConsumerServesMetrics(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	clearAfter(t, st, registry.Root("").Group("measured").Prefix())
 	if status, _, stderr := ask(t, "", "topics", "create", "measured", "--partitions", "2"); status != 0 {
 		t.Fatal(stderr)

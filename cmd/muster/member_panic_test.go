@@ -32,7 +32,7 @@ func TestMemberCountsAPanicOfItsEndpoint(t *testing.T) {
 
 func TestMemberMetricsOfANameThatIsNoText(t *testing.T) {
 	const group = "label\xff"
-	clearAfter(t, openLive(t), registry.Root("").Group(group).Prefix())
+	clearAfter(t, live.store, registry.Root("").Group(group).Prefix())
 	if status, _, stderr := ask(t, "", "topics", "create", "labelled", "--partitions", "1"); status != 0 {
 		t.Fatal(stderr)
 	}

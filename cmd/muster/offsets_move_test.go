@@ -44,7 +44,7 @@ func TestImportComparesWithTheLog(t *testing.T) {
 }
 
 func TestOffsetFilesAsArgumentsOrFlags(t *testing.T) {
-	filled(t, openLive(t), "saved", 5)
+	filled(t, live.store, "saved", 5)
 	committed(t, "registry", "saver saved 0 3", "saver.txt saved 0 4")
 	t.Chdir(t.TempDir())
 	offsetsSay(t, 0, "", "export saver saver.txt", ":3\n", ":4\n")

@@ -28,7 +28,7 @@ var operatorName = regexp.MustCompile(`last reset: .*`)
 // The transcript shows what the commands print, and the guide quotes from it.
 func TestGeneratedOffsetsPage(t *testing.T) {
 	const page = "cmd/muster/testdata/offsets.txt"
-	st := openLive(t)
+	st := live.store
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	fillTopic(t, ctx, st)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestBackupFiles(t *testing.T) {
-	plant(t, openLive(t), "/backup-from/cluster/id", "grün", 0)
+	plant(t, live.store, "/backup-from/cluster/id", "grün", 0)
 	file := filepath.Join(t.TempDir(), "backup")
 	tool := func(want int, root string, args ...string) string {
 		t.Helper()

@@ -11,7 +11,7 @@ import (
 // Looking at the tree: paths are shown as they can be given again, escapes
 // included; ephemeral keys are marked; long lists are counted.
 func TestRegistryLooks(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	root, err := registry.ParseRoot("/looks")
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ consumers/
 
 // Other programs can write any bytes into keys and values.
 func TestRegistryEscapesForeignText(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	const value = "a\u009b31m\u202eb"
 	plant(t, st, "/foreign/d\x1b[2J\n/k\xff\t", value, 0)
 	plant(t, st, "/foreign/plain", value, 0)

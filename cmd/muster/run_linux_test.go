@@ -460,15 +460,13 @@ func TestRunKilled(t *testing.T) {
 // has its partitions, and starts new ones when it goes on. Its watchdog has a tenth of the
 // lease for that: 2 s, longer than a busy machine keeps it from its work.
 func TestRunStopped(t *testing.T) {
-	parallelUnlessSoak(t)
+	soak.Only(t, "waits for a session of 20 s")
 	g := newRunGroup(t)
-	// Workers that write every 20 ms take a whole processor. watchReleases does not depend on their pace.
-	worker := strings.ReplaceAll(worker, "0.02", soak.Choose("0.3", "0.02"))
 	g.watchReleases()
 	first := g.run("--session-timeout", "20s", "--", "sh", "-c", worker)
 	g.owns(map[*member]int{first: 4})
 	second := g.run("--", "sh", "-c", worker)
-	for range soak.Choose(1, 2) {
+	for range 2 {
 		g.owns(map[*member]int{first: 2, second: 2})
 		first.freeze(func(watchdog int) bool { return !isStopped(watchdog) })
 		g.owns(map[*member]int{second: 4})

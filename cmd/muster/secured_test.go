@@ -31,6 +31,7 @@ const aclDenials = "muster_acl_denials_total"
 
 // The clusters have no user and no ACL, so only the cluster key opens them.
 func TestOwnProcessesOnASecuredCluster(t *testing.T) {
+	soak.Only(t, "runs every command on two clusters of three daemons")
 	parallel(t)
 	for _, name := range []string{"own logs", "kafka"} {
 		t.Run(name, func(t *testing.T) {

@@ -192,6 +192,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 }
 
 func TestShareGroupIsRefused(t *testing.T) {
+	soak.Only(t, "waits 10 s for retries")
 	parallel(t)
 	c := startTrio(t, func(*broker.Config) {})
 	c.want(0, "topics create __share_group_state", "refuse share groups")

@@ -23,7 +23,7 @@ func TestStopWhileStarting(t *testing.T) {
 		{"groups", "watch", "g"},
 		{"registry", "watch"},
 	} {
-		for delay := 8 * time.Millisecond; delay < 200*time.Millisecond; delay += delay / soak.Choose[time.Duration](3, 8) {
+		for delay := 8 * time.Millisecond; delay < 200*time.Millisecond; delay += delay / soak.Choose[time.Duration](1, 8) {
 			ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 			cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
 			// A program with the race detector sleeps for a second before it ends.

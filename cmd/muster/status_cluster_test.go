@@ -66,6 +66,7 @@ func matches(t *testing.T, text string, patterns ...string) {
 
 // The groups of a daemon that is away are held up, and never blamed.
 func TestSituationsOfACluster(t *testing.T) {
+	soak.Only(t, "waits for troubles to last")
 	t.Parallel()
 	nodes := startNodes(t)
 	f, eyes := &front{t: t, etcd: nodes[0].etcd}, witnesses{t, nodes[0].etcd, nodes[0].http}
@@ -99,9 +100,7 @@ func TestSituationsOfACluster(t *testing.T) {
 	matches(t, eyes.await("etcd no_quorum"), `\Aetcd has no quorum: `)
 
 	nodes[1].start()
-	if soak.Enabled() { // its registration outlives it
-		matches(t, eyes.await("daemon 3 daemon_silent"), `\Adaemon 3 does not answer, .* it blocks 2 groups`)
-	}
+	matches(t, eyes.await("daemon 3 daemon_silent"), `\Adaemon 3 does not answer, .* it blocks 2 groups`)
 	nodes[2].start()
 	eyes.await()
 	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")

@@ -30,7 +30,6 @@ type situation struct {
 	name  string
 	kinds []string
 	want  groups.TroubleKind // empty for a healthy one
-	slow  bool               // it takes more than a minute to prove
 	// start returns what the clients do each second, or nil.
 	start func(p *play) func(second int)
 }
@@ -65,10 +64,10 @@ func (p *play) commitEvery(a actor, seconds, commits int, then func()) func(int)
 const forever = -1
 
 var situations = []situation{
-	{"keeps-up", append(memberKinds, "job"), "", false, func(p *play) func(int) { return p.commitEvery(p.join("busy"), 1, forever, nil) }},
-	{"commits-once-a-minute", append(memberKinds, "job"), "", false, func(p *play) func(int) { return p.commitEvery(p.join("busy"), 60, forever, nil) }},
-	{"never-commits-a-quiet-topic", memberKinds, "", true, func(p *play) func(int) { p.join("quiet"); return nil }},
-	{"has-given-up-a-topic", memberKinds, "", true, func(p *play) func(int) {
+	{"keeps-up", append(memberKinds, "job"), "", func(p *play) func(int) { return p.commitEvery(p.join("busy"), 1, forever, nil) }},
+	{"commits-once-a-minute", append(memberKinds, "job"), "", func(p *play) func(int) { return p.commitEvery(p.join("busy"), 60, forever, nil) }},
+	{"never-commits-a-quiet-topic", memberKinds, "", func(p *play) func(int) { p.join("quiet"); return nil }},
+	{"has-given-up-a-topic", memberKinds, "", func(p *play) func(int) {
 		first := p.join("busy", "old")
 		var next func(int)
 		return func(second int) {
@@ -80,7 +79,7 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"has-read-all-and-stopped", append(unmixedKinds[:4:4], "job"), "", false, func(p *play) func(int) {
+	{"has-read-all-and-stopped", append(unmixedKinds[:4:4], "job"), "", func(p *play) func(int) {
 		a, done := p.join("quiet"), false
 		return func(int) {
 			if !done && a.commit("quiet", 10) {
@@ -89,7 +88,7 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"restarts-one-by-one", []string{"muster", "classic", "consumer", "mixed"}, "", false, func(p *play) func(int) {
+	{"restarts-one-by-one", []string{"muster", "classic", "consumer", "mixed"}, "", func(p *play) func(int) {
 		var members []actor
 		for range 6 {
 			members = append(members, p.join("empty"))
@@ -101,17 +100,17 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"has-skipped-deleted-records", append(memberKinds, "job"), "", true, func(p *play) func(int) {
+	{"has-skipped-deleted-records", append(memberKinds, "job"), "", func(p *play) func(int) {
 		a := p.join("expired")
 		return func(int) { a.commit("expired", 2) }
 	}},
-	{"is-reset-before-its-start", []string{"job"}, "", true, func(p *play) func(int) {
+	{"is-reset-before-its-start", []string{"job"}, "", func(p *play) func(int) {
 		p.muster("offsets reset", p.group, "--topic busy --to-earliest --store topic --execute")
 		return nil
 	}},
-	{"runs-children-that-commit-nothing", []string{"run"}, "", true, func(p *play) func(int) { return p.run("busy", "sleep", "600") }},
+	{"runs-children-that-commit-nothing", []string{"run"}, "", func(p *play) func(int) { return p.run("busy", "sleep", "600") }},
 
-	{"hangs", memberKinds, groups.TroubleStalled, false, func(p *play) func(int) {
+	{"hangs", memberKinds, groups.TroubleStalled, func(p *play) func(int) {
 		a := p.join("busy")
 		commit := p.commitEvery(a, 1, forever, nil)
 		return func(second int) {
@@ -122,8 +121,8 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"hangs-before-its-first-commit", memberKinds, groups.TroubleStalled, true, func(p *play) func(int) { p.join("busy"); return nil }},
-	{"crashes-before-its-first-commit", unmixedKinds, groups.TroubleStalled, true, func(p *play) func(int) {
+	{"hangs-before-its-first-commit", memberKinds, groups.TroubleStalled, func(p *play) func(int) { p.join("busy"); return nil }},
+	{"crashes-before-its-first-commit", unmixedKinds, groups.TroubleStalled, func(p *play) func(int) {
 		a := p.join("busy")
 		return func(second int) {
 			if second%45 == 38 {
@@ -133,12 +132,12 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"stops", unmixedKinds, groups.TroubleNoMembers, false, func(p *play) func(int) {
+	{"stops", unmixedKinds, groups.TroubleNoMembers, func(p *play) func(int) {
 		a := p.join("busy")
 		return p.commitEvery(a, 1, 1, a.stop)
 	}},
-	{"dies", []string{"job"}, groups.TroubleNoMembers, true, func(p *play) func(int) { return p.commitEvery(p.join(), 5, 3, nil) }},
-	{"comes-and-goes", memberKinds, groups.TroubleRebalancing, false, func(p *play) func(int) {
+	{"dies", []string{"job"}, groups.TroubleNoMembers, func(p *play) func(int) { return p.commitEvery(p.join(), 5, 3, nil) }},
+	{"comes-and-goes", memberKinds, groups.TroubleRebalancing, func(p *play) func(int) {
 		a := p.join("empty")
 		return func(second int) {
 			if second%3 == 2 {
@@ -148,16 +147,16 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"falls-behind", append(memberKinds, "job"), groups.TroubleFallingBehind, true, func(p *play) func(int) {
+	{"falls-behind", append(memberKinds, "job"), groups.TroubleFallingBehind, func(p *play) func(int) {
 		a := p.join("busy")
 		return func(int) { a.commit("busy", *p.end/2) }
 	}},
-	{"misspells-its-topic", []string{"muster", "zookeeper"}, groups.TroubleMissingTopic, false, func(p *play) func(int) { p.join("bsuy"); return nil }},
-	{"commits-past-the-end", []string{"job"}, groups.TroublePastEnd, false, func(p *play) func(int) {
+	{"misspells-its-topic", []string{"muster", "zookeeper"}, groups.TroubleMissingTopic, func(p *play) func(int) { p.join("bsuy"); return nil }},
+	{"commits-past-the-end", []string{"job"}, groups.TroublePastEnd, func(p *play) func(int) {
 		a := p.join()
 		return func(int) { a.commit("quiet", 11) }
 	}},
-	{"runs-children-that-fail", []string{"run"}, groups.TroubleChildrenFailing, false, func(p *play) func(int) { return p.run("quiet", "false") }},
+	{"runs-children-that-fail", []string{"run"}, groups.TroubleChildrenFailing, func(p *play) func(int) { return p.run("quiet", "false") }},
 }
 
 func (p *play) muster(words ...string) string {
@@ -188,9 +187,8 @@ func (p *play) hasSeenCommits() bool {
 
 // TestSituations plays all situations at once on one daemon. No group may ever have a trouble
 // but its own, and in the end the command, the page and the metrics must tell exactly those.
-func TestSituations(t *testing.T) { inOwnProcess(t, playSituations) }
-
-func playSituations(t *testing.T) {
+func TestSituations(t *testing.T) {
+	soak.Only(t, "waits minutes for troubles to last")
 	web := page.New()
 	s := newClassicStage(t, func(cfg *broker.Config) {
 		cfg.HTTP, cfg.Page, cfg.ZooKeeperListen = "127.0.0.1:0", web, "127.0.0.1:0"
@@ -216,7 +214,7 @@ func playSituations(t *testing.T) {
 	s.must(err)
 	scripts, want := startSituations(s, &end)
 
-	began, least := time.Now(), soak.Choose(45*time.Second, 150*time.Second)
+	began, least := time.Now(), 150*time.Second
 	eyes := witnesses{t, d.EtcdEndpoints()[0], d.HTTPAddress()}
 	var told chan string // gets the text of muster status once the command and the page agree
 	var text string
@@ -291,7 +289,7 @@ func startSituations(s classicStage, end *int64) (scripts []func(int), want []st
 	healthy, rows := 0, 0
 	for _, situation := range situations {
 		for _, kind := range situation.kinds {
-			if situation.slow && !soak.Enabled() || kind == "run" && runtime.GOOS != "linux" {
+			if kind == "run" && runtime.GOOS != "linux" {
 				continue
 			}
 			p := &play{classicStage: s, group: situation.name + "." + kind, end: end}

@@ -104,7 +104,6 @@ func TestYAMLMeansTheSameAsJSON(t *testing.T) {
 }
 
 func TestEmptyListings(t *testing.T) {
-	openLive(t)
 	for _, line := range []string{"topics list", "brokers list", "brokers clients"} {
 		status, out, stderr := ask(t, "", strings.Fields(line+" --registry-root /empty-listings")...)
 		if status != 0 || strings.Count(out, "\n") != 1 || !strings.Contains(stderr, "none yet") {

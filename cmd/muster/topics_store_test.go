@@ -13,7 +13,7 @@ import (
 // plantBrokers registers brokers 1, 2, … with those formats below a root that no daemon serves.
 func plantBrokers(t *testing.T, root registry.Root, formats ...int) {
 	for i, format := range formats {
-		plant(t, openLive(t), root.Broker(int32(i+1)), fmt.Sprintf(`{"version":1,"host":"127.0.0.1","port":1,"format":%d}`, format), 0)
+		plant(t, live.store, root.Broker(int32(i+1)), fmt.Sprintf(`{"version":1,"host":"127.0.0.1","port":1,"format":%d}`, format), 0)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestNewOffsetsTopicChoosesItsStore(t *testing.T) {
 }
 
 func TestOperatorFollowsAMove(t *testing.T) {
-	st, root := openLive(t), registry.Root("/moving")
+	st, root := live.store, registry.Root("/moving")
 	plantBrokers(t, root, 2)
 	plant(t, st, root.Topic(offsetsTopic), `{"version":1,"topic_id":"x","partitions":{"0":[7],"1":[7],"2":[1]}}`, 0)
 	want := func(args, text string) {
@@ -73,7 +73,7 @@ func TestStoreIsNoDefaultOfTheServer(t *testing.T) {
 }
 
 func TestRegistryShowsCoordinatorsOnRequest(t *testing.T) {
-	st, root := openLive(t), registry.Root("/records")
+	st, root := live.store, registry.Root("/records")
 	const path = "/coordination/__consumer_offsets/0/g/offsets/t/0"
 	record := coordkeys.Record{Offset: 5, Key: offsets.AppendKey(nil, offsets.Key{Group: "g", Topic: "t"}), Value: offsets.AppendValue(nil, offsets.Value{Offset: 42})}
 	for path, value := range map[string]string{"/a/b": "1", "/z/b": "2", path: string(record.Encode()), "/coordination/damaged": "\x01\x1b"} {

@@ -195,6 +195,7 @@ func (c *trio) askMarkers(dialer groupapi.Dialer, offsets string) (answers []str
 }
 
 func TestGroupsWaitForTransactions(t *testing.T) {
+	soak.Only(t, "a trouble takes 30 s")
 	t.Parallel()
 	c := startSecuredTrio(t)
 	commit := c.payer("copier").pend("shop", 1)
@@ -227,10 +228,8 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 	bank.must(err)
 	defer brokers.Close()
 	var tools sync.WaitGroup
-	if soak.Enabled() { // each takes 15 s
-		for _, args := range []string{"offsets reset shop --to-earliest", "offsets migrate advance shop"} {
-			tools.Go(func() { c.want(1, args, `orders/0 is still pending in an open transaction of producer "copier"`) })
-		}
+	for _, args := range []string{"offsets reset shop --to-earliest", "offsets migrate advance shop"} {
+		tools.Go(func() { c.want(1, args, `orders/0 is still pending in an open transaction of producer "copier"`) })
 	}
 	limited, cancel := context.WithTimeout(t.Context(), 14*time.Second)
 	defer cancel()
@@ -246,10 +245,8 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 	}
 	c.await("consume orders -p 0 -e", `stopped at an open transaction in orders/0 (producer "bank`)
 	c.awaitPage("/events?group=shop", `copier`)
-	if soak.Enabled() { // a trouble takes 30 s
-		c.await("registry doctor", "transaction-awaited /consumers/shop/")
-		c.want(1, "status", "group shop waits for an open transaction")
-	}
+	c.await("registry doctor", "transaction-awaited /consumers/shop/")
+	c.want(1, "status", "group shop waits for an open transaction")
 	commit()
 	resuming.Wait()
 	bank.end(kgo.TryAbort)

@@ -48,7 +48,7 @@ func startWatch(t *testing.T, ctx context.Context, args ...string) (lines <-chan
 
 // A consumer that comes and goes is told as it happens, in order, by who it is.
 func TestWatch(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	var root registry.Root
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -109,7 +109,6 @@ member=host-1:77 left`
 
 // A signal ends the watch with status 0.
 func TestWatchEndsOnSignal(t *testing.T) {
-	openLive(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	lines, ended := startWatch(t, ctx)
 	cancel()
@@ -121,7 +120,7 @@ func TestWatchEndsOnSignal(t *testing.T) {
 }
 
 func TestBrokers(t *testing.T) {
-	st := openLive(t)
+	st := live.store
 	root, err := registry.ParseRoot("/brokers-test")
 	if err != nil {
 		t.Fatal(err)

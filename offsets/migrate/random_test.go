@@ -15,7 +15,7 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 0, "run one seed of the random tests")
-	runsFlag = flag.Uint64("runs", soak.Rounds[uint64](50, 300), "seeds of the random tests")
+	runsFlag = flag.Uint64("runs", soak.Rounds[uint64](20, 300), "seeds of the random tests")
 )
 
 // Groups are moved there and back under commits, by members that come, go and obey when

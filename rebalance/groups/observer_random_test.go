@@ -73,7 +73,7 @@ func contradiction(f *groups.Facts) string {
 
 func TestObserverAndPageUnderRandomEvents(t *testing.T) {
 	t.Parallel()
-	for _, seed := range soak.Seeds(t, soak.Rounds(4, 400)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(2, 400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := churn.New(seed)

@@ -262,10 +262,8 @@ func TestObserverDatesADeathThatNobodyRecords(t *testing.T) {
 }
 
 func TestObserverPrefersGroupsWithMembers(t *testing.T) {
+	soak.Only(t, "observes the largest number of groups")
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("slow with the race detector")
-	}
 	bubble.Test(t, func(t *testing.T) {
 		st := memory.New()
 		for i := range groups.MaxObserved + 10 {

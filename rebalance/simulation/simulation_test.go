@@ -70,7 +70,7 @@ func replay(seed uint64, off guard) string {
 func TestSchedules(t *testing.T) {
 	n := *schedules
 	if n == 0 {
-		n = soak.Choose(300, 1000)
+		n = soak.Choose(150, 1000)
 	}
 	if testing.Short() {
 		n = min(n, soak.Choose(10, 200))

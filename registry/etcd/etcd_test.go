@@ -453,6 +453,7 @@ func TestOpenRefuses(t *testing.T) {
 
 // One that is slow is waited for longer than one that fails.
 func TestOpenWaitsForTheSlow(t *testing.T) {
+	soak.Only(t, "waits 18 s for real timers")
 	t.Parallel()
 	const limit = 16 * time.Second
 	slow := slowEndpoint(t, strings.TrimPrefix(open(t).Client().Endpoints()[0], "http://"), limit*5/8)

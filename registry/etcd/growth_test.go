@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // As many puts as go, to 1,000 keys: the file stops growing once history is dropped as
@@ -17,6 +19,7 @@ import (
 // scaled down, so that seconds are as telling as days; MUSTER_TEST_ETCD_GROWTH=60s takes
 // as long, with the usual compaction.
 func TestTheFileStopsGrowing(t *testing.T) {
+	soak.Only(t, "writes 10,000 keys")
 	o := freePorts(t, t.TempDir())
 	o.compaction = compaction{keep: 500, every: 100 * time.Millisecond, step: 50, large: quotaBytes}
 	const enough = 10_000 // puts; or up to four times that, where the machine kept the compaction waiting

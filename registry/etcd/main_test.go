@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/server/v3/storage/wal"
+
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -31,8 +33,9 @@ func TestMain(m *testing.M) {
 	if race.Enabled {
 		soak.SetParallel(4)
 	} else {
-		soak.SetParallel(10)
+		soak.SetParallel(soak.Choose(20, 10))
 	}
+	wal.SegmentSizeBytes = 8_000_000 // as in a daemon
 	dir, err := os.MkdirTemp("", "muster-etcd-")
 	if err != nil {
 		panic(err)

@@ -23,6 +23,15 @@ func Only(t testing.TB, reason string) {
 	}
 }
 
+// Every is [Only] for case i of a long table, but the short run keeps every nth case. A test that
+// is named with -run has all its cases.
+func Every(t testing.TB, n, i int) {
+	t.Helper()
+	if i%n != 0 && flag.Lookup("test.run").Value.String() == "" {
+		Only(t, "the short run has one case in "+strconv.Itoa(n))
+	}
+}
+
 // fullHours is the value of SOAK_HOURS at which searches have their full size.
 const fullHours = 4
 

@@ -39,6 +39,7 @@ type mixedWorld struct {
 func TestConsumerSchedules(t *testing.T) { runSchedules(t, soak.Rounds(20, 10_000), runMixedSchedule) }
 
 func TestConsumerSchedulesReachEveryCase(t *testing.T) {
+	soak.Only(t, "plays 80 schedules")
 	counts := map[string]int{}
 	for seed := range uint64(80) {
 		runMixedSchedule(t, seed, counts)

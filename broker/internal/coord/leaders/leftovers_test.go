@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -61,6 +62,7 @@ func TestLeftoversOfDeletedGroupsAreRemoved(t *testing.T) {
 }
 
 func TestKeysStayUntilTheDeletionIsDurable(t *testing.T) {
+	soak.Only(t, "an hour of virtual time")
 	if testing.Short() {
 		t.Skip("an hour of virtual time")
 	}

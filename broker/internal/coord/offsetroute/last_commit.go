@@ -127,7 +127,7 @@ func (r *Router) hasMembers(ctx context.Context, group string, connected time.Ti
 	if err == nil && res.Succeeded {
 		return false
 	}
-	r.modes.noteMembers(group, began)
+	r.modes.noteMembers(group, began) // also after an error, or each commit would wait
 	return true
 }
 

@@ -23,7 +23,7 @@ const fewSeeds, manySeeds = 5, 120
 // seed fixes the random numbers, but not the order in which goroutines draw them. SEEDS sets the
 // number of runs, and LOG=1 shows what happens.
 func TestSimulation(t *testing.T) {
-	count := soak.Rounds(fewSeeds, 4*manySeeds)
+	count := soak.Rounds(1, 4*manySeeds)
 	if race.Enabled {
 		count /= fewSeeds
 	}
