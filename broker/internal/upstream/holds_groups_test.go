@@ -383,8 +383,10 @@ func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
 	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 4, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
 	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1, 2})
 	r.must(err)
-	wait.Until(r, "a group of daemon 2", func() bool {
-		r.group += "g"
+	tries := 0
+	wait.Until(r, "a group of daemon 2", func() bool { // if daemon 1 took all partitions, it gives some up after 30 s
+		tries++
+		r.group = fmt.Sprint("g", tries)
 		resp := r.once(2, &kmsg.FindCoordinatorRequest{CoordinatorKey: r.group, CoordinatorKeys: []string{r.group}}).(*kmsg.FindCoordinatorResponse)
 		return resp.Coordinators[0].NodeID == 2
 	})
