@@ -1,0 +1,210 @@
+// Package cutover has the keys and records with which a group moves between the old ZooKeeper and
+// Muster. One side has a group. Members on the other side start normally and get no partitions.
+// Package cutovercoord in the daemon moves the groups.
+//
+// All keys are below /cluster/cutover/, so a group's record outlasts the group's deletion:
+//
+//	sources/<broker>   a Source for each daemon with --zookeeper-from; without one, no group waits
+//	coordinator        ephemeral: the id of the daemon that moves groups
+//	outage             ephemeral: why that daemon cannot reach the old ZooKeeper
+//	groups/<group>     a Record; without it, the old ZooKeeper has the group
+//	reports/<group>    ephemeral: a Report, while the group is split or blocked
+//	wanted/<group>     empty: a client that does not register waits for the group
+//	requests/<group>   ephemeral: a Request of "muster cutover take" or "return"
+package cutover
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Paths builds the keys of a registry's cut-over.
+type Paths struct{ base string }
+
+// In returns the paths below root.
+func In(root registry.Root) Paths { return Paths{root.Key("/cluster/cutover/")} }
+
+// The directories that have a key for each group.
+const (
+	DirRecords  = "groups"
+	DirReports  = "reports"
+	DirWanted   = "wanted"
+	DirRequests = "requests"
+)
+
+func (p Paths) Prefix() string              { return p.base }
+func (p Paths) Sources() string             { return p.base + "sources/" }
+func (p Paths) Source(broker int32) string  { return p.Sources() + strconv.Itoa(int(broker)) }
+func (p Paths) Coordinator() string         { return p.base + "coordinator" }
+func (p Paths) Outage() string              { return p.base + "outage" }
+func (p Paths) Records() string             { return p.base + DirRecords + "/" }
+func (p Paths) Record(group string) string  { return p.ofGroup(DirRecords, group) }
+func (p Paths) Report(group string) string  { return p.ofGroup(DirReports, group) }
+func (p Paths) Wanted(group string) string  { return p.ofGroup(DirWanted, group) }
+func (p Paths) Request(group string) string { return p.ofGroup(DirRequests, group) }
+
+func (p Paths) ofGroup(dir, group string) string {
+	return p.base + dir + "/" + strings.TrimSuffix(strings.TrimPrefix(registry.Root("").Group(group).Prefix(), "/consumers/"), "/")
+}
+
+// Locate returns the directory and the group of a key. ok is false for a key of no group.
+func (p Paths) Locate(key string) (dir, group string, ok bool) {
+	rest, ok := strings.CutPrefix(key, p.base)
+	dir, element, found := strings.Cut(rest, "/")
+	if !ok || !found || strings.HasPrefix(key, p.Sources()) {
+		return "", "", false
+	}
+	group, err := registry.UnescapeName(element)
+	return dir, group, err == nil
+}
+
+// A Source is a daemon's --zookeeper-from.
+type Source struct {
+	Version int32  `json:"version"`
+	Address string `json:"address"`
+}
+
+// A State says which side has a group.
+type State string
+
+const (
+	There     State = "zookeeper" // the old ZooKeeper has the group
+	Taking    State = "taking"    // neither side gets new partitions
+	Here      State = "here"      // Muster has it
+	Returning State = "returning" // neither side gets new partitions
+)
+
+// A Record is the state of a group.
+type Record struct {
+	Version   int32  `json:"version"`
+	State     State  `json:"state"`
+	Timestamp string `json:"timestamp"` // of the last change of State, in milliseconds
+	// Forced means that the side which loses the group had members when the move began.
+	Forced bool `json:"forced,omitempty"`
+	// Returned means that the old ZooKeeper has got the group's offsets since its last take, so the
+	// next take replaces larger offsets too. In state Returning it is still getting them.
+	Returned bool `json:"returned,omitempty"`
+	// Adopted means that the group ran at Muster before the flag came, and its blocker is still missing.
+	Adopted bool `json:"adopted,omitempty"`
+	// New means that the old ZooKeeper had no offsets of the group at the take.
+	New bool `json:"new,omitempty"`
+	// Zxid is the old ZooKeeper's last write to an offset that the take has seen. A node with a
+	// larger mzxid was written behind Muster's back.
+	Zxid int64 `json:"zxid,omitempty,string"`
+}
+
+// ParseRecord reads a Record. A missing key, with revision 0, means There. An unreadable record
+// has no State, so its group waits.
+func ParseRecord(kv registry.KV) (Record, error) {
+	if kv.ModRevision == 0 {
+		return Record{State: There}, nil
+	}
+	var rec Record
+	err := json.Unmarshal(kv.Value, &rec)
+	if err == nil && rec.State != There && rec.State != Taking && rec.State != Here && rec.State != Returning {
+		err = fmt.Errorf("unknown state %.40q", rec.State)
+	}
+	if err != nil {
+		return Record{}, fmt.Errorf("record %s: %w: %w", kv.Key, registry.ErrRecord, err)
+	}
+	return rec, nil
+}
+
+// MaxReported bounds the consumers that a Report names.
+const MaxReported = 50
+
+// A Report is what the coordinator knows of a group that has members on both sides, has members in
+// the old ZooKeeper while it is Here, or cannot move. It lets the observer and the doctor judge
+// from the registry alone.
+type Report struct {
+	Version int32  `json:"version"`
+	Since   string `json:"since"` // when the coordinator first had something to report, in milliseconds
+	// Members counts the consumers that are registered in the old ZooKeeper. IDs has the first
+	// MaxReported of them.
+	Members int      `json:"members,omitempty"`
+	IDs     []string `json:"ids,omitempty"`
+	// Blocked says why the group cannot move although the rule says so, and what to do.
+	Blocked string `json:"blocked,omitempty"`
+}
+
+// The actions of a Request.
+const (
+	ActionTake   = "take"
+	ActionReturn = "return"
+)
+
+// A Request asks the coordinator to move a group now. The coordinator deletes the key when the move
+// has ended as asked, or sets Refused. Write it under a lease, and delete it after a refusal.
+//
+// A take of a group that is Here copies the offsets that the old ZooKeeper has raised since.
+type Request struct {
+	Version int32  `json:"version"`
+	Action  string `json:"action"`
+	Refused string `json:"refused,omitempty"` // the reason, and what to do
+}
+
+// BlockerID returns the registration in the old ZooKeeper that keeps a group's consumers there
+// without partitions. It sorts before their ids, which begin with the group and "_".
+func BlockerID(group string) string { return group + "!muster" }
+
+// BlockerThread returns the value of the owner nodes that belong to the blocker.
+func BlockerThread(group string) string { return BlockerID(group) + "-0" }
+
+// An Estate is all keys of a cut-over at one revision.
+type Estate struct {
+	// Sources has the address of each daemon with --zookeeper-from. Without one there is no cut-over.
+	Sources map[int32]string
+	// Coordinated means that a daemon is moving groups.
+	Coordinated bool
+	// Outage says why that daemon cannot reach the old ZooKeeper, or is empty.
+	Outage  string
+	Records map[string]Record
+	Reports map[string]Report
+}
+
+// Active reports whether groups wait for their take.
+func (e Estate) Active() bool { return len(e.Sources) > 0 }
+
+// Waits reports whether a group's members at Muster get no partitions.
+func (e Estate) Waits(group string) bool { return e.Active() && e.Records[group].State != Here }
+
+// Parse returns the Estate that kvs show. It ignores other keys.
+func (p Paths) Parse(kvs []registry.KV) Estate {
+	e := Estate{Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{}}
+	for _, kv := range kvs {
+		dir, group, _ := p.Locate(kv.Key)
+		switch id, isSource := strings.CutPrefix(kv.Key, p.Sources()); {
+		case isSource:
+			var s Source
+			_ = json.Unmarshal(kv.Value, &s) // the key alone makes groups wait
+			broker, _ := strconv.ParseInt(id, 10, 32)
+			e.Sources[int32(broker)] = s.Address
+		case kv.Key == p.Coordinator():
+			e.Coordinated = true
+		case kv.Key == p.Outage():
+			e.Outage = string(kv.Value)
+		case dir == DirRecords:
+			e.Records[group], _ = ParseRecord(kv) // the coordinator reports an unreadable one
+		case dir == DirReports:
+			var r Report
+			if json.Unmarshal(kv.Value, &r) == nil {
+				e.Reports[group] = r
+			}
+		}
+	}
+	return e
+}
+
+// Read returns the current Estate.
+func Read(ctx context.Context, st registry.Store, root registry.Root) (Estate, error) {
+	kvs, _, err := registry.List(ctx, st, In(root).Prefix(), 0)
+	if err != nil {
+		return Estate{}, fmt.Errorf("read the state of the cut-over: %w", err)
+	}
+	return In(root).Parse(kvs), nil
+}
