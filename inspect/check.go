@@ -130,6 +130,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkShareGroups()
 	c.checkTransactions()
 	c.checkBehind()
+	c.checkCutover()
 	c.spareStandIns()
 	list := append(m.found, c.found...)
 	inOrder(list)

@@ -61,8 +61,10 @@ func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {
 		// A large sticky group is too costly for the moment between a change and its next target.
 		f.Group, f.suspicion = &p.Group, p.Strategy() == rebalance.StrategySticky
 	}
-	c.checkUnowned(g, l)
-	c.checkZooKeeperMembers(g, p)
+	if !c.waitsForZooKeeper(p.Group, g) {
+		c.checkUnowned(g, l)
+		c.checkZooKeeperMembers(g, p)
+	}
 	for _, m := range l.Missing {
 		c.missingTopic(g.Members[m.Member].KV, m)
 	}

@@ -98,6 +98,14 @@ const (
 	CodeDeadLetters            Code = "dead-letters"
 )
 
+// The codes of a cut-over from ZooKeeper.
+const (
+	CodeCutoverSplit            Code = "cutover-split"
+	CodeCutoverStray            Code = "cutover-stray"
+	CodeCutoverBlocked          Code = "cutover-blocked"
+	CodeOldZooKeeperUnreachable Code = "old-zookeeper-unreachable"
+)
+
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	codes := make([]Code, len(codeTable))
@@ -165,6 +173,12 @@ var codeTable = []codeRow{
 	{CodeMemberInClassicGroup, Error, nil,
 		"a consumer has registered in a group of Kafka clients, so both read the same records; older Muster consumers ignore the protocol key",
 		"stop the named consumer, then upgrade it or give it another group"},
+	{CodeOldZooKeeperUnreachable, Error, troubles{groups.TroubleOldZooKeeper},
+		"no daemon reaches the ZooKeeper of --zookeeper-from, so no group can change sides, and new groups wait; groups that Muster has go on",
+		"start that ZooKeeper or a daemon with the flag; if it is switched off for good, restart each of those daemons without the flag"},
+	{CodeCutoverBlocked, Error, troubles{groups.TroubleCutoverBlocked},
+		"a group cannot move between ZooKeeper and Muster, so its consumers may read nothing; it is a notice for the first 10 s",
+		"remove the named cause; the group then moves by itself"},
 	{CodeKafkaUnreachable, Error, troubles{groups.TroubleKafkaDown},
 		"a daemon gets no answer from the upstream Kafka, so it can neither write nor read records",
 		"if all daemons have this finding, check Kafka and the daemons' credentials; otherwise check that daemon's network and its --kafka flags"},
@@ -352,6 +366,12 @@ var codeTable = []codeRow{
 	{CodeRestOfDeletedTopic, Warning, nil,
 		"settings, states or counts remain from a deleted topic, and would apply to a new topic of that name",
 		"repair it: they are deleted"},
+	{CodeCutoverSplit, Warning, troubles{groups.TroubleCutoverSplit},
+		"a group has consumers in ZooKeeper and at Muster, and only those in ZooKeeper read; it is a notice for the first 10 minutes",
+		"move the consumers on the named hosts to Muster, or move the group by force with muster cutover take"},
+	{CodeCutoverStray, Warning, troubles{groups.TroubleCutoverStray},
+		"consumers have registered in ZooKeeper for a group that Muster has, and get it when its members at Muster stop; it is a notice for the first 30 s",
+		"stop the consumers on the named hosts or point them to Muster, unless you are rolling the group back"},
 	{CodeRebalanceStuck, Warning, assignmentTroubles,
 		"a group of Kafka clients waited in one rebalance during the whole check, so its partitions may be unread",
 		"check the named member, and stop it if it hangs; the coordinator goes on after its session or rebalance timeout"},

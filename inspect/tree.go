@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
@@ -38,7 +39,8 @@ type model struct {
 	deletions map[string]registry.KV
 	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
 	inKafka   bool                             // the daemons run with --kafka
-	found     []Finding                        // what could not be read
+	estate    cutover.Estate
+	found     []Finding // what could not be read
 }
 
 type brokerKey struct {
@@ -72,6 +74,7 @@ func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
 		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindZooKeeperSessions(t.Root, t.Keys),
 		traces: map[string]kafkagroup.Traces{}, mirrored: map[string]int64{}}
+	m.estate = cutover.In(t.Root).Parse(t.Keys)
 	for i, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		if p.Group != "" {

@@ -224,6 +224,9 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	case s.Problem != nil:
 		say(w, "not ready: %s", *s.Problem)
 	}
+	if d.Cutover != nil {
+		say(w, "cut-over: %s", d.Cutover.Summary)
+	}
 	if d.InKafka != nil {
 		say(w, "in Kafka: %s", d.InKafka.Summary)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -49,6 +50,8 @@ type Description struct {
 	// InKafka is nil unless the daemons run with --kafka. An Observer sets it for groups that have
 	// members or subscribers. For others, see SetHold.
 	InKafka *InKafka `json:"in_kafka,omitempty"`
+	// Cutover is nil unless daemons run with --zookeeper-from, and the user may read its keys.
+	Cutover *Cutover `json:"cutover,omitempty"`
 
 	readers       kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble  string             // why no daemon reaches Kafka; only an Observer sets it
@@ -186,6 +189,10 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
+	side, err := sides.Read(ctx, st, root, group)
+	if err != nil {
+		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
+	}
 	var at positions
 	answer := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
@@ -207,7 +214,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	index := keys.IndexTopics(root, topics, nil)
 	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)
 	switch {
-	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka():
+	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka() || side.Reported():
 	case index.AnyInKafka && isAwaited(ctx, topic, group):
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
@@ -219,6 +226,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 		bad = append(bad, at.topicErr)
 	}
 	d := l.describe(index, at)
+	d.setCutover(side)
 	d.setEnds(index, ends(ctx, d.withLogs(index), &at), at.pending)
 	return d, bad, nil
 }

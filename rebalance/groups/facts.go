@@ -214,6 +214,8 @@ type TroubleKind string
 // Kinds of Trouble that a group can have, the gravest first.
 const (
 	TroubleKafka            TroubleKind = "kafka"
+	TroubleCutoverBlocked   TroubleKind = "cutover_blocked"
+	TroubleCutoverStuck     TroubleKind = "cutover_stuck"
 	TroubleChildrenFailing  TroubleKind = "children_failing"
 	TroubleDeadLettersStuck TroubleKind = "dead_letters_stuck"
 	TroubleWindowFull       TroubleKind = "window_full"
@@ -225,6 +227,8 @@ const (
 	TroubleRebalancing      TroubleKind = "rebalancing"
 	TroubleOwnerless        TroubleKind = "ownerless"
 	TroubleMoving           TroubleKind = "moving"
+	TroubleCutoverSplit     TroubleKind = "cutover_split"
+	TroubleCutoverStray     TroubleKind = "cutover_stray"
 	TroubleRecordFailing    TroubleKind = "record_failing"
 	TroubleDeadLetters      TroubleKind = "dead_letters"
 	TroubleNoMembers        TroubleKind = "no_members"
@@ -241,6 +245,7 @@ type Observation struct {
 	Err     error     // why the latest attempt failed; the rest is then as of At
 	Groups  []*Facts  // worst first
 	Omitted int       // groups beyond the Observer's limits
+	Cutover bool      // some daemon has --zookeeper-from
 
 	polled       time.Time // when the latest poll of the stalled groups began
 	cluster      clusterStatus

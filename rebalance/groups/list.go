@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/offload"
@@ -115,6 +116,13 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
+	estate, err := sides.ReadAll(ctx, st, root)
+	if err != nil {
+		return nil, nil, err
+	}
+	for name := range estate.Reports { // its Kafka clients may wait, and have left no key
+		found.group(name)
+	}
 	shares := map[string]*positions{}
 	for name, s := range found {
 		if s.answer.Share {
@@ -136,6 +144,7 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	logEnds := ends(ctx, slices.Collect(maps.Keys(logs)), readers...)
 	list := make([]Surveyed, len(described))
 	for i, d := range described {
+		d.setCutover(sides.Of(estate, d.Group))
 		d.setEnds(index, logEnds, readers[i].pending)
 		f := d.Facts()
 		if what, why := findTooCostly(f); what != "" { // it qualifies the state, so it cannot wait for an Observer

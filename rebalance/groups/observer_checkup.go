@@ -120,6 +120,12 @@ func (o *Observer) setDaemons(m *daemons.Map) {
 	o.health.daemons = m // the watcher publishes it together with the groups that it affects
 }
 
+func (o *Observer) setZooKeeperOutage(why string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.health.zooKeeper = why
+}
+
 func (o *Observer) outage() outage {
 	o.mu.Lock()
 	defer o.mu.Unlock()

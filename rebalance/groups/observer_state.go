@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -42,6 +44,7 @@ type observerState struct {
 	// kafkaTrouble is that of the latest poll of all groups.
 	kafkaTrouble string
 	outage       outage
+	estate       cutover.Estate
 	coordinator  func(group string) int32
 
 	groups     map[string]*observed
@@ -402,11 +405,13 @@ func sameAnswer(a, b groupapi.Classic) bool {
 
 // judge renews the facts of a group, after a poll or else after a change of its layout.
 func (s *observerState) judge(now time.Time, g *observed, polled bool) {
-	if !g.hasKeys && !g.listed && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !s.outdated(g) {
+	side := sides.Of(s.estate, g.name)
+	if !g.hasKeys && !g.listed && !side.Reported() && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !s.outdated(g) {
 		s.drop(g)
 		return
 	}
 	d := g.layout.describe(s.topics, g.last.positions)
+	d.setCutover(side)
 	d.setEnds(s.topics, g.ends, g.last.pending)
 	d.setStarts(s.starts)
 	d.kafkaTrouble = s.kafkaTrouble
@@ -435,6 +440,9 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 
 // sameAs compares two descriptions of one layout.
 func (d *Description) sameAs(o *Description) bool {
+	if !reflect.DeepEqual(d.Cutover, o.Cutover) {
+		return false
+	}
 	if d.kafkaTrouble != o.kafkaTrouble || !reflect.DeepEqual(d.InKafka, o.InKafka) || !slices.Equal(d.Waiting, o.Waiting) {
 		return false
 	}
@@ -464,5 +472,5 @@ func (s *observerState) observation(at time.Time) *Observation {
 	if !s.complete {
 		return &Observation{}
 	}
-	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), polled: s.polled, kafkaTrouble: s.kafkaTrouble}
+	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), Cutover: s.estate.Active(), polled: s.polled, kafkaTrouble: s.kafkaTrouble}
 }

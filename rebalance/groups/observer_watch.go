@@ -7,8 +7,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/monitor/contain"
@@ -47,6 +50,10 @@ type watcher struct {
 	workers *offload.Workers // of one run
 	readErr error            // of a group, not reported yet
 
+	// The View sets these when keys of the cluster or of the cut-over have changed.
+	clusterChanged, estateChanged atomic.Bool
+	estateAt                      time.Time // when the cut-over's keys were last parsed
+
 	heard    time.Time // from the registry
 	readAt   time.Time // when it last finished reading groups
 	readTook time.Duration
@@ -71,11 +78,11 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 // keeper returns the filter of the keys that matter. An offset does only while its group is
 // not known to have keys, because it may be the only one.
 func (w *watcher) keeper() func(key string) bool {
-	prefix := w.root.Groups()
+	prefix, estate := w.root.Groups(), cutover.In(w.root).Prefix()
 	return func(key string) bool {
 		path, ok := strings.CutPrefix(key, prefix)
 		if !ok {
-			return daemons.Needs(w.root, key)
+			return strings.HasPrefix(key, estate) || daemons.Needs(w.root, key)
 		}
 		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
 			_, muted := w.muted.Load(name)
@@ -96,7 +103,11 @@ func (w *watcher) run(ctx context.Context) error {
 	keep := w.keeper()
 	limited, cancelList := context.WithTimeout(ctx, listLimit)
 	defer cancelList()
-	view, err := registry.OpenView(limited, w.filtered, daemons.Prefixes(w.root), registry.ViewOptions{Keep: keep}, nil)
+	prefixes := append(daemons.Prefixes(w.root), cutover.In(w.root).Prefix())
+	view, err := registry.OpenView(limited, w.filtered, prefixes, registry.ViewOptions{Keep: keep}, w.noteView)
+	if errors.Is(err, registry.ErrPermission) {
+		view, err = registry.OpenView(limited, w.filtered, daemons.Prefixes(w.root), registry.ViewOptions{Keep: keep}, w.noteView)
+	}
 	if err != nil {
 		return err
 	}
@@ -107,6 +118,7 @@ func (w *watcher) run(ctx context.Context) error {
 	}
 	w.readCluster(view.Snapshot())
 	w.state.restart(names)
+	w.readEstate(view.Snapshot())
 	events := w.filtered.Watch(watchstream.Choose(ctx), w.root.Groups(), revision+1)
 	polled := make(chan *poll, 1)
 	timer := time.NewTimer(0)
@@ -123,7 +135,9 @@ func (w *watcher) run(ctx context.Context) error {
 				continue
 			}
 		case <-view.Changed():
-			w.readCluster(view.Snapshot())
+			if w.clusterChanged.Swap(false) {
+				w.readCluster(view.Snapshot())
+			}
 		case p := <-polled:
 			work.Wait() // resumes its panic
 			w.state.apply(time.Now(), p)
@@ -132,6 +146,9 @@ func (w *watcher) run(ctx context.Context) error {
 			w.readAt = time.Time{} // others may have waited for its worker
 		case <-w.out.wake:
 		case <-timer.C:
+		}
+		if time.Since(w.estateAt) >= heartbeat && w.estateChanged.Swap(false) { // thousands of groups may be moving
+			w.readEstate(view.Snapshot())
 		}
 		if w.allOrNothing && len(w.state.omitted) > 0 {
 			return errTooMany
@@ -224,6 +241,28 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 	m := daemons.Parse(w.root, slices.Concat(s.Under(0), s.Under(1), s.Under(2)), w.state.topics)
 	w.state.setCluster(m)
 	w.out.setDaemons(m)
+}
+
+func (w *watcher) noteView(_ registry.Snapshot, events []registry.Event) {
+	estate := cutover.In(w.root).Prefix()
+	if len(events) == 0 { // the registry has been restored
+		w.clusterChanged.Store(true)
+	}
+	for _, e := range events {
+		if strings.HasPrefix(e.Key, estate) {
+			w.estateChanged.Store(true)
+		} else {
+			w.clusterChanged.Store(true)
+		}
+	}
+}
+
+func (w *watcher) readEstate(s registry.Snapshot) {
+	paths := cutover.In(w.root)
+	estate := paths.Parse(s.WithPrefix(paths.Prefix()))
+	w.estateAt = time.Now()
+	w.state.setEstate(w.estateAt, estate)
+	w.out.setZooKeeperOutage(sides.Outage(estate))
 }
 
 // read reads the groups that have changed, if it is time to. For subscribers it also makes

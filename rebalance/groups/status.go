@@ -37,7 +37,7 @@ const (
 
 // Report is a Trouble with its subject, which the text What follows.
 type Report struct {
-	Subject string `json:"subject"` // "etcd", "Kafka", "daemon 2" or "group shop"
+	Subject string `json:"subject"` // "etcd", "Kafka", "the old ZooKeeper", "daemon 2" or "group shop"
 	Trouble
 	Broker  *int32   `json:"broker"`  // nil unless the subject is a daemon
 	Group   *string  `json:"group"`   // nil unless the subject is a group
@@ -52,6 +52,7 @@ const (
 	TroubleDaemonDown   TroubleKind = "daemon_down"
 	TroubleDaemonSilent TroubleKind = "daemon_silent"
 	TroubleKafkaDown    TroubleKind = "kafka_down"
+	TroubleOldZooKeeper TroubleKind = "old_zookeeper_unreachable"
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
@@ -59,7 +60,8 @@ const (
 
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
-	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow}
+	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleOldZooKeeper,
+		TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.
@@ -125,7 +127,7 @@ func (o *Observation) Status() Status {
 
 func (f *Facts) doubt() doubt {
 	switch {
-	case len(f.Troubles) > 0:
+	case len(f.Troubles) > 0, f.Description != nil && f.Description.readInZooKeeper():
 		return noDoubt
 	case f.NeverCommitted > 0:
 		return doubtNeverCommitted

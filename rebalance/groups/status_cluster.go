@@ -22,8 +22,12 @@ const (
 	// kafkaDownAfter lets all daemons notice, so that Kafka's outage is not reported as that of one.
 	kafkaDownAfter = 5 * time.Second
 
-	subjectEtcd  = "etcd"
-	subjectKafka = "Kafka"
+	// zooKeeperAfter lets another daemon become the coordinator, and ZooKeeper elect a leader.
+	zooKeeperAfter = 15 * time.Second
+
+	subjectZooKeeper = "the old ZooKeeper"
+	subjectEtcd      = "etcd"
+	subjectKafka     = "Kafka"
 )
 
 func subjectOf(broker int32) string { return fmt.Sprint("daemon ", broker) }
@@ -34,6 +38,8 @@ type health struct {
 	daemons *daemons.Map // nil until it has been read
 	answers map[int32]checked
 	since   map[troubleKey]time.Time
+	// zooKeeper says why no group of a cut-over can change sides, or is empty.
+	zooKeeper string
 }
 
 // checked is the answer of one registration to a checkup.
@@ -101,6 +107,9 @@ func (h *health) kafkaTrouble() (why string) {
 
 // holdsUp returns the subjects of the troubles that a group waits for.
 func (o outage) holdsUp(d *Description, coordinator int32) (subjects []string) {
+	if d.State == StateWaiting && d.Cutover.group.Outage != "" {
+		return []string{subjectZooKeeper}
+	}
 	kafka := o.kafka || d.kafkaTrouble != ""
 	if len(o.away)+len(o.failing) == 0 && !kafka {
 		return nil
@@ -210,6 +219,10 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 	}
 	if kafka != "" {
 		list = append(list, suspicion{Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "is unreachable from all daemons", Why: kafka}}, kafkaDownAfter})
+	}
+	if h.zooKeeper != "" {
+		t := Trouble{Kind: TroubleOldZooKeeper, What: "is out of reach", Why: h.zooKeeper}
+		list = append(list, suspicion{Report{Subject: subjectZooKeeper, Trouble: t}, zooKeeperAfter})
 	}
 	return list
 }

@@ -28,6 +28,8 @@ type symptom struct {
 func symptoms() []symptom {
 	return []symptom{
 		{TroubleKafka, 10 * time.Second, findKafka},
+		cutoverSymptom(TroubleCutoverBlocked),
+		{TroubleCutoverStuck, unexplainedAfter, findUnexplainedWait},
 		{TroubleChildrenFailing, 0, findFailingChildren},
 		shareSymptom(TroubleDeadLettersStuck, 10*time.Second),
 		shareSymptom(TroubleWindowFull, 0),
@@ -39,6 +41,8 @@ func symptoms() []symptom {
 		{TroubleRebalancing, 30 * time.Second, findRestless},
 		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
 		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "is stuck in a rebalance")},
+		cutoverSymptom(TroubleCutoverSplit),
+		cutoverSymptom(TroubleCutoverStray),
 		shareSymptom(TroubleRecordFailing, 0),
 		shareSymptom(TroubleDeadLetters, 0),
 		{TroubleNoMembers, noMembersAfter, findNoMembers},
@@ -127,7 +131,8 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	found := []Trouble{}
 	for _, s := range symptoms {
 		what, why := s.find(f)
-		if what == "" || (s.kind == TroubleNoMembers || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter {
+		abandoned := (s.kind == TroubleNoMembers || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter
+		if what == "" || abandoned || f.Description.readInZooKeeper() && judgesProgress(s.kind) {
 			delete(t.since, s.kind)
 			continue
 		}
@@ -146,6 +151,12 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 			since = f.longestWait().Since
 		case TroubleNoMembers:
 			since = active
+		case TroubleCutoverBlocked, TroubleCutoverSplit, TroubleCutoverStray:
+			p := f.cutoverProblem(s.kind)
+			if now.Before(p.Due) {
+				continue
+			}
+			since = cmp.Or(p.Since, since)
 		}
 		trouble := Trouble{Kind: s.kind, What: what, Why: why, Since: since}
 		trouble.addRecord(f)

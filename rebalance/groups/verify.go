@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -16,6 +17,7 @@ import (
 // Verdict says whether a group is in order. In a registry group, each subscribed partition must
 // belong to the registered thread that the strategy assigns it to. A Kafka group must be stable,
 // with one owner for each partition. In both, every member must have a topic that exists.
+// During a cut-over, Muster must have the group, and no consumer may be left in the old ZooKeeper.
 // A mixed group counts as a registry group whose Kafka clients must have what their stand-ins own.
 type Verdict struct {
 	Group    string   `json:"group"`
@@ -38,12 +40,17 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
+	side, err := sides.Read(ctx, st, root, group)
+	if err != nil {
+		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
+	}
 	var answer groupapi.Classic
 	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed || traces.Mixed || !traces.Registered {
 		answer = kafkagroup.Describe(ctx, st, root, group)
 	}
 	l, _ := Read(root, group, revision, kvs, IndexTopics(root, topics), answer) // offsets and history do not matter here
-	if len(kvs) == 0 && !l.kind.IsKafka() {
+	l.setCutover(side)
+	if len(kvs) == 0 && !l.kind.IsKafka() && !side.Reported() {
 		return nil, nil, fmt.Errorf("verify group %s: %w: %s", group, ErrNotFound, group)
 	}
 	v, err := l.verdict(answer)
@@ -57,11 +64,13 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	switch {
 	case l.State == StateUnknown, l.Kind == KindMixed && answer.Err != nil:
 		return nil, fmt.Errorf("verify group %s: its %w: %w", l.Group, ErrUnknownMembers, answer.Err)
+	case l.State == StateWaiting:
 	case l.kind.IsKafka():
 		v.Reasons = append(v.Reasons, slices.Concat(intruders(l.picture), l.kafkaUnfit(), unreadable(answer))...)
 	case v.Members > 0:
 		v.Reasons = append(append(v.Reasons, incompatible(l.keys)...), l.picture.Unfit()...)
 	}
+	v.Reasons = append(v.Reasons, l.cutoverUnfit()...)
 	if l.Kind == KindMixed {
 		v.Reasons = append(v.Reasons, l.mixedUnfit(answer)...)
 	}
@@ -150,6 +159,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	defer coordinator.Close()
 	var last groupapi.Classic
 	var topics *keys.Topics
+	var side *sides.Group
 	for {
 		s := view.Snapshot()
 		var poll <-chan time.Time
@@ -162,10 +172,22 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			}
 			poll = time.After(pollInterval)
 		}
+		// A read that fails does not replace an earlier one.
+		current, sideErr := sides.Read(ctx, st, root, group)
+		if sideErr == nil {
+			side = current
+		}
+		if side != nil || sideErr != nil {
+			poll = time.After(pollInterval)
+		}
 		topics = keys.IndexTopics(root, s.Under(0), topics)
 		l, _ := painter.read(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.ZooKeeperSessionsOf(s, root, group)...), topics, last)
+		l.setCutover(side)
 		v, err := l.verdict(last)
-		if err == nil && v.Members == 0 {
+		if err == nil && v.Right && sideErr != nil {
+			v.Right, v.Reasons = false, append(v.Reasons, "Group "+group+" may have consumers elsewhere: "+sideErr.Error())
+		}
+		if err == nil && v.Members == 0 && l.State != StateWaiting {
 			v.Right, v.Reasons = false, append(v.Reasons, "Group "+group+" has no members")
 		}
 		if err == nil && v.Right {

@@ -75,7 +75,7 @@ func (c Commands) For(r groups.Report) string {
 	case r.Stall != nil:
 		return c.Record(*r.Stall)
 	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
-		r.Kind == groups.TroubleTransaction:
+		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper:
 		return c.Plain("registry doctor")
 	case r.Broker != nil:
 		return c.On("brokers describe", fmt.Sprint(*r.Broker))
@@ -83,6 +83,8 @@ func (c Commands) For(r groups.Report) string {
 		return c.Plain("brokers list")
 	}
 	switch r.Kind {
+	case groups.TroubleCutoverBlocked, groups.TroubleCutoverStuck, groups.TroubleCutoverSplit, groups.TroubleCutoverStray:
+		return c.On("cutover status", *r.Group)
 	case groups.TroubleMissingTopic:
 		return c.Plain("topics list")
 	case groups.TroublePastEnd:

@@ -13,7 +13,7 @@ import (
 var (
 	// suggestion matches the name of a command that uses a registry, or else quoted text.
 	suggestion = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|\bmuster (?:status|doctor|consume|produce|offsets migrate (?:status|advance|rollback)|` +
-		`(?:topics|groups|offsets|brokers|users|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
+		`(?:topics|groups|offsets|cutover|brokers|users|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
 	// argument matches a space and a word of the shell.
 	argument = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\'|[^\s'"();])+`)
 	// prose matches the words with which a sentence goes on after a command.

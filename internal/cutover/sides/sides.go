@@ -1,0 +1,196 @@
+// Package sides judges and words a cut-over from the registry alone. The observer, the doctor and
+// "muster groups" share it.
+package sides
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// SplitAfter is how long a rolling deploy may take. It is the default deadline of one in Kubernetes.
+	SplitAfter = 10 * time.Minute
+	// strayAfter lets the registration of a consumer that was killed expire.
+	strayAfter = 30 * time.Second
+	// blockedAfter lets the coordinator try again.
+	blockedAfter = 10 * time.Second
+
+	namedHosts = 10
+)
+
+// Outage says why no group can move, or returns "".
+func Outage(e cutover.Estate) string {
+	switch {
+	case !e.Active():
+		return ""
+	case !e.Coordinated:
+		return "no daemon with --zookeeper-from is running"
+	}
+	return e.Outage
+}
+
+// A Group is the part of an Estate that concerns one group.
+type Group struct {
+	Name   string
+	Record cutover.Record
+	Report cutover.Report // zero if there is none
+	Outage string
+}
+
+// Of returns nil if there is no cut-over.
+func Of(e cutover.Estate, group string) *Group {
+	if !e.Active() {
+		return nil
+	}
+	rec, recorded := e.Records[group]
+	if !recorded {
+		rec.State = cutover.There
+	}
+	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: Outage(e)}
+}
+
+// ReadAll is like cutover.Read, but a user who may not read the keys finds no cut-over.
+func ReadAll(ctx context.Context, st registry.Store, root registry.Root) (cutover.Estate, error) {
+	e, err := cutover.Read(ctx, st, root)
+	if errors.Is(err, registry.ErrPermission) {
+		err = nil
+	}
+	return e, err
+}
+
+// Read is like ReadAll and Of, but reads no keys of other groups.
+func Read(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
+	paths := cutover.In(root)
+	var kvs []registry.KV
+	var revision int64
+	for _, key := range []string{paths.Sources(), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)} {
+		res, err := st.Range(ctx, registry.RangeRequest{Key: key, Prefix: key == paths.Sources(), Revision: revision})
+		if err != nil && !errors.Is(err, registry.ErrPermission) {
+			return nil, fmt.Errorf("read the state of the cut-over: %w", err)
+		}
+		kvs = append(kvs, res.KVs...)
+		if err != nil || len(kvs) == 0 {
+			return nil, nil
+		}
+		revision = cmp.Or(revision, res.Revision)
+	}
+	return Of(paths.Parse(kvs), group), nil
+}
+
+// Here reports whether Muster has the group.
+func (g *Group) Here() bool { return g.Record.State == cutover.Here }
+
+// Reported reports whether the coordinator has anything to say about the group. g may be nil.
+func (g *Group) Reported() bool { return g != nil && (g.Report.Members > 0 || g.Report.Blocked != "") }
+
+// A Kind is a kind of Problem.
+type Kind int
+
+const (
+	Split   Kind = iota // the members at Muster wait for those in ZooKeeper
+	Stray               // Muster has the group, and consumers are registered in ZooKeeper
+	Blocked             // the group cannot move
+)
+
+// A Problem needs an operator from the time Due on.
+type Problem struct {
+	Kind       Kind
+	What, Why  string // What follows the group's name
+	Since, Due time.Time
+}
+
+// Problems returns those of the group, the gravest first. g may be nil.
+func (g *Group) Problems() (list []Problem) {
+	if g == nil {
+		return nil
+	}
+	since := *cmp.Or(millis.Parse(g.Report.Since), &time.Time{})
+	add := func(kind Kind, grace time.Duration, what, why string) {
+		list = append(list, Problem{Kind: kind, What: what, Why: why, Since: since, Due: since.Add(grace)})
+	}
+	if g.Report.Blocked != "" {
+		add(Blocked, blockedAfter, "cannot change sides", g.Report.Blocked)
+	}
+	take := "muster cutover take " + safetext.ShellWord(g.Name)
+	switch {
+	case g.Report.Members == 0:
+	case !g.Here():
+		add(Split, SplitAfter, "is split between ZooKeeper and Muster",
+			"it waits for "+g.consumers()+"; finish the deploy, or move it by force with "+take)
+	case g.Record.Adopted:
+		add(Stray, 0, "is read both at Muster and through ZooKeeper",
+			"nothing keeps "+g.consumers()+" from reading; stop them, or run "+take)
+	default:
+		add(Stray, strayAfter, "has consumers left in ZooKeeper",
+			"Muster has the group, but it would go back to "+g.consumers()+" if its members here stopped; stop them, or point them to Muster")
+	}
+	return list
+}
+
+// Hosts returns those of the consumers in ZooKeeper that the report names.
+func (g *Group) Hosts() []string {
+	hosts := make([]string, len(g.Report.IDs))
+	for i, id := range g.Report.IDs {
+		hosts[i], _ = Host(g.Name, id)
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+func (g *Group) consumers() string {
+	text := safetext.Count(g.Report.Members, "consumer") + " in ZooKeeper"
+	if hosts := g.Hosts(); len(hosts) > 0 {
+		text += ", on " + safetext.List(hosts, namedHosts)
+	}
+	return text
+}
+
+// Summary says which side has the group, and what its members at Muster wait for.
+func (g *Group) Summary() string {
+	var text string
+	switch state := g.Record.State; {
+	case state == cutover.Here && g.Report.Members > 0:
+		text = "Muster has the group, but it also has " + g.consumers()
+	case state == cutover.Here:
+		text = "Muster has the group"
+	case state == cutover.Returning:
+		text = "the group is moving back to ZooKeeper"
+	case g.Report.Members > 0:
+		text = "members here wait for " + g.consumers()
+	case state == cutover.Taking:
+		text = "the group is moving to Muster"
+	default:
+		text = "ZooKeeper has the group, and members here wait until it has no consumers there"
+	}
+	switch {
+	case g.Report.Blocked != "":
+		text += "; it cannot change sides: " + g.Report.Blocked
+	case g.Outage != "" && !g.Here():
+		text += "; no group can change sides: " + g.Outage
+	}
+	return text
+}
+
+// generatedID matches the ids that the JVM consumer makes, and those of pykafka and wvanbergen.
+var generatedID = regexp.MustCompile(`^(.+)(?:-\d{13}-[0-9a-f]{1,8}|:[0-9a-f-]{36})$`)
+
+// Host returns the host in the id of a ZooKeeper consumer. If the id has none, as with a configured
+// consumer.id, it returns the id without the group's name, and false.
+func Host(group, id string) (string, bool) {
+	id = strings.TrimPrefix(id, group+"_")
+	if m := generatedID.FindStringSubmatch(id); m != nil {
+		return m[1], true
+	}
+	return safetext.Abridge(id, 255), false
+}
