@@ -22,6 +22,17 @@
 //   - groups: the number of groups, or null if they cannot be observed.
 //   - unknown: a sentence for each thing that cannot be observed.
 //
+// # JSON of cutover status
+//
+//   - zookeeper_needed_by: how many groups need ZooKeeper. The exit status is 0 if that is 0.
+//   - zookeeper, zookeeper_brokers: its address, and how many brokers are registered there.
+//   - verdict, "first", "unknown": whether it may be switched off, what to do before any group can
+//     move, and what could not be found out.
+//   - totals: for each value of "at", the "groups" and how many are "idle" and "blocked".
+//   - groups: all, including the idle ones: "group", "at", "idle", needs_zookeeper, "clients",
+//     "phase", last_commit, "lag" and "next"; blocked_by with "kind", "what" and "do"; and
+//     "zookeeper", "muster" and "kafka", each with "members", "hosts" and "unregistered".
+//
 // # JSON of groups
 //
 //   - state: One of the states of "describe".
@@ -57,6 +68,8 @@
 //     cannot be read.
 //   - in_kafka ("describe"): with --kafka, who has the upstream group: "summary", "known",
 //     "holder", "clients" and "error".
+//   - cutover ("describe"): with --zookeeper-from, which side has the group: "state", "summary",
+//     in_zookeeper, "hosts" and "blocked".
 //   - classic ("describe", "list", "verify"): of a classic group: Kafka's "state", such as
 //     PreparingRebalance; "since", protocol_type, "assignor", "generation", "leader", "rebalance"
 //     and "error".

@@ -156,6 +156,24 @@ muster offsets migrate rollback shop`,
 # After all consumers of the group have stopped gracefully
 muster offsets release shop`,
 
+	"muster cutover status": `
+# Before any daemon runs: what is there to move?
+muster cutover status --zookeeper zk1:2181/kafka --kafka kafka1:9092
+# Later: how far has it come?
+muster cutover status
+# One group, with all its hosts
+muster cutover status shop`,
+
+	"muster cutover take": `
+# Move a group although a forgotten consumer is left in ZooKeeper
+muster cutover take shop
+# Before ZooKeeper is switched off: move the groups that nobody reads now
+muster cutover take --all-idle`,
+
+	"muster cutover return": `
+# After the group's consumers at Muster have stopped
+muster cutover return shop`,
+
 	"muster brokers list": `muster brokers list`,
 
 	"muster brokers describe": `muster brokers describe 2`,

@@ -139,6 +139,7 @@ func rootCommand() *cli.Command {
 			watchdogCommand(),
 			groupsCommand(),
 			offsetsCommand(),
+			cutoverCommand(),
 			brokersCommand(),
 			usersCommand(),
 			aclsCommand(),

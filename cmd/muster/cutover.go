@@ -1,0 +1,276 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	surveyLimit = 10 * time.Minute
+	// progressInterval is the pause between two lines of progress.
+	progressInterval = 2 * time.Second
+	// shownHosts is how many hosts of a side the table names without -o wide.
+	shownHosts = 2
+)
+
+func cutoverCommand() *cli.Command {
+	return &cli.Command{
+		Name:        "cutover",
+		Usage:       "survey and move groups on their way from ZooKeeper through Muster to Kafka",
+		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand()},
+	}
+}
+
+func idleAfterFlag() cli.Flag {
+	return &cli.DurationFlag{Name: "idle-after", Value: survey.DefaultIdleAfter, Usage: "a group without members is idle this long after its last commit"}
+}
+
+func cutoverStatusCommand() *cli.Command {
+	flags := []cli.Flag{
+		&cli.StringFlag{Name: "zookeeper", Usage: "read the ZooKeeper at `HOST:PORT,…[/CHROOT]`, and no registry unless --etcd-endpoints is given"},
+		kafkaFlag("with --zookeeper: ask the Kafka at `HOST:PORT,…`, of any version, and no registry"),
+		&cli.BoolFlag{Name: "all", Usage: "also list the idle groups"},
+		idleAfterFlag(),
+	}
+	return &cli.Command{
+		Name: "status", ArgsUsage: "[GROUP…]",
+		Usage: "show where each group is, what blocks it and its next step; the exit status is 1 while a group needs ZooKeeper",
+		Description: `It only reads. Before any daemon runs, name ZooKeeper and Kafka, and log in to Kafka as the daemons will.
+Later it finds both through the daemons.`,
+		Flags:  tableFlags(append(flags, kafkaLoginFlags()...)...),
+		Action: showCutover,
+	}
+}
+
+// groupArguments returns the command's arguments, which are names of groups, each once.
+func groupArguments(c *cli.Context) ([]string, error) {
+	for _, name := range c.Args().Slice() {
+		if err := registry.ValidateGroupName(name); err != nil {
+			return nil, wrongUse("%w", err)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))), nil
+}
+
+func surveyOptions(c *cli.Context) (o survey.Options, err error) {
+	if o.Groups, err = groupArguments(c); err != nil {
+		return o, err
+	}
+	if o.IdleAfter = c.Duration("idle-after"); o.IdleAfter < 0 {
+		return o, wrongUse("--idle-after %s: want 0 or more", o.IdleAfter)
+	}
+	if o.ZooKeeper = c.String("zookeeper"); c.IsSet("zookeeper") {
+		if _, _, err := oldzk.ParseAddress(o.ZooKeeper); err != nil {
+			return o, wrongUse("--zookeeper: %w", err)
+		}
+	}
+	if !c.IsSet("kafka") {
+		return o, nil
+	}
+	if o.ZooKeeper == "" {
+		return o, wrongUse("--kafka needs --zookeeper; once daemons run, leave out both")
+	}
+	o.Kafka = strings.Split(c.String("kafka"), ",")
+	o.Before010 = c.String("kafka-sasl") == "" // as in withKafka
+	if o.Dialer, err = kafkaDialer(c); err != nil {
+		return o, wrongUse("%w", err)
+	}
+	return o, nil
+}
+
+func showCutover(c *cli.Context) error {
+	if err := checkOutput(c, outputCSV); err != nil {
+		return err
+	}
+	o, err := surveyOptions(c)
+	if err != nil {
+		return err
+	}
+	var r *survey.Result
+	if len(o.Kafka) > 0 || o.ZooKeeper != "" && !c.IsSet("etcd-endpoints") {
+		r, err = runSurvey(c.Context, c, o)
+	} else {
+		err = withClient(c, func(ctx context.Context, cl *client) (err error) {
+			r, err = cl.runSurvey(ctx, c, o)
+			return err
+		})
+	}
+	if err != nil {
+		return err
+	}
+	commands := commandsOf(c)
+	for _, g := range r.Groups {
+		if g.Next != nil {
+			*g.Next = commands.Complete(*g.Next)
+		}
+	}
+	err = show(c, r, func(w io.Writer) {
+		if c.String("output") == outputCSV {
+			printEstateCSV(w, r)
+			printEstateNotes(c.App.ErrWriter, r)
+		} else {
+			printEstate(w, r, estateStyle{all: c.Bool("all") || len(o.Groups) > 0, wide: c.String("output") == outputWide || len(o.Groups) > 0})
+		}
+	})
+	if !r.Released() {
+		err = errors.Join(err, errors.New(r.Verdict))
+	}
+	return err
+}
+
+func (cl *client) runSurvey(ctx context.Context, c *cli.Context, o survey.Options) (*survey.Result, error) {
+	o.Store, o.Root, o.Dialer = cl.store, cl.root, cl.dialer
+	return runSurvey(ctx, c, o)
+}
+
+func runSurvey(ctx context.Context, c *cli.Context, o survey.Options) (*survey.Result, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, surveyLimit, fmt.Errorf("the survey has not ended within %s; name fewer groups", surveyLimit))
+	defer cancel()
+	o.Progress = &survey.Progress{}
+	defer showProgress(ctx, c, o.Progress.String)()
+	return survey.Run(ctx, o)
+}
+
+// showProgress prints what state returns from time to time, unless it is the same as before.
+func showProgress(ctx context.Context, c *cli.Context, state func() string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var work sync.WaitGroup
+	work.Go(func() {
+		for last := ""; pause.Sleep(ctx, progressInterval); {
+			if text := state(); text != last {
+				last = text
+				notice(c, "%s", text)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		work.Wait()
+	}
+}
+
+type estateStyle struct {
+	all  bool // idle groups too
+	wide bool // all hosts
+}
+
+func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
+	shown := slices.DeleteFunc(slices.Clone(r.Groups), func(g survey.Group) bool { return g.Idle && !style.all })
+	now := time.Now()
+	if len(shown) > 0 {
+		row(w, "GROUP", "AT", "ZOOKEEPER", "MUSTER", "KAFKA", "CLIENT", "PHASE", "LAST-COMMIT", "LAG", "BLOCKED-BY", "NEXT")
+	}
+	for _, g := range shown {
+		row(w, cell(g.Name), g.At, sideText(g.ZooKeeper, style.wide), sideText(g.Muster, style.wide), sideText(g.Kafka, style.wide),
+			strings.Join(g.Clients, ","), or(g.Phase, "-"), age(g.LastCommit, now), or(g.Lag, "-"), obstacleKinds(g), or(g.Next, "-"))
+	}
+	if len(shown) > 0 {
+		fmt.Fprintln(w)
+	}
+	explained := false
+	for _, g := range shown {
+		for _, o := range g.BlockedBy {
+			say(w, "%s: %s: %s; %s", safetext.Name(g.Name), o.Kind, o.What, o.Do)
+			explained = true
+		}
+	}
+	if explained {
+		fmt.Fprintln(w)
+	}
+	say(w, "%s", totalsText(r))
+	if folded := len(r.Groups) - len(shown); folded > 0 {
+		say(w, "not shown: %s; --all lists them", safetext.Count(folded, "idle group"))
+	}
+	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
+		say(w, "an idle group may be a job that runs rarely; move those in ZooKeeper with muster cutover take --all-idle")
+	}
+	printEstateNotes(w, r)
+	if r.Released() { // otherwise it is the command's error
+		say(w, "%s", r.Verdict)
+	}
+}
+
+func printEstateNotes(w io.Writer, r *survey.Result) {
+	for _, text := range r.Unknown {
+		say(w, "note: %s", text)
+	}
+	for _, text := range r.First {
+		say(w, "%s", text)
+	}
+}
+
+// sideText returns "3(web1,web2,+1)" for three members on three hosts.
+func sideText(s survey.Side, allHosts bool) cell {
+	switch {
+	case s.Unregistered && *s.Members == 0:
+		return "unregistered"
+	case s.Members == nil:
+		return "?"
+	case *s.Members == 0:
+		return "-"
+	}
+	hosts := s.Hosts
+	if !allHosts && len(hosts) > shownHosts+1 {
+		hosts = append(slices.Clone(hosts[:shownHosts]), fmt.Sprint("+", len(hosts)-shownHosts))
+	}
+	return cell(fmt.Sprintf("%d(%s)", *s.Members, strings.Join(hosts, ",")))
+}
+
+func obstacleKinds(g survey.Group) string {
+	kinds := make([]string, len(g.BlockedBy))
+	for i, o := range g.BlockedBy {
+		kinds[i] = o.Kind
+	}
+	return strings.Join(kinds, ",")
+}
+
+func totalsText(r *survey.Result) string {
+	part := func(count survey.Count, where string) string {
+		var details []string
+		if count.Idle > 0 {
+			details = append(details, fmt.Sprint(count.Idle, " idle"))
+		}
+		if count.Blocked > 0 {
+			details = append(details, fmt.Sprint(count.Blocked, " blocked"))
+		}
+		if details != nil {
+			where += " (" + strings.Join(details, ", ") + ")"
+		}
+		return fmt.Sprint(count.Groups, " ", where)
+	}
+	t := r.Totals
+	return fmt.Sprintf("%s: %s, %s, %s, %s", safetext.Count(len(r.Groups), "group"),
+		part(t.ZooKeeper, "in ZooKeeper"), part(t.Split, "split"), part(t.Muster, "at Muster"), part(t.Kafka, "at Kafka"))
+}
+
+// printEstateCSV has all groups, and one value in each cell.
+func printEstateCSV(w io.Writer, r *survey.Result) {
+	row(w, "GROUP", "AT", "IDLE", "NEEDS-ZOOKEEPER", "ZOOKEEPER-MEMBERS", "ZOOKEEPER-HOSTS", "MUSTER-MEMBERS", "MUSTER-HOSTS", "KAFKA-MEMBERS", "KAFKA-HOSTS",
+		"CLIENT", "PHASE", "LAST-COMMIT", "LAG", "BLOCKED-BY", "NEXT")
+	for _, g := range r.Groups {
+		cells := []any{cell(g.Name), g.At, g.Idle, g.NeedsZooKeeper}
+		for _, s := range []survey.Side{g.ZooKeeper, g.Muster, g.Kafka} {
+			cells = append(cells, or(s.Members, "unknown"), strings.Join(s.Hosts, ","))
+		}
+		var lastCommit string
+		if g.LastCommit != nil {
+			lastCommit = g.LastCommit.UTC().Format(time.RFC3339)
+		}
+		row(w, append(cells, strings.Join(g.Clients, ","), or(g.Phase, "-"), cmp.Or(lastCommit, "-"), or(g.Lag, "-"), obstacleKinds(g), or(g.Next, "-"))...)
+	}
+}

@@ -1,0 +1,279 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+const (
+	upgradeFirst = "upgrade the brokers first"
+	noTopicIDs   = "the topics have no ids; Muster needs Kafka 2.8 or later, with inter.broker.protocol.version 2.8 or later"
+)
+
+// direct asks a Kafka of any version.
+type direct struct {
+	*groupapi.Client
+	cluster *client.Cluster
+	topics  map[string]kmsg.MetadataResponseTopic // that the user may see
+	// coordinated means that the offsets topic may exist. Otherwise a question about a group would create it.
+	coordinated bool
+	fetchesAll  bool // an OffsetFetch need not name its partitions
+}
+
+func openDirect(ctx context.Context, o Options, k *kafkaFacts) (_ kafkaAsker, err error) {
+	d, open := &direct{}, groupapi.OpenWith
+	if o.Before010 {
+		open = groupapi.OpenKafkaWith
+	}
+	if d.Client, err = open(o.Dialer, o.Kafka...); err != nil {
+		return nil, err
+	}
+	if d.cluster, err = o.Dialer.NewCluster(o.Kafka, private.ClientOffsets, o.Before010); err != nil {
+		d.Client.Close()
+		return nil, err
+	}
+	if err := d.readMetadata(ctx, k); err != nil {
+		d.Close()
+		return nil, fmt.Errorf("connect to Kafka at %s: %w", strings.Join(o.Kafka, ","), o.Dialer.Explain(err))
+	}
+	return d, nil
+}
+
+func (d *direct) Close() {
+	d.Client.Close()
+	d.cluster.Close()
+}
+
+func (d *direct) readMetadata(ctx context.Context, k *kafkaFacts) error {
+	m, err := d.cluster.Metadata(ctx, client.OffsetsTopic)
+	if err != nil {
+		return err
+	}
+	_, d.coordinated = m.Topics[client.OffsetsTopic]
+	var errs []error
+	for _, node := range m.Nodes {
+		b, err := d.cluster.Connect(ctx, node)
+		if err == nil {
+			err = d.listTopics(ctx, b, k)
+		}
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return cmp.Or(client.JoinErrors(errs...), errors.New("it names no broker"))
+}
+
+// listTopics names no topic, because an old Kafka would create it.
+func (d *direct) listTopics(ctx context.Context, b *client.Broker, k *kafkaFacts) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.IncludeTopicAuthorizedOperations = true
+	res, err := req.RequestWith(ctx, b)
+	if err != nil {
+		return err
+	}
+	d.fetchesAll = b.Supports(kmsg.OffsetFetch, 2)
+	d.topics = make(map[string]kmsg.MetadataResponseTopic, len(res.Topics))
+	hasIDs := len(res.Topics) == 0
+	for _, t := range res.Topics {
+		d.topics[*cmp.Or(t.Topic, new(""))] = t
+		hasIDs = hasIDs || t.TopicID != [16]byte{}
+	}
+	k.clusterID = *cmp.Or(res.ClusterID, new(""))
+	if !b.Supports(kmsg.Metadata, 10) {
+		k.tooOld = b.Node.String() + " is older than Kafka 2.8, which Muster needs"
+	} else if !hasIDs {
+		k.tooOld = noTopicIDs
+	}
+	return nil
+}
+
+// lacksRead takes the authorized operations of a response, which old versions do not have.
+func lacksRead(operations int32) bool {
+	return operations != math.MinInt32 && operations != 0 && operations&(1<<kmsg.ACLOperationRead) == 0
+}
+
+func (d *direct) describeTopics(_ context.Context, names []string) (map[string]kafkaTopic, error) {
+	found := make(map[string]kafkaTopic, len(names))
+	for _, name := range names {
+		t, listed := d.topics[name]
+		topic := kafkaTopic{partitions: int32(len(t.Partitions))}
+		if !listed {
+			topic.denial = "Kafka does not show topic " + name + " to this user"
+		} else if lacksRead(t.AuthorizedOperations) {
+			topic.denial = "this user lacks the right Read on topic " + name
+		}
+		found[name] = topic
+	}
+	return found, nil
+}
+
+func (d *direct) listGroups(ctx context.Context) (names []string, err error) {
+	if !d.coordinated {
+		return nil, nil
+	}
+	listed, err := d.Groups(ctx)
+	for _, g := range listed {
+		names = append(names, g.Name)
+	}
+	return names, err
+}
+
+func (d *direct) describeGroups(ctx context.Context, names []string) (map[string]*kafkaGroup, error) {
+	found := make(map[string]*kafkaGroup, len(names))
+	if !d.coordinated {
+		for _, name := range names {
+			found[name] = &kafkaGroup{described: true}
+		}
+		return found, nil
+	}
+	err := client.Retry(ctx, client.Moving, func() error {
+		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name] != nil })
+		work, failed := d.cluster.Coordinators(ctx, names...)
+		for node, names := range work {
+			d.describeAt(ctx, node, names, found, failed)
+		}
+		for name, err := range failed {
+			if errors.Is(err, kerr.GroupAuthorizationFailed) {
+				found[name] = &kafkaGroup{denial: "this user lacks the right Describe on the group"}
+				delete(failed, name)
+			}
+		}
+		return client.JoinErrors(slices.Collect(maps.Values(failed))...)
+	})
+	return found, err
+}
+
+// describeAt adds each of the groups to found or to failed.
+func (d *direct) describeAt(ctx context.Context, node client.Node, names []string, found map[string]*kafkaGroup, failed map[string]error) {
+	var res *kmsg.DescribeGroupsResponse
+	b, err := d.cluster.Connect(ctx, node)
+	if err == nil {
+		res, err = (&kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}).RequestWith(ctx, b)
+	}
+	if err == nil && len(res.Groups) != len(names) {
+		err = client.ErrNoAnswer
+	}
+	for i, name := range names {
+		switch {
+		case errors.Is(err, errors.ErrUnsupported): // Kafka 0.8.2 has offsets, and no members
+			found[name] = &kafkaGroup{described: true, exists: true}
+		case err != nil:
+			failed[name] = err
+		case res.Groups[i].ErrorCode != 0 && res.Groups[i].ErrorCode != kerr.GroupIDNotFound.Code:
+			failed[res.Groups[i].Group] = kerr.ErrorForCode(res.Groups[i].ErrorCode)
+		default:
+			found[res.Groups[i].Group] = d.groupOf(&res.Groups[i])
+		}
+	}
+	if err == nil && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
+		addConsumerGroups(ctx, b, names, found, failed)
+	}
+}
+
+func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
+	// Before 0.10.1, a group that has only committed is dead.
+	g := &kafkaGroup{described: true, exists: in.ErrorCode == 0 && (in.State != groupapi.StateDead || !d.fetchesAll)}
+	for _, m := range in.Members {
+		g.addUnlessHolder(m.InstanceID, m.ClientHost)
+	}
+	if lacksRead(in.AuthorizedOperations) {
+		g.denial = "this user lacks the right Read on the group"
+	}
+	return g
+}
+
+func (g *kafkaGroup) addUnlessHolder(instance *string, host string) {
+	if instance != nil && strings.HasPrefix(*instance, private.HolderPrefix) {
+		g.held = true
+	} else {
+		g.addMember(host)
+	}
+}
+
+// addConsumerGroups completes the groups of the consumer protocol, which DescribeGroups does not know.
+func addConsumerGroups(ctx context.Context, b *client.Broker, names []string, found map[string]*kafkaGroup, failed map[string]error) {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name] == nil || found[name].exists })
+	if len(names) == 0 {
+		return
+	}
+	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: names}).RequestWith(ctx, b)
+	if err != nil {
+		for _, name := range names {
+			delete(found, name)
+			failed[name] = err
+		}
+		return
+	}
+	for _, in := range res.Groups {
+		if g := found[in.Group]; g != nil && in.ErrorCode == 0 {
+			g.exists = true
+			for _, m := range in.Members {
+				g.addUnlessHolder(m.InstanceID, m.ClientHost)
+			}
+		}
+	}
+}
+
+func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+	if d.fetchesAll {
+		return d.Fetch(ctx, slices.Collect(maps.Keys(topics))...)
+	}
+	// Fetch would name all partitions of the cluster for each group.
+	found := map[string]map[groupapi.Partition]groupapi.Offset{}
+	for group, names := range topics {
+		err := d.cluster.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) (err error) {
+			found[group], err = d.fetchNamed(ctx, b, group, names)
+			return err
+		})
+		if err != nil {
+			return nil, fmt.Errorf("fetch offsets of group %s: %w", group, err)
+		}
+	}
+	return found, nil
+}
+
+func (d *direct) fetchNamed(ctx context.Context, b *client.Broker, group string, topics []string) (map[groupapi.Partition]groupapi.Offset, error) {
+	req := &kmsg.OffsetFetchRequest{Group: group}
+	for _, name := range topics {
+		t := kmsg.OffsetFetchRequestTopic{Topic: name}
+		for _, p := range d.topics[name].Partitions {
+			t.Partitions = append(t.Partitions, p.Partition)
+		}
+		if len(t.Partitions) > 0 {
+			req.Topics = append(req.Topics, t)
+		}
+	}
+	if len(req.Topics) == 0 {
+		return nil, nil
+	}
+	res, err := req.RequestWith(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	found := map[groupapi.Partition]groupapi.Offset{}
+	for _, t := range res.Topics {
+		for _, p := range t.Partitions {
+			switch err := kerr.ErrorForCode(p.ErrorCode); {
+			case err == nil && p.Offset >= 0:
+				found[groupapi.Partition{Topic: t.Topic, Number: p.Partition}] = groupapi.Offset{Offset: p.Offset}
+			case err != nil && err != kerr.UnknownTopicOrPartition: // which stands for no offset
+				return nil, err
+			}
+		}
+	}
+	return found, nil
+}

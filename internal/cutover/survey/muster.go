@@ -1,0 +1,147 @@
+package survey
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+type musterGroup struct {
+	*groups.Facts
+	inRegistry int // offsets
+}
+
+func (f *facts) readMuster(ctx context.Context, o Options) error {
+	brokers, _, err := registry.List(ctx, o.Store, o.Root.Brokers(), 0)
+	if err != nil {
+		return fmt.Errorf("list the daemons: %w", err)
+	}
+	coordinated, err := client.HasOffsetsTopic(ctx, o.Store, o.Root)
+	if err != nil {
+		return err
+	}
+	seeds, _, err := client.Seeds(ctx, o.Store, o.Root)
+	if err != nil {
+		return err
+	}
+	var logs groups.Logs
+	var topic groups.Topic
+	if daemons, err := groupapi.OpenWith(o.Dialer, seeds...); err != nil {
+		f.unknown = append(f.unknown, "lag and Kafka clients at Muster are unknown: "+err.Error())
+	} else {
+		defer daemons.Close()
+		logs = daemons
+		if coordinated { // else asking would create the offsets topic
+			topic = daemons
+		}
+	}
+	found, bad, err := groups.SurveyWith(ctx, o.Store, o.Root, logs, topic)
+	if err != nil {
+		return err
+	}
+	for _, err := range bad { // the doctor reports unreadable records
+		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) {
+			f.unknown = append(f.unknown, "at Muster, "+err.Error())
+		}
+	}
+	observed := watch.AskBrokers(ctx, o.Dialer, o.Root, brokers, "").Groups
+	f.muster = make(map[string]*musterGroup, len(found))
+	for _, s := range found {
+		s.Facts.Adopt(observed[s.Facts.Group])
+		f.muster[s.Facts.Group] = &musterGroup{s.Facts, s.Overview.Offsets}
+	}
+	return nil
+}
+
+// throughDaemons asks the daemons about the Kafka behind them, with their rights.
+type throughDaemons struct {
+	*groupapi.Client
+	dialer groupapi.Dialer
+	seeds  []string
+}
+
+// openDaemons returns nil if the cluster has no Kafka, or no daemon reaches it.
+func openDaemons(ctx context.Context, o Options, f *facts) (_ kafkaAsker, err error) {
+	if f.kafka.clusterID, err = registry.KafkaClusterID(ctx, o.Store, o.Root); err != nil || f.kafka.clusterID == "" {
+		f.kafka.absent = true
+		return nil, err
+	}
+	d := throughDaemons{dialer: o.Dialer}
+	if d.seeds, _, err = client.Seeds(ctx, o.Store, o.Root); err != nil {
+		return nil, err
+	}
+	if _, err = d.report(ctx); err == nil {
+		d.Client, err = groupapi.OpenWith(o.Dialer, d.seeds...)
+	}
+	if err != nil {
+		f.unknown = append(f.unknown, withoutKafka+": "+err.Error())
+		return nil, nil
+	}
+	return d, nil
+}
+
+func (d throughDaemons) report(ctx context.Context, topics ...string) (behind.Report, error) {
+	r, _, err := behind.AskAny(ctx, d.dialer, d.seeds, topics...)
+	if err == nil && r.Trouble != "" {
+		err = errors.New("no daemon reaches Kafka: " + r.Trouble)
+	}
+	return r, err
+}
+
+// listGroups adds none, because the survey of Muster has those that the daemons list.
+func (throughDaemons) listGroups(context.Context) ([]string, error) { return nil, nil }
+
+func (d throughDaemons) describeGroups(ctx context.Context, names []string) (map[string]*kafkaGroup, error) {
+	holds, err := d.Holds(ctx, names...)
+	found := make(map[string]*kafkaGroup, len(holds))
+	var problem error
+	for name, h := range holds {
+		g := &kafkaGroup{exists: h.Known, held: h.Held, hold: &h, described: h.Problem == ""}
+		for _, m := range h.Others {
+			g.addMember(m.Host)
+		}
+		if strings.Contains(h.Problem, kerr.GroupAuthorizationFailed.Message) {
+			g.denial = "Kafka denies the group to the daemons' user"
+		} else if h.Problem != "" {
+			problem = errors.New(h.Problem)
+		}
+		found[name] = g
+	}
+	return found, client.JoinErrors(problem, err)
+}
+
+func (d throughDaemons) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+	return d.Fetch(ctx, slices.Collect(maps.Keys(topics))...)
+}
+
+func (d throughDaemons) describeTopics(ctx context.Context, names []string) (map[string]kafkaTopic, error) {
+	found := map[string]kafkaTopic{}
+	for part := range slices.Chunk(names, batch) {
+		r, err := d.report(ctx, part...)
+		if err != nil {
+			return found, err
+		}
+		for _, name := range part {
+			t, served := r.Topics[name]
+			switch {
+			case !served && r.Pattern != "":
+				found[name] = kafkaTopic{denial: "the daemons' --kafka-topics leaves out topic " + name}
+			case t.Error == "" || t.Hidden() || t.Absent():
+				found[name] = kafkaTopic{partitions: int32(len(t.Partitions)), denial: t.Denial(name)}
+			}
+		}
+	}
+	return found, nil
+}

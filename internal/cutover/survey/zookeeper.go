@@ -1,0 +1,307 @@
+package survey
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// oldTree is what the old ZooKeeper has.
+type oldTree struct {
+	groups        map[string]*oldGroup
+	topics        map[string]bool
+	brokers       int
+	lacksTopicIDs bool
+}
+
+type oldGroup struct {
+	members      []oldMember
+	membersKnown bool
+	blocker      bool
+	// membersChanged is the zxid of the last arrival or departure of a member.
+	membersChanged int64
+
+	offsets   map[groupapi.Partition]int64
+	written   int64 // the zxid of the last write to an offset
+	writtenAt *time.Time
+	owned     []string // the topics that members have ever claimed
+	// unreadable has an error for each node that cannot be read or parsed.
+	unreadable []error
+}
+
+type oldMember struct {
+	host, client string
+	registration registry.ConsumerRecord
+	created      int64 // zxid
+	createdAt    time.Time
+}
+
+func (t *oldTree) hasBlocker() bool {
+	for _, g := range t.groups {
+		if g.blocker {
+			return true
+		}
+	}
+	return false
+}
+
+// readOldTree fails unless ZooKeeper belongs to the Kafka with that id, which may be unknown.
+func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error) {
+	if err := conn.CheckChroot(); err != nil {
+		return nil, err
+	}
+	if clusterID != "" {
+		own, err := conn.ClusterID()
+		if err != nil {
+			return nil, err
+		}
+		if own != "" && own != clusterID {
+			return nil, fmt.Errorf("it belongs to Kafka cluster %q, not to %q; use the brokers' zookeeper.connect, with its chroot", own, clusterID)
+		}
+	}
+	t := &oldTree{groups: map[string]*oldGroup{}, topics: map[string]bool{}}
+	if err := t.readCluster(conn); err != nil {
+		return nil, err
+	}
+	names, err := groupNames(conn, o.Groups)
+	if err != nil {
+		return nil, err
+	}
+	o.Progress.begin("reading the groups in ZooKeeper", len(names))
+	found := make([]*oldGroup, len(names))
+	err = oldzk.Each(len(names), func(i int) (err error) {
+		defer o.Progress.done.Add(1)
+		found[i], err = readOldGroup(conn, names[i])
+		return err
+	})
+	for i, g := range found {
+		if g != nil {
+			t.groups[names[i]] = g
+		}
+	}
+	return t, err
+}
+
+func (t *oldTree) readCluster(conn *oldzk.Conn) error {
+	brokers, err := children(conn, "/brokers/ids")
+	if err != nil {
+		return err
+	}
+	topics, err := children(conn, "/brokers/topics")
+	if err != nil {
+		return err
+	}
+	t.brokers = len(brokers)
+	for _, name := range topics {
+		t.topics[name] = true
+	}
+	// A controller of 2.8 gives every topic an id. The node may have gone, and only serves for advice.
+	if len(topics) > 0 && len(brokers) > 0 {
+		value, _, err := conn.Get("/brokers/topics/" + slices.Min(topics))
+		t.lacksTopicIDs = err == nil && !bytes.Contains(value, []byte(`"topic_id"`))
+	}
+	return nil
+}
+
+// children returns none for a node that does not exist.
+func children(conn *oldzk.Conn, path string) ([]string, error) {
+	names, err := conn.Children(path)
+	if errors.Is(err, zk.ErrNoNode) {
+		err = nil
+	}
+	return names, err
+}
+
+// groupNames does not list /consumers for named groups, because it may be too large to list.
+func groupNames(conn *oldzk.Conn, named []string) ([]string, error) {
+	if len(named) > 0 {
+		return slices.DeleteFunc(slices.Clone(named), func(name string) bool {
+			_, err := oldzk.GroupPath(name)
+			return err != nil
+		}), nil
+	}
+	names, err := children(conn, "/consumers")
+	if len(names) > MaxGroups {
+		return nil, fmt.Errorf("it has %d groups, and the limit is %d; name the groups", len(names), MaxGroups)
+	}
+	return names, err
+}
+
+// readOldGroup returns nil if there is no such group. A node that ZooKeeper denies is no error.
+func readOldGroup(conn *oldzk.Conn, name string) (*oldGroup, error) {
+	g, path := &oldGroup{}, "/consumers/"+name
+	dirs, err := conn.Children(path)
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil, nil
+	}
+	if err != nil {
+		return g, g.excuse(err)
+	}
+	// A consumer commits before it leaves. With the offsets read first, such a commit cannot seem
+	// to come after the last member.
+	if slices.Contains(dirs, "offsets") {
+		if err := g.excuse(g.readOffsets(conn, path)); err != nil {
+			return nil, err
+		}
+	}
+	if slices.Contains(dirs, "owners") {
+		g.owned, err = children(conn, path+"/owners")
+		if err := g.excuse(err); err != nil {
+			return nil, err
+		}
+	}
+	if slices.Contains(dirs, "ids") {
+		err = g.readMembers(conn, name, path+"/ids")
+	} else {
+		err = nil
+	}
+	g.membersKnown = err == nil
+	return g, g.excuse(err)
+}
+
+// excuse notes a denial, and returns any other error.
+func (g *oldGroup) excuse(err error) error {
+	if errors.Is(err, zk.ErrNoAuth) {
+		g.unreadable = append(g.unreadable, err)
+		return nil
+	}
+	return err
+}
+
+func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) error {
+	nodes, err := oldzk.ReadPartitionNodes(conn, path+"/offsets")
+	g.offsets = make(map[groupapi.Partition]int64, len(nodes))
+	for _, n := range nodes {
+		if n.Stat.Mzxid > g.written {
+			g.written, g.writtenAt = n.Stat.Mzxid, millis.Time(n.Stat.Mtime)
+		}
+		text := string(bytes.TrimSpace(n.Value))
+		if text == "" || text == "-1" { // nothing is committed
+			continue
+		}
+		number, nameErr := strconv.ParseUint(n.Name[strings.LastIndexByte(n.Name, '-')+1:], 10, 31)
+		offset, valueErr := registry.ParseOffset(registry.KV{Value: n.Value})
+		switch {
+		case nameErr != nil:
+			g.unreadable = append(g.unreadable, fmt.Errorf("%s: the name is not that of a partition", conn.Path(n.Path)))
+		case valueErr != nil:
+			g.unreadable = append(g.unreadable, fmt.Errorf("%s: %.40q is not an offset", conn.Path(n.Path), text))
+		default:
+			g.offsets[groupapi.Partition{Topic: n.Topic, Number: int32(number)}] = offset
+		}
+	}
+	return err
+}
+
+func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
+	ids, err := children(conn, dir)
+	if err != nil {
+		return err
+	}
+	if i := slices.Index(ids, cutover.BlockerID(group)); i >= 0 {
+		g.blocker, ids = true, slices.Delete(ids, i, i+1)
+	}
+	found := make([]*oldMember, len(ids))
+	err = oldzk.Each(len(ids), func(i int) error {
+		value, stat, err := conn.Get(dir + "/" + ids[i])
+		if err != nil {
+			return unlessGone(err)
+		}
+		m := &oldMember{created: stat.Czxid, createdAt: time.UnixMilli(stat.Ctime)}
+		m.host, _ = sides.Host(group, ids[i])
+		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: value})
+		found[i] = m
+		return nil
+	})
+	for _, m := range found {
+		if m != nil {
+			g.members = append(g.members, *m)
+		}
+	}
+	if err != nil || len(g.members) > 0 {
+		return err
+	}
+	_, stat, err := conn.Get(dir)
+	if err == nil {
+		g.membersChanged = stat.Pzxid
+	}
+	return unlessGone(err)
+}
+
+func unlessGone(err error) error {
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil
+	}
+	return err
+}
+
+// topics returns those that the group reads, sorted. Unless all members name theirs, these are all
+// that it has ever read. No filter is tried, because that would cost groups times topics.
+func (g *oldGroup) topics() []string {
+	topics, named := map[string]bool{}, len(g.members) > 0
+	for _, m := range g.members {
+		if m.registration.Pattern != registry.PatternStatic || len(m.registration.Subscription) == 0 {
+			named = false
+			continue
+		}
+		for topic := range m.registration.Subscription {
+			topics[topic] = true
+		}
+	}
+	if !named {
+		for p := range g.offsets {
+			topics[p.Topic] = true
+		}
+		for _, topic := range g.owned {
+			topics[topic] = true
+		}
+	}
+	maps.DeleteFunc(topics, func(topic string, _ bool) bool { return registry.ValidateTopicName(topic) != nil })
+	return slices.Sorted(maps.Keys(topics))
+}
+
+// silentAfter is twice the JVM consumer's interval between commits.
+const silentAfter = 2 * time.Minute
+
+// commitsElsewhere reports whether the members have run for long without a commit to ZooKeeper.
+func (g *oldGroup) commitsElsewhere(now time.Time) bool {
+	if len(g.members) == 0 {
+		return false
+	}
+	first := slices.MinFunc(g.members, func(a, b oldMember) int { return cmp.Compare(a.created, b.created) })
+	return g.written < first.created && now.Sub(first.createdAt) > silentAfter
+}
+
+// rereadOvertaken reads the offsets of the running groups again whose offsets in Kafka are larger.
+// A consumer that commits to both may have done so since ZooKeeper was read.
+func (f *facts) rereadOvertaken(conn *oldzk.Conn) error {
+	if conn == nil {
+		return nil
+	}
+	var names []string
+	for name, g := range f.old.groups {
+		if len(g.members) > 0 && len(g.unreadable) == 0 && recordsAhead(g.offsets, f.kafka.offsets[name]) > 0 {
+			names = append(names, name)
+		}
+	}
+	return oldzk.Each(len(names), func(i int) error {
+		g := f.old.groups[names[i]]
+		return g.excuse(g.readOffsets(conn, "/consumers/"+names[i]))
+	})
+}
