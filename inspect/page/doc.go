@@ -14,6 +14,7 @@
 //   - /?group=shop: one group: members, partitions, moves, who owned what, and the phase and next
 //     step of its migration.
 //   - /?view=cluster: daemons, topics, and the findings of the doctor with what to do.
+//   - /?view=cutover: what "muster cutover status" shows. Its link appears with --zookeeper-from.
 //
 // # Changing the page
 //

@@ -23,6 +23,7 @@ type frame struct {
 	Needy   int                   `json:"needy"`
 	Waiting int                   `json:"waiting"`
 	Omitted int                   `json:"omitted"`
+	Cutover bool                  `json:"cutover,omitempty"`
 	Causes  []causeRow            `json:"causes,omitempty"`
 	Unknown []text                `json:"unknown,omitempty"`
 	Lists   map[string]listChange `json:"lists,omitempty"`
@@ -52,7 +53,7 @@ type row struct {
 
 func newFrame(o *groups.Observation, broker int32, sent map[string]*sentList) *frame {
 	return &frame{Now: time.Now().UnixMilli(), At: millis(&o.At), Problem: errorText(o.Err), Broker: broker,
-		Groups: len(o.Groups) + o.Omitted, Omitted: o.Omitted, Lists: map[string]listChange{}, sent: sent}
+		Groups: len(o.Groups) + o.Omitted, Omitted: o.Omitted, Cutover: o.Cutover, Lists: map[string]listChange{}, sent: sent}
 }
 
 // list adds the difference between rows and the browser's copy.

@@ -37,6 +37,9 @@ func (s *site) rowsOf(query url.Values) int {
 	if query.Get("view") == "cluster" {
 		return len(orZero(s.inventory.latest.Load()).topics)
 	}
+	if query.Get("view") == "cutover" {
+		return len(orZero(s.estate.latest.Load()).rows)
+	}
 	list, group := s.Observer.Latest().Groups, query.Get("group")
 	if group == "" {
 		return len(list)

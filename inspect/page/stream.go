@@ -34,6 +34,7 @@ type site struct {
 	commands  advice.Commands
 	inventory *poll[inventory]
 	doctor    *poll[examination]
+	estate    *poll[estate]
 	rows      atomic.Int64 // that the streams have reserved
 }
 
@@ -41,6 +42,7 @@ func newSite(sources Sources) *site {
 	s := &site{Sources: sources, commands: advice.New(sources.Endpoints, sources.Root)}
 	s.inventory = newPoll(inventoryInterval, s.readInventory)
 	s.doctor = newPoll(doctorInterval, s.examine)
+	s.estate = newPoll(surveyInterval, s.surveyEstate)
 	return s
 }
 
@@ -132,6 +134,8 @@ func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) e
 	group := query.Get("group")
 	if query.Get("view") == "cluster" {
 		v, group = newClusterView(s, w), ""
+	} else if query.Get("view") == "cutover" {
+		v, group = newCutoverView(s, w), ""
 	} else if group != "" {
 		v = newGroupView(s, w, group)
 	}

@@ -2,7 +2,7 @@
 
 /**
  * @typedef {object} Address
- * @property {string} view "cluster", or empty
+ * @property {string} view "cluster", "cutover", or empty
  * @property {string} group still percent-encoded, because a name need not be UTF-8
  * @property {string} filter of the groups
  * @property {string} sort of the groups

@@ -60,7 +60,8 @@ export class List {
     arrange(this.#parent, Array.from(items.values(), (item) => item.node), used);
     if (this.#more) {
       show(this.#more, rows.length > this.#limit);
-      fill(this.#more, this.#expanded ? `Show only the first ${this.#limit}` : `Show all ${number(rows.length)} ${this.#parent.id}`);
+      const fewer = this.#limit > 0 ? `Show only the first ${this.#limit}` : 'Hide them';
+      fill(this.#more, this.#expanded ? fewer : `Show all ${number(rows.length)} ${this.#parent.id.replace('-', ' ')}`);
     }
   }
 

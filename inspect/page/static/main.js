@@ -4,6 +4,7 @@ import { current, followLinks, href } from './address.js';
 import { setClock } from './clock.js';
 import * as cluster from './cluster.js';
 import { listenForCopies } from './copy.js';
+import * as cutover from './cutover.js';
 import { byId, show } from './dom.js';
 import * as freshness from './freshness.js';
 import * as group from './group.js';
@@ -11,7 +12,7 @@ import * as overview from './overview.js';
 import { Store } from './store.js';
 import { follow } from './stream.js';
 
-const views = { overview, group, cluster };
+const views = { overview, group, cluster, cutover };
 
 /** @type {keyof views} */
 let view = 'overview';
@@ -26,15 +27,17 @@ let stream = new AbortController();
 
 function readAddress() {
   const address = current();
-  view = address.view === 'cluster' ? 'cluster' : address.group ? 'group' : 'overview';
+  view = address.view === 'cluster' || address.view === 'cutover' ? address.view : address.group ? 'group' : 'overview';
   overview.readAddress();
   group.readAddress();
   byId('to-groups').setAttribute('href', href({ view: '', group: '', order: '' }));
   byId('to-cluster').setAttribute('href', href({ view: 'cluster', group: '', order: '' }));
-  byId('to-groups').ariaCurrent = { overview: 'page', group: 'true', cluster: null }[view];
+  byId('to-cutover').setAttribute('href', href({ view: 'cutover', group: '', order: '' }));
+  byId('to-groups').ariaCurrent = { overview: 'page', group: 'true', cluster: null, cutover: null }[view];
   byId('to-cluster').ariaCurrent = view === 'cluster' ? 'page' : null;
+  byId('to-cutover').ariaCurrent = view === 'cutover' ? 'page' : null;
 
-  const wanted = { overview: '', group: `?group=${address.group}`, cluster: '?view=cluster' }[view];
+  const wanted = { overview: '', group: `?group=${address.group}`, cluster: '?view=cluster', cutover: '?view=cutover' }[view];
   if (wanted === query) return render();
   // A view keeps its elements while it is hidden, so that Back finds its place in them.
   if (view === 'group' && wanted !== groupQuery) {
@@ -71,13 +74,14 @@ function receive(next) {
 
 /** @param {import('./types.js').Frame} f */
 function verdict(f) {
-  return JSON.stringify([f.groups, f.needy, f.waiting, f.causes, f.unknown]);
+  return JSON.stringify([f.groups, f.needy, f.waiting, f.causes, f.unknown, f.cutover]);
 }
 
 function render() {
   if (!frame) return;
+  show(byId('to-cutover'), view === 'cutover' || frame.cutover === true);
   views[view].render(store, frame);
-  const subject = { overview: '', group: store.single('head')?.name, cluster: 'Cluster' }[view];
+  const subject = { overview: '', group: store.single('head')?.name, cluster: 'Cluster', cutover: 'Cut-over' }[view];
   freshness.setTitle([subject, overview.summary(frame), 'Muster'].filter(Boolean).join(' · '));
 }
 

@@ -13,13 +13,15 @@
  * @property {Cause[]} [causes] the troubles of the cluster, the gravest first
  * @property {string[]} [unknown] what cannot be observed
  * @property {number} omitted
+ * @property {boolean} [cutover] some daemon has --zookeeper-from
  * @property {Record<string, {rows: Record<string, object>, order?: string[]}>} [lists]
  */
 
 /**
  * The type of each list's rows.
  * @typedef {{groups: Group, head: Head, members: Member, partitions: Partition, moves: Move, picture: Picture, migration: Migration,
- *   doctor: Examination, findings: Finding, inventory: {problem: string, kafka?: string}, daemons: Daemon, topics: Topic}} Lists
+ *   doctor: Examination, findings: Finding, inventory: {problem: string, kafka?: string}, daemons: Daemon, topics: Topic,
+ *   estate: Estate, places: Placed}} Lists
  */
 
 /** @typedef {number | null} Amount null is unknown */
@@ -57,6 +59,15 @@
  * @typedef {{id: number, address: string, trouble: string, down?: boolean, noKafka?: string, leads: number, since: number, command: string}} Daemon
  * @typedef {{name: string, partitions: number, noLog: boolean, kafka?: boolean, daemons: number[], groups: number, lag: Amount,
  *   command: string}} Topic
+ */
+
+/**
+ * @typedef {'zookeeper' | 'split' | 'muster' | 'kafka'} Place
+ * @typedef {{at: number, problem: string, verdict: string, released: boolean, first: string[], unknown: string[],
+ *   totals: Record<Place, {groups: number, idle: number, blocked: number}>, omitted: number, command: string, takeIdle: string}} Estate
+ * @typedef {{id: string, name: string, at: Place, idle: boolean, sides: [Side, Side, Side], clients: string[], phase: string, lastCommit: number,
+ *   lag: Amount, blockedBy: {kind: string, what: string, do: string}[], next: string, command: string}} Placed
+ * @typedef {{members: Amount, hosts: string[], unregistered: boolean}} Side
  */
 
 export {};
