@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-io/muster/broker/api"
@@ -44,6 +45,10 @@ func (d *Daemon) assembleHolds() {
 	}
 	d.holds = holds.New(holds.Options{
 		Kafka: d.kafka, ClusterID: d.dir.ClusterID, Timeout: d.cfg.OffsetsCommitTimeout, Metrics: d.metrics, Logger: d.log,
+		BrokerID: d.cfg.ID,
+		Alive: func(id int32) bool {
+			return slices.ContainsFunc(d.state.Snapshot().Brokers, func(b api.Broker) bool { return b.ID == id })
+		},
 		Confirm: func(ctx context.Context, p int32) error { return d.coordinator.ConfirmLead(ctx, p) },
 	})
 }

@@ -31,6 +31,7 @@ func TestHolds(t *testing.T) {
 	r.run("every-version-commits-to-Kafka", holdsEveryVersion)
 	r.run("hand-over-and-back", holdsHandOver)
 	r.run("classic-members", holdsClassicMembers)
+	r.run("classic-client-waits", holdsClassicClientWaits)
 	r.run("members-stop-when-the-hold-is-lost", holdsLostUnderMembers)
 	r.run("owners-stop-when-the-hold-is-lost", holdsLostUnderOwners)
 	r.run("owners-stop-when-the-group-is-taken", holdsTakenUnderOwners)
@@ -76,8 +77,6 @@ func holdsHandOver(r *holdsRig) {
 	r.want("commit", r.commit(2, holdsMember{}, "t", 10), int16(0))
 	h := r.hold()
 	r.want("hold", fmt.Sprint(h.Known, h.Held, h.Holder, h.Wanted()), "true true 1 false")
-	_, err := r.joinKafka()
-	r.want("a classic client of Kafka", err, kerr.InconsistentGroupProtocol)
 
 	for _, want := range []bool{true, false} {
 		wasHeld, err := r.tool.Release(r.Context(), r.group)
@@ -129,6 +128,35 @@ func holdsClassicMembers(r *holdsRig) {
 	r.once(2, r.leaveRequest(m))
 	r.release()
 	r.want("held", r.hold().Held, false)
+}
+
+func holdsClassicClientWaits(r *holdsRig) {
+	here := r.joinHere()
+	r.want("commit", r.commit(2, here, "t", 5), int16(0))
+	earlier := r.joinRequest("")
+	earlier.InstanceID, earlier.Protocols[0].Name = new("muster-other"), "muster-other"
+	refused, err := earlier.RequestWith(r.Context(), r.direct)
+	r.must(err)
+	r.want("the holder of an earlier release", refused.ErrorCode, kerr.InconsistentGroupProtocol.Code)
+
+	m, err := r.joinKafka()
+	r.must(err)
+	assignment, err := consumerproto.ParseAssignment(r.syncKafka(m))
+	r.must(err)
+	r.want("topics of the client that waits", len(assignment.Topics), 0)
+	r.want("wanted", r.hold().Wanted(), true)
+	r.want("commit", r.commit(2, here, "t", 6), int16(0))
+
+	// The client sends no heartbeat, and so does not join the rebalance that another one begins.
+	second := r.joinRequest("")
+	second.InstanceID = new("second")
+	go second.RequestWith(r.Context(), upstreamtest.Client(r, r.kafka.ListenAddrs()))
+	wait.Until(r, "the second client", func() bool { return len(r.hold().Others) == 2 })
+	r.want("commit during the rebalance", r.commit(2, here, "t", 7), int16(0))
+
+	r.once(2, r.leaveRequest(here))
+	wait.Until(r, "the release", func() bool { return r.hold().Taken() })
+	r.want("where the clients start", r.inKafka("t").Offset, int64(7))
 }
 
 // evict ends the holder's session as Kafka does when the daemons are away for a minute, and lets a
@@ -433,7 +461,8 @@ func TestHoldsPassToTheNextCoordinator(t *testing.T) {
 	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
 
 	there.daemon.Stop()
-	wait.Until(r, "daemon 1 to hold the group, although its member is idle", func() bool { return r.hold().Holder == 1 })
+	wait.Until(r, "daemon 1 to hold the group, although its member is idle", func() bool { return r.holder().MemberID != former.MemberID })
+	r.want("holder", r.hold().Holder, int32(1))
 	r.want("leaves", leaves.Hits(), 0)
 	late := r.commitRequest(holdsMember{former.MemberID, 1}, "t", 1)
 	late.InstanceID = former.InstanceID
@@ -453,6 +482,23 @@ func TestHoldsOfAnotherClusterCountAsClientsOfKafka(t *testing.T) {
 	other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)
 	other.release()
 	r.want("still held", r.hold().Held, true)
+}
+
+// The other cluster has looked while the group was empty, so only its join shows that it is second.
+func TestHoldsOfTwoClustersAtOnce(t *testing.T) {
+	t.Parallel()
+	r := startHoldsRig(t)
+	other := (&holdsRig{kafka: r.kafka, daemon: upstreamtest.Start(t, upstreamtest.Config(t, r.kafka))}).with(t, r.group)
+	r.want("commit", r.commit(2, holdsMember{}, "t", 5), int16(0))
+	other.hold()
+	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
+	r.kafka.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		return &kmsg.DescribeGroupsResponse{Version: req.GetVersion(), Groups: []kmsg.DescribeGroupsResponseGroup{{Group: r.group, State: "Empty"}}}, nil, true
+	})
+	other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)
+	r.want("leaves", leaves.Hits(), 1)
+	r.want("in Kafka", r.inKafka("t").Offset, int64(5))
+	r.want("commit", r.commit(2, holdsMember{}, "t", 7), int16(0))
 }
 
 // Kafka 2.8 knows neither ConsumerGroupDescribe nor an OffsetFetch for several groups.

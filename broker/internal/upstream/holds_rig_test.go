@@ -192,11 +192,20 @@ func (r *holdsRig) joinKafka() (holdsMember, error) {
 		resp, err = r.joinRequest(resp.MemberID).RequestWith(r.Context(), r.direct)
 	}
 	r.must(err)
+	m := holdsMember{resp.MemberID, resp.Generation}
 	if resp.ErrorCode == 0 {
-		_, err := (&kmsg.SyncGroupRequest{Group: r.group, MemberID: resp.MemberID, Generation: resp.Generation, ProtocolType: resp.ProtocolType, Protocol: resp.Protocol}).RequestWith(r.Context(), r.direct)
-		r.must(err)
+		r.syncKafka(m)
 	}
-	return holdsMember{resp.MemberID, resp.Generation}, kerr.ErrorForCode(resp.ErrorCode)
+	return m, kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// syncKafka returns the assignment of a member at Kafka.
+func (r *holdsRig) syncKafka(m holdsMember) []byte {
+	r.Helper()
+	req := &kmsg.SyncGroupRequest{Group: r.group, MemberID: m.id, Generation: m.generation, ProtocolType: new("consumer"), Protocol: new("range")}
+	resp, err := req.RequestWith(r.Context(), r.direct)
+	r.must(err)
+	return resp.MemberAssignment
 }
 
 func (r *holdsRig) commitAtKafka(m holdsMember, offset int64) {

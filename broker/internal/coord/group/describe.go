@@ -14,6 +14,7 @@ type Summary struct {
 	Name         string
 	State        State
 	ProtocolType string
+	Protocol     string // of a classic group; empty until its members have chosen one
 	Generation   int32
 	Members      int
 	Joining      bool           // a client waits for the claim, or has a pending id
@@ -34,6 +35,7 @@ func (g *group) summary() Summary {
 		s.Members = len(g.share.members)
 	}
 	s.Kind, s.Since, s.Mixed = g.kind(), fromMillis(g.since), g.mixed != nil
+	s.Protocol = g.protocol
 	return s
 }
 

@@ -22,8 +22,10 @@ import (
 )
 
 const (
-	// surveyInterval is the time between two searches for members. A release waits for the next.
+	// surveyInterval is the time between two searches for members.
 	surveyInterval = 500 * time.Millisecond
+	// wantedInterval is the time between two checks of a group for which a client of Kafka waits.
+	wantedInterval = 50 * time.Millisecond
 	// namedMembers is how many members the refusal of a release names.
 	namedMembers = 10
 )
@@ -32,7 +34,7 @@ const (
 // be read it tells nothing, and every hold stays.
 func (b upstreamBackend) run(ctx context.Context) {
 	stopped := map[string]bool{}
-	for pause.Sleep(ctx, surveyInterval) {
+	for b.awaitSurvey(ctx) {
 		s, err := b.survey(ctx)
 		if err != nil {
 			continue
@@ -43,6 +45,30 @@ func (b upstreamBackend) run(ctx context.Context) {
 			stopped[name] = before[name] || b.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
 		}
 	}
+}
+
+// awaitSurvey returns when a survey is due, or early when a group that a client of Kafka waits for has
+// lost its last member. Nobody reads that group until the survey. It returns false when ctx has ended.
+func (b upstreamBackend) awaitSurvey(ctx context.Context) bool {
+	for due := time.Now().Add(surveyInterval); pause.Sleep(ctx, wantedInterval); {
+		if !time.Now().Before(due) || slices.ContainsFunc(b.holds.Wanted(), func(name string) bool { return b.seemsEmpty(ctx, name) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// seemsEmpty looks for the members of a group without asking etcd.
+func (b upstreamBackend) seemsEmpty(ctx context.Context, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, surveyInterval)
+	defer cancel()
+	keys, err := b.opts.Roster.Keys(ctx, false)
+	if err != nil || len(keys.WithPrefix(b.opts.Root.Group(name).IDs())) > 0 {
+		return false
+	}
+	var g group.Summary
+	err = b.readGroups(ctx, []string{name}, func(t *shard, _ int) { g, _ = t.groups.Summary(name) })[0]
+	return err == nil && g.Members == 0
 }
 
 // stopOwners ends the sessions of the registry's members that own partitions of a group which clients
@@ -83,12 +109,12 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 		return s, err
 	}
 	led := b.host.Led()
-	calls, consumers := make([]*coordinator.Call, len(led)), make([][]string, len(led))
+	calls, consumers := make([]*coordinator.Call, len(led)), make([][]group.Summary, len(led))
 	for i, p := range led {
 		calls[i] = b.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			for g := range t.groups.All() {
 				if g.Members > 0 && g.ProtocolType == group.ConsumerType {
-					consumers[i] = append(consumers[i], g.Name)
+					consumers[i] = append(consumers[i], g)
 				}
 			}
 			return coordinator.Result{Once: true}
@@ -99,8 +125,8 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 			continue
 		}
 		s.Shards[p] = true
-		for _, name := range consumers[i] {
-			s.Groups[name] = holds.Members{Shard: p, InKafka: true}
+		for _, g := range consumers[i] {
+			s.Groups[g.Name] = holds.Members{Shard: p, InKafka: true, Assignor: g.Protocol}
 		}
 	}
 	snap := b.opts.Cluster.Snapshot()

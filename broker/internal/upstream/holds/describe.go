@@ -44,6 +44,10 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 		if g != nil {
 			list[i].Waiting = slices.Sorted(maps.Keys(g.waiting))
 		}
+		// Kafka keeps the client id of the instance's first daemon. The coordinator answers for one that has ended.
+		if v.own != "" && (g != nil && g.member == v.own || !h.opts.Alive(v.holder)) {
+			list[i].Holder = h.opts.BrokerID
+		}
 		if errs[i] != nil {
 			list[i].Problem = "describe the upstream group: " + errs[i].Error()
 			code, refused := errors.AsType[*kerr.Error](errs[i])
@@ -107,7 +111,7 @@ func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[str
 				failed[g.Group] = err
 				continue
 			}
-			v := &view{known: g.ErrorCode == 0 && g.State != stateDead}
+			v := &view{known: g.ErrorCode == 0 && g.State != stateDead, assignor: g.Protocol}
 			found[g.Group] = v
 			for _, m := range g.Members {
 				if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {

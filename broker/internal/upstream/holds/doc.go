@@ -2,11 +2,12 @@
 //
 // While a group's consumers read through the daemons, its coordinator holds the group in Kafka: it
 // is a static member that owns all partitions of the group's topics, and commits as that member.
-// Clients of Kafka itself are refused, or wait without partitions. All daemons of a cluster use one
+// Clients of Kafka itself wait without partitions. All daemons of a cluster use one
 // instance id, so a daemon that takes over fences the former holder.
 //
 //	request.go   what the coordinator asks
 //	machine.go   the state of one group, and its next action
+//	classic.go   how clients of the classic protocol wait
 //	batch.go     how commits are decided and merged
 //	results.go   how the result of an action changes that state
 //	holds.go     the driver
@@ -26,9 +27,11 @@
 // group.max.session.timeout.ms allow. Without DescribeConfigs on the cluster it finds one by trial.
 // The 45 s below change in proportion.
 //
-//   - A client of the classic protocol joins at Kafka. It fails with INCONSISTENT_GROUP_PROTOCOL.
-//   - A client with group.protocol=consumer joins at Kafka. It waits without partitions until the
-//     release.
+//   - A client joins at Kafka. It waits without partitions until the release. With the classic
+//     protocol it needs the assignor range, roundrobin, sticky or cooperative-sticky, or the one of
+//     the members here. Others, and Kafka Streams, fail with INCONSISTENT_GROUP_PROTOCOL.
+//   - Another cluster of Muster joins at the same time. Kafka makes the first one the leader, and the
+//     other leaves. A holder of an earlier release shares no assignor, so Kafka refuses the second.
 //   - A member starts at Muster while Kafka's clients have the group. It waits for its offsets
 //     until they have left.
 //   - Another daemon becomes the coordinator. It takes the holder's place, and Kafka refuses the
@@ -48,10 +51,17 @@
 //   - A daemon cannot stop a running consumer that is no member of its group, such as one that
 //     assigns its own partitions. Once Kafka's clients have left, its next commit can move their
 //     offsets back. The group with the empty name is never held.
-//   - While a client of Kafka waits, it gets the partitions and topics that are added. Old
-//     consumers that need those wait until one side stops.
-//   - For up to 3 s after the last waiting client has left, a new one can get partitions and read
-//     beside the old consumers.
+//   - While a client with group.protocol=consumer waits, it gets the partitions and topics that are
+//     added. Old consumers that need those wait until one side stops.
+//   - For up to 3 s after the last such client has left, a new one can get partitions and read
+//     beside the old consumers. If classic clients wait too, Kafka may make one of them the leader.
+//     They then have the group, and the old consumers are stopped.
+//   - A classic client that was killed keeps a rebalance open until its session ends. Commits go on,
+//     but further partitions and a take-over by another daemon wait that long.
+//   - For up to 3 s after Kafka has moved the group's coordinator, it refuses classic clients that lack
+//     the group's chosen assignor, which is range while nobody waits.
+//   - If the holder's daemon dies and the last member leaves before another daemon has taken over,
+//     clients of Kafka wait until the holder's session ends.
 //   - A former coordinator that stands still just before it joins can displace the holder. A client
 //     that waits then gets the group, and reads beside the old consumers for a few seconds, until
 //     they are stopped.

@@ -32,7 +32,10 @@ const (
 
 // Options configure Holds. All fields are required.
 type Options struct {
-	Kafka *upstream.Cluster
+	Kafka    *upstream.Cluster
+	BrokerID int32
+	// Alive reports whether a daemon is registered. It must not block.
+	Alive func(broker int32) bool
 	// ClusterID returns the id of Muster's cluster, not of Kafka's.
 	ClusterID func() string
 	// Confirm returns nil if this daemon has coordinated a shard at some time after the call began.
@@ -48,6 +51,7 @@ type Holds struct {
 	asker   *upstream.Client // for the requests that may be repeated
 	senders [senders]*upstream.Client
 	joins   chan struct{} // has a token for each join under way
+	rejoins chan struct{} // likewise; they may wait long, and must not delay the joins
 	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
 
 	ctx     context.Context // of the actions
@@ -76,7 +80,7 @@ type status struct {
 
 // New returns Holds without a group. The caller must Run it.
 func New(o Options) *Holds {
-	h := &Holds{opts: o, groups: map[string]*group{}, joins: make(chan struct{}, maxJoins)}
+	h := &Holds{opts: o, groups: map[string]*group{}, joins: make(chan struct{}, maxJoins), rejoins: make(chan struct{}, maxJoins)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.asker = o.Kafka.NewClient()
 	for i := range h.senders {
@@ -93,7 +97,7 @@ func (h *Holds) sender(name string) *upstream.Client {
 	return h.senders[crc32.ChecksumIEEE([]byte(name))%senders]
 }
 
-// instance returns the group.instance.id of all daemons, which is also their protocol.
+// instance returns the group.instance.id of all daemons.
 func (h *Holds) instance() string { return private.HolderPrefix + h.opts.ClusterID() }
 
 func (h *Holds) count(is func(*group) bool) (n int) {
@@ -192,9 +196,13 @@ func (h *Holds) advance(g *group, now time.Time) {
 	if h.ctx.Err() != nil {
 		return
 	}
-	if a := g.next(now); a.step != wait {
+	for a := g.next(now); a.step != wait; a = g.next(now) {
+		target := g
+		if a.step == rejoin { // the other actions change the driver's fields meanwhile
+			target = &group{name: g.name, shard: g.shard, coordinator: -1}
+		}
 		h.actions.Go(func() {
-			res := h.perform(g, a)
+			res := h.perform(target, a)
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			now := time.Now()
@@ -246,6 +254,8 @@ type Members struct {
 	// InKafka means that they keep their offsets in Kafka. For other members, the holder only keeps
 	// a hold that exists.
 	InKafka bool
+	// Assignor is the one that they have chosen, in a classic group.
+	Assignor string
 }
 
 // Surveyed holds the groups that have members, and releases those that have had none for long enough.
@@ -261,6 +271,7 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		switch members, found := s.Groups[name]; {
 		case !s.Shards[g.shard] || s.Began.Before(g.abandoned):
 		case members.InKafka:
+			g.offer(members.Assignor)
 			g.survey(kafkaMembers, s.Began, now)
 		case found:
 			g.survey(someMembers, s.Began, now)
@@ -277,6 +288,19 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		}
 	}
 	return lost
+}
+
+// Wanted returns the groups that a survey would release if it found no members.
+func (h *Holds) Wanted() (names []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	for name, g := range h.groups {
+		if g.held && !g.orphan && len(g.others) > 0 && !now.Before(g.keepUntil) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // Abandon fails the requests of a shard that this daemon no longer coordinates.

@@ -18,7 +18,7 @@ const (
 	// leaves, Kafka cuts the holder's assignment down to its share, and a client that comes before
 	// the holder has joined again gets the rest. So the holder must notice soon.
 	heartbeatInterval = 3 * time.Second
-	// wantedInterval replaces it while a client waits.
+	// wantedInterval replaces it while a client waits, or would get the group at once.
 	wantedInterval = 250 * time.Millisecond
 	// takenInterval is the time between two looks at a group that clients of Kafka have.
 	takenInterval = 500 * time.Millisecond
@@ -40,9 +40,18 @@ func (s topicSizes) covers(r *Request) bool {
 	return !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return o.Number >= s[o.Topic] })
 }
 
+func (s topicSizes) includes(other topicSizes) bool {
+	for topic, n := range other {
+		if s[topic] < n {
+			return false
+		}
+	}
+	return true
+}
+
 // A machine holds one group in Kafka. It does no I/O and reads no clock. Its driver calls next
 // after every other method and as time passes, and reports the result of each action to finish.
-// There is one action at a time, which keeps commits in order.
+// There is one action at a time, which keeps commits in order. Only a rejoin runs beside the others.
 type machine struct {
 	partitions func(topic string) int32 // as Kafka's metadata has them
 	timeout    time.Duration            // of a request
@@ -68,12 +77,18 @@ type machine struct {
 	rebalance  bool      // Kafka waits for a join
 	stale      bool      // the generation is out of date, or must be replaced
 	newcomer   bool      // the group was last seen without this cluster's instance
+	leader     bool      // the last join has made the member the leader of a classic group
+	outvoted   bool      // it has shown that clients of Kafka have the group
+
+	assignors []string // that joins offer besides the standard ones
+	rejoin    *rejoining
 
 	// What the last look has shown.
-	seen   *view // only until the next action
-	others []client.KafkaMember
-	taken  bool // clients of Kafka have the group, or may have it after the hold has lapsed
-	denied bool // a consumer has asked for partitions that a waiting client has got
+	seen    *view // only until the next action
+	others  []client.KafkaMember
+	classic bool // the group has the classic protocol
+	taken   bool // clients of Kafka have the group, or may have it after the hold has lapsed
+	denied  bool // a consumer has asked for partitions that a waiting client has got
 
 	// The clients here.
 	present   bool      // the group has members
@@ -147,6 +162,11 @@ func (m *machine) survey(found presence, asOf, now time.Time) {
 	}
 }
 
+// yielding reports whether the hold would end for a client of Kafka at the next survey.
+func (m *machine) yielding(now time.Time) bool {
+	return m.held && !m.orphan && !m.present && !now.Before(m.keepUntil)
+}
+
 // abandon tells that this daemon no longer coordinates the group. It does not leave, which would let
 // clients of Kafka in. It sends heartbeats until the next coordinator has taken its place.
 func (m *machine) abandon() {
@@ -176,6 +196,7 @@ func (m *machine) next(now time.Time) action {
 	if m.busy {
 		return action{}
 	}
+	m.applyRejoin(now)
 	if m.member != "" && now.Sub(m.confirmed) >= m.lapseAfter() {
 		m.lose()
 		m.seen, m.taken, m.lookUntil = nil, true, now.Add(sessionTimeout)
@@ -193,6 +214,8 @@ func (m *machine) next(now time.Time) action {
 		if m.held && now.Sub(m.beat) >= m.beatInterval() {
 			a.step = heartbeat
 		}
+	case m.outvoted:
+		a = m.leave(now)
 	case seen != nil && m.member == "":
 		a = m.enter(seen, now)
 	case seen != nil:
@@ -215,7 +238,7 @@ func (m *machine) next(now time.Time) action {
 	a.confirm = !m.held && (a.step == look || a.step == read)
 	a.limit = m.limitOf(a.step, now)
 	m.joining = a.step == join
-	m.seen, m.busy, m.began = nil, a.step != wait, now
+	m.seen, m.busy, m.began = nil, a.step != wait && a.step != rejoin, now
 	return a
 }
 
@@ -227,6 +250,9 @@ func (m *machine) lapseAfter() time.Duration { return m.session * 3 / 4 }
 // limitOf returns how long an action may take. That of a member ends before its session can, because
 // a hold lapses only between two actions.
 func (m *machine) limitOf(s step, now time.Time) time.Duration {
+	if s == rejoin { // heartbeats go on beside it
+		return joinTimeout
+	}
 	limit := actionTimeout
 	if s == join {
 		limit = joinTimeout
@@ -298,19 +324,32 @@ func (m *machine) stay(v *view, now time.Time) action {
 		m.covered[topic] = min(m.covered[topic], first)
 	}
 	maps.DeleteFunc(m.covered, func(_ string, n int32) bool { return n == 0 })
-	switch alone := len(v.others) == 0; {
-	case !alone && m.newcomer, len(v.lowest) > 0 && len(m.covered) == 0: // the others were faster
+	alone := len(v.others) == 0
+	if m.classic && !alone && !m.leader {
+		m.stale = true // the group has turned classic, and only a join tells who leads it
+	}
+	outdated := m.rebalance || !maps.Equal(m.wanted, m.covered)
+	switch {
+	case !alone && m.newcomer && !m.leader, len(v.lowest) > 0 && len(m.covered) == 0: // the others were faster
 		return m.leave(now)
-	case m.stale, alone && (m.rebalance || !maps.Equal(m.wanted, m.covered)):
+	case m.rejoin != nil:
+	case m.stale:
+		return m.join(v, now)
+	case !alone && m.yielding(now) && len(m.queue) == 0: // its leave completes the rebalance, and saves the client a second one
+	case outdated && m.mayGrow():
 		return m.join(v, now)
 	}
 	return m.serve(now)
 }
 
-// join enters the group, takes the place of a former holder, or renews the membership. While a
-// client waits, it asks for no more than the hold has.
+// mayGrow reports whether a join can get more partitions. In the newer protocol, Kafka gives them to a
+// client that waits. In the classic one, the leader decides.
+func (m *machine) mayGrow() bool { return len(m.others) == 0 || m.classic }
+
+// join enters the group, takes the place of a former holder, or renews the membership.
 func (m *machine) join(v *view, now time.Time) action {
 	if m.member == "" {
+		m.offer(v.assignor)
 		m.covered = topicSizes{}
 		for _, topic := range v.topics {
 			m.want(topic, 0)
@@ -324,10 +363,15 @@ func (m *machine) join(v *view, now time.Time) action {
 		m.wantAll(r)
 	}
 	m.lookUntil = now.Add(2 * sessionTimeout) // the response may get lost
-	if len(v.others) > 0 {
-		return action{step: join, topics: maps.Clone(m.covered)}
+	a := action{step: join, topics: maps.Clone(m.wanted), assignors: slices.Concat(standardAssignors(), m.assignors)}
+	if !m.mayGrow() {
+		a.topics = maps.Clone(m.covered)
 	}
-	return action{step: join, topics: maps.Clone(m.wanted)}
+	if m.held && m.classic && a.topics.includes(m.covered) {
+		a.step = rejoin
+		m.rejoin = &rejoining{}
+	}
+	return a
 }
 
 // want adds all partitions of a topic to the hold, and at least the given number.
@@ -366,6 +410,7 @@ func (m *machine) mayRelease(r *Request) bool {
 func (m *machine) lose() {
 	m.member, m.held, m.covered, m.offsets, m.others = "", false, nil, nil, nil
 	m.check, m.claimed, m.rebalance, m.stale, m.keepUntil = false, false, false, false, time.Time{}
+	m.leader, m.outvoted, m.rejoin = false, false, nil
 	clear(m.wanted)
 	m.queue = slices.DeleteFunc(m.queue, func(r *Request) bool {
 		if r.unsure {
@@ -380,11 +425,15 @@ func (m *machine) serve(now time.Time) action {
 	switch {
 	case now.Sub(m.beat) >= m.beatInterval():
 		return action{step: heartbeat}
-	case m.check || m.stale || m.claimed:
+	case m.check || m.claimed:
 		return action{step: look}
-	case m.offsets == nil:
+	case m.offsets == nil && !m.stale:
 		return action{step: read}
 	}
+	return m.serveQueue(now)
+}
+
+func (m *machine) serveQueue(now time.Time) action {
 	for len(m.queue) > 0 {
 		switch r := m.queue[0]; {
 		case r.endsHold():
@@ -392,6 +441,8 @@ func (m *machine) serve(now time.Time) action {
 				return m.leave(now)
 			}
 			m.pop().end(errUsed)
+		case m.stale:
+			return m.lookToJoin(now)
 		case r.Kind == DeleteOffsets:
 			if !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return m.covered[o.Topic] > 0 }) {
 				return m.delete()
@@ -400,7 +451,7 @@ func (m *machine) serve(now time.Time) action {
 				for _, o := range r.Offsets {
 					delete(m.wanted, o.Topic)
 				}
-				return action{step: look}
+				return m.lookToJoin(now)
 			}
 			for i := range r.Offsets {
 				r.Offsets[i].Err = kerr.GroupSubscribedToTopic
@@ -408,15 +459,31 @@ func (m *machine) serve(now time.Time) action {
 			m.pop().end(nil)
 		case !r.needsHold() || m.covered.covers(r):
 			return m.batch(now)
-		case len(m.others) == 0:
+		case m.mayGrow():
 			m.wantAll(r)
-			return action{step: look}
+			return m.lookToJoin(now)
 		default: // the client that waits has these partitions, or is about to get them
 			m.denied = true
 			m.pop().end(ErrTaken)
 		}
 	}
-	if len(m.others) > 0 && now.Sub(m.beat) >= wantedInterval {
+	if m.stale {
+		return m.lookToJoin(now)
+	}
+	return m.watch(now)
+}
+
+// lookToJoin returns the look that precedes a join, unless a rejoin is under way.
+func (m *machine) lookToJoin(now time.Time) action {
+	if m.rejoin != nil {
+		return m.watch(now)
+	}
+	return action{step: look}
+}
+
+// watch sends heartbeats more often while a change of sides is near.
+func (m *machine) watch(now time.Time) action {
+	if (len(m.others) > 0 || m.yielding(now)) && now.Sub(m.beat) >= wantedInterval {
 		return action{step: heartbeat}
 	}
 	return action{}
@@ -444,7 +511,8 @@ func (m *machine) trouble(now time.Time) error {
 	return nil
 }
 
-var errSlowJoin = errors.New("the holder's join is still waiting in Kafka, as with a long group.initial.rebalance.delay.ms")
+var errSlowJoin = errors.New("the holder's join is still waiting in Kafka, as with a long group.initial.rebalance.delay.ms, " +
+	"or a client there that has stopped without leaving")
 
 var errDenied = errors.New("an upstream client that waits for the group has got a topic or partitions that were added since; " +
 	"consumers here that need them cannot start until one side stops")

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -37,7 +38,7 @@ func (h *Holds) perform(g *group, a action) (res result) {
 	case look:
 		views, errs := h.look(ctx, []string{g.name})
 		attempt, res.view, res.err = "describe", views[0], errs[0]
-	case join:
+	case join, rejoin:
 		attempt, res = "join", h.join(ctx, g, a)
 	case read:
 		attempt = "fetch the offsets of"
@@ -123,9 +124,13 @@ func sizesOf(list []consumerproto.AssignedTopic) topicSizes {
 }
 
 func (h *Holds) join(ctx context.Context, g *group, a action) result {
+	tokens := h.joins
+	if a.step == rejoin {
+		tokens = h.rejoins
+	}
 	select {
-	case h.joins <- struct{}{}:
-		defer func() { <-h.joins }()
+	case tokens <- struct{}{}:
+		defer func() { <-tokens }()
 	case <-ctx.Done():
 		return result{err: context.Cause(ctx)}
 	}
@@ -140,29 +145,56 @@ func (h *Holds) join(ctx context.Context, g *group, a action) result {
 	joining := &kmsg.JoinGroupRequest{
 		Group: g.name, MemberID: a.member, InstanceID: &instance,
 		RebalanceTimeoutMillis: rebalanceTimeoutMillis,
-		ProtocolType:           protocolType, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription.AppendTo(nil)}},
+		ProtocolType:           protocolType,
+	}
+	metadata := subscription.AppendTo(nil)
+	for _, name := range slices.Concat(a.assignors, []string{instance}) { // holders of earlier releases offer only the last
+		joining.Protocols = append(joining.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: metadata})
 	}
 	joined, err := h.sendJoin(ctx, c, g, joining)
 	if err != nil {
 		return result{err: err}
 	}
-	res := result{member: joined.MemberID, generation: joined.Generation, leader: joined.LeaderID == joined.MemberID}
+	res := result{member: joined.MemberID, generation: joined.Generation}
 	res.session = time.Duration(joining.SessionTimeoutMillis) * time.Millisecond
+	// Before 3.2, Kafka names the member that this one has replaced. A group of the newer protocol has no leader.
+	res.leader = joined.LeaderID == joined.MemberID || strings.HasPrefix(joined.LeaderID, instance+"-")
+	res.outvoted = joined.LeaderID != "" && !res.leader || a.step == join && othersOwnPartitions(joined)
+	if res.outvoted {
+		return res
+	}
 	req := &kmsg.SyncGroupRequest{Group: g.name, MemberID: res.member, Generation: res.generation, InstanceID: &instance,
-		ProtocolType: new(protocolType), Protocol: &instance}
-	if res.leader {
-		req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: res.member, MemberAssignment: consumerproto.EncodeAssignment(0, partitionsOf(a.topics))}}
+		ProtocolType: new(protocolType), Protocol: joined.Protocol}
+	for _, m := range joined.Members {
+		var topics []consumerproto.AssignedTopic
+		if m.MemberID == res.member {
+			topics = partitionsOf(a.topics)
+		}
+		// Kafka would give a member that is left out no bytes, on which Java's consumer fails.
+		req.GroupAssignment = append(req.GroupAssignment,
+			kmsg.SyncGroupRequestGroupAssignment{MemberID: m.MemberID, MemberAssignment: consumerproto.EncodeAssignment(0, topics)})
 	}
 	synced, err := send[*kmsg.SyncGroupResponse](ctx, h, c, g, req)
 	if err == nil {
 		err = kerr.ErrorForCode(synced.ErrorCode)
 	}
 	if err != nil {
-		return result{err: err}
+		res.err = err
+		return res
 	}
 	assignment, _ := consumerproto.ParseAssignment(synced.MemberAssignment) // an empty one has no bytes
 	res.assignment = sizesOf(assignment.Topics)
 	return res
+}
+
+// othersOwnPartitions reports whether a cooperative client still reads. The holder then leads only
+// because the client's leader has left during the join.
+func othersOwnPartitions(joined *kmsg.JoinGroupResponse) bool {
+	return slices.ContainsFunc(joined.Members, func(m kmsg.JoinGroupResponseMember) bool {
+		subscription, _ := consumerproto.ParseSubscription(m.ProtocolMetadata) // some clients omit the last fields
+		return m.MemberID != joined.MemberID && slices.ContainsFunc(subscription.OwnedPartitions,
+			func(t kmsg.ConsumerMemberMetadataOwnedPartition) bool { return len(t.Partitions) > 0 })
+	})
 }
 
 func (h *Holds) heartbeat(ctx context.Context, g *group, a action) error {

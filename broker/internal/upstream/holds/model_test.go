@@ -1,6 +1,7 @@
 package holds
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,9 +16,10 @@ import (
 type stranger int
 
 const (
-	noStranger stranger = iota
-	classicStranger
+	noStranger      stranger = iota
+	classicStranger          // or the holder of another cluster
 	newerStranger
+	earlierHolder // of another cluster and an earlier release, which shares no assignor
 )
 
 // modelGroup is a group as Kafka 4.4 keeps it, with the daemons' instance and at most one other client.
@@ -34,23 +36,47 @@ type modelGroup struct {
 	session     time.Duration // the only one that it allows
 	joins       int
 
+	awaiting      bool // the instance has joined the classic rebalance
+	syncing       bool // all have, and Kafka waits for the leader's assignment
+	offered       []string
+	strangerLeads bool
+	silentUntil   time.Time // the classic stranger joins no rebalance before
+
 	stranger stranger
 	reads    map[string]int32 // the stranger's first partition of each topic; it has all later ones
 }
 
 // advance ends a session that is over, and gives the stranger the partitions that are free.
 func (k *modelGroup) advance(now time.Time) {
+	if k.awaiting {
+		k.expires = now.Add(k.session)
+	}
 	if k.member != "" && !now.Before(k.expires) {
 		k.remove()
 	}
+	if k.awaiting && !now.Before(k.silentUntil) {
+		k.generation++
+		k.rebalancing, k.awaiting, k.syncing = false, false, true
+	}
 	for topic, n := range k.sizes {
-		if first, has := k.reads[topic]; k.stranger != noStranger && k.owned[topic] < n && (!has || k.owned[topic] < first) {
+		first, has := k.reads[topic]
+		switch {
+		case k.strangerLeads:
+			k.reads[topic] = 0
+		case k.stranger == newerStranger && k.owned[topic] < n && (!has || k.owned[topic] < first):
 			k.reads[topic] = k.owned[topic]
 		}
 	}
 }
 
-func (k *modelGroup) remove() { k.member, k.owned, k.subscribed, k.rebalancing = "", nil, nil, false }
+func (k *modelGroup) remove() {
+	k.member, k.owned, k.subscribed = "", nil, nil
+	k.rebalancing, k.awaiting, k.syncing = false, false, false
+	k.strangerLeads = k.stranger == classicStranger
+}
+
+// beginRebalance is what any change among the classic members does.
+func (k *modelGroup) beginRebalance() { k.rebalancing, k.syncing = k.member != "", false }
 
 // exclusive reports whether only the instance can read a partition.
 func (k *modelGroup) exclusive(p Partition) bool {
@@ -59,9 +85,12 @@ func (k *modelGroup) exclusive(p Partition) bool {
 }
 
 func (k *modelGroup) strangerJoins(s stranger) {
-	if k.stranger == noStranger && (s == newerStranger || k.member == "") {
-		k.stranger, k.reads, k.rebalancing = s, map[string]int32{}, k.member != ""
+	if k.stranger != noStranger || s == earlierHolder && k.member != "" || s == newerStranger && (k.awaiting || k.syncing) {
+		return
 	}
+	k.stranger, k.reads = s, map[string]int32{}
+	k.strangerLeads = s != newerStranger && k.member == ""
+	k.beginRebalance()
 }
 
 // strangerLeaves makes the group classic again. The instance keeps only its share of the last target.
@@ -72,18 +101,27 @@ func (k *modelGroup) strangerLeaves() {
 			k.owned[topic] = (n + 1) / 2
 		}
 	}
+	if k.stranger == classicStranger {
+		k.beginRebalance()
+	}
 	k.stranger, k.reads = noStranger, nil
+	k.strangerLeads, k.silentUntil = false, time.Time{}
 }
 
 // perform answers an action.
 func (k *modelGroup) perform(a action, now time.Time) (res result) {
 	switch a.step {
 	case look:
-		res.view = view{own: k.member, topics: k.subscribed, lowest: maps.Clone(k.reads)}
+		res.view = view{own: k.member, topics: k.subscribed}
+		if k.stranger == newerStranger {
+			res.view.lowest = maps.Clone(k.reads)
+		} else if k.rebalancing || k.syncing {
+			res.view.topics = nil
+		}
 		if k.stranger != noStranger {
 			res.view.others = []client.KafkaMember{{ID: "stranger"}}
 		}
-	case join:
+	case join, rejoin:
 		return k.join(a, now)
 	case read:
 		for p, offset := range k.offsets {
@@ -96,6 +134,9 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 	case commit:
 		if a.member != "" || k.member != "" || k.stranger != noStranger {
 			res.err = k.identify(a, now)
+		}
+		if res.err == nil && k.syncing {
+			res.err = kerr.RebalanceInProgress
 		}
 		for _, o := range a.offsets {
 			if res.err == nil {
@@ -140,31 +181,72 @@ func (k *modelGroup) identify(a action, now time.Time) error {
 
 func (k *modelGroup) join(a action, now time.Time) result {
 	a.generation = k.generation
-	if k.stranger == classicStranger {
+	if k.stranger == earlierHolder {
 		return result{err: kerr.InconsistentGroupProtocol}
 	}
 	if err := k.identify(a, now); a.member != "" && err != nil {
 		return result{err: err}
 	}
-	replaces := a.member == "" && k.member != "" && !k.rebalancing
+	replaces := a.member == "" && k.member != "" && !k.rebalancing && !k.syncing
+	k.offered = a.assignors
 	if a.member == "" {
 		k.joins++
 		k.member = fmt.Sprint("member-", k.joins)
 	}
 	k.expires = now.Add(k.session)
-	res := result{member: k.member, generation: k.generation, session: k.session, leader: k.stranger == noStranger, assignment: topicSizes{}}
+	res := result{member: k.member, generation: k.generation, session: k.session, assignment: topicSizes{}}
 	switch {
-	case !res.leader: // the instance keeps only what it claims
+	case k.stranger == newerStranger: // the instance keeps only what it claims
 		k.subscribed, k.rebalancing = slices.Sorted(maps.Keys(a.topics)), true
 		for topic, n := range k.owned {
 			k.owned[topic] = min(n, a.topics[topic])
 		}
 	case replaces:
+		res.leader, res.outvoted = !k.strangerLeads, k.strangerLeads
 		maps.Copy(res.assignment, k.owned)
+	case k.syncing && a.member != "": // it has missed the response
+		return k.sync(a, res)
 	default:
-		k.generation++
-		k.subscribed, k.owned, k.rebalancing = slices.Sorted(maps.Keys(a.topics)), maps.Clone(a.topics), false
-		res.generation, res.assignment = k.generation, maps.Clone(a.topics)
+		k.beginRebalance()
+		k.awaiting = true
+		k.advance(now)
+		return k.resume(a, res)
 	}
+	return res
+}
+
+// errBlocked means that Kafka does not answer a join yet. Call resume with the result.
+var errBlocked = errors.New("the join waits for the other members")
+
+func (k *modelGroup) resume(a action, res result) result {
+	res.err = nil
+	switch {
+	case k.member != res.member:
+		return result{err: kerr.FencedInstanceID}
+	case k.generation == res.generation:
+		res.err = errBlocked
+		return res
+	}
+	res.generation++
+	switch {
+	case k.generation != res.generation || k.stranger == newerStranger:
+		res.err = kerr.IllegalGeneration
+	case k.rebalancing:
+		res.err = kerr.RebalanceInProgress
+	default:
+		return k.sync(a, res)
+	}
+	return res
+}
+
+func (k *modelGroup) sync(a action, res result) result {
+	res.leader = !k.strangerLeads
+	res.outvoted = k.strangerLeads || a.step == join && len(k.reads) > 0
+	if k.strangerLeads {
+		k.syncing = false
+	} else if !res.outvoted && k.syncing {
+		k.subscribed, k.owned, k.syncing = slices.Sorted(maps.Keys(a.topics)), maps.Clone(a.topics), false
+	}
+	res.assignment = maps.Clone(k.owned)
 	return res
 }

@@ -45,10 +45,17 @@ type daemon struct {
 	leads   bool // as far as it knows
 	stalled time.Time
 	delayed bool // it has stood still since it began the action
-	action  action
-	result  *result   // nil until Kafka has got the action
+	flight  flight
+	rejoins []*flight
 	began   time.Time // of the survey under way
 	found   presence
+}
+
+// A flight is an action under way.
+type flight struct {
+	action   action
+	result   *result // nil until Kafka has got the action
+	deadline time.Time
 }
 
 type sentRequest struct {
@@ -86,6 +93,9 @@ func (w *world) step(pace time.Duration) {
 	w.disturb()
 	w.kafka.advance(w.now)
 	w.reading = w.reading && w.kafka.member != ""
+	if w.reading && w.kafka.stranger != newerStranger && len(w.kafka.reads) > 0 {
+		w.failf("a classic client of Kafka reads beside a member")
+	}
 	for i, d := range w.daemons {
 		if w.now.Before(d.stalled) {
 			d.delayed = true
@@ -117,11 +127,19 @@ func (w *world) disturb() {
 		w.registered, w.reading, w.since = !w.registered, false, w.now
 		w.logf("registered: %v", w.registered)
 	case w.often(150):
-		k.strangerJoins(stranger(1 + w.rand.IntN(2)))
+		k.strangerJoins(stranger(1 + w.rand.IntN(3)))
 		w.logf("stranger: %v", k.stranger)
 	case w.often(80):
 		k.strangerLeaves()
 		w.logf("no stranger")
+	case k.stranger == classicStranger && w.often(40):
+		k.beginRebalance()
+		k.silentUntil = w.now.Add([]time.Duration{0, heartbeatInterval, sessionTimeout}[w.rand.IntN(3)])
+		w.logf("a classic client comes or goes")
+	case k.stranger == classicStranger && k.member != "" && k.strangerLeads && w.often(5):
+		k.beginRebalance()
+		k.strangerLeads = false
+		w.logf("the leader leaves, and a cooperative client reads on")
 	case w.often(1000):
 		k.sizes["t"]++
 	case w.often(20) && k.stranger != noStranger && k.member == "":
@@ -131,8 +149,8 @@ func (w *world) disturb() {
 		w.perform(w.late[0])
 		w.late = w.late[1:]
 	}
-	if k.stranger != noStranger {
-		// Kafka gives no new generation while a client waits, so nothing refuses a late commit.
+	if k.stranger == newerStranger {
+		// Kafka gives no new generation while such a client waits, so nothing refuses a late commit.
 		w.late = nil
 	}
 }
@@ -182,39 +200,70 @@ func (w *world) survey(i int) {
 	}
 }
 
-// drive moves a daemon's action one stage on.
+// drive moves a daemon's actions one stage on.
 func (w *world) drive(i int) {
 	d := w.daemons[i]
-	if d.busy && d.result == nil {
-		// A first join that a former coordinator has delayed may name too few topics.
-		w.reading = w.reading && !(d.delayed && d.action.step == join && d.action.member == "")
-		res := result{err: errors.New("no response")}
-		switch {
-		case w.often(60):
-			res.err = upstream.ErrNotSent
-		case w.often(60):
-			res.err = kerr.NotCoordinator
-		case w.often(60):
-			w.perform(d.action)
-		case w.often(60):
-			if d.action.member != "" { // Kafka knows nothing by which to refuse the others
-				w.late = append(w.late, d.action)
-			}
-		default:
-			res = w.perform(d.action)
-		}
-		if res.err == nil && d.action.confirm && i != w.lead {
-			res.err = errMoved
-		}
-		w.logf("daemon %d: %v: %v", i, d.action, res.err)
-		d.result = &res
+	d.rejoins = slices.DeleteFunc(d.rejoins, func(f *flight) bool { return w.fly(i, f) })
+	if d.busy && !w.fly(i, &d.flight) {
 		return
 	}
-	if d.busy {
-		d.finish(d.action, *d.result, w.now)
-	}
 	d.delayed = false
-	d.action, d.result = d.next(w.now), nil
+	for a := d.next(w.now); a.step != wait; a = d.next(w.now) {
+		if f := (flight{action: a, deadline: w.now.Add(a.limit)}); a.step == rejoin {
+			d.rejoins = append(d.rejoins, &f)
+		} else {
+			d.flight = f
+		}
+	}
+}
+
+// fly lets Kafka answer an action, or else finishes it and reports true.
+func (w *world) fly(i int, f *flight) bool {
+	d, res := w.daemons[i], result{err: errors.New("no response")}
+	switch {
+	case f.result != nil && f.result.err != errBlocked:
+		d.finish(f.action, *f.result, w.now)
+		return true
+	case f.result != nil:
+		w.counts["blocked join"]++
+		if w.now.Before(f.deadline) {
+			res = w.kafka.resume(f.action, *f.result)
+		}
+	default:
+		// A first join that a former coordinator has delayed may name too few topics.
+		w.reading = w.reading && !(d.delayed && f.action.step == join && f.action.member == "")
+		res = w.transmit(f.action, res)
+	}
+	if res.err == nil && f.action.confirm && i != w.lead {
+		res.err = errMoved
+	}
+	if res.outvoted {
+		w.counts["outvoted"]++
+	}
+	if f.result == nil || res.err != errBlocked {
+		w.logf("daemon %d: %v: %v", i, f.action, res.err)
+	}
+	f.result = &res
+	return false
+}
+
+// transmit sends an action over a network that may fail. It returns silence if no response comes.
+func (w *world) transmit(a action, silence result) result {
+	switch {
+	case w.often(60):
+		return result{err: upstream.ErrNotSent}
+	case w.often(60):
+		return result{err: kerr.NotCoordinator}
+	case w.often(60):
+		w.perform(a)
+	case w.often(60):
+		if a.member != "" { // Kafka knows nothing by which to refuse the others
+			w.late = append(w.late, a)
+		}
+	default:
+		return w.perform(a)
+	}
+	return silence
 }
 
 // perform lets Kafka answer an action, and checks what it does.
@@ -273,7 +322,7 @@ func (w *world) collect() {
 		w.counts[fmt.Sprint("kind ", r.Kind)]++
 		w.logf("done: kind %d, %v %d", r.Kind, o.Partition, o.Offset)
 		if w.kafka.stranger != noStranger && r.needsHold() {
-			w.counts["served beside a stranger"]++
+			w.counts[fmt.Sprint("served beside stranger ", w.kafka.stranger)]++
 		}
 		switch r.Kind {
 		case Acquire:
@@ -328,14 +377,19 @@ func TestRandomRuns(t *testing.T) {
 		if w.kafka.owned["t"] != w.kafka.sizes["t"] {
 			w.failf("after a client has left, the holder has only %v", w.kafka.owned)
 		}
-		w.kafka.strangerJoins(newerStranger)
+		w.kafka.strangerJoins(stranger(1 + seed/2%2))
+		w.settle(10 * time.Second)
+		if w.kafka.stranger == classicStranger && (w.kafka.rebalancing || w.kafka.syncing || len(w.kafka.reads) > 0) {
+			w.failf("a classic client has no empty assignment")
+		}
 		w.registered, w.reading = false, false
 		w.settle(15 * time.Second)
 		if w.kafka.member != "" {
 			w.failf("a client waits for a group without members")
 		}
 	}
-	for _, event := range []string{"kind 0", "kind 1", "kind 2", "kind 3", "kind 4", "taken", "served beside a stranger"} {
+	for _, event := range []string{"kind 0", "kind 1", "kind 2", "kind 3", "kind 4", "taken", "served beside stranger 1", "served beside stranger 2",
+		"blocked join", "outvoted"} {
 		if counts[event] == 0 && len(seeds) > 1 {
 			t.Errorf("no run has had %q", event)
 		}

@@ -16,10 +16,11 @@ import (
 type step int
 
 const (
-	wait step = iota
-	look      // ask who is in the group
-	join      // and sync
-	read      // fetch all offsets
+	wait   step = iota
+	look        // ask who is in the group
+	join        // and sync
+	rejoin      // the same beside other actions; see classic.go
+	read        // fetch all offsets
 	heartbeat
 	commit
 	leave
@@ -35,10 +36,11 @@ type action struct {
 	// confirm asks the driver to prove afterwards that this daemon still coordinates the group.
 	// Before a join, that spares the true holder. After it, it keeps a daemon that has stood still
 	// from writing old commits over those of its successor.
-	confirm bool
-	limit   time.Duration
-	topics  topicSizes // of a join
-	offsets []Offset
+	confirm   bool
+	limit     time.Duration
+	topics    topicSizes // of a join
+	assignors []string   // likewise
+	offsets   []Offset
 }
 
 // A result is what has become of an action.
@@ -50,7 +52,8 @@ type result struct {
 	member     string
 	generation int32
 	session    time.Duration
-	leader     bool
+	leader     bool // of a classic group
+	outvoted   bool // clients of Kafka lead that group, or read its partitions
 	assignment topicSizes
 
 	offsets []Offset            // of a read
@@ -59,16 +62,22 @@ type result struct {
 
 // A view says who is in a group in Kafka.
 type view struct {
-	known  bool
-	own    string   // the member id of this cluster's instance, if it is there
-	holder int32    // the daemon that has joined as that instance
-	topics []string // of its subscription
-	others []client.KafkaMember
-	lowest map[string]int32 // by topic, the first partition that one of the others has
+	known    bool
+	own      string   // the member id of this cluster's instance, if it is there
+	holder   int32    // the daemon that has joined as that instance
+	topics   []string // of its subscription
+	assignor string   // of a classic group that is stable
+	others   []client.KafkaMember
+	// lowest has, by topic, the first partition that one of the others has. It is nil for a classic group.
+	lowest map[string]int32
 }
 
-// finish takes in the result of the action that next has returned last.
+// finish takes in the result of an action that next has returned.
 func (m *machine) finish(a action, res result, now time.Time) {
+	if a.step == rejoin {
+		m.finishRejoin(a, res)
+		return
+	}
 	m.busy = false
 	if a.step == heartbeat {
 		m.beat = now
@@ -84,6 +93,7 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	case look:
 		m.looked(res.view)
 	case join:
+		m.beat, m.confirmed = now, now
 		m.joined(a, res, now)
 	case read:
 		m.wasRead(res.offsets, now)
@@ -111,15 +121,20 @@ func (m *machine) looked(v view) {
 		m.newcomer, m.lookUntil = true, time.Time{}
 	}
 	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
-	m.denied = m.denied && len(v.others) > 0
+	m.classic = v.lowest == nil
+	m.denied = m.denied && !m.mayGrow()
 }
 
 func (m *machine) joined(a action, res result, now time.Time) {
-	m.member, m.generation, m.beat = res.member, res.generation, now
-	m.session = res.session
-	m.confirmed = now
+	m.member, m.generation, m.session = res.member, res.generation, res.session
+	m.leader = res.leader
+	if res.outvoted {
+		m.outvoted, m.taken, m.held = true, true, false
+		return
+	}
 	had := m.covered
-	m.covered, m.rebalance, m.stale = res.assignment, false, false
+	m.covered, m.stale = res.assignment, false
+	m.rebalance = len(a.assignors) < len(standardAssignors())+len(m.assignors)
 	if !res.leader {
 		// Kafka has converted the group to its newer protocol, for a client that came meanwhile or
 		// waits. The response lacks the partitions that the holder is told to give up.
@@ -251,6 +266,10 @@ func (m *machine) failed(a action, err error, now time.Time) {
 		m.stale = true
 	case a.step == look && m.held:
 		m.check = false // commits go on, and the next heartbeat asks again
+	}
+	if m.member != "" && a.step != look {
+		// A coordinator that loads the group knows only its chosen assignor, and refuses clients with another.
+		m.rebalance = true
 	}
 	for refused && len(m.queue) > 0 {
 		m.pop().end(err)

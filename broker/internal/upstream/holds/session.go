@@ -51,7 +51,7 @@ func (h *Holds) sendJoin(ctx context.Context, c *upstream.Client, g *group, req 
 			h.session.Store(int64(session))
 			return resp, nil
 		case kerr.InconsistentGroupProtocol, kerr.GroupIDNotFound:
-			return nil, fmt.Errorf("a group of another kind has the name, such as a share group: %w", err)
+			return nil, fmt.Errorf("a group of another kind has the name, such as a share group, or its clients have another assignor: %w", err)
 		default:
 			return nil, err
 		}
