@@ -99,8 +99,14 @@
 //   - The group has members in the registry, also beside Kafka clients. An offset node shows the
 //     group's offset. A write sets the group's offset, and drops the position.
 //
-// A position is deleted with its node, so also with the group or the topic. A daemon of an older
-// release shows the group's offset instead.
+// A position is deleted with its node, so also with the group or the topic. "muster offsets reset"
+// drops it, and with --to-position makes it the group's offset. A daemon of an older release shows the
+// group's offset instead.
+//
+// # Readers that never register
+//
+// A write to an offset node of a group without registrations notes its session in the node's
+// metadata. keys.FindUnregistered tells from that whether such a reader is at work.
 //
 // # Sessions
 //
@@ -176,8 +182,9 @@
 //     list, such as a directory.
 //   - stats/<path>: JSON with what etcd does not store of a node: "ctime", "mtime", and optionally
 //     "null", "creations" of children, merged_writes that shared a put, "acl", "aversion",
-//     "container", ttl_ms, a partition's "name" and an offset's "position". It is ignored if it is
-//     older than the node. Daemons delete it within 5 s if the node is gone.
+//     "container", ttl_ms, a partition's "name", and an offset's "position", "writer", "repeated"
+//     and gap_ms. It is ignored if it is older than the node. Daemons delete it within 5 s if the
+//     node is gone.
 //   - refusals/<group>/<lease>: A JSON object of up to 32 owner keys that the session waits for,
 //     with their create revisions.
 package zookeeper

@@ -94,6 +94,7 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	if p.tree.takesPosition(d.znode) {
 		d.setPosition(o.data)
 	}
+	p.markWriter(s, &d)
 	if err := p.store(s, d); err != nil {
 		return znode{}, err
 	}
@@ -199,6 +200,7 @@ func (p *plan) setData(s *session, o operation) (znode, error) {
 		d.puts++
 		d.Position, d.keyChanged = nil, true
 	}
+	p.markWriter(s, &d)
 	d.data, d.mzxid, d.Mtime = o.data, pending, p.nowMs
 	return d.znode, p.store(s, d)
 }

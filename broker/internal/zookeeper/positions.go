@@ -1,5 +1,11 @@
 package zookeeper
 
+import (
+	"time"
+
+	"github.com/muster-io/muster/internal/group/keys"
+)
+
 // An application may be a member of Kafka's group protocol and keep its own position in the group's
 // offset nodes, as secor does. In Kafka, the two never meet. Muster copies offset keys to and from
 // the topic whenever the first such member joins or the last one leaves, so the position is stored in
@@ -29,6 +35,20 @@ func (t *tree) takesPosition(z znode) bool {
 // the coordinator whether its offset counts.
 func (d *draft) setPosition(data []byte) {
 	d.data, d.Position, d.positioned, d.statChanged = data, new(string(data)), true, true
+}
+
+// markWriter notes the session that writes an offset node of a group without registrations, so that
+// the tools see a reader that never registers. d must still have the time of its previous write.
+func (p *plan) markWriter(s *session, d *draft) {
+	g := p.tree.inGroup(d.path)
+	if g.dir != "offsets" || !g.isPartition() {
+		return
+	}
+	if ids := p.tree.nodes[p.tree.ids(g.group)]; ids != nil && len(ids.children) > 0 {
+		d.Mark = keys.Mark{}
+		return
+	}
+	d.Mark = d.Next(s.id, time.Duration(p.nowMs-d.Mtime)*time.Millisecond)
 }
 
 // isShown reports whether o sets a position whose node is missing, but is shown as existing

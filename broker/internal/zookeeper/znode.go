@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"strconv"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,13 +25,15 @@ type metadata struct {
 	TTLMs        int64      `json:"ttl_ms,omitempty"`
 	Name         string     `json:"name,omitempty"`     // of a partition that was written as <broker>-<number>
 	Position     *string    `json:"position,omitempty"` // of an offset node; see positions.go
+	keys.Mark               // likewise
 }
 
 // Most nodes have only their times. Every commit writes and reads those, so they bypass package json.
 const ctimeField, mtimeField = `{"ctime":`, `,"mtime":`
 
 func (m metadata) encode() []byte {
-	if m.Null || m.Container || m.MergedWrites|m.Creations|m.TTLMs != 0 || m.ACLVersion != 0 || len(m.ACL) > 0 || m.Name != "" || m.Position != nil {
+	if m.Null || m.Container || m.MergedWrites|m.Creations|m.TTLMs != 0 || m.ACLVersion != 0 || len(m.ACL) > 0 || m.Name != "" || m.Position != nil ||
+		m.Writer != 0 {
 		b, _ := json.Marshal(m) // cannot fail
 		return b
 	}
