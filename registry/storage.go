@@ -110,6 +110,8 @@ type LastReset struct {
 	By       string                       `json:"by"`
 	Registry map[string]map[string]*int64 `json:"registry,omitempty"`
 	Topic    map[string]map[string]*int64 `json:"topic,omitempty"`
+	// Positions has those that ZooKeeper clients had in place of the group's offsets.
+	Positions map[string]map[string]*int64 `json:"positions,omitempty"`
 }
 
 // ParseLastReset reads a LastReset.
@@ -118,7 +120,7 @@ func ParseLastReset(kv KV) (LastReset, error) {
 	if err := decode(kv, &rec); err != nil {
 		return rec, err
 	}
-	for _, store := range []map[string]map[string]*int64{rec.Registry, rec.Topic} {
+	for _, store := range []map[string]map[string]*int64{rec.Registry, rec.Topic, rec.Positions} {
 		for topic, list := range store {
 			for name := range list {
 				if _, _, err := parsePartitionName(name); err != nil {

@@ -124,6 +124,10 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 	if inTopic {
 		heads = append(heads, "IN-TOPIC", "IN-TOPIC-LAG")
 	}
+	positions := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.Position != nil })
+	if positions {
+		heads = append(heads, "POSITION")
+	}
 	row(w, heads...)
 	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
 	for _, r := range d.Partitions {
@@ -139,6 +143,9 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 			age(r.Since, now), cell(due)}
 		if inTopic {
 			cells = append(cells, orUnknown(r.InTopic, d.TopicError != nil, "none"), or(r.TopicLag, "-"))
+		}
+		if positions {
+			cells = append(cells, or(r.Position, "-"))
 		}
 		row(w, cells...)
 	}

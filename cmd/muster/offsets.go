@@ -180,6 +180,7 @@ func showOffsets(c *cli.Context) error {
 			if found == nil {
 				return err
 			}
+			noticeAll(c, found.Notes)
 			var facts any = found
 			if err != nil { // null for the counts that are unknown
 				facts = struct {
@@ -196,14 +197,29 @@ func showOffsets(c *cli.Context) error {
 func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, now time.Time) {
 	say(w, "group %s, %s, %s, %s", safetext.Name(found.Group), safetext.Count(found.Members, "member"), phaseText(found), differText(found, want))
 	fmt.Fprintln(w)
-	row(w, "TOPIC", "PARTITION", "BROKER", "IN-REGISTRY", "IN-TOPIC", "DIFFERENCE", "COMMITTED", "METADATA")
+	heads := []any{"TOPIC", "PARTITION", "BROKER", "IN-REGISTRY", "IN-TOPIC", "DIFFERENCE", "COMMITTED", "METADATA"}
+	if slices.ContainsFunc(found.Rows, func(r transfer.Row) bool { return r.Position != nil }) {
+		heads = append(heads, "POSITION")
+	}
+	row(w, heads...)
 	for _, r := range found.Rows {
 		committed := "-"
 		if r.Committed != nil {
 			committed = age(r.Committed, now)
 		}
-		row(w, r.Topic, r.Partition, or(r.Broker, "-"), stored(r.Registry, want.Registry), storedInTopic(r.InTopic, want.Topic, found.TopicError), or(r.Difference, "-"),
-			committed, cell(or(r.Metadata, "-")))
+		cells := []any{r.Topic, r.Partition, or(r.Broker, "-"), stored(r.Registry, want.Registry), storedInTopic(r.InTopic, want.Topic, found.TopicError),
+			or(r.Difference, "-"), committed, cell(or(r.Metadata, "-")), or(r.Position, "-")}
+		row(w, cells[:len(heads)]...)
+	}
+}
+
+// noticeAll prints notes that JSON and YAML have as a field.
+func noticeAll(c *cli.Context, notes []string) {
+	if wantsData(c) {
+		return
+	}
+	for _, note := range notes {
+		notice(c, "%s", note)
 	}
 }
 
@@ -302,6 +318,7 @@ func showLag(c *cli.Context) error {
 			case l.Phase == registry.StorageRegistry:
 				notice(c, "the group has migrated, so the effective lag is that in the registry, except for consumers with offsets.storage=kafka")
 			}
+			noticeAll(c, l.Notes)
 			var facts any = l
 			if err != nil { // null for the total that is unknown
 				facts = struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 
@@ -28,6 +29,12 @@ func waitFlags() []cli.Flag {
 			return nil
 		}},
 		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long to wait for the partitions' owners to apply the change"},
+		&cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + migrate.ByReaders, Action: func(_ *cli.Context, name string) error {
+			if name != migrate.ByReaders {
+				return wrongUse("--force %q: want %s", name, migrate.ByReaders)
+			}
+			return nil
+		}},
 	)
 }
 
@@ -40,6 +47,7 @@ func offsetsResetCommand() *cli.Command {
 			Usage: "to the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time"},
 		&cli.StringFlag{Name: "shift-by", Usage: "forward by `N` records, or back if N is negative"},
 		&cli.StringFlag{Name: "from-file", Usage: "to the offsets in the export `FILE`"},
+		&cli.BoolFlag{Name: "to-position", Usage: "to the positions that a ZooKeeper client has kept beside the group's offsets"},
 		&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"},
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
 		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
@@ -119,6 +127,9 @@ func timeText(ms string) string {
 
 // carryOut shows a plan, and if that is wanted does it first.
 func carryOut(ctx context.Context, c *cli.Context, s stores, plan *transfer.Plan) error {
+	if c.IsSet("force") {
+		plan.IgnoreReaders()
+	}
 	failed := plan.Err()
 	if c.Bool("execute") {
 		tell := everySecond(c, "partitions that wait for their owners: %d")
@@ -160,7 +171,7 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 	case plan.Executed && plan.Share:
 	case plan.Executed:
 		say(w, "to restore the previous offsets: muster offsets undo %s", safetext.ShellWord(plan.Group))
-	case plan.Refused() > 0 || len(plan.Todo()) == 0:
+	case plan.Err() != nil || len(plan.Todo()) == 0:
 		fmt.Fprintln(w, "nothing was changed")
 	default:
 		fmt.Fprintln(w, "nothing was changed; --execute does it")
@@ -189,7 +200,7 @@ func resetOf(c *cli.Context) (r transfer.Reset, err error) {
 		return r, err
 	}
 	n := 0
-	for _, name := range []string{"to-earliest", "to-latest", "to-offset", "to-time", "shift-by", "from-file"} {
+	for _, name := range []string{"to-earliest", "to-latest", "to-offset", "to-time", "shift-by", "from-file", "to-position"} {
 		if !c.IsSet(name) {
 			continue
 		}
@@ -199,7 +210,7 @@ func resetOf(c *cli.Context) (r transfer.Reset, err error) {
 		}
 	}
 	if n != 1 {
-		return r, wrongUse("want one of --to-earliest, --to-latest, --to-offset, --to-time, --shift-by and --from-file")
+		return r, wrongUse("want one of --to-earliest, --to-latest, --to-offset, --to-time, --shift-by, --from-file and --to-position")
 	}
 	return r, nil
 }
@@ -211,6 +222,8 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		r.Aim = transfer.ToEarliest
 	case "to-latest":
 		r.Aim = transfer.ToLatest
+	case "to-position":
+		r.ToPosition = true
 	case "to-offset", "shift-by":
 		n, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || name == "to-offset" && n < 0 {

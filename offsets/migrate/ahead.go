@@ -17,12 +17,15 @@ import (
 // unread has the number of records that a group would skip in each partition.
 type unread map[registry.Partition]int64
 
-// read is readStores, and also finds the records that phase dual would skip.
+// read is readStores, and also finds the records that phase dual would skip, and unregistered readers.
 func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
 	once := func() (Facts, error) {
 		f, err := m.readStores(ctx, group, to, create)
 		if err == nil {
 			f.unread, err = m.readUnread(ctx, f)
+		}
+		if err == nil {
+			f.unregistered, err = keys.ReadUnregistered(ctx, m.Store, m.Root, group, m.now())
 		}
 		return f, err
 	}

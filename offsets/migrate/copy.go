@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
@@ -94,6 +95,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		if ids := one.oldMemberIDs(); len(ids) > 0 && !force[ByMembers] {
 			refuse(ByMembers, "group %s has live members: %s", one.Group, some(ids))
 		}
+		list = slices.Concat(list, one.readerRefusals(force), one.positionRefusals(force))
 	}
 	if (f.RecordErr != nil || f.Phase() == registry.StorageDual) && !force[ByTarget] {
 		refuse(ByTarget, "group %s is being migrated itself", to)

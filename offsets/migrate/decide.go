@@ -45,6 +45,8 @@ const (
 	ByKafka       = "kafka"       // the Kafka behind the daemons, or a client of it, is in the way
 	ByBehind      = "behind"      // the topic lacks offsets of the registry, and the command cannot carry them
 	ByAhead       = "ahead"       // the store that the group does not use has larger offsets, so it would skip records
+	ByReaders     = "readers"     // a reader that never registers is at work
+	ByPositions   = "positions"   // a ZooKeeper client has its own position, which differs from the group's offset
 )
 
 // Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
@@ -53,7 +55,7 @@ const Backwards = ByBackwards
 
 // Forceable returns the names that a [Force] may hold.
 func Forceable() []string {
-	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind, ByAhead}
+	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind, ByAhead, ByReaders, ByPositions}
 }
 
 // Force is the set of refusals that the operator overrides.
@@ -101,7 +103,7 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	dual := f.Phase() == registry.StorageDual
 	switch c {
 	case Migrate:
-		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated()}
+		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated() && !f.unregistered.AtWork()}
 		if f.coordinated() && f.toward() == registry.StorageRegistry {
 			step.To = registry.StorageRegistry // a Kafka group enters phase dual by a rollback, so finish that
 		}
@@ -250,6 +252,10 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	if force[Backwards] && (len(f.Members) > 0 || f.coordinated()) {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
 	}
+	if force[Backwards] {
+		list = append(list, f.readerRefusals(force)...)
+	}
+	list = append(list, f.positionRefusals(force)...)
 	if len(f.unread) > 0 && !force[ByAhead] && !force[Backwards] {
 		refuse(ByAhead, "%s", f.unread.describe(f.Group, f.Phase(), f.hold != nil))
 	}

@@ -15,12 +15,16 @@
 // Where the daemons run with --kafka, the topic is Kafka's group of the same name. Set
 // Migrator.Holder then. [Migrator.Release] hands such a group to clients of Kafka itself.
 //
+// A reader that commits through the ZooKeeper port and never registers counts like a member: [Migrate]
+// stops in phase dual, and Release refuses.
+//
 // Each change of phase is one compare-and-swap of the group's migration record, and comes
 // after the work that makes it safe. An interrupted command can therefore be run again.
 // [Decide] holds the procedure, as a function of [Facts] without I/O.
 package migrate
 
 import (
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -63,6 +67,8 @@ type Facts struct {
 
 	sessions []registry.KV // of the ZooKeeper members
 	unread   unread        // what the group would skip in phase dual
+
+	unregistered keys.Unregistered
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }

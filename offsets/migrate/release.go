@@ -13,7 +13,9 @@ import (
 )
 
 // ForceableInRelease returns the names that the [Force] of [Migrator.Release] may hold.
-func ForceableInRelease() []string { return []string{ByPhase, ByBehind, ByUnusable, ByResets, ByAhead} }
+func ForceableInRelease() []string {
+	return []string{ByPhase, ByBehind, ByUnusable, ByResets, ByAhead, ByReaders, ByPositions}
+}
 
 // Released is what [Migrator.Release] has done, or would do.
 type Released struct {
@@ -44,7 +46,7 @@ type ReleasedPartition struct {
 }
 
 // Release hands a group to clients that connect to the Kafka behind the daemons. It refuses
-// while the group has members here, or while Kafka lacks its last offsets. It changes no offset
+// while the group has members or other readers here, or while Kafka lacks its last offsets. It changes no offset
 // and no phase, so it can be repeated, and the group's former consumers can return.
 //
 // Without m.Holder the error is [groupapi.ErrNoKafka].
@@ -119,6 +121,7 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	if ids := append(f.oldMemberIDs(), f.kafkaMemberIDs()...); len(ids) > 0 {
 		refuse(ByMembers, "the group has members here: %s; stop them first", some(ids))
 	}
+	list = slices.Concat(list, f.readerRefusals(force), f.positionRefusals(force))
 	if f.TopicErr != nil {
 		refuse(ByCoordinator, "the offsets in Kafka cannot be read: %v", f.TopicErr)
 		return list
@@ -142,7 +145,7 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	switch phase := f.Phase(); {
 	case f.RecordErr != nil:
 		refuse(ByPhase, "the migration record cannot be read: %v; run muster offsets migrate %s --force phase", f.RecordErr, safetext.ShellWord(f.Group))
-	case phase == registry.StorageRegistry && inRegistry:
+	case phase == registry.StorageRegistry && inRegistry && !f.commitsToBoth():
 		// Equal offsets are not enough: in this phase the former consumers could return beside the new ones.
 		refuse(ByPhase, "the group keeps its offsets in the registry, where upstream clients do not look: run muster offsets migrate %s", safetext.ShellWord(f.Group))
 	case phase == registry.StorageDual && len(lacking) > 0:
@@ -155,6 +158,14 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 		refuse(ByUnusable, "cannot read the offset of %s: correct or delete these keys", namesOf(bad))
 	}
 	return list
+}
+
+// commitsToBoth reports whether the members themselves have written both stores, as those with
+// offsets.storage=kafka and dual.commit.enabled do. They ask Kafka for their offsets, so the hold
+// keeps them apart from its clients.
+func (f Facts) commitsToBoth() bool {
+	differs := func(r Row) bool { return !r.Gone && r.InRegistry.present() && r.InRegistry.Offset != r.InTopic.Offset }
+	return f.RecordAt == 0 && !slices.ContainsFunc(f.Rows, differs)
 }
 
 // registryOffsets reports whether the registry has offsets of Kafka's topics, and returns the

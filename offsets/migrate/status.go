@@ -29,6 +29,8 @@ type Status struct {
 	// OldMembers counts the Members that are in the registry, and KafkaMembers the Kafka clients.
 	OldMembers   int `json:"old_members"`
 	KafkaMembers int `json:"kafka_members"`
+	// UnregisteredReader says that a ZooKeeper client commits to the group without registering.
+	UnregisteredReader bool `json:"unregistered_reader,omitempty"`
 }
 
 // MemberStatus is where a live consumer keeps its offsets.
@@ -60,6 +62,8 @@ type PartitionStatus struct {
 	Ahead      *string `json:"ahead"`      // registry, topic, equal or none; null if not known
 	Difference *int64  `json:"difference"` // how far; null unless both hold an offset
 	Problem    *string `json:"problem"`
+	// Position is what ZooKeeper clients get in place of the group's offset, if it differs.
+	Position *int64 `json:"position,omitempty"`
 }
 
 // Next describes a command that could be run now. Missing lists its refusals and remaining
@@ -116,7 +120,8 @@ func (f Facts) status(now time.Time) *Status {
 			s.Next = append(s.Next, n)
 		}
 	}
-	s.Notes = append(s.Notes, f.notes()...)
+	s.UnregisteredReader = f.unregistered.AtWork()
+	s.Notes = append(s.Notes, slices.Concat(f.notes(), f.unregisteredNotes())...)
 	if note := f.kafkaNote(); note != "" {
 		s.Notes = append(s.Notes, note)
 	}
@@ -172,6 +177,10 @@ func (f Facts) partitionStatus(r Row) PartitionStatus {
 	if s.Registry != nil && s.InTopic != nil {
 		d := max(a.Offset-b.Offset, b.Offset-a.Offset)
 		s.Difference = &d
+	}
+	if f.hasPosition(r) {
+		s.Position = f.unregistered.Position(r.Partition)
+		problem(fmt.Sprintf("a ZooKeeper client resumes at its own position, %d", *s.Position))
 	}
 	if r.Gone {
 		problem("there is no such partition")

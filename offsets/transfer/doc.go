@@ -61,6 +61,10 @@
 //   - A reset aborts if the migration changes phase meanwhile. A migration is refused while reset
 //     requests are pending.
 //
+// A reader that commits through the ZooKeeper port and never registers cannot be asked, so a reset or
+// undo is refused while one is at work. If it has its own position in a partition, a reset drops that,
+// and an undo gives it back. --to-position makes it the group's offset.
+//
 // --to-latest stops at the first record of a log's oldest open transaction, so that the group reads
 // all of that transaction or none.
 //

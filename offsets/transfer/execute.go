@@ -124,6 +124,9 @@ func (e *execution) keepRest(ctx context.Context) error {
 				keepIn(c.into, r, c.After)
 			}
 		}
+		if r.writesPosition() && r.Position.After != nil {
+			keepIn(rec.Positions, r, r.Position.After)
+		}
 	}
 	_, err := e.putRecord(ctx, rec, registry.ModifiedAt(e.plan.paths.LastReset(), e.keptAt))
 	return err
@@ -218,6 +221,9 @@ func (e *execution) keep(ctx context.Context) error {
 		r := &e.plan.Rows[i]
 		put(rec.Registry, r, r.Registry)
 		put(rec.Topic, r, r.InTopic)
+		if r.writesPosition() && r.Position.Before != nil {
+			keepIn(rec.Positions, r, r.Position.Before)
+		}
 	}
 	res, err := e.putRecord(ctx, rec, noKafkaMembers(e.plan.paths)...)
 	if err == nil && !res.Succeeded {
@@ -229,7 +235,7 @@ func (e *execution) keep(ctx context.Context) error {
 
 func (e *execution) record() registry.LastReset {
 	return registry.LastReset{Version: 1, Time: strconv.FormatInt(e.Now.UnixMilli(), 10), By: e.By,
-		Registry: map[string]map[string]*int64{}, Topic: map[string]map[string]*int64{}}
+		Registry: map[string]map[string]*int64{}, Topic: map[string]map[string]*int64{}, Positions: map[string]map[string]*int64{}}
 }
 
 func keepIn(m map[string]map[string]*int64, r *PlanRow, offset *int64) {
@@ -251,8 +257,8 @@ func (e *execution) putRecord(ctx context.Context, rec registry.LastReset, only 
 	return res, nil
 }
 
-// attemptBatch is how many partitions one transaction is about, with two operations each.
-const attemptBatch = registry.MaxNested / 2
+// attemptBatch is how many partitions one transaction is about, with up to three operations each.
+const attemptBatch = registry.MaxNested / 3
 
 // attempt writes or asks for each partition, on the condition that it has an owner or
 // none as was seen. Those that had not are returned, with what is so now.
@@ -315,6 +321,11 @@ func (e *execution) step(r *PlanRow) (registry.Txn, error) {
 	if r.How != HowAsk { // an abandoned request would override this reset
 		t.Then = append(t.Then, registry.Delete(e.plan.paths.Reset(r.place)))
 	}
+	if r.writesPosition() {
+		t.If = append(t.If, registry.ModifiedAt(r.node.Stat.Key, r.node.Stat.ModRevision))
+		t.Then = append(t.Then, r.node.WithPosition(r.Position.After))
+		t.Else = append(t.Else, registry.Get(r.node.Stat.Key))
+	}
 	return t, nil
 }
 
@@ -358,6 +369,10 @@ func (e *execution) took(r *PlanRow, res *registry.TxnResult, revision int64) bo
 				r.seen = 0
 			}
 		}
+		return false
+	}
+	if r.writesPosition() && (len(res.Items[2].KVs) == 0 || res.Items[2].KVs[0].ModRevision != r.node.Stat.ModRevision) {
+		r.outcome(OutcomeChanged)
 		return false
 	}
 	r.garbage = false // or somebody has written over it: the offset's revision tells

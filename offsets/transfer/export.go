@@ -19,7 +19,8 @@ import (
 // the registry. After Kafka members, a key that was committed since can take the place of the
 // topic's offset. Records that cannot be read are left out and returned. A group that has
 // nothing in them is ErrNotFound. If a part of the topic cannot be read, the rest is
-// returned with ErrIncomplete.
+// returned with ErrIncomplete. If no store is chosen, a named group is ErrRefused while it is stopped
+// and a ZooKeeper client has positions that differ from its offsets.
 func (s Stores) Export(ctx context.Context, from Which, groups ...string) ([]Line, []error, error) {
 	if from.Topic && s.Topic == nil && !from.Registry {
 		return nil, nil, fmt.Errorf("export from the topic: %w: nothing was ever committed to it, or no broker is alive", ErrNotFound)
@@ -84,14 +85,22 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			g.bad, bad = bad, nil
 			g.addKeys(keys.Parse(e.Root, name, kvs))
 		}
+		if e.from == (Which{}) {
+			if err := g.readUnregistered(ctx, e.Stores); err != nil {
+				return err
+			}
+		}
 		groups = append(groups, g)
-		if e.from.Topic || g.switched() || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
+		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
 			ask = append(ask, name)
 		}
 	}
 	found, unknown := e.fetch(ctx, ask)
 	for _, g := range groups {
 		g.addCommits(found[g.group])
+		if err := e.checkPositions(g); err != nil {
+			return err
+		}
 		lines := g.lines(e.from)
 		if len(lines) == 0 && !e.all && !slices.Contains(unknown, g.group) {
 			return fmt.Errorf("export group %s from %s: %w", g.group, e.from.orEither(), ErrNotFound)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
@@ -130,6 +131,9 @@ type Reset struct {
 	Store      Which       // none: where the group keeps its offsets
 	Clamp      bool        // short for UseNearest
 	OutOfRange OutOfRange
+	// ToPosition takes the place of Aim. It makes the position of a ZooKeeper client the group's offset,
+	// and leaves the partitions without one. That client may be running.
+	ToPosition bool
 }
 
 // How is by what a partition gets its new offset.
@@ -140,7 +144,7 @@ const (
 	HowWrite   How = "write"   // straight into the stores: nobody owns it
 	HowAsk     How = "ask"     // its owner is asked to go on from there, and commits it
 	HowRefused How = "refused" // not at all; then nothing else is done either
-	HowLeft    How = "left"    // not at all, since its topic is gone or has no log
+	HowLeft    How = "left"    // not at all, since its topic is gone or has no log, or it has no position to adopt
 )
 
 // Change is what becomes of one store's offset. Nil is none.
@@ -165,6 +169,8 @@ type PlanRow struct {
 	Note     *string `json:"note"`
 	// Outcome is nil before Execute.
 	Outcome *Outcome `json:"outcome"`
+	// Position is nil unless a ZooKeeper client has or gets its own position in the partition.
+	Position *Change `json:"position,omitempty"`
 
 	place registry.Partition
 	// garbage tells that its key in the registry holds no offset, so that no owner can begin.
@@ -178,6 +184,7 @@ type PlanRow struct {
 	token   int64  // of its owner; 0 for none
 
 	lease registry.LeaseID // of its owner
+	node  keys.OffsetNode  // if Position is set
 
 	copied   bool   // the coordinator copies the write to the topic to its key
 	position *int64 // the offset that counted before, if copied is set
@@ -220,7 +227,8 @@ type Plan struct {
 	movedAt  int64            // revision of the group's migration record, 0 if there is none
 	undoes   bool             // the last reset
 
-	zooKeeper bool // a row is refused because a ZooKeeper member owns it
+	zooKeeper bool   // a row is refused because a ZooKeeper member owns it
+	reader    string // describes a reader without a registration that is in the way
 }
 
 // commitsTo are the stores that an owner commits to.
@@ -237,7 +245,7 @@ func (p *Plan) commitsTo(r *PlanRow) Which {
 
 func (g *groupOffsets) plan(store Which) *Plan {
 	return &Plan{Group: g.group, Store: store.String(), Members: len(g.members), Rows: []PlanRow{},
-		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt}
+		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt, reader: g.readerText()}
 }
 
 // Refused tells how many rows are.
@@ -251,8 +259,11 @@ func (p *Plan) Refused() int {
 	return n
 }
 
-// Err returns ErrRefused if any row is refused.
+// Err returns ErrRefused if any row is refused, or with ErrUnregistered.
 func (p *Plan) Err() error {
+	if p.reader != "" {
+		return fmt.Errorf("%w: %w: %s; stop it first, or add --force readers", ErrRefused, ErrUnregistered, p.reader)
+	}
 	if p.Refused() == 0 {
 		return nil
 	}
@@ -313,6 +324,9 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 	}
 	plan := g.plan(into)
 	plan.NewGroup = g.empty()
+	if r.ToPosition {
+		plan.IgnoreReaders() // their commits count from then on
+	}
 	if r.Time != nil {
 		plan.Time = r.Time.UTC().Format(time.RFC3339Nano)
 	}
@@ -334,6 +348,7 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 			} else {
 				row.warn(to)
 			}
+			g.planPosition(&row, nil)
 		}
 		plan.Rows = append(plan.Rows, row)
 	}
@@ -438,6 +453,7 @@ func (g *groupOffsets) planRow(p registry.Partition, known extents) PlanRow {
 // aim finds the offset for a row, or says in the row why there is none.
 func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64) (to int64, ok bool) {
 	rec, exists := g.topics[row.Topic]
+	own := g.unregistered.Position(row.place)
 	switch {
 	case !exists:
 		row.How = HowLeft
@@ -447,13 +463,22 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]i
 		row.How = HowLeft
 		row.note("its topic has no log")
 		return 0, false
+	case r.ToPosition && own == nil:
+		row.How = HowLeft
+		row.note("no ZooKeeper client has its own position there")
+		return 0, false
 	case row.LogStart == nil || row.LogEnd == nil:
 		row.refuse("no broker reports its log")
 		return 0, false
+	case r.ToPosition:
+		r.Aim = ToOffset(*own)
 	}
 	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, open: row.open, into: cmp.Or(r.Store, g.current())}
 	if n := g.unreadBefore(row, at.Position); n > 0 && at.into.Registry && at.into.Topic {
 		at.doubt = fmt.Sprintf("Kafka is %s ahead of the registry: choose the offset to shift with --store registry or --store topic", safetext.Count(int(n), "record"))
+	}
+	if r.Store == (Which{}) && g.ownPosition(row.place) != nil {
+		at.doubt = "a ZooKeeper client has its own position: adopt it with --to-position first, or shift the group's offset with --store"
 	}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
@@ -537,6 +562,10 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 	if err != nil {
 		return nil, nil, err
 	}
+	positions, err := kept(g.paths, g.last.Positions)
+	if err != nil {
+		return nil, nil, err
+	}
 	all := map[registry.Partition]bool{}
 	for p := range inRegistry {
 		all[p] = true
@@ -578,6 +607,7 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 		if row.ask != nil && row.How != HowRefused {
 			row.lower(*row.ask, g.inUse())
 		}
+		g.planPosition(&row, positions[p])
 		plan.Rows = append(plan.Rows, row)
 	}
 	return plan, g.last, s.refuseZooKeeperOwners(ctx, plan)

@@ -39,6 +39,12 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic && !g.mixed { // Import refuses these
 			notes = append(notes, note)
 		}
+		if len(listed[name]) > 0 {
+			if err := g.readUnregistered(ctx, s); err != nil {
+				return nil, err
+			}
+			notes = append(notes, g.importNotes()...)
+		}
 	}
 	if n := len(notes) - maxProblems; n > 0 {
 		notes = append(notes[:maxProblems], fmt.Sprintf("and %d more such groups", n))

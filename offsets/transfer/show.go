@@ -30,6 +30,8 @@ type Comparison struct {
 	Classic bool `json:"classic,omitempty"`
 	// Consumer is set beside Classic if they form a consumer group (KIP-848).
 	Consumer bool `json:"consumer,omitempty"`
+	// Notes describe readers that never register, and their positions.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // Row is one partition.
@@ -46,6 +48,8 @@ type Row struct {
 	Owner      *string    `json:"owner"`
 	// MetadataBase64 holds Metadata if that is not UTF-8.
 	MetadataBase64 string `json:"metadata_base64,omitempty"`
+	// Position is what ZooKeeper clients get in place of the group's offset, if it differs.
+	Position *int64 `json:"position,omitempty"`
 }
 
 // Show compares both stores of a group. Records that cannot be read are left out and
@@ -73,6 +77,7 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 		}
 		c.Rows = append(c.Rows, r)
 	}
+	c.Notes = g.unregisteredNotes()
 	c.GroupBase64, c.Classic, c.Consumer = exactBytes(group), g.classic, g.consumer
 	if g.topicErr != nil {
 		c.TopicError, c.Differ = g.topicErr.Error(), 0
@@ -102,6 +107,7 @@ func incomplete(cause error) error {
 
 func (g *groupOffsets) row(p registry.Partition) Row {
 	r := Row{Topic: p.Topic, Partition: p.Number, Registry: g.before(p).registry, InTopic: g.before(p).topic}
+	r.Position = g.ownPosition(p)
 	if p.Home != noHome {
 		r.Broker = &p.Home
 	}
@@ -147,9 +153,10 @@ type Lag struct {
 	TopicError string `json:"topic_error,omitempty"`
 	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
 	GroupBase64 string `json:"group_base64,omitempty"`
-	// Classic and Consumer are as in Comparison.
-	Classic  bool `json:"classic,omitempty"`
-	Consumer bool `json:"consumer,omitempty"`
+	// Classic, Consumer and Notes are as in Comparison.
+	Classic  bool     `json:"classic,omitempty"`
+	Consumer bool     `json:"consumer,omitempty"`
+	Notes    []string `json:"notes,omitempty"`
 }
 
 // LagRow is one partition.
@@ -219,6 +226,7 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 	if g.migration != nil {
 		l.Phase = g.migration.Phase
 	}
+	l.Notes = g.unregisteredNotes()
 	l.GroupBase64, l.Classic, l.Consumer = exactBytes(group), g.classic, g.consumer
 	if g.topicErr != nil {
 		l.TopicError = g.topicErr.Error()

@@ -126,6 +126,8 @@ type groupOffsets struct {
 	lastAt     int64 // revision of that
 	bad        []error
 	topicErr   error // why the offsets in the topic are unknown
+
+	unregistered keys.Unregistered
 }
 
 func (s Stores) newGroupOffsets(group string) *groupOffsets {
@@ -161,7 +163,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*groupOffsets, 
 	}
 	g.addKeys(keys.Parse(s.Root, group, kvs))
 	g.consumer = g.classic && kafkagroup.ReadTraces(s.Root, kvs).LastKafkaKind() == groupkind.Consumer
-	return g, nil
+	return g, g.readUnregistered(ctx, s)
 }
 
 // readTopic reads the offsets in the topic, if it can be asked.
@@ -284,6 +286,11 @@ func (g *groupOffsets) partitions() []registry.Partition {
 			all[p], topics[p.Topic] = true, true
 		}
 	}
+	for p, node := range g.unregistered.Nodes {
+		if node.Position != nil {
+			all[p], topics[p.Topic] = true, true
+		}
+	}
 	for topic := range topics {
 		for _, p := range g.topics[topic].List(topic) {
 			all[p] = true
@@ -294,7 +301,8 @@ func (g *groupOffsets) partitions() []registry.Partition {
 
 // empty tells whether neither store has anything of the group.
 func (g *groupOffsets) empty() bool {
-	return len(g.registry) == 0 && len(g.unreadable) == 0 && len(g.topic) == 0 && len(g.members) == 0 && len(g.owners) == 0 && g.migration == nil && !g.classic
+	return len(g.registry) == 0 && len(g.unreadable) == 0 && len(g.topic) == 0 && len(g.members) == 0 && len(g.owners) == 0 && g.migration == nil && !g.classic &&
+		!g.unregistered.HasPositions()
 }
 
 // uses are the stores that the group keeps its offsets in: as its migration says, else

@@ -52,6 +52,8 @@ type Description struct {
 	InKafka *InKafka `json:"in_kafka,omitempty"`
 	// Cutover is nil unless daemons run with --zookeeper-from, and the user may read its keys.
 	Cutover *Cutover `json:"cutover,omitempty"`
+	// Unregistered is nil unless such a reader is at work. An Observer does not set it.
+	Unregistered *Unregistered `json:"unregistered,omitempty"`
 
 	readers       kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble  string             // why no daemon reaches Kafka; only an Observer sets it
@@ -133,6 +135,8 @@ type Row struct {
 	// Share is set in a share group. Offset is then the start offset, Lag omits the finished records
 	// after it, and Owner is only the first of the partition's members.
 	Share *ShareRow `json:"share,omitempty"`
+	// Position is what ZooKeeper clients get in place of Offset, if it differs. An Observer does not set it.
+	Position *int64 `json:"position,omitempty"`
 
 	interval   time.Duration // between its owner's commits, if that has stated it
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
@@ -193,6 +197,10 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
+	unregistered, err := keys.ReadUnregistered(ctx, st, root, group, time.Now())
+	if err != nil {
+		return nil, nil, err
+	}
 	var at positions
 	answer := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
@@ -225,8 +233,14 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if at.topicErr != nil {
 		bad = append(bad, at.topicErr)
 	}
+	for p, node := range unregistered.Nodes {
+		if node.Position != nil {
+			at.positioned = append(at.positioned, p)
+		}
+	}
 	d := l.describe(index, at)
 	d.setCutover(side)
+	d.setUnregistered(unregistered)
 	d.setEnds(index, ends(ctx, d.withLogs(index), &at), at.pending)
 	return d, bad, nil
 }

@@ -53,7 +53,8 @@ type positions struct {
 	inTopic    map[groupapi.Partition]groupapi.Offset
 	pending    groupapi.Pending
 	shares     map[groupapi.Partition]groupapi.SharePartition
-	topicErr   error // why inTopic or shares is unknown
+	topicErr   error                // why inTopic or shares is unknown
+	positioned []registry.Partition // where a ZooKeeper client has its own position
 }
 
 // Read lays out a group of any kind and judges each of its partitions. It does no I/O.
@@ -227,6 +228,9 @@ func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 		if k.Err == nil {
 			row(k.Partition).InRegistry = new(k.Record)
 		}
+	}
+	for _, p := range at.positioned {
+		row(p)
 	}
 	var homes map[groupapi.Partition]int32 // of the rows, for partitions that do not exist
 	for p, o := range at.inTopic {

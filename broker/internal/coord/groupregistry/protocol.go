@@ -40,6 +40,7 @@ type step int
 const (
 	stepClaim        step = iota // write the key
 	stepMix                      // of a claim that has found members in phase dual: ask Options.CheckMembers
+	stepReaders                  // of a claim that has found offsets of ZooKeeper clients: checkReaders
 	stepRead                     // of a release: read the key's revision
 	stepDelete                   // of a release: delete that revision, and so never a later claim
 	stepDeclare                  // of a release: stepDelete, and write the migration record
@@ -55,6 +56,7 @@ type operation struct {
 	share     bool  // of ClaimShare
 	fresh     bool  // see ClaimShare
 	leftovers bool  // of Tidy
+	checked   bool  // by stepReaders
 	revision  int64 // of the protocol key
 	record    int64 // revision of the migration record
 	lead      []registry.Cond
@@ -168,7 +170,7 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 
 // countOperations returns how many of ops fit into a transaction.
 func (w *Writer) countOperations(ops []*operation) int {
-	const keysPerStep, escapedByte = 10, len("%00")
+	const keysPerStep, escapedByte = 11, len("%00")
 	n, size := 0, 0
 	for ; n < min(len(ops), registry.MaxNested) && size < maxTxnBytes; n++ {
 		// A prefix travels as two keys.
@@ -236,8 +238,12 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 		}
 		return t
 	}
+	free := []registry.Cond{noKeys(paths.IDs())}
+	if !op.checked {
+		free = append(free, noKeys(keys.OffsetStats(root, op.group)))
+	}
 	return registry.Txn{
-		If:   []registry.Cond{noKeys(paths.IDs())},
+		If:   free,
 		Then: []registry.Op{registry.Put(key, keys.ProtocolValue(), 0), probe},
 		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Get(record), registry.Get(paths.Mixed())},
 	}
@@ -271,6 +277,9 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 		} else {
 			w.complete(op, newRefusal(w.opts.Root, op.group, res.Items[0].KVs, record))
 		}
+	case op.step == stepClaim && !res.Succeeded && !op.checked:
+		op.step = stepReaders
+		w.settling.push(op)
 	case !res.Succeeded && op.step != stepDeleteRecord:
 		w.fail(op, errRewritten)
 	case op.step == stepRead && isShareKey(res.Items[0].KVs): // it has no offsets to settle
@@ -306,6 +315,8 @@ func (w *Writer) settleLoop(ctx context.Context) {
 		for _, op := range w.settling.pop(ctx, one) {
 			if op.step == stepMix {
 				w.complete(op, cmp.Or(w.opts.CheckMembers(ctx, op.group), group.ErrMixed))
+			} else if op.step == stepReaders {
+				w.claimAgain(op, w.checkReaders(ctx, op.group))
 			} else if err := w.settle(ctx, op); err != nil {
 				w.complete(op, fmt.Errorf("copy the group's offsets: %w", err))
 			} else {
@@ -313,6 +324,16 @@ func (w *Writer) settleLoop(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// claimAgain continues a claim after stepReaders.
+func (w *Writer) claimAgain(op *operation, err error) {
+	if err != nil {
+		w.complete(op, err)
+		return
+	}
+	op.step, op.checked = stepClaim, true
+	w.ready.push(op)
 }
 
 func (w *Writer) settle(ctx context.Context, op *operation) error {
