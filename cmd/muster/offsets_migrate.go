@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/mixing"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -22,14 +24,14 @@ const migrateTimeout = time.Minute
 
 func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "GROUP",
+		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "GROUP…",
 		Flags: clientFlags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to the topic, under the name of another `GROUP`"})...),
 		Subcommands: []*cli.Command{
-			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "GROUP",
+			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "GROUP…",
 				Flags: clientFlags(), Action: migrateStatus},
-			{Name: "advance", Usage: "advance one phase toward the topic", ArgsUsage: "GROUP",
+			{Name: "advance", Usage: "advance one phase toward the topic", ArgsUsage: "GROUP…",
 				Flags: clientFlags(migrateFlags()...), Action: migrateStep(migrate.Advance)},
-			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "GROUP",
+			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "GROUP…",
 				Flags: clientFlags(migrateFlags()...), Action: migrateStep(migrate.Rollback)},
 		},
 		Action: migrateStep(migrate.Migrate),
@@ -67,7 +69,7 @@ func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		group, err := groupArgument(c)
+		names, err := groupArguments(c)
 		if err != nil {
 			return err
 		}
@@ -77,25 +79,21 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 		}
 		to := c.String("to")
 		if to != "" {
-			if err := registry.ValidateGroupName(to); err != nil || to == group {
+			if c.Args().Len() > 1 {
+				return wrongUse("--to goes with one group")
+			}
+			if err := registry.ValidateGroupName(to); err != nil || to == names[0] {
 				return wrongUse("--to %q: want the name of another group", to)
 			}
 		}
 		return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-			var r *migrate.Result
-			var err error
-			if to != "" {
-				r, err = m.Copy(ctx, group, to, o)
-			} else {
-				r, err = m.Run(ctx, group, command, o)
+			step := func(ctx context.Context, group string) (*migrate.Result, error) {
+				if to != "" {
+					return m.Copy(ctx, group, to, o)
+				}
+				return m.Run(ctx, group, command, o)
 			}
-			if r == nil {
-				return err
-			}
-			if shown := show(c, r, func(w io.Writer) { printMigration(w, r) }); shown != nil {
-				return shown
-			}
-			return err
+			return groupWork[migrate.Result]{step, printMigration}.run(ctx, c, names)
 		})
 	}
 }
@@ -196,22 +194,42 @@ func phaseName(phase string, to *string) string {
 }
 
 func migrateStatus(c *cli.Context) error {
-	group, err := groupArgument(c)
+	names, err := groupArguments(c)
 	if err != nil {
 		return err
 	}
 	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-		ctx, cancel := context.WithTimeout(ctx, 2*callLimit)
-		defer cancel()
-		s, err := m.Status(ctx, group)
-		if err != nil {
-			return err
+		read := func(ctx context.Context, group string) (*migrationStatus, error) {
+			return readMigrationStatus(ctx, m, group)
 		}
-		return show(c, s, func(w io.Writer) { printMigrationStatus(w, s) })
+		return groupWork[migrationStatus]{read, printMigrationStatus}.run(ctx, c, names)
 	})
 }
 
-func printMigrationStatus(w io.Writer, s *migrate.Status) {
+type migrationStatus struct {
+	*migrate.Status
+	// Unmixable says why Kafka clients cannot join the old members in phase dual.
+	Unmixable string `json:"unmixable,omitempty"`
+}
+
+func readMigrationStatus(ctx context.Context, m *migrate.Migrator, group string) (*migrationStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*callLimit)
+	defer cancel()
+	status, err := m.Status(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	s := &migrationStatus{Status: status}
+	if s.Phase == registry.StorageDual && slices.ContainsFunc(s.Members, func(m migrate.MemberStatus) bool { return m.ZooKeeper }) {
+		s.Unmixable, err = mixing.ReadObstacle(ctx, m.Store, m.Root, group)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func printMigrationStatus(w io.Writer, s *migrationStatus) {
 	fmt.Fprintf(w, "group %s, phase %s", safetext.Name(s.Group), phaseName(s.Phase, s.To))
 	if s.Since != nil {
 		fmt.Fprintf(w, " since %s", s.Since.Format(time.RFC3339))
@@ -228,7 +246,8 @@ func printMigrationStatus(w io.Writer, s *migrate.Status) {
 		}
 		if s.Phase == registry.StorageDual {
 			fmt.Fprintln(w)
-			say(w, "%s left, %s; both kinds may join in this phase", safetext.Count(s.OldMembers, "old member"), safetext.Count(s.KafkaMembers, "Kafka client"))
+			say(w, "%s left, %s; %s", safetext.Count(s.OldMembers, "old member"), safetext.Count(s.KafkaMembers, "Kafka client"),
+				cmp.Or(s.Unmixable, "both kinds may join in this phase"))
 		}
 	}
 	fmt.Fprintln(w)

@@ -18,14 +18,14 @@ import (
 
 func offsetsReleaseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "release", Usage: "hand a stopped group to clients that connect to the upstream Kafka", ArgsUsage: "GROUP",
+		Name: "release", Usage: "hand a stopped group to clients that connect to the upstream Kafka", ArgsUsage: "GROUP…",
 		Flags:  clientFlags(stepFlags(migrate.ForceableInRelease(), "how long to wait for the daemons and for Kafka")...),
 		Action: releaseGroup,
 	}
 }
 
 func releaseGroup(c *cli.Context) error {
-	group, err := groupArgument(c)
+	names, err := groupArguments(c)
 	if err != nil {
 		return err
 	}
@@ -34,14 +34,12 @@ func releaseGroup(c *cli.Context) error {
 		return err
 	}
 	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-		r, err := m.Release(ctx, group, o)
+		release := func(ctx context.Context, group string) (*migrate.Released, error) { return m.Release(ctx, group, o) }
+		err := groupWork[migrate.Released]{release, printRelease}.run(ctx, c, names)
 		if errors.Is(err, groupapi.ErrNoKafka) {
 			return fmt.Errorf("%w, so there is no Kafka to hand it to; Kafka clients join the group at the daemons once its consumers have stopped", err)
 		}
-		if r == nil {
-			return err
-		}
-		return errors.Join(err, show(c, r, func(w io.Writer) { printRelease(w, r) }))
+		return err
 	})
 }
 

@@ -1,0 +1,44 @@
+// Package mixing decides whether Kafka clients can join the registry members of a group in phase dual.
+package mixing
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// Obstacle says why they cannot, or returns "". ZooKeeper members that divide the group by another rule
+// than range-numeric and the clients' stand-ins would wait for each other's partitions.
+func Obstacle(p *groups.Picture) string {
+	switch strategy := p.Strategy(); {
+	case strategy == "" || strategy == rebalance.Agree(p.Snapshot.Members):
+	case strategy == rebalance.StrategyRoundRobin && p.State(p.Places()) != groups.StateStable: // half a rebalance proves nothing
+	default:
+		return fmt.Sprintf("the group's ZooKeeper members use the strategy %s; "+
+			"Kafka clients can join only the JVM consumer of Kafka 0.8 with partition.assignment.strategy=range", strategy)
+	}
+	return ""
+}
+
+// ReadObstacle is Obstacle for a group in a store.
+func ReadObstacle(ctx context.Context, st registry.Store, root registry.Root, group string) (string, error) {
+	var kvs []registry.KV
+	var revision int64
+	for _, prefix := range []string{root.Group(group).IDs(), root.Group(group).Owners(), keys.ZooKeeperSessionPrefix(root)} {
+		found, at, err := registry.List(ctx, st, prefix, revision)
+		if err != nil {
+			return "", fmt.Errorf("read the members of group %s: %w", group, err)
+		}
+		kvs, revision = append(kvs, found...), at
+	}
+	topics, _, err := registry.List(ctx, st, root.Topics(), revision)
+	if err != nil {
+		return "", fmt.Errorf("read the topics of group %s: %w", group, err)
+	}
+	p, _ := groups.NewPainter(root, group).Paint(revision, kvs, topics) // the doctor reports unreadable keys
+	return Obstacle(p), nil
+}
