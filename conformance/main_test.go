@@ -32,7 +32,7 @@
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	upstream_test.go    old clients use a real Kafka through a daemon; upstream_faults_test.go adds faults, upstream_secure_test.go logins and
-//	                  refusals, and upstream_handover_test.go moves groups to Kafka's own clients
+//	                  refusals, and upstream_handover_test.go and upstream_roll_test.go move groups to Kafka's own clients
 //	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools

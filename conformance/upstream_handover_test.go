@@ -74,6 +74,7 @@ type turn struct {
 type handover struct {
 	*cluster
 	behind       *realKafka
+	daemons      *three
 	stopProducer func()
 	turns        int
 	// next is the offset at which the last finished turn has stopped, by partition.
@@ -82,9 +83,16 @@ type handover struct {
 
 func startHandover(t *testing.T) *handover {
 	t.Helper()
-	k := startKafka(newSandbox(t), kafkaSetup{settings: []string{"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000"}})
+	settings := []string{"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000"}
+	return startHandoverAt(startKafka(newSandbox(t), kafkaSetup{settings: settings}))
+}
+
+func startHandoverAt(k *realKafka) *handover {
+	t := k.t
+	t.Helper()
 	k.createTopic(mainTopic, handoverPartitions)
-	h := &handover{cluster: k.startThreeInFront().cluster, behind: k, next: map[int]int64{}}
+	daemons := k.startThreeInFront()
+	h := &handover{cluster: daemons.cluster, daemons: daemons, behind: k, next: map[int]int64{}}
 	until(t, patience, "the daemons mirror the topic", func() bool { return strings.Contains(string(h.tool("topics", "list")), mainTopic) })
 
 	client := k.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -257,21 +265,11 @@ func (h *handover) forth(old *turn, consumerProtocol, early bool) *turn {
 	h.t.Helper()
 	h.refused(old.members[0].name, "offsets", "release", handoverGroup)
 	h.refused("muster offsets release", "offsets", "export", handoverGroup, "--store", "topic", "--kafka", h.behind.direct)
-	if early && consumerProtocol { // they wait, and the holder leaves by itself
-		next := h.begin(kafkaSide(true))
+	if early { // they wait, and the holder leaves by itself
+		next := h.begin(kafkaSide(consumerProtocol))
 		h.awaitMention(next, "offsets", "migrate", "status", handoverGroup)
 		h.keptOut(old, next)
 		return next
-	}
-	if early {
-		refused := h.begin(kafkaSide(false))
-		for _, m := range refused.members {
-			m.exits(1, javaPatience)
-			if m.timesLogged("InconsistentGroupProtocolException") == 0 {
-				h.t.Fatalf("%s has ended for another reason than the hold", m.name)
-			}
-		}
-		h.requireSilence(refused)
 	}
 	h.end(old, func() {})
 	h.release()

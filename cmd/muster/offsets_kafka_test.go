@@ -180,6 +180,11 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"key-only":      importBesideAKeyOnly,
 		"two-lines":     importBothStoresAfterKafkaMembers,
 		"moving":        waitForKafkasCoordinator,
+		"unregistered":  unregisteredReaderIsSeen,
+		"positions":     positionsAreNamedAndAdopted,
+		"dual-commit":   releaseAfterDualCommit,
+		"unmixable":     statusOfMembersThatCannotMix,
+		"several":       migrateSeveralGroups,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -652,4 +657,38 @@ func TestReleaseWithoutKafka(t *testing.T) {
 	takeLive(t)
 	offsetsSay(t, 1, "", "release billing", "the daemons do not run with --kafka")
 	offsetsSay(t, 2, "", "release billing --force members", "want one of phase, behind")
+}
+
+// A consumer with offsets.storage=kafka writes both stores by default, and its group never migrates.
+func releaseAfterDualCommit(g frontedGroup) {
+	g.commit([]string{g.daemon.Address()}, 3, 4)
+	g.setInRegistry(3, 5)
+	g.offsets(1, "release G", "(phase)")
+	g.setInRegistry(3, 4)
+	g.offsets(0, "release G", "is released")
+}
+
+func statusOfMembersThatCannotMix(g frontedGroup) {
+	g.setInRegistry(3, 4)
+	member := zktest.Dial(g, g.daemon.ZooKeeperAddress())
+	member.MkdirAll("/consumers/" + g.name + "/ids")
+	member.Must(zktest.Create("/consumers/"+g.name+"/ids/pykafka", "orders", zktest.Ephemeral))
+	g.offsets(0, "migrate G")
+	g.offsets(0, "migrate status G", "0 Kafka clients; the group's ZooKeeper members use the strategy client-defined")
+}
+
+func migrateSeveralGroups(g frontedGroup) {
+	other := frontedGroup{g.T, g.name + "-2", g.kafka, g.daemon}
+	g.setInRegistry(3, 4)
+	other.setInRegistry(5, 6)
+	g.offsets(2, "migrate G rollback", "rollback must come before the groups")
+	g.offsets(2, "migrate G G-2 --to copy", "one group")
+	g.offsets(1, "migrate G G-typo G-2 G", "group several: phase registry -> topic", "group several-2: phase registry -> topic", "1 of 3 groups failed: several-typo")
+	other.inKafka("[5 6], 0 members")
+	list := parse[[]groupOutcome[migrate.Status]](g.T, g.offsets(0, "migrate status G G-2 -o json"))
+	if len(list) != 2 || list[1].Group != other.name || list[1].Result.Phase != "topic" || list[1].Error != nil {
+		g.Errorf("the status is %+v", list)
+	}
+	g.offsets(0, "release G G-2", "group several was not held", "group several-2 was not held")
+	g.offsets(0, "migrate rollback G G-2", "group several: phase topic -> dual", "group several-2: phase topic -> dual")
 }

@@ -55,7 +55,8 @@
 //     added. Old consumers that need those wait until one side stops.
 //   - For up to 3 s after the last such client has left, a new one can get partitions and read
 //     beside the old consumers. If classic clients wait too, Kafka may make one of them the leader.
-//     They then have the group, and the old consumers are stopped.
+//     They then have the group, and the old consumers are stopped. So has such a client that comes
+//     just as another daemon takes over a group that rebalances.
 //   - A classic client that was killed keeps a rebalance open until its session ends. Commits go on,
 //     but further partitions and a take-over by another daemon wait that long.
 //   - For up to 3 s after Kafka has moved the group's coordinator, it refuses classic clients that lack

@@ -93,6 +93,8 @@ func (w *world) step(pace time.Duration) {
 	w.disturb()
 	w.kafka.advance(w.now)
 	w.reading = w.reading && w.kafka.member != ""
+	// A successor that has looked during a rebalance learns the topics only after its join.
+	w.reading = w.reading && !(w.kafka.stranger == newerStranger && len(w.kafka.subscribed) == 0)
 	if w.reading && w.kafka.stranger != newerStranger && len(w.kafka.reads) > 0 {
 		w.failf("a classic client of Kafka reads beside a member")
 	}
