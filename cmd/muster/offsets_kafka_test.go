@@ -181,7 +181,6 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"two-lines":     importBothStoresAfterKafkaMembers,
 		"moving":        waitForKafkasCoordinator,
 		"unregistered":  unregisteredReaderIsSeen,
-		"positions":     positionsAreNamedAndAdopted,
 		"dual-commit":   releaseAfterDualCommit,
 		"unmixable":     statusOfMembersThatCannotMix,
 		"several":       migrateSeveralGroups,

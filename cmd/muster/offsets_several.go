@@ -33,7 +33,8 @@ func groupArguments(c *cli.Context) (names []string, err error) {
 		if err := registry.ValidateGroupName(name); err != nil {
 			return nil, wrongUse("%w", err)
 		}
-		if c.Command.Command(name) != nil { // "migrate billing rollback" must not migrate
+		// "migrate billing rollback" must not migrate.
+		if c.Command.Name == "migrate" && slices.Contains([]string{"status", "advance", "rollback"}, name) {
 			return nil, wrongUse("%s must come before the groups; see: %s --help", name, c.Command.HelpName)
 		}
 		if !seen[name] {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -92,7 +93,9 @@ func unregisteredReaderIsSeen(g frontedGroup) {
 }
 
 // The job starts while a Kafka client has the group, so its commits become positions.
-func positionsAreNamedAndAdopted(g frontedGroup) {
+func TestPositionsAreNamedAndAdopted(t *testing.T) {
+	parallel(t)
+	g := startFronted(t)
 	g.setInRegistry(2, 3)
 	leave := g.join([]string{g.daemon.Address()})
 	j := g.startJob()
@@ -110,6 +113,7 @@ func positionsAreNamedAndAdopted(g frontedGroup) {
 	for _, command := range []string{"release G", "export G", "migrate rollback G"} {
 		g.offsets(1, command, differs, "reset "+g.name+" --to-position")
 	}
+	g.offsets(1, "export", "/orders/0-0:2\n")
 	g.offsets(0, "release G --force positions")
 	g.offsets(0, "export G --store topic", "/orders/0-0:2\n")
 	g.offsets(1, "reset G --shift-by 1", "adopt it with --to-position")

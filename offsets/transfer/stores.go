@@ -241,10 +241,20 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 	}
 	for _, p := range keys.Problems {
 		// Unknown keys and the values of pending resets are not used here.
-		if p.Kind != registry.KindUnknown && (p.Kind != registry.KindReset || p.Misnamed) {
+		// Nor is a registration in the form of a ZooKeeper client a fault.
+		if p.Kind != registry.KindUnknown && (p.Kind != registry.KindReset || p.Misnamed) && !isZooKeeperForm(keys, p) {
 			g.bad = append(g.bad, p.Err)
 		}
 	}
+}
+
+func isZooKeeperForm(g *keys.Group, p keys.Problem) bool {
+	id, err := g.Paths.ParseID(p.Key)
+	if err != nil || g.Members[id].Lease == 0 {
+		return false
+	}
+	_, client := keys.ParseZooKeeperMember(g.Members[id].KV)
+	return client != keys.ClientUnknown
 }
 
 // named gives a partition of the topic the home that the registry knows it by: that of
