@@ -28,8 +28,8 @@ var kcatPods = podKind{"kcat", 0, func(h *handover, address, name string) *proce
 		"-X", "heartbeat.interval.ms=500", "-X", "auto.offset.reset=earliest", "-X", "reconnect.backoff.max.ms=1000", mainTopic)
 }}
 
-// roll is an application of two pods whose address changes by ordinary deploys.
-type roll struct {
+// A podSet is an application of two pods whose address changes by ordinary deploys.
+type podSet struct {
 	*handover
 	kind podKind
 	pods []*process
@@ -44,7 +44,7 @@ type heldGroup struct {
 	} `json:"in_kafka"`
 }
 
-func (r *roll) describe() (g heldGroup) {
+func (r *podSet) describe() (g heldGroup) {
 	r.t.Helper()
 	if err := json.Unmarshal(r.tool("groups", "describe", handoverGroup, "-o", "json"), &g); err != nil {
 		r.t.Fatalf("groups describe: %v", err)
@@ -52,13 +52,13 @@ func (r *roll) describe() (g heldGroup) {
 	return g
 }
 
-func (r *roll) startPod(address string) *process {
+func (r *podSet) startPod(address string) *process {
 	r.turns++
 	return r.kind.start(r.handover, address, fmt.Sprint(r.kind.name, "-", r.turns))
 }
 
 // startWaiting starts a pod on the side that does not have the group, and waits until Muster names it.
-func (r *roll) startWaiting(address string) *process {
+func (r *podSet) startWaiting(address string) *process {
 	r.t.Helper()
 	p := r.startPod(address)
 	if address == r.behind.direct {
@@ -70,7 +70,7 @@ func (r *roll) startWaiting(address string) *process {
 }
 
 // stopPod stops a pod in order, and returns when it has ended.
-func (r *roll) stopPod(p *process) time.Time {
+func (r *podSet) stopPod(p *process) time.Time {
 	r.t.Helper()
 	p.signal(syscall.SIGTERM)
 	p.exits(r.kind.stopped, patience)
@@ -78,7 +78,7 @@ func (r *roll) stopPod(p *process) time.Time {
 }
 
 // deploy replaces the pods one by one. meanwhile runs while a pod of each side is up.
-func (r *roll) deploy(address string, meanwhile func()) {
+func (r *podSet) deploy(address string, meanwhile func()) {
 	r.t.Helper()
 	old, next := r.pods, &turn{members: []*process{r.startWaiting(address)}}
 	r.goOn("a new pod waits", 100, old...)
@@ -97,7 +97,7 @@ func (r *roll) deploy(address string, meanwhile func()) {
 }
 
 // logPause logs how long a partition went unread when a pod stopped. Only Java's records have times.
-func (r *roll) logPause(where string, stopped time.Time, from *process, to ...*process) {
+func (r *podSet) logPause(where string, stopped time.Time, from *process, to ...*process) {
 	r.t.Helper()
 	times := map[int][]int{}
 	for _, p := range append([]*process{from}, to...) {
@@ -123,7 +123,7 @@ func (r *roll) logPause(where string, stopped time.Time, from *process, to ...*p
 }
 
 // requireExact requires that stopped pods have read each record once, from where the last ones stopped.
-func (r *roll) requireExact(pods []*process) {
+func (r *podSet) requireExact(pods []*process) {
 	r.t.Helper()
 	reads := r.reads(pods...)
 	for p := range handoverPartitions {
@@ -138,7 +138,7 @@ func (r *roll) requireExact(pods []*process) {
 }
 
 // killHolder kills the daemon that holds the group, and starts it again when another has taken over.
-func (r *roll) killHolder() {
+func (r *podSet) killHolder() {
 	r.t.Helper()
 	holder := *r.describe().InKafka.Holder
 	killed := r.daemons.nodes[holder-1]
@@ -156,7 +156,7 @@ func (r *roll) killHolder() {
 }
 
 // crashWaitingPod leaves Kafka with a rebalance that waits for a dead client. Commits must not wait with it.
-func (r *roll) crashWaitingPod() {
+func (r *podSet) crashWaitingPod() {
 	r.t.Helper()
 	r.startWaiting(r.behind.direct).kill()
 	second := r.startWaiting(r.behind.direct)
@@ -176,7 +176,7 @@ func (r *roll) crashWaitingPod() {
 }
 
 // thereAndBack starts two pods at Muster, rolls them to Kafka once for each event and back, and stops them.
-func (r *roll) thereAndBack(events ...func()) {
+func (r *podSet) thereAndBack(events ...func()) {
 	r.t.Helper()
 	r.pods = []*process{r.startPod(r.kafka), r.startPod(r.kafka)}
 	r.goOn(r.kind.name+" reads through Muster", 0, r.pods...)
@@ -197,7 +197,7 @@ func TestHandoverByRolls(t *testing.T) {
 	soakOnly(t, "runs Kafka and starts twenty JVMs")
 	h := startHandover(t)
 	for _, kind := range []podKind{javaPods("range"), javaPods("cooperative-sticky"), kcatPods} {
-		r := &roll{handover: h, kind: kind}
+		r := &podSet{handover: h, kind: kind}
 		if kind.name == "java-range" {
 			r.thereAndBack(r.crashWaitingPod, r.killHolder)
 		} else {
@@ -209,6 +209,6 @@ func TestHandoverByRolls(t *testing.T) {
 // Kafka 2.8 does not tell a daemon that takes over that it is the leader.
 func TestHandoverByRollsInKafka28(t *testing.T) {
 	soakOnly(t, "runs another Kafka with its ZooKeeper")
-	r := &roll{handover: startHandoverAt(startKafka2(newSandbox(t), "2.8.2")), kind: javaPods("roundrobin")}
+	r := &podSet{handover: startHandoverAt(startKafka2(newSandbox(t), "2.8.2")), kind: javaPods("roundrobin")}
 	r.thereAndBack(r.killHolder)
 }

@@ -140,7 +140,9 @@ muster offsets delete shop --topic orders`,
 # Preview the migration
 muster offsets migrate shop --dry-run
 # Copy the offsets to the topic; a running group starts dual commit
-muster offsets migrate shop`,
+muster offsets migrate shop
+# Several groups; one that fails does not stop the others
+muster offsets migrate shop billing audit`,
 
 	"muster offsets migrate status": `muster offsets migrate status shop`,
 
