@@ -144,11 +144,7 @@ func (r *podSet) killHolder() {
 	killed := r.daemons.nodes[holder-1]
 	killed.daemon.kill()
 	r.goOn("the holder is killed", 0, r.pods[1])
-	ends := r.behind.ends(mainTopic)
-	until(r.t, javaPatience, "another daemon commits to Kafka", func() bool {
-		time.Sleep(200 * time.Millisecond)
-		return r.behind.committed(handoverGroup, mainTopic)[0] > ends[0]
-	})
+	r.awaitCommit()
 	if g := r.describe(); g.InKafka.Holder == nil || *g.InKafka.Holder == holder || len(g.InKafka.Clients) != 1 {
 		r.t.Fatalf("after daemon %d was killed, describe says %+v", holder, g.InKafka)
 	}
@@ -158,21 +154,40 @@ func (r *podSet) killHolder() {
 // crashWaitingPod leaves Kafka with a rebalance that waits for a dead client. Commits must not wait with it.
 func (r *podSet) crashWaitingPod() {
 	r.t.Helper()
-	r.startWaiting(r.behind.direct).kill()
-	second := r.startWaiting(r.behind.direct)
-	r.goOn("the rebalance waits for a killed pod", 400, r.pods[1])
+	crashing, leaving := r.startWaiting(r.behind.direct), r.startWaiting(r.behind.direct)
+	r.awaitState("Stable")
+	crashing.kill()
+	r.stopPod(leaving)
+	r.goOn("the holder has joined the rebalance", 200, r.pods[1])
+	r.awaitCommit()
+	if state := r.stateInKafka(); state != "PreparingRebalance" {
+		r.t.Fatalf("the group has committed only in the state %s", state)
+	}
+	r.awaitState("Stable")
+	r.requireSilence(&turn{members: []*process{crashing, leaving}})
+}
+
+func (r *podSet) stateInKafka() string {
+	described, _ := r.behind.admin.DescribeGroups(r.t.Context(), handoverGroup) // an error gives no state
+	return described[handoverGroup].State
+}
+
+func (r *podSet) awaitState(state string) {
+	r.t.Helper()
+	until(r.t, javaPatience, "the group in Kafka is "+state, func() bool {
+		time.Sleep(200 * time.Millisecond)
+		return r.stateInKafka() == state
+	})
+}
+
+// awaitCommit waits until Kafka has a commit of records that are not written yet.
+func (r *podSet) awaitCommit() {
+	r.t.Helper()
 	ends := r.behind.ends(mainTopic)
-	until(r.t, javaPatience, "the group commits", func() bool {
+	until(r.t, javaPatience, "the group commits to Kafka", func() bool {
 		time.Sleep(200 * time.Millisecond)
 		return r.behind.committed(handoverGroup, mainTopic)[0] > ends[0]
 	})
-	r.t.Logf("the group has committed beside %d clients of Kafka", len(r.describe().InKafka.Clients))
-	until(r.t, javaPatience, "the session of the killed pod ends", func() bool {
-		time.Sleep(time.Second)
-		return len(r.describe().InKafka.Clients) == 2
-	})
-	r.stopPod(second)
-	r.requireSilence(&turn{members: []*process{second}})
 }
 
 // thereAndBack starts two pods at Muster, rolls them to Kafka once for each event and back, and stops them.
@@ -193,17 +208,22 @@ func (r *podSet) thereAndBack(events ...func()) {
 
 // Classic clients move from Muster to Kafka and back by rolling deploys, without a command. No record
 // is lost or read twice, also if the holder's daemon or a pod that waits is killed.
-func TestHandoverByRolls(t *testing.T) {
-	soakOnly(t, "runs Kafka and starts twenty JVMs")
-	h := startHandover(t)
-	for _, kind := range []podKind{javaPods("range"), javaPods("cooperative-sticky"), kcatPods} {
-		r := &podSet{handover: h, kind: kind}
-		if kind.name == "java-range" {
-			r.thereAndBack(r.crashWaitingPod, r.killHolder)
-		} else {
-			r.thereAndBack(r.killHolder)
-		}
-	}
+func TestHandoverByRollsOfEagerClients(t *testing.T) {
+	soakOnly(t, "runs Kafka and starts a dozen JVMs")
+	r := &podSet{handover: startHandover(t), kind: javaPods("range")}
+	r.thereAndBack(r.crashWaitingPod, r.killHolder)
+}
+
+func TestHandoverByRollsOfCooperativeClients(t *testing.T) {
+	soakOnly(t, "runs Kafka and starts six JVMs")
+	r := &podSet{handover: startHandover(t), kind: javaPods("cooperative-sticky")}
+	r.thereAndBack(r.killHolder)
+}
+
+func TestHandoverByRollsOfKcat(t *testing.T) {
+	soakOnly(t, "runs Kafka")
+	r := &podSet{handover: startHandover(t), kind: kcatPods}
+	r.thereAndBack(r.killHolder)
 }
 
 // Kafka 2.8 does not tell a daemon that takes over that it is the leader.
