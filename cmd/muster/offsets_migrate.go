@@ -69,7 +69,7 @@ func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		names, err := groupArguments(c)
+		names, err := someGroups(c)
 		if err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ func phaseName(phase string, to *string) string {
 }
 
 func migrateStatus(c *cli.Context) error {
-	names, err := groupArguments(c)
+	names, err := someGroups(c)
 	if err != nil {
 		return err
 	}

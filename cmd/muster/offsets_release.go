@@ -25,7 +25,7 @@ func offsetsReleaseCommand() *cli.Command {
 }
 
 func releaseGroup(c *cli.Context) error {
-	names, err := groupArguments(c)
+	names, err := someGroups(c)
 	if err != nil {
 		return err
 	}

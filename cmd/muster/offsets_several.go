@@ -7,41 +7,28 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/registry"
 )
 
-const (
-	// groupsAtOnce is how many groups a command works on at a time. Most of that time it waits.
-	groupsAtOnce = 8
-	// progressInterval is the time between two lines about unfinished work.
-	progressInterval = 2 * time.Second
-)
+// groupsAtOnce is how many groups a command works on at a time. Most of that time it waits.
+const groupsAtOnce = 8
 
-// groupArguments returns the names of one or more groups, each once.
-func groupArguments(c *cli.Context) (names []string, err error) {
+// someGroups is groupArguments for a command that needs at least one.
+func someGroups(c *cli.Context) ([]string, error) {
 	if c.Args().Len() <= 1 {
 		name, err := groupArgument(c)
 		return []string{name}, err
 	}
-	seen := map[string]bool{}
-	for _, name := range c.Args().Slice() {
-		if err := registry.ValidateGroupName(name); err != nil {
-			return nil, wrongUse("%w", err)
-		}
-		// "migrate billing rollback" must not migrate.
-		if c.Command.Name == "migrate" && slices.Contains([]string{"status", "advance", "rollback"}, name) {
-			return nil, wrongUse("%s must come before the groups; see: %s --help", name, c.Command.HelpName)
-		}
-		if !seen[name] {
-			seen[name], names = true, append(names, name)
+	for _, word := range []string{"status", "advance", "rollback"} { // "migrate billing rollback" must not migrate
+		if c.Command.Name == "migrate" && slices.Contains(c.Args().Slice(), word) {
+			return nil, wrongUse("%s must come before the groups; see: %s --help", word, c.Command.HelpName)
 		}
 	}
-	return names, nil
+	return groupArguments(c)
 }
 
 // A groupWork is what a command does with each of its groups.
@@ -98,33 +85,20 @@ func (work groupWork[T]) printAll(w io.Writer, outcomes []groupOutcome[T]) {
 // doAll reports its progress on stderr.
 func (work groupWork[T]) doAll(ctx context.Context, c *cli.Context, names []string) []groupOutcome[T] {
 	outcomes := make([]groupOutcome[T], len(names))
-	todo, done := make(chan int, len(names)), make(chan int)
-	for i := range names {
-		todo <- i
-	}
-	close(todo)
+	var done atomic.Int64
+	stop := showProgress(ctx, c, func() string { return fmt.Sprintf("%d of %s done", done.Load(), safetext.Count(len(names), "group")) })
+	defer stop()
 	var workers sync.WaitGroup
-	defer workers.Wait()
-	for range groupsAtOnce {
+	tokens := make(chan struct{}, groupsAtOnce)
+	for i, name := range names {
+		tokens <- struct{}{}
 		workers.Go(func() {
-			for i := range todo {
-				outcomes[i] = work.doOne(ctx, names[i])
-				done <- i
-			}
+			outcomes[i] = work.doOne(ctx, name)
+			done.Add(1)
+			<-tokens
 		})
 	}
-	tick := time.NewTicker(progressInterval)
-	defer tick.Stop()
-	finished := make([]bool, len(names))
-	for count := 0; count < len(names); {
-		select {
-		case i := <-done:
-			finished[i] = true
-			count++
-		case <-tick.C:
-			notice(c, "%d of %s done; waiting for %s", count, safetext.Count(len(names), "group"), safetext.Name(names[slices.Index(finished, false)]))
-		}
-	}
+	workers.Wait()
 	return outcomes
 }
 
