@@ -49,6 +49,7 @@ func (p *plan) markWriter(s *session, d *draft) {
 		return
 	}
 	d.Mark = d.Next(s.id, time.Duration(p.nowMs-d.Mtime)*time.Millisecond)
+	d.Repeated = d.Repeated && d.version() > 1 // a tool may create a node and then set it
 }
 
 // isShown reports whether o sets a position whose node is missing, but is shown as existing

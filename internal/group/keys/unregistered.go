@@ -23,7 +23,7 @@ const LongestCommitGap = 10 * time.Minute
 // A Mark is the part of an offset node's metadata that says which unregistered session wrote it last.
 type Mark struct {
 	Writer registry.LeaseID `json:"writer,omitempty"`
-	// Repeated says that the same session made the write before it.
+	// Repeated says that the same session made the write before it, other than the node's creation.
 	Repeated bool `json:"repeated,omitempty"`
 	// GapMs is the time since the write before it, if another unregistered session made that.
 	GapMs int64 `json:"gap_ms,omitempty"`
