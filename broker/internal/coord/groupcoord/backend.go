@@ -18,8 +18,12 @@ type backend interface {
 	run(ctx context.Context)
 	// abandon is called when this daemon has stopped leading a partition.
 	abandon(p int32)
-	// inShards reports whether the shards have all offsets, so that one that they lack does not exist.
-	inShards() bool
+	// mayHaveOffsets is false if a group is known to have no offsets.
+	mayHaveOffsets(t *shard, group string) bool
+	// isEmpty reports whether all groups of a shard are known to have none.
+	isEmpty(t *shard) bool
+	// writesEtcd reports whether a group's commits are stored in etcd.
+	writesEtcd(group string) bool
 
 	// admitJoin returns nil if a consumer may join a group, and otherwise what answers the join.
 	admitJoin(group, clientID, host string) func(context.Context) (kmsg.Response, error)
@@ -34,11 +38,11 @@ type backend interface {
 	fetch(p int32, req *api.OffsetFetchRequest) func(context.Context) error
 
 	// deleteOffsets begins to delete the offsets in list that are not refused. After the result is
-	// durable, finish completes the deletion and sets their errors. It returns GROUP_ID_NOT_FOUND if
-	// nothing outside the shard knows the group.
-	deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (_ coordinator.Result, finish func(context.Context) error)
-	// deleteGroup deletes what a group has outside its shard, or returns GROUP_ID_NOT_FOUND.
-	deleteGroup(ctx context.Context, p int32, group string, began time.Time) error
+	// durable, finish completes the deletion and sets their errors. It reports whether anything outside
+	// the shard knows the group.
+	deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (_ coordinator.Result, finish finishDeletion)
+	// deleteGroup deletes what a group has outside its shard, and reports whether there was anything.
+	deleteGroup(ctx context.Context, p int32, group string, began time.Time) (found bool, err error)
 	// expireGroups deletes a partition's empty groups that have no offsets left.
 	expireGroups(ctx context.Context, p int32) error
 
@@ -47,3 +51,5 @@ type backend interface {
 	// completeDescriptions describes the named groups that no shard has.
 	completeDescriptions(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error, ownView bool)
 }
+
+type finishDeletion func(context.Context) (found bool, err error)

@@ -23,8 +23,11 @@ type logBackend struct{ *Manager }
 
 func (logBackend) run(context.Context) {}
 func (logBackend) abandon(int32)       {}
-func (logBackend) inShards() bool      { return true }
 func (logBackend) taken(string) bool   { return false }
+
+func (logBackend) mayHaveOffsets(t *shard, group string) bool { return t.Has(group) }
+func (logBackend) isEmpty(t *shard) bool                      { return t.Stats().Offsets == 0 }
+func (b logBackend) writesEtcd(group string) bool             { return b.host.LeadsInEtcd(group) }
 
 func (logBackend) admitJoin(_, _, _ string) func(context.Context) (kmsg.Response, error) { return nil }
 
@@ -121,7 +124,7 @@ func currentOffsets(all []offsets.Committed, topics api.TopicSet) []api.OffsetFe
 	return list
 }
 
-func (logBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, func(context.Context) error) {
+func (logBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, finishDeletion) {
 	var keys []offsets.TopicPartition
 	var pending []offsets.Record
 	dropped := map[offsets.Key]bool{} // a request may repeat a partition
@@ -138,18 +141,18 @@ func (logBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, 
 	}
 	records := t.records(append(pending, t.Delete(group, keys)...))
 	t.groups.Keep(group) // as in Kafka, it outlives its last offset
-	return coordinator.Result{Records: records, Barrier: true}, func(context.Context) error {
+	return coordinator.Result{Records: records, Barrier: true}, func(context.Context) (bool, error) {
 		for i, f := range list {
 			if dropped[offsets.Key{Group: group, Topic: f.Topic, Partition: f.Partition}] {
 				list[i].Err = nil // even if the topic no longer exists
 			}
 		}
-		return kerr.GroupIDNotFound // only the shard can know the group
+		return false, nil
 	}
 }
 
-func (logBackend) deleteGroup(context.Context, int32, string, time.Time) error {
-	return kerr.GroupIDNotFound
+func (logBackend) deleteGroup(context.Context, int32, string, time.Time) (bool, error) {
+	return false, nil
 }
 
 func (b logBackend) expireGroups(_ context.Context, p int32) error {

@@ -24,7 +24,10 @@ type upstreamBackend struct {
 }
 
 func (b upstreamBackend) abandon(p int32) { b.holds.Abandon(p) }
-func (upstreamBackend) inShards() bool    { return false }
+
+func (upstreamBackend) mayHaveOffsets(*shard, string) bool { return true }
+func (upstreamBackend) isEmpty(*shard) bool                { return false }
+func (upstreamBackend) writesEtcd(string) bool             { return false }
 
 // awaitShard waits for an operation with Result.Once that has set *ran. Unlike Call.Wait it does
 // not need etcd to confirm the lead: a successor serves the group only after it has taken the
@@ -229,7 +232,7 @@ func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet
 	}
 }
 
-func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, func(context.Context) error) {
+func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, finishDeletion) {
 	r := &holds.Request{Kind: holds.DeleteOffsets, Group: group, Shard: t.partition, Sender: holds.Tool}
 	at := map[holds.Partition]int{}
 	for i, f := range list {
@@ -239,19 +242,28 @@ func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.Offset
 		}
 	}
 	b.holds.Submit(r)
-	return coordinator.Result{Once: true}, func(ctx context.Context) error {
+	return coordinator.Result{Once: true}, func(ctx context.Context) (bool, error) {
 		if err := r.Wait(ctx); err != nil {
-			return err
+			return foundInKafka(err)
 		}
 		for i, f := range list {
 			if n, ok := at[holds.Partition{Topic: f.Topic, Number: f.Partition}]; ok {
 				list[i].Err = r.Offsets[n].Err
 			}
 		}
-		return nil
+		return true, nil
 	}
 }
 
-func (b upstreamBackend) deleteGroup(ctx context.Context, p int32, group string, began time.Time) error {
-	return b.holds.Submit(&holds.Request{Kind: holds.DeleteGroup, Group: group, Shard: p, Sender: holds.Tool, AsOf: began}).Wait(ctx)
+func (b upstreamBackend) deleteGroup(ctx context.Context, p int32, group string, began time.Time) (bool, error) {
+	r := &holds.Request{Kind: holds.DeleteGroup, Group: group, Shard: p, Sender: holds.Tool, AsOf: began}
+	return foundInKafka(b.holds.Submit(r).Wait(ctx))
+}
+
+// foundInKafka takes the result of a deletion, for which an unknown group is no failure.
+func foundInKafka(err error) (bool, error) {
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		return false, nil
+	}
+	return err == nil, err
 }

@@ -118,7 +118,7 @@ func (c *topicCommit) committer() offsetstore.Committer {
 
 // WritesEtcd implements offsetroute.TopicStore.
 func (m *Manager) WritesEtcd(group string) bool {
-	return m.backend.inShards() && m.host.LeadsInEtcd(group)
+	return m.backend.writesEtcd(group)
 }
 
 // raiseFloors notes a registered committer as the owner, so that a concurrent deletion sees it.

@@ -1,9 +1,7 @@
 package groupcoord
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -54,7 +52,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	}
 	var exists, unsure, foreign bool
 	var refused []bool
-	var finish func(context.Context) error
+	var finish finishDeletion
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		finish = nil // of an earlier try
 		unsure = t.Mark() != mark
@@ -77,7 +75,9 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		return result
 	}).Wait(ctx)
 	if err == nil && finish != nil {
-		exists, err = eitherHas(exists, finish(ctx))
+		var outside bool
+		outside, err = finish(ctx)
+		exists = exists || outside
 	}
 	switch {
 	case err != nil:
@@ -108,11 +108,12 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	if err != nil {
 		return err
 	}
-	var exists, isShare bool
+	var exists, mayExist, isShare bool
 	var mark offsets.Mark
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		exists, isShare = t.exists(group), t.groups.IsShare(group)
-		if (exists || !m.backend.inShards()) && !members {
+		mayExist = exists || m.backend.mayHaveOffsets(t, group)
+		if mayExist && !members {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()
@@ -123,7 +124,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 		return err
 	case isShare && !members:
 		return m.shares.deleteShareGroup(ctx, group)
-	case !exists && !members && m.backend.inShards():
+	case !mayExist && !members:
 		return kerr.GroupIDNotFound
 	}
 	if !members {
@@ -149,19 +150,14 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case unsure:
 		return errFloorsForgotten
 	}
-	exists, err = eitherHas(exists, m.backend.deleteGroup(ctx, p, group, began))
-	if err != nil || !exists {
-		return cmp.Or(err, error(kerr.GroupIDNotFound))
+	outside, err := m.backend.deleteGroup(ctx, p, group, began)
+	if err != nil {
+		return err
+	}
+	if !exists && !outside {
+		return kerr.GroupIDNotFound
 	}
 	return m.deleteRecords(ctx, group)
-}
-
-// eitherHas takes the error of a deletion outside the shard, and reports whether the group exists here or there.
-func eitherHas(here bool, outside error) (exists bool, err error) {
-	if errors.Is(outside, kerr.GroupIDNotFound) {
-		return here, nil
-	}
-	return true, outside
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: the known owners were reset meanwhile", kerr.CoordinatorLoadInProgress)

@@ -116,14 +116,15 @@ type Options struct {
 
 // Manager implements api.Members, api.Describer, offsetroute.TopicStore, txncoord.Shards and cluster.Coordinator.
 type Manager struct {
-	opts     Options
-	host     *host.Host
-	runtime  *coordinator.Runtime[*shard]
-	backend  backend
-	shares   shareGroups
-	router   Router
-	registry registryReader
-	metrics  *offsetMetrics
+	opts       Options
+	host       *host.Host
+	runtime    *coordinator.Runtime[*shard]
+	backend    backend
+	kafkaHolds api.KafkaHolds
+	shares     shareGroups
+	router     Router
+	registry   registryReader
+	metrics    *offsetMetrics
 
 	blocked blockedTopics
 	purges  sync.WaitGroup
@@ -160,7 +161,8 @@ func New(o Options) *Manager {
 	m.shares = shareGroups{m}
 	m.backend = logBackend{m}
 	if o.Holds != nil {
-		m.backend = upstreamBackend{m, o.Holds}
+		upstream := upstreamBackend{m, o.Holds}
+		m.backend, m.kafkaHolds = upstream, upstream
 	}
 	settle := func(ctx context.Context, group string, releasing bool) error {
 		return m.router.Settle(ctx, group, releasing)
@@ -189,8 +191,8 @@ func (m *Manager) SetRouter(r Router) { m.router = r }
 // ShareGroups returns the coordinator of share groups.
 func (m *Manager) ShareGroups() api.ShareGroups { return m.shares }
 
-// KafkaHolds returns what answers Muster's tools about holds. It requires Options.Holds.
-func (m *Manager) KafkaHolds() api.KafkaHolds { return m.backend.(upstreamBackend) }
+// KafkaHolds returns what answers Muster's tools about holds. It is nil without Options.Holds.
+func (m *Manager) KafkaHolds() api.KafkaHolds { return m.kafkaHolds }
 
 // hosted is the runtime as the host drives it.
 type hosted struct {

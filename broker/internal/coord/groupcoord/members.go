@@ -178,7 +178,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	case out.Claim:
 		m.claimName(t, name)
 	case out.Release:
-		m.names.Release(name, t.formed(name) && (t.Has(name) || !m.backend.inShards()), func(err error) {
+		m.names.Release(name, t.formed(name) && m.backend.mayHaveOffsets(t, name), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
 		})
 	case out.Forget:
@@ -209,7 +209,7 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true, Timers: t.transactions.Loaded()}
 	t.pending.Loaded(now)
 	t.chargeOffsets()
-	if t.Stats().Offsets == 0 && m.backend.inShards() {
+	if m.backend.isEmpty(t) {
 		t.taken = time.Time{}
 	}
 	if m.host.Term(t.partition).InEtcd {

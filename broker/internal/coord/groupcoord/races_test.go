@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +31,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
@@ -587,18 +590,20 @@ func TestDescribeForAClientThatIsGone(t *testing.T) {
 	r := race(t)
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	var exists bool
-	var err error
-	for try := 0; err == nil && !exists && try < 10; try++ { // on a stalled machine the answer comes first
-		r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result {
-			time.Sleep(10 * time.Millisecond)
-			return coordinator.Result{}
-		})
-		list, errs := r.DescribeGroups(gone, []string{"g"}, true)
-		exists, err = list[0].State != "", errs[0]
+	// The shard is busy until the request has ended. A file tells it so, because the detector would
+	// take a channel for an order between the two.
+	ended := filepath.Join(t.TempDir(), "ended")
+	r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result {
+		for os.Remove(ended) != nil && pause.Sleep(t.Context(), time.Millisecond) {
+		}
+		return coordinator.Result{}
+	})
+	list, errs := r.DescribeGroups(gone, []string{"g"}, true)
+	if err := os.Mkdir(ended, 0o700); err != nil {
+		t.Fatal(err)
 	}
-	if exists || !errors.Is(err, context.Canceled) {
-		t.Errorf("it is told: %v, %v", exists, err)
+	if list[0].State != "" || !errors.Is(errs[0], context.Canceled) {
+		t.Errorf("it is told: %q, %v", list[0].State, errs[0])
 	}
 	// Until the group has been looked up. To wait for that would put the two in an order,
 	// and the detector would see nothing wrong.
