@@ -36,8 +36,12 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	if r.opts.Roster != nil {
 		r.opts.Roster.Start() // it calls SawOffsetKey
 	}
-	if !r.modes.mayHaveKeys(ctx, group, connected) || r.hasMembers(ctx, group, connected) {
+	if !r.modes.mayHaveKeys(ctx, group, connected) {
 		return nil
+	}
+	running, err := r.hasMembers(ctx, group, connected)
+	if running || err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
@@ -109,26 +113,28 @@ func (r *Router) fetchAll(ctx context.Context, group string, partitions []regist
 }
 
 // hasMembers reports whether a group has members in the registry. The daemon's copy can still show
-// one that has just left, so a client that has connected since the last read causes another. While
-// the registry is unavailable, the copy stands.
-func (r *Router) hasMembers(ctx context.Context, group string, connected time.Time) bool {
+// one that has just left, so a client that has connected since the last read causes another. If
+// that fails, so does the commit: it may be a reset, which the old key would undo.
+func (r *Router) hasMembers(ctx context.Context, group string, connected time.Time) (bool, error) {
 	paths := r.opts.Root.Group(group)
 	if !r.showsMembers(ctx, paths) {
-		return false
+		return false, nil
 	}
 	if r.modes.membersSince(group, connected) {
-		return true
+		return true, nil
 	}
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, modeWait)
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	// Without a Get, etcd would compare the keys on one member, which may be behind too.
 	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}, Then: []registry.Op{registry.Get(paths.Migration())}})
-	if err == nil && res.Succeeded {
-		return false
+	if err != nil {
+		return false, keysError(err)
 	}
-	r.modes.noteMembers(group, began) // also after an error, or each commit would wait
-	return true
+	if !res.Succeeded {
+		r.modes.noteMembers(group, began)
+	}
+	return !res.Succeeded, nil
 }
 
 // showsMembers reports whether the daemon's copy of the registry has members of a group.

@@ -118,6 +118,14 @@ func TestResetRightAfterTheLastMemberReplacesTheKey(t *testing.T) {
 		if _, err := r.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.ID("a"))}}); err != nil {
 			t.Fatal(err)
 		}
-		commit(&api.Sender{Connected: time.Now()}, 10, "10")
+		tool := &api.Sender{Connected: time.Now()}
+		time.Sleep(time.Millisecond)
+		r.st.SetHooks(memory.Hooks{Before: func(context.Context, string) error { return errors.New("etcd is away") }})
+		reset := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 10, Sender: tool}}
+		if err := r.Commit(&api.OffsetCommitRequest{Group: "g", Version: 2, Commits: reset})(t.Context()); !errors.Is(err, kerr.CoordinatorNotAvailable) {
+			t.Errorf("a reset without the registry: got %v, want an error that the client retries", err)
+		}
+		r.st.SetHooks(memory.Hooks{})
+		commit(tool, 10, "10")
 	})
 }
