@@ -9,22 +9,59 @@ import (
 // targetOfBaseline is the share of an earlier build's throughput that a change must keep.
 const targetOfBaseline = 0.98
 
+var buildNames = []string{"baseline", "this build"}
+
+// builds returns what starts the programs of buildNames.
+func (b *bench) builds() (_ []*bench, err error) {
+	earlier := *b
+	earlier.binary, err = filepath.Abs(b.baseline)
+	return []*bench{&earlier, b}, err
+}
+
+// compareCommits runs the loads of section commits at this build and at the one that -baseline names.
+func (b *bench) compareCommits(ctx context.Context) error {
+	builds, err := b.builds()
+	if err != nil {
+		return err
+	}
+	var stores []*store
+	for i, build := range builds {
+		d, err := build.startCommits(ctx, fmt.Sprint("commits-", i))
+		if err != nil {
+			return err
+		}
+		defer d.kill()
+		stores = append(stores, &store{name: buildNames[i], address: d.kafka, server: d.process})
+	}
+	for _, kind := range commitKinds {
+		err := b.compareBuilds(stores, kind.name, "commits/s", func(s *store) (float64, error) {
+			l := kind.load(s.address, 2)
+			r, _, err := b.commit(ctx, &l, s.server)
+			return r.rate(), err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // measureBaseline compares produce and fetch with those of the build that -baseline names.
-func (b *bench) measureBaseline(ctx context.Context) (err error) {
+func (b *bench) measureBaseline(ctx context.Context) error {
 	if b.baseline == "" {
 		b.progress("baseline needs -baseline FILE")
 		return nil
 	}
-	earlier := *b
-	if earlier.binary, err = filepath.Abs(b.baseline); err != nil {
+	builds, err := b.builds()
+	if err != nil {
 		return err
 	}
 	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
 		return err
 	}
 	stores := make([]*store, 2)
-	for i, build := range []*bench{&earlier, b} {
-		if stores[i], err = build.startStore(ctx, []string{"baseline", "this build"}[i], fmt.Sprint("baseline-", i)); err != nil {
+	for i, build := range builds {
+		if stores[i], err = build.startStore(ctx, buildNames[i], fmt.Sprint("baseline-", i)); err != nil {
 			return err
 		}
 		defer stores[i].server.kill()

@@ -28,7 +28,7 @@ func (b *bench) measureDisk(files int) error {
 		if err != nil {
 			return err
 		}
-		for err == nil && time.Since(began) < b.runLength() {
+		for err == nil && time.Since(began) < b.synced {
 			_, err = f.Write(chunk)
 			err = errors.Join(err, syscall.Fdatasync(int(f.Fd())))
 			written.Add(int64(len(chunk)))

@@ -30,7 +30,7 @@
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
-//	baseline.go    produce and fetch beside an earlier build
+//	baseline.go    commits, produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests
 //	transactions_load.go  their producers and their reader
 //	share.go       share groups beside Kafka 4.4: the loads, and their rates
@@ -128,13 +128,14 @@
 //     all partitions in turn.
 //   - Runs. Both servers warm up and then take turns in random order. Each run has a new client
 //     and, for produce, a new topic. It checks that every acknowledged record is stored, or that
-//     every offset arrives once and in order.
+//     every offset arrives once and in order. A run in which Muster syncs lasts 30 s for both
+//     servers, and needs room for up to 20 GB.
 //   - CPU is the time of the whole process for 10^9 bytes of values. A client that takes more than
 //     the server limits the throughput, as with records of 100 B; then the CPU time says more. In
 //     the prepared rows the client reuses batches of 100 kB and does not decode what it fetches.
 //   - Memory is VmRSS after a run. Kafka has its default heap of 1 GB.
 //
-// In the section baseline, two standard errors are up to 0.1, so a run cannot show a loss of 2 %.
+// With -baseline, two standard errors are up to 0.1, so a run cannot show a loss of 2 %.
 // To see the noise, pass the same file to -binary and -baseline.
 //
 // # Share groups

@@ -36,6 +36,7 @@ type options struct {
 	kafkas    bool
 	commits   time.Duration
 	seconds   float64
+	synced    time.Duration
 	transfers string
 	parts     string
 }
@@ -104,7 +105,7 @@ func parseFlags() (o options, err error) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "run the section baseline, which compares with the muster program in this `FILE`")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections commits and baseline")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
 	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, replacement (3 at most), produce, fetch, baseline, transactions, share, behind, cutover and security")
@@ -118,16 +119,17 @@ func parseFlags() (o options, err error) {
 	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
+	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
 	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover and security, comma-separated, out of "+strings.Join(parts, ", "))
-	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
+	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
-		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
+	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 || o.synced <= 0 {
+		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits, -seconds and -synced more")
 	}
 	if _, err := regexp.Compile(o.transfers); err != nil {
 		return o, fmt.Errorf("-transfers: %w", err)

@@ -15,14 +15,25 @@ const (
 	commitOf    = 100
 )
 
-// commitKinds are the loads of section commits. Targets are of commits, or of offsets
+// A commitKind is a load of section commits. Its target is of commits, or of offsets
 // where a commit has several.
-var commitKinds = []struct {
+type commitKind struct {
 	name                            string
 	registry                        bool // version 0
 	connections, groups, partitions int
 	target                          float64
-}{
+}
+
+// load returns the load for a server that takes commits to the topic in a version.
+func (k commitKind) load(address string, version int16) load {
+	if k.registry {
+		version = 0
+	}
+	return load{address: address, version: version, topic: commitTopic, connections: k.connections, groups: k.groups,
+		partitions: k.partitions, of: commitOf, prefix: "group"}
+}
+
+var commitKinds = []commitKind{
 	{"topic, 1 connection", false, 1, 1, 1, 0},
 	{"topic, 16 connections, 16 groups", false, 16, 16, 1, 10_000},
 	{"topic, 16 connections, 1 group", false, 16, 1, 1, 0},
@@ -61,6 +72,9 @@ type server struct {
 // runs of one kind follow each other, so that what else the machine does hits all alike.
 // All of them run all the time; who is not asked is idle.
 func (b *bench) measureCommits(ctx context.Context) error {
+	if b.baseline != "" {
+		return b.compareCommits(ctx)
+	}
 	d, err := b.startCommits(ctx, "commits")
 	if err != nil {
 		return err
@@ -98,11 +112,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 				if kind.registry && !s.registry || kind.partitions > 1 && s.name == floorName {
 					continue
 				}
-				l := load{address: s.address, version: s.version, topic: commitTopic, connections: kind.connections, groups: kind.groups,
-					partitions: kind.partitions, of: commitOf, prefix: "group"}
-				if kind.registry {
-					l.version = 0
-				}
+				l := kind.load(s.address, s.version)
 				r, cpu, err := b.commit(ctx, &l, s.process)
 				if err != nil {
 					return fmt.Errorf("%s: %s: %w", s.name, kind.name, err)

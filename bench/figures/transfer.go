@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"time"
 )
 
 // Of Kafka's throughput at least, and of its CPU time for the same bytes at most.
@@ -68,6 +69,9 @@ type pairing struct {
 	muster, kafka string // flush.messages
 }
 
+// syncs reports whether Muster does.
+func (p pairing) syncs() bool { return p.muster == flushDefault }
+
 var (
 	bothSynced = pairing{"acks=all, fsync : fsync", "all", flushDefault, flushEach}
 	bothCached = pairing{"acks=all, page cache : page cache", "all", flushNever, flushDefault}
@@ -105,7 +109,7 @@ func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, ve
 	if s.tls != nil {
 		args = append(args, "-broker", s.tls.address, "-cacert", s.tls.file)
 	}
-	text, err := b.capture(ctx, long+transferLimit, "transfer", append(append(args, more...), verb)...)
+	text, err := b.capture(ctx, max(long, b.synced)+transferLimit, "transfer", append(append(args, more...), verb)...)
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", s.name, err)
 	}
@@ -188,7 +192,7 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 		return err != nil
 	}
 	for range b.runs {
-		if t.size == 1000 && !t.prepared && len(chosen) > 0 {
+		if t.size == 1000 && !t.prepared && slices.ContainsFunc(chosen, pairing.syncs) {
 			failed = append(failed, b.measureDisk(t.partitions))
 		}
 		had := make(map[produced]transferred)
@@ -197,7 +201,7 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 		})
 	}
 	for _, p := range chosen {
-		if t.size == 1000 && t.partitions > 1 && !t.prepared && p.acks == "all" && p.muster == flushDefault && ctx.Err() == nil {
+		if t.size == 1000 && t.partitions > 1 && !t.prepared && p.acks == "all" && p.syncs() && ctx.Err() == nil {
 			try(p, func() error { return b.measureLatency(ctx, stores, t, p) })
 		}
 	}
@@ -208,19 +212,24 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 type produced struct {
 	store       *store
 	acks, flush string
+	long        time.Duration
 }
 
 // produceBoth adds a run of each server; had are those of this round.
 func (b *bench) produceBoth(ctx context.Context, stores []*store, t transfer, p pairing, had map[produced]transferred) error {
 	t.acks = p.acks
+	long := b.runLength()
+	if p.syncs() { // a disk takes a short burst faster than it can sustain
+		long = b.synced
+	}
 	both := make([]transferred, len(stores))
 	for _, i := range rand.Perm(len(stores)) { // the second gets pages that the first has just freed, which is faster
 		s := stores[i]
-		is := produced{s, p.acks, []string{p.muster, p.kafka}[i]}
+		is := produced{s, p.acks, []string{p.muster, p.kafka}[i], long}
 		r, ok := had[is]
 		if !ok {
 			var err error
-			if r, err = b.produceOnce(ctx, s, t, is.flush); err != nil {
+			if r, err = b.produceOnce(ctx, s, t, is.flush, "-long", long.String()); err != nil {
 				return err
 			}
 			had[is] = r
