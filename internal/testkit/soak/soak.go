@@ -36,10 +36,13 @@ func Every(t testing.TB, n, i int) {
 const fullHours = 4
 
 // Rounds is [Choose] for the size of a search, which grows with SOAK_HOURS. With -short, a
-// search outside a full run has one round.
+// search has one round, and in a full run those of a short run.
 func Rounds[N int | uint64](short, full N) N {
 	if !Enabled() {
 		return Size(1, short, full)
+	}
+	if flag.Parsed() && testing.Short() {
+		return short
 	}
 	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && hours > 0 {
 		return max(short, full*N(hours)/fullHours)
