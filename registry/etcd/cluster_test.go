@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
@@ -234,8 +235,8 @@ func (c *cluster) other(than *process) *process {
 type traffic struct {
 	t       *testing.T
 	st      *Store
-	turns   lockedBuffer // a line for each time that the Store turns to another member
-	term    uint64       // of the leader in the beginning
+	turns   locked.Buffer // a line for each time that the Store turns to another member
+	term    uint64        // of the leader in the beginning
 	session *registry.Session
 	view    *registry.View
 	stop    context.CancelFunc

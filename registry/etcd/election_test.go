@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -8,10 +9,17 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // startServers starts a cluster of three in this process, and returns its leader first.
 func startServers(t *testing.T) []*Server {
+	servers, _ := startServersWithOptions(t)
+	return servers
+}
+
+func startServersWithOptions(t *testing.T) ([]*Server, []ServerOptions) {
 	options, servers := make([]ServerOptions, 3), make([]*Server, 3)
 	var initial []string
 	for i := range options {
@@ -22,6 +30,7 @@ func startServers(t *testing.T) []*Server {
 	var wg sync.WaitGroup
 	for i, o := range options {
 		o.InitialCluster = strings.Join(initial, ",")
+		options[i] = o
 		wg.Go(func() {
 			s, err := StartServer(within(t, longEnough), o)
 			if servers[i] = s; err != nil {
@@ -34,7 +43,8 @@ func startServers(t *testing.T) []*Server {
 	}
 	i := awaitLeader(t, servers)
 	servers[0], servers[i] = servers[i], servers[0]
-	return servers
+	options[0], options[i] = options[i], options[0]
+	return servers, options
 }
 
 func awaitLeader(t *testing.T, servers []*Server) int {
@@ -59,29 +69,32 @@ func crash(s *Server) {
 	s.Close()
 }
 
-// Only an early election can end before the election timeout. A machine that stands still can
-// hide that, so the test has several attempts.
+// The followers start again with etcd's longest election timeout, so that only an early election
+// gives them a leader in time. The one that is second in line starts it after the first one's turn.
 func TestReplaceDeadLeader(t *testing.T) {
 	t.Parallel()
-	early := func() bool {
-		servers := startServers(t)
-		survivors := servers[1:]
-		defer crash(survivors[0])
-		defer crash(survivors[1])
-		began := time.Now()
-		crash(servers[0])
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		for _, s := range survivors {
-			wg.Go(func() { s.ReplaceDeadLeader(t.Context()) })
+	servers, options := startServersWithOptions(t)
+	for i := 1; i < len(servers); i++ {
+		crash(servers[i])
+		options[i].electionMS = 50_000
+		s, err := StartServer(within(t, longEnough), options[i])
+		if err != nil {
+			t.Fatal(err)
 		}
-		awaitLeader(t, survivors)
-		return time.Since(began) < (electionMS-3*tickMS)*time.Millisecond
+		servers[i] = s
+		defer crash(s)
 	}
-	for range 8 {
-		if early() {
-			return
-		}
+	survivors := servers[1:]
+	slices.SortFunc(survivors, func(a, b *Server) int { return cmp.Compare(a.etcd.Server.MemberID(), b.etcd.Server.MemberID()) })
+	wait.Until(t, "both followers have the whole log", func() bool {
+		last := servers[0].etcd.Server.CommittedIndex()
+		return survivors[0].etcd.Server.AppliedIndex() == last && survivors[1].etcd.Server.AppliedIndex() == last
+	})
+	crash(servers[0])
+	began := time.Now()
+	survivors[1].ReplaceDeadLeader(t.Context())
+	if took := time.Since(began); took < electionTurn {
+		t.Errorf("the second in line has waited for only %s", took)
 	}
-	t.Error("each election has waited for the timeout")
+	wait.Until(t, "it leads", survivors[1].IsLeader)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/url"
 	"os"
 	"strings"
@@ -184,8 +185,23 @@ func (s *Server) Close() {
 		_ = ln.Close() // etcd may have been first
 	}
 	for _, ln := range s.etcd.Peers {
-		_ = ln.Close()
+		closePort(ln)
 	}
+}
+
+// closePort closes a listener, and waits until its port is free. If etcd has begun to close it,
+// Close returns before that.
+func closePort(ln net.Listener) {
+	if ln.Close() == nil {
+		return
+	}
+	pause.WhileHeld(context.Background(), func() bool {
+		probe, err := net.Listen(ln.Addr().Network(), ln.Addr().String())
+		if err == nil {
+			_ = probe.Close()
+		}
+		return errors.Is(err, syscall.EADDRINUSE)
+	})
 }
 
 // cut ends all calls and streams of clients.

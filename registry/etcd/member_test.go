@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/muster-io/muster/internal/testkit/locked"
 )
 
 func TestMemberFileAfterPowerLoss(t *testing.T) {
@@ -44,7 +46,7 @@ func TestMemberFileAfterPowerLoss(t *testing.T) {
 
 func TestLogOfALoneMember(t *testing.T) {
 	t.Parallel()
-	var log lockedBuffer
+	var log locked.Buffer
 	o := freePorts(t, t.TempDir())
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	server, err := StartServer(t.Context(), o)

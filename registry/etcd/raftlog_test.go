@@ -46,17 +46,22 @@ func awaitTrimmed(t *testing.T, s *Server, bound int) {
 // putLarge writes n values of 256 KiB.
 func putLarge(t *testing.T, s *Server, n int) {
 	t.Helper()
-	ctx := within(t, longEnough)
-	st, err := Open(ctx, Options{Endpoints: []string{s.Endpoint}})
-	for n > 0 && ctx.Err() == nil && st != nil {
-		if _, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/large", make([]byte, 256<<10), 0)}}); err == nil {
-			n--
-		}
-	}
+	st, err := Open(t.Context(), Options{Endpoints: []string{s.Endpoint}, DialTimeout: longEnough})
 	if err != nil {
 		t.Fatal(err)
 	}
-	st.Close()
+	defer st.Close()
+	put := registry.Txn{Then: []registry.Op{registry.Put("/large", make([]byte, 256<<10), 0)}}
+	for range n {
+		for ctx := within(t, longEnough); ; { // an election can fail a write
+			if _, err = st.Txn(ctx, put); err == nil {
+				break
+			}
+			if ctx.Err() != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 }
 
 func TestRaftLogFollowsTheMemoryLimit(t *testing.T) {

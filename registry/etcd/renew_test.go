@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
@@ -92,9 +94,11 @@ func TestRenewOutlastsTheLeader(t *testing.T) {
 		}
 		all()
 		leader.signal(signal)
-		began := time.Now()
-		all()
-		t.Logf("leader %s: renewed after %s", signal, time.Since(began))
+		took, _ := pause.Timed(all)
+		t.Logf("leader %s: renewed after %s", signal, took)
+		if took >= 10*time.Second && !race.Enabled {
+			t.Error("a batch has waited for the former leader until its limit")
+		}
 		leader.back(signal)
 	}
 }

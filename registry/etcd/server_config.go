@@ -41,6 +41,7 @@ type ServerOptions struct {
 	MaxTxnOps uint
 
 	compaction  compaction // zero means the usual one
+	electionMS  uint       // zero means the usual timeout
 	bcryptCost  uint       // zero means etcd's default
 	memoryLimit int64      // zero means the process's
 }
@@ -105,7 +106,7 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	if err := o.setTLS(cfg, client.Scheme == "https", peer.Scheme == "https"); err != nil {
 		return nil, err
 	}
-	cfg.TickMs, cfg.ElectionMs = tickMS, electionMS
+	cfg.TickMs, cfg.ElectionMs = tickMS, cmp.Or(o.electionMS, electionMS)
 	if len(members) < 2 {
 		cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
 		cfg.SnapshotCatchUpEntries = aloneCatchUpEntries

@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -18,11 +17,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/muster-io/muster/internal/testkit/locked"
 )
 
 // Every wrong combination of options is one line that names the flag and says what to do.
@@ -114,30 +114,12 @@ func TestServerAdvertises(t *testing.T) {
 	}
 }
 
-// lockedBuffer is a log that can be read while it is written.
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
 // A member whose quorum is not there waits, says so, and stops when told to.
 func TestServerWaitsForItsQuorum(t *testing.T) {
 	t.Parallel()
 	o := freePorts(t, t.TempDir())
 	o.InitialCluster = "test=" + o.ListenPeer + ",b=" + deadEndpoint() + ",c=" + deadEndpoint()
-	var log lockedBuffer
+	var log locked.Buffer
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -194,7 +176,7 @@ func TestServerRefusesOtherData(t *testing.T) {
 	refuses("one of several", grown, "cluster of one member", "member add")
 
 	// Of one member by either, but at another address: said, and the data count.
-	var log lockedBuffer
+	var log locked.Buffer
 	moved := o
 	moved.InitialCluster, moved.Logger = "test=http://127.0.0.1:1", slog.New(slog.NewTextHandler(&log, nil))
 	if err := start(moved); err != nil || !strings.Contains(log.String(), "--etcd-initial-cluster differs from the stored members") || !strings.Contains(log.String(), o.ListenPeer) {

@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/scratch"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func TestHandOver(t *testing.T) {
@@ -19,53 +24,41 @@ func TestHandOver(t *testing.T) {
 	for _, s := range servers {
 		defer crash(s)
 	}
-	// One attempt may be lost on a machine that stands still.
-	for ctx := within(t, longEnough); servers[0].IsLeader(); servers[0].HandOver(ctx) {
-		if ctx.Err() != nil {
-			t.Fatal("it still leads")
-		}
-	}
+	servers[0].HandOver(t.Context())
+	wait.Until(t, "it no longer leads", func() bool { return !servers[0].IsLeader() })
 	awaitLeader(t, servers)
 }
 
-// etcd waits a second for a busy connection to its peer port. A machine that stands still can
-// look the same, so the test has several attempts.
+// etcd waits a second for a busy connection to its peer port.
 func TestCloseDoesNotWaitForPeers(t *testing.T) {
-	t.Parallel()
-	prompt := func() bool {
-		o := freePorts(t, t.TempDir())
-		s, err := StartServer(t.Context(), o)
-		if err != nil {
-			t.Fatal(err)
-		}
-		peer, err := net.Dial("tcp", strings.TrimPrefix(o.ListenPeer, "http://"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer peer.Close()
-		// The server asks for the body of this request, which never comes.
-		fmt.Fprintf(peer, "POST /leases HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
-		if _, err := io.ReadFull(peer, make([]byte, 1)); err != nil {
-			t.Fatal(err)
-		}
-		began := time.Now()
-		s.Close()
-		took := time.Since(began)
-		for _, address := range []string{o.ListenClient, o.ListenPeer} {
-			ln, err := net.Listen("tcp", strings.TrimPrefix(address, "http://"))
-			if err != nil {
-				t.Fatalf("a port is not free after Close: %v", err)
-			}
-			ln.Close()
-		}
-		return took < time.Second
+	if !isolate.Run(t, nil) { // another test's child would hold the ports between its fork and exec
+		return
 	}
-	for range 8 {
-		if prompt() {
-			return
-		}
+	o := freePorts(t, scratch.Dir(t))
+	s, err := StartServer(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Error("each Close has waited for the peer")
+	peer, err := net.Dial("tcp", strings.TrimPrefix(o.ListenPeer, "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer peer.Close()
+	// The server asks for the body of this request, which never comes.
+	fmt.Fprintf(peer, "POST /leases HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
+	if _, err := io.ReadFull(peer, make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if took, _ := pause.Timed(s.Close); took > 900*time.Millisecond {
+		t.Errorf("Close has waited %s for the peer", took)
+	}
+	for _, address := range []string{o.ListenClient, o.ListenPeer} {
+		ln, err := net.Listen("tcp", strings.TrimPrefix(address, "http://"))
+		if err != nil {
+			t.Fatalf("a port is not free after Close: %v", err)
+		}
+		ln.Close()
+	}
 }
 
 // A client that gives up a read is no fault of etcd.

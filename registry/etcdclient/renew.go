@@ -55,8 +55,19 @@ func newRenewer() renewer {
 }
 
 // Renew renews a lease once, or returns [registry.ErrLeaseNotFound]. Concurrent calls share
-// a few streams, so it suits a process that holds thousands of leases.
+// a few streams, so it suits a process that holds thousands of leases. It waits for etcd
+// until the deadline of ctx, or for about 10 s if there is none.
 func (s *Store) Renew(ctx context.Context, id registry.LeaseID) error {
+	_, bounded := ctx.Deadline()
+	for {
+		err := s.renewInBatch(ctx, id)
+		if !bounded || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+	}
+}
+
+func (s *Store) renewInBatch(ctx context.Context, id registry.LeaseID) error {
 	r := renewal{id, make(chan error, 1)}
 	select {
 	case stream := <-s.renewer.idle:
