@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -115,17 +116,10 @@ func (g *guarded) start(prints string, args ...string) (await func(prints string
 	return await
 }
 
-// callSoon is call for what is to be refused at once and not after some tries. A machine
-// that stands still may need a second attempt for that.
-func callSoon(t *testing.T, soon time.Duration, args ...string) (status int, stderr string, took time.Duration) {
+// timedCall is call for what must be refused at once, and not after some tries.
+func timedCall(t *testing.T, args ...string) (status int, stderr string, took time.Duration) {
 	t.Helper()
-	for range 5 {
-		began := time.Now()
-		status, _, stderr = call(t, args...)
-		if took = time.Since(began); took <= soon {
-			break
-		}
-	}
+	took, _ = pause.Timed(func() { status, _, stderr = call(t, args...) })
 	return status, stderr, took
 }
 
@@ -196,7 +190,7 @@ func TestLeastPrivilege(t *testing.T) {
 	}
 	refused := func(user, says string, args ...string) {
 		t.Helper()
-		status, stderr, took := callSoon(t, 5*time.Second, g.as(user, args...)...)
+		status, stderr, took := timedCall(t, g.as(user, args...)...)
 		t.Logf("%s: %s: after %s: %s", user, strings.Join(args, " "), took.Round(time.Millisecond), stderr)
 		if status != 1 || !strings.Contains(stderr, "permission denied") || !strings.Contains(stderr, says) || took > 5*time.Second {
 			t.Errorf("%s: %v: status %d after %s, want 1 and %q: %s", user, args, status, took, says, stderr)
@@ -250,7 +244,7 @@ func TestWrongPassword(t *testing.T) {
 		"no password":    {[]string{"--etcd-user", "alice"}, "--etcd-password-file"},
 	} {
 		const soon = 4 * time.Second
-		status, stderr, took := callSoon(t, soon, append([]string{"topics", "list", "--etcd-endpoints", g.endpoint, "--registry-root", "/kc/prod"}, c.args...)...)
+		status, stderr, took := timedCall(t, append([]string{"topics", "list", "--etcd-endpoints", g.endpoint, "--registry-root", "/kc/prod"}, c.args...)...)
 		t.Logf("%s: after %s: %s", name, took.Round(time.Millisecond), stderr)
 		if status != 1 || !strings.Contains(stderr, c.says) || took > soon {
 			t.Errorf("%s: status %d after %s, want %q: %s", name, status, took, c.says, stderr)

@@ -21,22 +21,26 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
+// demoSilence is how long a demo may print nothing. Its whole time depends on the machine.
+const demoSilence = 3 * time.Minute
+
 // demoRun is a muster demo in a process of its own.
 type demoRun struct {
-	t      *testing.T
-	ctx    context.Context
-	cmd    *exec.Cmd
-	tmp    string   // its TMPDIR, by which its children can be found too
-	screen *os.File // its stdout, and on a terminal its keyboard
-	text   string   // read from screen so far
-	seen   int      // bytes of text that await has matched
-	stderr bytes.Buffer
+	t       *testing.T
+	ctx     context.Context
+	silence *time.Timer // ends the demo
+	cmd     *exec.Cmd
+	tmp     string   // its TMPDIR, by which its children can be found too
+	screen  *os.File // its stdout, and on a terminal its keyboard
+	text    string   // read from screen so far
+	seen    int      // bytes of text that await has matched
+	stderr  bytes.Buffer
 }
 
 func startDemo(t *testing.T, terminal bool, env []string, args ...string) *demoRun {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	d := &demoRun{t: t, ctx: ctx, tmp: t.TempDir(), cmd: exec.CommandContext(ctx, os.Args[0], append([]string{"demo"}, args...)...)}
+	ctx, cancel := context.WithCancel(t.Context())
+	d := &demoRun{t: t, ctx: ctx, silence: time.AfterFunc(demoSilence, cancel), tmp: t.TempDir(), cmd: exec.CommandContext(ctx, os.Args[0], append([]string{"demo"}, args...)...)}
 	d.cmd.Env = append(os.Environ(), asMuster+"=1", "GORACE=atexit_sleep_ms=1 halt_on_error=1", "TMPDIR="+d.tmp, "DISPLAY=", "WAYLAND_DISPLAY=")
 	d.cmd.Env = append(d.cmd.Env, env...)
 	var out *os.File
@@ -77,6 +81,7 @@ func (d *demoRun) await(pattern string) []string {
 		if err != nil {
 			d.t.Fatalf("the demo did not say %q: %v", pattern, err)
 		}
+		d.silence.Reset(demoSilence)
 		d.text += strings.ReplaceAll(string(buf[:n]), "\r", "")
 	}
 }

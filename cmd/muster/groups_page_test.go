@@ -14,7 +14,6 @@ import (
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/testkit/pages"
-	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -121,7 +120,7 @@ func TestGeneratedGroupsPage(t *testing.T) {
 		s.setUp(p)
 		check(i, s.command, p.asked(s.command, text[blocks[i][4]:blocks[i][5]]))
 	}
-	check(len(pageScenes), "watch billing --count 10", p.watched(ctx))
+	check(len(pageScenes), "watch billing", p.watched(ctx))
 	pages.Check(t, page, b.String()+text[at:])
 	checkQuotes(t, "docs/inspect.md", page)
 }
@@ -176,41 +175,19 @@ func fillTopic(t *testing.T, ctx context.Context, st registry.Store) {
 	}
 }
 
-// watched is what a watch prints while a member joins. A partition that has no owner for a
-// second is told of besides: where the machine stood still for so long, it all happens again.
-func (p *pageStage) watched(ctx context.Context) (text string) {
-	for try := range 5 {
-		if try > 0 {
-			p.undo()
-		}
-		if text = p.watchedOnce(ctx); !strings.Contains(text, " ownerless for ") {
-			break
-		}
-	}
-	return text
-}
-
-// undo has the group be again as it was before what watchedOnce does to it.
-func (p *pageStage) undo() {
-	p.t.Helper()
-	txn := registry.Txn{Then: []registry.Op{registry.Delete(p.paths.ID(nodeC))}}
-	for n, id := range []string{2: nodeA, 4: nodeB, 5: nodeB} {
-		if id != "" {
-			txn.Then = append(txn.Then, registry.Put(p.paths.Owner(p.partition("orders", int32(n))), []byte(rebalance.ThreadID(id, 0)), p.lease))
-		}
-	}
-	if _, err := p.st.Txn(p.t.Context(), txn); err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-// watchedOnce does each step when the one before was told.
-func (p *pageStage) watchedOnce(ctx context.Context) string {
-	lines, _ := groupWatch(p.t, ctx, "billing", "--count", "10")
+// watched is what a watch prints while a member joins. It takes each step when the one before was
+// told, and leaves out the further lines about a step that took a second.
+func (p *pageStage) watched(ctx context.Context) string {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	lines, _ := groupWatch(p.t, ctx, "billing")
 	var b strings.Builder
 	told := func(n int) {
-		for range n {
-			b.WriteString(<-lines + "\n")
+		for n > 0 {
+			if line := <-lines; !strings.Contains(line, " ownerless for ") && !strings.Contains(line, " owned again after ") {
+				b.WriteString(line + "\n")
+				n--
+			}
 		}
 	}
 	told(1)

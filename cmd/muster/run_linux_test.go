@@ -421,16 +421,15 @@ func TestRunHandsOver(t *testing.T) {
 
 // A member that is killed takes its children along, at once, and then its lease: the
 // children of the other begin within half a second, after the end of the former ones
-// and long before the lease would have run out. A machine that is busy with other
-// things may need another try for that; one that is slow has half of the time in which
-// a member joins.
+// and long before the lease would have run out. Other work only adds to that
+// time, so the fastest of five kills counts. A slow machine has half of the time of a join.
 func TestRunKilled(t *testing.T) {
-	const soon, tries = 500 * time.Millisecond, 10
+	const soon, kills = 500 * time.Millisecond, 5
 	g := newRunGroup(t)
 	other := g.run("--", "sh", "-c", worker)
 	g.owns(map[*member]int{other: 4})
 	quick := false
-	for try := 0; try < tries && !quick; try++ {
+	for range kills {
 		began := time.Now()
 		first := g.run("--", "sh", "-c", worker)
 		g.owns(map[*member]int{other: 2, first: 2})
@@ -445,7 +444,7 @@ func TestRunKilled(t *testing.T) {
 		}
 		limit := max(soon, killed.Sub(began)/2)
 		t.Logf("taken over after %s, want %s", took, limit)
-		quick = took <= limit
+		quick = quick || took <= limit
 	}
 	// By now a former child that had been left would have gone on writing.
 	seen := len(g.journalText())

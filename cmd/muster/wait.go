@@ -135,9 +135,12 @@ func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) err
 		if !over && (told || !tell || waited < waitNotice || time.Since(toldAt) < noticePause) {
 			continue
 		}
-		began := time.Now()
-		cause := w.cause(ctx, m.stage)
-		waited += min(time.Since(began), 2*probeLimit)
+		var cause string
+		ran, stood := pause.Timed(func() { cause = w.cause(ctx, m.stage) })
+		if stood > probeLimit/2 { // the questions may have timed out while the process was suspended
+			cause = w.cause(ctx, m.stage)
+		}
+		waited += min(ran, 2*probeLimit)
 		switch now, _ := w.mark(); {
 		case now != m || ctx.Err() != nil:
 		case over && m.stage.summary != nil:

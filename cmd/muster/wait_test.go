@@ -10,21 +10,15 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
-// giveUp runs the commands side by side, until each fails with output that matches its pattern. A
-// machine that stands still makes a command name another cause, so it gets more than one attempt.
+// giveUp runs the commands side by side, until each fails with output that matches its pattern.
 func (f *front) giveUp(stdin string, patterns map[string]string) {
 	var commands sync.WaitGroup
 	for args, pattern := range patterns {
 		commands.Go(func() {
-			var status int
-			var out string
-			for range 3 {
-				status, out = f.call(stdin, args+" --timeout 4s")
-				if status == 1 && regexp.MustCompile(pattern).MatchString(out) {
-					return
-				}
+			status, out := f.call(stdin, args+" --timeout 4s")
+			if status != 1 || !regexp.MustCompile(pattern).MatchString(out) {
+				f.t.Errorf("%s: status %d, %q; want 1, %q", args, status, out, pattern)
 			}
-			f.t.Errorf("%s: status %d, %q; want 1, %q", args, status, out, pattern)
 		})
 	}
 	commands.Wait()

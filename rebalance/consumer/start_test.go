@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -370,17 +371,9 @@ func TestDeadBrokerHoldsUpItsOwnPartitionsOnly(t *testing.T) {
 				if kind == "silent" {
 					began *= 3
 				}
-				// A machine that stands still may need another attempt.
-				for attempt := 1; ; attempt++ {
-					begin, stop := besideADeadBroker(t, kind == "silent", offset)
-					t.Logf("the first records came after %s, the end after %s", begin.Round(time.Millisecond), stop.Round(time.Millisecond))
-					if begin <= began && stop <= stopped {
-						break
-					}
-					if attempt == 3 {
-						t.Error("too late, each time")
-						break
-					}
+				begin, stop := besideADeadBroker(t, kind == "silent", offset)
+				if begin > began || stop > stopped {
+					t.Errorf("the first records came after %s, the end after %s; want at most %s and %s", begin, stop, began, stopped)
 				}
 			})
 		}
@@ -407,15 +400,12 @@ func besideADeadBroker(t *testing.T, silent bool, offset string) (begin, stop ti
 	}
 	s := newSequence(t)
 	s.from(ps[here], from)
-	began := time.Now()
 	c := start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest,
 		CommitInterval: 20 * time.Millisecond}, s.handle)
-	s.reach(ps[here:here+1], 5)
-	begin = time.Since(began)
-	began = time.Now()
-	c.stop(t)
+	begin, _ = pause.Timed(func() { s.reach(ps[here:here+1], 5) })
+	stop, _ = pause.Timed(func() { c.stop(t) })
 	must(t, c.err)
-	return begin, time.Since(began)
+	return begin, stop
 }
 
 // silentBroker registers a broker that accepts and says nothing, as one does that

@@ -348,15 +348,15 @@ func TestDialerTrustsNobodyBeforeTheRegistryAnswers(t *testing.T) {
 	})
 }
 
-// refused dials like a probe. It tries again for the expected result, in case the machine stood still.
+// refused dials like a probe. A silent port uses up the whole limit, so the limit outlasts a stall of
+// the machine only if a refusal is expected.
 func refused(d Dialer, address string, expected bool) bool {
-	for range 3 {
-		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
-		_, err := d.DialContext(ctx, "tcp", address)
-		cancel()
-		if errors.Is(err, syscall.ECONNREFUSED) == expected {
-			return expected
-		}
+	limit := 200 * time.Millisecond
+	if expected {
+		limit = 4 * time.Second
 	}
-	return !expected
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	_, err := d.DialContext(ctx, "tcp", address)
+	return errors.Is(err, syscall.ECONNREFUSED)
 }
