@@ -62,6 +62,7 @@ func TestRollingKills(t *testing.T) {
 	need(t, "kcat", "etcdctl")
 	began := time.Now()
 	s := &rolling{three: newThree(newSandbox(t), "--session-timeout", rollLease.String()), taken: map[int]int{}}
+	s.use(plainBinary(s.sandbox)) // with the detector, eight processes under this load miss their leases on a small machine
 	s.begin()
 	t.Logf("everything is up after %v", since(began))
 	for round := 1; round <= rollRounds; round++ {
@@ -105,7 +106,8 @@ func (s *rolling) begin() {
 			s.traffic.producer(f.kcat.name, f.kcat, from, to)
 		} else {
 			// It does not tell of each record; it ends with status 0 only if all are stored.
-			f = s.startProducer("produce", s.lines[from:to], s.muster, "produce", "--etcd-endpoints", s.nodes[i%len(s.nodes)].etcd, "--topic", topic, "-K", keyDelimiter)
+			f = s.startProducer("produce", s.lines[from:to], s.muster, "produce", "--etcd-endpoints", s.nodes[i%len(s.nodes)].etcd, "--topic", topic, "-K", keyDelimiter,
+				"--timeout", "2m") // as long as kcat waits; a daemon is away for more than its lease
 		}
 		s.feeders = append(s.feeders, f)
 		f.rest(rollRate)

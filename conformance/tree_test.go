@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -143,11 +144,17 @@ func (c *treeCheck) take(key string, ephemeral bool) keyValue {
 		c.t.Errorf("no key %s", key)
 	case ephemeral != (kv.Lease != 0):
 		c.t.Errorf("%s has lease %x; is it ephemeral: %v", key, kv.Lease, ephemeral)
-	case ephemeral && kv.CreateRevision != kv.ModRevision && !strings.HasPrefix(key, "/brokers/topics/"):
+	case ephemeral && kv.CreateRevision != kv.ModRevision && !isReport(key):
 		// A put under a lease drops the former one; and the create revision is a fence.
 		c.t.Errorf("%s was written again after its creation", key)
 	}
 	return kv
+}
+
+// isReport tells whether an ephemeral key is no fence, but a report that its writer may repeat: a
+// broker's count of partitions, or a member's store.
+func isReport(key string) bool {
+	return strings.HasPrefix(key, "/brokers/topics/") || path.Base(path.Dir(key)) == "storage"
 }
 
 // text takes a key whose value has a form.
