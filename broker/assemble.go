@@ -45,6 +45,7 @@ func (d *Daemon) assemble() {
 	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
+	d.groupMetrics.Observed = d.observer.Latest
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
 	groupmetrics.RegisterStatus(d.metrics, d.observer.Latest)
 	d.roster = watch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)

@@ -27,6 +27,9 @@ type Collector struct {
 	// Guard, if not nil, contains the panics of the methods that coordinators call. Set it first.
 	Guard *contain.Guard
 
+	// Observed, if not nil, tells which groups wait for their move from ZooKeeper. Set it first.
+	Observed func() *groups.Observation
+
 	kafkaGroups func() []KafkaGroup
 
 	mu        sync.Mutex
@@ -51,6 +54,24 @@ type entry struct {
 	kafkaAt time.Time    // when it last had members as a Kafka group
 	at      time.Time    // of the totals
 	totals
+
+	// Of the time without an owner, counted was exported, and excused was a wait for ZooKeeper.
+	counted, excused time.Duration
+}
+
+// current returns the group's state and totals now. A waiting group lacks no owner, because its
+// consumers in ZooKeeper have the partitions.
+func (e *entry) current(waiting bool) (groups.State, totals) {
+	state, n := e.state, e.totals
+	n.gaps += time.Duration(e.ownerless) * time.Since(e.at) // open gaps keep growing
+	if waiting && state == groups.StateOwnerless && e.owned == 0 {
+		state = groups.StateWaiting
+		n.ownerless, n.rebalancing = 0, 0
+		e.excused = n.gaps - e.counted
+	}
+	e.counted = max(e.counted, n.gaps-e.excused)
+	n.gaps = e.counted
+	return state, n
 }
 
 // kind returns the kind of the group in the registry.
@@ -178,7 +199,7 @@ func (c *Collector) forget(name string) {
 	if g := c.groups[name]; g.named {
 		c.named--
 	} else {
-		c.untracked.add(totals{claims: g.claims, gaps: g.gaps, rebalances: g.rebalances})
+		c.untracked.add(totals{claims: g.claims, gaps: max(g.counted, g.gaps-g.excused), rebalances: g.rebalances})
 	}
 	delete(c.groups, name)
 }
@@ -194,6 +215,7 @@ func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(to chan<- prometheus.Metric) {
 	list := c.kafkaGroups() // without the lock, which the coordinator takes in Rebalanced
+	waiting := c.waitingGroups()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kafka, states := c.collectKafkaGroups(to, list), map[groupkind.Kind]map[groups.State]int{groupkind.Registry: {}, groupkind.Mixed: {}}
@@ -205,9 +227,8 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 			c.forget(name)
 			continue
 		}
-		states[g.kind()][g.state]++
-		n := g.totals
-		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
+		state, n := g.current(waiting[name])
+		states[g.kind()][state]++
 		if g.named {
 			n.add(kafka[name])
 			c.export(to, name, n)
@@ -215,7 +236,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 			unnamed.add(n)
 		}
 	}
-	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused} {
+	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused, groups.StateWaiting} {
 		for kind, counts := range states {
 			to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(counts[state]), kind.String(), string(state))
 		}
@@ -223,6 +244,19 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 	if c.overflow {
 		c.export(to, "", unnamed)
 	}
+}
+
+func (c *Collector) waitingGroups() map[string]bool {
+	if c.Observed == nil {
+		return nil
+	}
+	waiting := map[string]bool{}
+	for _, f := range c.Observed().Groups {
+		if f.State == groups.StateWaiting {
+			waiting[f.Group] = true
+		}
+	}
+	return waiting
 }
 
 func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -141,6 +142,22 @@ func TestGroupMetrics(t *testing.T) {
 		s.want(map[string]float64{"partitions_ownerless g": 1, "rebalancing g": 1})
 		time.Sleep(3 * time.Second)
 		s.want(map[string]float64{"ownerless_partition_seconds_total g": 8})
+	})
+}
+
+func TestWaitingGroupLacksNoOwner(t *testing.T) {
+	play(t, func(s *scene) {
+		facts := &groups.Facts{Group: "g", State: groups.StateWaiting}
+		s.c.Observed = func() *groups.Observation { return &groups.Observation{Groups: []*groups.Facts{facts}} }
+		s.follow()
+		s.put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1]}}`)
+		s.join("g", "a")
+		s.evaluate()
+		time.Sleep(time.Minute)
+		s.want(map[string]float64{"partitions_ownerless g": 0, "rebalancing g": 0, "ownerless_partition_seconds_total g": 0, "muster_groups registry waiting": 1})
+		facts.State = groups.StateOwnerless
+		time.Sleep(2 * time.Second)
+		s.want(map[string]float64{"partitions_ownerless g": 1, "rebalancing g": 1, "ownerless_partition_seconds_total g": 2})
 	})
 }
 
