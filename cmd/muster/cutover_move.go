@@ -63,7 +63,11 @@ func takeGroups(c *cli.Context) error {
 	if c.Bool("all-idle") == (len(o.Groups) > 0) {
 		return wrongUse("want either the groups' names or --all-idle; see: muster cutover status")
 	}
-	return withCutover(c, func(ctx context.Context, cl *client) error {
+	return withCutover(c, func(ctx context.Context, cl *client, estate cutover.Estate) error {
+		unknown := func(name string) bool { return estate.Records[name].Version == 0 && !sides.Of(estate, name).Reported() }
+		if len(o.Groups) > 0 && !slices.ContainsFunc(o.Groups, unknown) { // this host need not reach ZooKeeper
+			return cl.moveGroups(ctx, c, cutover.ActionTake, o.Groups)
+		}
 		// The survey also refuses a misspelled name, for which the daemons would write to ZooKeeper.
 		r, err := cl.runSurvey(ctx, c, o)
 		if err != nil {
@@ -87,13 +91,13 @@ func returnGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withCutover(c, func(ctx context.Context, cl *client) error {
+	return withCutover(c, func(ctx context.Context, cl *client, _ cutover.Estate) error {
 		return cl.moveGroups(ctx, c, cutover.ActionReturn, []string{name})
 	})
 }
 
 // withCutover is withClient for a command that needs a daemon with --zookeeper-from.
-func withCutover(c *cli.Context, f func(context.Context, *client) error) error {
+func withCutover(c *cli.Context, f func(context.Context, *client, cutover.Estate) error) error {
 	if err := checkOutput(c); err != nil {
 		return err
 	}
@@ -110,7 +114,7 @@ func withCutover(c *cli.Context, f func(context.Context, *client) error) error {
 		if !estate.Active() {
 			return errors.New("no daemon has --zookeeper-from, so none moves groups; restart the daemons with it")
 		}
-		return f(ctx, cl)
+		return f(ctx, cl, estate)
 	})
 }
 

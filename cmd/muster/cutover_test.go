@@ -285,6 +285,13 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.set("/consumers/flink/offsets/orders/0", "5")
 	e.rows(1, "ETCD flink", "flink split unregistered - - lag=13 [late-commits] stop the reader, then muster cutover take flink")
 	e.muster(1, "cutover status ETCD --idle-after 0", "flink: late-commits")
+
+	e.runOld("spark")
+	e.pretendTake("spark")
+	if _, err := e.conn.Set("/consumers/spark/offsets/orders/0", []byte("6"), -1); err != nil {
+		t.Fatal(err)
+	}
+	e.rows(0, "ETCD spark", "spark muster - unregistered - lag=10 [] stop all, then muster offsets migrate spark")
 }
 
 // The test answers in place of the coordinator.

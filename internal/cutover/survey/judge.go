@@ -99,19 +99,23 @@ func (s standing) judge() Group {
 	g := Group{Name: s.name, BlockedBy: []Obstacle{}}
 	s.addSides(&g)
 	g.At = s.place(&g)
-	readHere := s.here != nil && s.taken() == s.inOld && s.here.State != groups.StateWaiting && g.At != AtKafka && g.At != AtZooKeeper
+	left := s.taken() || !s.inOld
+	readHere := s.here != nil && left && (g.At == AtMuster || g.At == Split)
 	if s.here != nil && (readHere || s.here.Migration != "") {
 		g.Phase = new(s.phase())
 	}
 	switch {
 	case readHere:
 		g.LastCommit = s.here.LastCommit
+		if g.Muster.Unregistered {
+			g.LastCommit = &s.here.unregistered.LastCommit
+		}
 		if !s.here.LagPartial {
 			g.Lag = s.here.Lag
 		}
 	case g.At == AtKafka || g.At == AtMuster && s.kafka.held:
 		g.Lag = s.lag(s.inKafka())
-	case !s.taken():
+	case !left:
 		g.LastCommit, g.Lag = s.old.writtenAt, s.lag(s.oldPositions())
 		if s.old.commitsElsewhere(s.now) && recordsAhead(s.old.offsets, s.inKafka()) > 0 {
 			g.LastCommit = nil // Kafka does not tell
@@ -158,6 +162,10 @@ func (s standing) addSides(g *Group) {
 	}
 	if s.muster != nil && (s.here == nil || s.here.State != groups.StateUnknown) {
 		g.Muster = newSide(here)
+	}
+	if s.here != nil && s.here.unregistered.AtWork() {
+		g.Muster = newSide(s.here.unregistered.Hosts)
+		g.Muster.Members, g.Muster.Unregistered = new(0), true
 	}
 	if s.kafka.described {
 		g.Kafka = newSide(s.kafka.hosts)
@@ -456,6 +464,8 @@ func (s standing) nextAtMuster(g *Group) string {
 	switch {
 	case !hasLog:
 		return ""
+	case g.Muster.Unregistered && s.phase() == registry.StorageRegistry:
+		return "stop all, then " + s.command("offsets migrate")
 	case s.phase() == registry.StorageRegistry:
 		return s.command("offsets migrate")
 	case g.Muster.Unregistered:

@@ -7,12 +7,15 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -20,7 +23,8 @@ import (
 
 type musterGroup struct {
 	*groups.Facts
-	inRegistry int // offsets
+	inRegistry   int // offsets
+	unregistered keys.Unregistered
 }
 
 func (f *facts) readMuster(ctx context.Context, o Options) error {
@@ -60,9 +64,14 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 	f.muster = make(map[string]*musterGroup, len(found))
 	for _, s := range found {
 		s.Facts.Adopt(observed[s.Facts.Group])
-		f.muster[s.Facts.Group] = &musterGroup{s.Facts, s.Overview.Offsets}
+		f.muster[s.Facts.Group] = &musterGroup{Facts: s.Facts, inRegistry: s.Overview.Offsets}
 	}
-	return nil
+	return oldzk.Each(len(found), func(i int) (err error) {
+		if g := f.muster[found[i].Facts.Group]; g.Members == 0 && g.inRegistry > 0 {
+			g.unregistered, err = keys.ReadUnregistered(ctx, o.Store, o.Root, g.Group, time.Now())
+		}
+		return err
+	})
 }
 
 // throughDaemons asks the daemons about the Kafka behind them, with their rights.

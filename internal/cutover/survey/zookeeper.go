@@ -166,13 +166,12 @@ func readOldGroup(conn *oldzk.Conn, name string) (*oldGroup, error) {
 			return nil, err
 		}
 	}
+	var membersErr error
 	if slices.Contains(dirs, "ids") {
-		err = g.readMembers(conn, name, path+"/ids")
-	} else {
-		err = nil
+		membersErr = g.readMembers(conn, name, path+"/ids")
 	}
-	g.membersKnown = err == nil
-	return g, g.excuse(err)
+	g.membersKnown = membersErr == nil
+	return g, g.excuse(membersErr)
 }
 
 // excuse notes a denial, and returns any other error.
