@@ -70,6 +70,7 @@ func (d *Daemon) assemble() {
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
 	d.assembleShares()
+	d.assembleCutover()
 	d.assembleCoordinator()
 	d.assembleLeaders()
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
@@ -113,7 +114,7 @@ func (d *Daemon) assembleCoordinator() {
 		shareStates = d.shares.States()
 	}
 	d.coordinator = groupcoord.New(groupcoord.Options{
-		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits, GroupMemory: &d.groupMemory, ShareStates: shareStates,
+		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Gate: d.gate, Order: order, Commits: commits, GroupMemory: &d.groupMemory, ShareStates: shareStates,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
@@ -125,7 +126,7 @@ func (d *Daemon) assembleCoordinator() {
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
-		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil, Gate: d.gate, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.transactions = txncoord.New(txncoord.Options{

@@ -71,6 +71,9 @@ type Config struct {
 	// Zero means a quarter of the process's memory limit or of etcd's quota, whichever is less,
 	// with at most 32 MiB outside groups.
 	ZooKeeperMaxBytes int64
+	// ZooKeeperFrom is --zookeeper-from: host:port,…[/chroot] of the ZooKeeper of Kafka. Groups then
+	// move between that and Muster by themselves, and run on one side at a time.
+	ZooKeeperFrom string
 
 	// LocalSocket is --local-socket, a socket file through which the daemon watches members in
 	// containers on this node. Empty for none; members outside containers do not need it.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+
+	"github.com/muster-io/muster/internal/oldzk"
 )
 
 const (
@@ -33,6 +35,19 @@ func (c *Config) checkZooKeeper() error {
 	if ip, _ := netip.ParseAddr(host); len(c.ZooKeeperAllow) == 0 && !ip.IsLoopback() && !strings.EqualFold(host, "localhost") {
 		return fmt.Errorf("--zookeeper-listen %s is not a loopback address, and ZooKeeper clients need no password: "+
 			"name their networks, as in --zookeeper-allow 10.1.0.0/16,10.2.0.7, or listen on 127.0.0.1", c.ZooKeeperListen)
+	}
+	return nil
+}
+
+func (c *Config) checkZooKeeperFrom() error {
+	if c.ZooKeeperFrom == "" {
+		return nil
+	}
+	if len(c.Kafka) == 0 {
+		return errors.New("--zookeeper-from needs --kafka HOST:PORT, because the offsets in ZooKeeper are those of Kafka's logs")
+	}
+	if _, _, err := oldzk.ParseAddress(c.ZooKeeperFrom); err != nil {
+		return fmt.Errorf("--zookeeper-from: %w", err)
 	}
 	return nil
 }

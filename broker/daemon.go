@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/coord/txncoord"
+	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/guard"
@@ -94,11 +95,14 @@ type Daemon struct {
 	metrics       *telemetry.Metrics
 
 	// These are nil without --kafka.
-	kafka   *upstream.Cluster
-	mirror  *mirror.Mirror
-	lanes   *lanes.Lanes
-	windows *windows.Windows
-	holds   *holds.Holds
+	kafka        *upstream.Cluster
+	mirror       *mirror.Mirror
+	lanes        *lanes.Lanes
+	windows      *windows.Windows
+	holds        *holds.Holds
+	gate         *cutovercoord.Gate
+	cutover      *cutovercoord.Coordinator
+	cutoverStore connectedStore
 
 	wire        *wire.Server
 	zk          zooKeeperWire
@@ -182,6 +186,9 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 		return err
 	}
 	if err = d.retryStep(ctx, d.checkKafkaCluster); err != nil {
+		return err
+	}
+	if err = d.retryStep(ctx, d.openCutover); err != nil {
 		return err
 	}
 	d.phase.enter(stepRegister)

@@ -44,7 +44,7 @@ func TestGeneratedMetrics(t *testing.T) {
 		{"kafka clients", `wire_`},
 		{"security", `logins_|acl_|access_|tls_`},
 		{"zookeeper", `zookeeper_`},
-		{"in front of kafka", `kafka_`},
+		{"in front of kafka", `kafka_|cutover_`},
 		{"vigil", `vigil_`},
 		{"logs", `partitions_|log_|producer_`},
 		{"space", `disk_|registry_`},
@@ -86,7 +86,7 @@ func scrapeOfKafkaMetrics(t *testing.T) string {
 	cfg := withHTTP(t)
 	cfg.Kafka = upstreamtest.Kafka(t).ListenAddrs()
 	_, scrape := get(t, daemontest.Start(t, cfg).HTTPAddress(), "/metrics", "")
-	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?muster_kafka_.*\n`).FindAllString(scrape, -1), "")
+	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?muster_(kafka|cutover)_.*\n`).FindAllString(scrape, -1), "")
 }
 
 // metricRows returns the name, type, labels and help of each of Muster's metrics in a scrape.

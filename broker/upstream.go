@@ -100,6 +100,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	}
 	d.undo = append(d.undo, func() error { d.mirror.Close(); return nil })
 	d.work.Go(func() { d.mirror.Run(d.ctx) })
+	d.work.Go(func() { d.cutover.Run(d.ctx) })
 	return nil
 }
 

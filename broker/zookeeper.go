@@ -92,7 +92,7 @@ func (d *Daemon) assembleZooKeeper() {
 		Access:         d.guard.Authorizer(),
 		MaxOtherBytes:  otherBytes,
 		Memory:         memoryLimit(),
-		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Cutover: d.gate, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

@@ -26,6 +26,8 @@
 //	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/migrate.md
 //	upstream_guide_test.go   follows docs/migrate.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
+//	cutover_test.go   groups roll from ZooKeeper to Muster and on to Kafka; cutover_run_test.go has their pods and judges them,
+//	                  and cutover_slips_test.go makes the usual mistakes
 //	replacement_test.go    the consumers of a running group are replaced one by one; replacement_run_test.go drives them, replacement_members_test.go
 //	                  starts them, replacement_judge_test.go judges, and replacement_clients_test.go tries the other clients
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does

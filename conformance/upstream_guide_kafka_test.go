@@ -12,7 +12,8 @@ type upgradedKafka struct {
 	*realKafka
 	v39, v44 *peer
 
-	zookeeper, quorum  string // host:port
+	zookeeper          string // host:port/chroot
+	quorum             string // host:port
 	broker, controller *kafkaBroker
 	zooKeeperServer    *process
 
@@ -20,7 +21,7 @@ type upgradedKafka struct {
 	whileDown func()
 }
 
-// startKafka39 starts ZooKeeper and the broker.
+// startKafka39 starts ZooKeeper and the broker, which uses the chroot /kafka.
 func startKafka39(b *sandbox) *upgradedKafka {
 	b.t.Helper()
 	ports := freePorts(b, 3)
@@ -31,6 +32,7 @@ func startKafka39(b *sandbox) *upgradedKafka {
 		"admin.enableServer=false", "4lw.commands.whitelist=ruok")
 	k.zooKeeperServer = k.start("zookeeper", nil, nil, k.v39.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
 	until(b.t, javaPatience, "ZooKeeper answers", func() bool { return zooKeeperAnswers(k.zookeeper) })
+	k.zookeeper += "/kafka"
 	k.startBroker(k.v39, k.onZooKeeper())
 	k.admin = kadm.NewClient(k.connect())
 	return k

@@ -15,7 +15,7 @@ var kafkaAdvice = []struct {
 }{
 	// No synonym, or a copied file would make Muster write among Kafka's logs.
 	{regexp.MustCompile(`^log-dirs?$`), "use data-dir, with a directory that is not Kafka's"},
-	{regexp.MustCompile(`^(zookeeper-connect|clientport)$`), "Muster needs no ZooKeeper; to serve ZooKeeper's clients, use zookeeper-listen=HOST:PORT"},
+	{regexp.MustCompile(`^(zookeeper-connect|clientport)$`), "Muster needs no ZooKeeper; to serve ZooKeeper's clients, use zookeeper-listen=HOST:PORT; to move groups out of one, zookeeper-from"},
 	{regexp.MustCompile(`^(port|host-name)$`), "use listen=HOST:PORT"},
 	{regexp.MustCompile(`^advertised-(port|host-name)$`), "use advertise=HOST:PORT"},
 	{regexp.MustCompile(`^(zookeeper-.*-ms|process-roles|controller-.*|inter-broker-.*)$`), "remove it; the daemons coordinate through etcd"},

@@ -10,7 +10,7 @@ import (
 // mainServerFlags are the flags that most people need. Only muster recover has the first.
 var mainServerFlags = []string{
 	"backup", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
-	"zookeeper-listen", "zookeeper-allow", "etcd-external", "registry-root", "log-level",
+	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "registry-root", "log-level",
 }
 
 // serverSections sorts the other flags. A flag is in the section with its longest prefix.

@@ -5,6 +5,7 @@
 // All keys are below /cluster/cutover/, so a group's record outlasts the group's deletion:
 //
 //	sources/<broker>   a Source for each daemon with --zookeeper-from; without one, no group waits
+//	ended              empty: rewritten whenever a source is deleted
 //	coordinator        ephemeral: the id of the daemon that moves groups
 //	outage             ephemeral: why that daemon cannot reach the old ZooKeeper
 //	groups/<group>     a Record; without it, the old ZooKeeper has the group
@@ -17,6 +18,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -40,6 +42,7 @@ const (
 func (p Paths) Prefix() string              { return p.base }
 func (p Paths) Sources() string             { return p.base + "sources/" }
 func (p Paths) Source(broker int32) string  { return p.Sources() + strconv.Itoa(int(broker)) }
+func (p Paths) Ended() string               { return p.base + "ended" }
 func (p Paths) Coordinator() string         { return p.base + "coordinator" }
 func (p Paths) Outage() string              { return p.base + "outage" }
 func (p Paths) Records() string             { return p.base + DirRecords + "/" }
@@ -69,6 +72,15 @@ type Source struct {
 	Address string `json:"address"`
 }
 
+// DeleteSource returns the operation that deletes a daemon's Source, if it has one. The key Ended
+// tells a daemon that starts later when the waiting members had to be woken.
+func (p Paths) DeleteSource(broker int32) registry.Op {
+	return registry.Nested(registry.Txn{
+		If:   []registry.Cond{registry.Absent(p.Source(broker))},
+		Else: []registry.Op{registry.Delete(p.Source(broker)), registry.Put(p.Ended(), nil, 0)},
+	})
+}
+
 // A State says which side has a group.
 type State string
 
@@ -87,8 +99,10 @@ type Record struct {
 	// Forced means that the side which loses the group had members when the move began.
 	Forced bool `json:"forced,omitempty"`
 	// Returned means that the old ZooKeeper has got the group's offsets since its last take, so the
-	// next take replaces larger offsets too. In state Returning it is still getting them.
+	// next take replaces larger offsets too.
 	Returned bool `json:"returned,omitempty"`
+	// Undo means that the return writes no offsets, because the old ZooKeeper's still count.
+	Undo bool `json:"undo,omitempty"`
 	// Adopted means that the group ran at Muster before the flag came, and its blocker is still missing.
 	Adopted bool `json:"adopted,omitempty"`
 	// New means that the old ZooKeeper had no offsets of the group at the take.
@@ -207,4 +221,15 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (Estate, e
 		return Estate{}, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
 	return In(root).Parse(kvs), nil
+}
+
+// Waits reads whether one group's members at Muster get no partitions. A group cannot leave state
+// Here while Muster's consumers are registered in it, so one of those asks once, after it has registered.
+func Waits(ctx context.Context, st registry.Store, root registry.Root, group string) (bool, error) {
+	p := In(root)
+	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{{Kind: registry.OpGet, Key: p.Sources(), Prefix: true}, registry.Get(p.Record(group))}})
+	if err != nil {
+		return false, fmt.Errorf("read the state of the cut-over: %w", err)
+	}
+	return p.Parse(slices.Concat(res.Items[0].KVs, res.Items[1].KVs)).Waits(group), nil
 }

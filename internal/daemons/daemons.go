@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
@@ -199,7 +200,8 @@ func Forget(ctx context.Context, st registry.Store, root registry.Root, id int32
 		return fmt.Errorf("daemon %d stores %s, which no other daemon has: delete their topics first (%s), or start a daemon with that id",
 			id, safetext.Count(d.Partitions, "partition"), safetext.List(slices.Sorted(maps.Keys(d.topics)), 10))
 	}
-	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(root.Broker(id))}, Then: []registry.Op{registry.Delete(key(root, id))}})
+	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(root.Broker(id))},
+		Then: []registry.Op{registry.Delete(key(root, id)), cutover.In(root).DeleteSource(id)}})
 	if err != nil {
 		return fmt.Errorf("forget broker %d: %w", id, err)
 	}

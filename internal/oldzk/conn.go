@@ -210,3 +210,16 @@ func (c *Conn) findKafkas() (chroots []string) {
 	}
 	return chroots
 }
+
+// CheckKafka fails unless the chroot belongs to the Kafka with the given cluster id.
+func (c *Conn) CheckKafka(want string) error {
+	id, err := c.ClusterID()
+	if err != nil || id == want {
+		return err
+	}
+	if err := c.CheckChroot(); err != nil {
+		return err
+	}
+	return fmt.Errorf("it belongs to another Kafka: its cluster id is %s, and that of --kafka is %s; use the brokers' zookeeper.connect",
+		safetext.Name(cmp.Or(id, "missing")), want)
+}

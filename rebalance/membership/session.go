@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/admission"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/pause"
@@ -142,6 +143,9 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 			if f := m.cfg.Listener.Registered; f != nil {
 				f(m.cfg.ID, s.Lease())
 			}
+			if !m.awaitCutover(s) {
+				return
+			}
 			m.post(func() {
 				if m.session == s {
 					m.registered, m.registeredAt = true, reg.Revision
@@ -178,6 +182,30 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		m.log.Warn("cannot register, trying again", "error", err)
 		m.doubt(s, err)
 		backoff.Wait(m.ctx)
+	}
+}
+
+// awaitCutover waits while the old ZooKeeper has the group. The member's registration asks for it.
+// It returns false if the member stops or the session ends first.
+func (m *Membership) awaitCutover(s *registry.Session) bool {
+	ctx, cancel := s.Context(m.ctx)
+	defer cancel()
+	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4}, false
+	for {
+		limited, cancel := context.WithTimeout(ctx, callLimit)
+		waits, err := cutover.Waits(limited, m.store, m.cfg.Root, m.cfg.Group)
+		cancel()
+		// Users that were set up before there was a cut-over may lack the right to read its keys.
+		if err == nil && !waits || errors.Is(err, registry.ErrPermission) {
+			return true
+		}
+		if waits && !logged {
+			m.log.Info("waiting until the group has moved from ZooKeeper to Muster")
+			logged = true
+		}
+		if !backoff.Wait(ctx) {
+			return false
+		}
 	}
 }
 

@@ -106,6 +106,9 @@ func (r *Registration) Remaining() (left, ttl time.Duration) {
 	return a.Session().Left(), a.Session().TTL()
 }
 
+// Session returns the newest session. Call it only after Register.
+func (r *Registration) Session() *registry.Session { return r.announced().Session() }
+
 // Lease returns the lease of the newest session, or 0.
 func (r *Registration) Lease() registry.LeaseID {
 	a := r.announced()

@@ -25,14 +25,15 @@ type conn struct {
 	cancel  context.CancelCauseFunc
 	stats   connStats
 
-	frameBytes  int           // charged to the server for the current request
-	renewed     time.Duration // on the store's clock
-	claims      int
-	offsetsRead map[string]int64 // before a claim, by owner key
-	inherited   map[string]int64 // the revision of the topic at the last InheritOffsets, by directory of offsets
-	startup     startup
-	try         try
-	chrootNamed bool // warnOfChroot has warned
+	frameBytes   int           // charged to the server for the current request
+	renewed      time.Duration // on the store's clock
+	claims       int
+	offsetsRead  map[string]int64 // before a claim, by owner key
+	inherited    map[string]int64 // the revision of the topic at the last InheritOffsets, by directory of offsets
+	startup      startup
+	try          try
+	chrootNamed  bool   // warnOfChroot has warned
+	awaitedGroup string // by the last awaitCutover
 
 	writing sync.Mutex
 	spare   encoder // guarded by writing

@@ -86,6 +86,15 @@
 //     offset backwards. Any other write below that offset is refused or has no effect.
 //   - Deleting a node leaves the topic's offset. Use "muster offsets delete".
 //
+// # Groups that the old ZooKeeper has
+//
+// While a daemon has --zookeeper-from, a group waits until its record in package cutover says "here".
+//
+//   - A session that is registered in such a group sees topics without partitions, and its claims
+//     fail (error -110). It gets a child event on "ids" when the group changes sides.
+//   - Another session that reads the group's offsets without a watch asks for the group. If that stays
+//     in the old ZooKeeper and the node has no offset, the connection closes, and the client tries again.
+//
 // # Positions beside a Kafka group
 //
 // An application may be a member of a Kafka group and keep its own position in the offset nodes of

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -22,9 +23,15 @@ func Keep(root registry.Root) func(key string) bool {
 type layout struct {
 	root   registry.Root
 	groups string // the prefix of all groups
+
+	cutover        cutover.Paths
+	cutoverSources string // the path of that directory
 }
 
-func newLayout(root registry.Root) layout { return layout{root, root.Groups()} }
+func newLayout(root registry.Root) layout {
+	paths := cutover.In(root)
+	return layout{root, root.Groups(), paths, strings.TrimSuffix(paths.Sources(), "/")}
+}
 
 // A groupPath holds the escaped elements of /consumers/<group>/<dir>/<name>/<rest>.
 // Missing ones are empty.

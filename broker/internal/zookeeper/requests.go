@@ -158,6 +158,9 @@ func (c *conn) read(req *request) error {
 	children := req.op == opGetChildren || req.op == opGetChildren2
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if err := c.awaitCutover(req); err != nil {
+		return err
+	}
 	z := t.znode(t.resolve(req.wirePath))
 	if g := t.inGroup(z.path); g.dir == "offsets" && g.isPartition() && !children {
 		if err := c.awaitStandIn(g, &z); err != nil {
@@ -168,6 +171,8 @@ func (c *conn) read(req *request) error {
 		}
 	} else if g.dir == "ids" && g.name != "" && req.op == opGetData {
 		c.noteTry(g.group)
+	} else if z.exists && t.isTopic(z.path) && t.isParked(c.id) {
+		z.data = []byte(noPartitions)
 	}
 	if !z.exists && req.op == opGetChildren && !req.watch {
 		if names, ok := t.listMissing(z.path); ok {

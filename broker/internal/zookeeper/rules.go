@@ -66,6 +66,11 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		}
 		return errNoAuth.because("the node belongs to another live session")
 	}
+	if at.Kind == registry.KindOwner && o.op.creates() {
+		if err := p.admitCutover(s, g); err != nil {
+			return err
+		}
+	}
 	if g.isPartition() && o.op.creates() {
 		if !t.hasPartition(g) {
 			return t.refuseClaim(s, g, errBadArguments).because("topic %s has no partition %s; create the topic first", g.name, g.rest)

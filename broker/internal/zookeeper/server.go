@@ -47,6 +47,7 @@ type Options struct {
 	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
 	Mode    func() string
 	Offsets Offsets
+	Cutover Cutover
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }

@@ -95,6 +95,10 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	if e.Key == t.root.Restoring() && !t.root.MarksRestore(e.KV) {
 		e.Deleted = true // the key only keeps old daemons out of a cluster with --kafka
 	}
+	if strings.HasPrefix(e.Key, t.cutover.Prefix()) {
+		t.applyCutover(e, nowMs)
+		return t.events
+	}
 	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
 	if !reserved {
 		t.applyNode(e.Key, e, nowMs)

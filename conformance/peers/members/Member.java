@@ -89,7 +89,7 @@ final class Member implements ConsumerRebalanceListener {
 
     private void subscribe(String topic) throws ReflectiveOperationException {
         if (!topic.startsWith("^")) {
-            consumer.subscribe(List.of(topic), this);
+            consumer.subscribe(List.of(topic.split(",")), this);
             return;
         }
         var pattern = Class.forName("org.apache.kafka.clients.consumer.SubscriptionPattern");

@@ -139,7 +139,8 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 			continue
 		}
 		if p, exists := b.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
-			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: b.router.MembersUseTopic(ctx, at.Group)}
+			_, waits := b.opts.Gate.Check(at.Group)
+			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: waits == nil && b.router.MembersUseTopic(ctx, at.Group)}
 		}
 	}
 	return s, nil
@@ -155,6 +156,15 @@ func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Con
 	p, err := b.localPartition(name)
 	if held, _ := b.holds.State(name); held || err != nil {
 		return nil
+	}
+	if _, err := b.opts.Gate.Check(name); err != nil {
+		// A hold would make Kafka refuse the commits of the consumers in the old ZooKeeper.
+		return func(ctx context.Context) (kmsg.Response, error) {
+			if err := b.opts.Gate.AwaitOffsets(ctx, name); err != nil {
+				return nil, askAgain(err)
+			}
+			return nil, kerr.CoordinatorLoadInProgress
+		}
 	}
 	who := fmt.Sprintf("%.256s on %s", clientID, strings.TrimPrefix(host, "/"))
 	hold := b.holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member, Client: who})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance"
@@ -47,6 +48,12 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 		return list, nil
 	case err != nil:
 		return nil, fmt.Errorf("look for the members of the group: %w", err)
+	}
+	if _, err := b.opts.Gate.Check(req.Group); err != nil {
+		// A hold would make Kafka refuse the commits of the consumers in the old ZooKeeper.
+		if waits, err := cutover.Waits(ctx, b.opts.Store, root, req.Group); waits || err != nil {
+			return nil, err
+		}
 	}
 	kvs := slices.Concat(all.WithPrefix(paths.IDs()), all.WithPrefix(paths.Owners(), paths.Target()), keys.ZooKeeperSessionsOf(all, root, req.Group))
 	p, _ := groups.NewPainter(root, req.Group).Paint(all.Revision, kvs, all.Under(watch.RosterTopics)) // the doctor reports unreadable keys

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/standin"
+	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
@@ -78,6 +79,8 @@ type Options struct {
 	Host     *host.Host // of Topic
 	// Holds, if set, keeps the offsets in Kafka's groups in place of the topic.
 	Holds *holds.Holds
+	// Gate, if set, makes the clients of groups wait that the old ZooKeeper has.
+	Gate *cutovercoord.Gate
 
 	Retention        time.Duration // offsets.retention.minutes
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
@@ -169,7 +172,7 @@ func New(o Options) *Manager {
 	}
 	m.keepStandIns()
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
-		Settle: settle, CheckMembers: m.standIns.CheckMembers, Lead: m.host.Fence, Guard: o.Guard})
+		Settle: settle, CheckMembers: m.standIns.CheckMembers, Lead: m.host.Fence, Gate: o.Gate, Guard: o.Guard})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
 		New:           m.newShard,
 		OnTimer:       m.onTimer,

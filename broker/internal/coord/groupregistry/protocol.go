@@ -154,9 +154,11 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 		// A full etcd refuses a transaction with a put, so the other steps get their own.
 		var puts, others []*operation
 		for _, op := range w.ready.pop(ctx, w.countOperations) {
-			switch {
+			switch err := w.passGate(op); {
 			case time.Since(op.called) > maxWait:
 				w.fail(op, errBusy)
+			case err != nil:
+				w.complete(op, err)
 			case op.step == stepClaim, op.step == stepDeclare:
 				puts = append(puts, op)
 			default:
@@ -166,6 +168,19 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 		w.commitSteps(ctx, f, puts)
 		w.commitSteps(ctx, f, others)
 	}
+}
+
+// passGate makes a claim conditional on Muster having the group.
+func (w *Writer) passGate(op *operation) error {
+	if op.step != stepClaim {
+		return nil
+	}
+	here, err := w.opts.Gate.Check(op.group)
+	if err != nil {
+		w.opts.Gate.Ask(op.group, func() {}) // the client tries again
+	}
+	op.lead = slices.Concat(op.lead, here)
+	return err
 }
 
 // countOperations returns how many of ops fit into a transaction.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 )
@@ -21,7 +22,7 @@ const (
 	maxSettling   = 32               // concurrent calls of Options.Settle
 )
 
-// Options configure a Writer. All fields but Lead and Guard are required.
+// Options configure a Writer. All fields but Lead, Gate and Guard are required.
 type Options struct {
 	Store registry.Store
 	Root  registry.Root
@@ -36,7 +37,8 @@ type Options struct {
 	// Lead, if set, returns the conditions under which the caller coordinates a group. A former
 	// coordinator must not touch the protocol key of its successor.
 	Lead   func(group string) []registry.Cond
-	Guard  *contain.Guard // of the history
+	Gate   *cutovercoord.Gate // refuses the claims of groups that the old ZooKeeper has
+	Guard  *contain.Guard     // of the history
 	Logger *slog.Logger
 }
 

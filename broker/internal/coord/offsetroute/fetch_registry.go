@@ -24,10 +24,7 @@ func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api
 			at = append(at, i)
 		}
 	}
-	known, err := r.readRegistry(ctx, position.Version0, group, list, at)
-	if rule := position.For(position.Version0, known.facts()); err == nil && rule != position.RegistryOnly {
-		err = r.mergeTopic(ctx, group, rule, list, at)
-	}
+	err := r.fetchVersion0(ctx, group, list, at)
 	if err == nil {
 		return
 	}
@@ -39,6 +36,20 @@ func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api
 	if !errors.Is(err, context.Canceled) {
 		r.opts.Logger.Warn("offsets cannot be read", "group", group, "error", err)
 	}
+}
+
+func (r *Router) fetchVersion0(ctx context.Context, group string, list []api.OffsetFetch, at []int) error {
+	// "None" would make a reader start elsewhere, while its offsets are still in the old ZooKeeper.
+	if len(at) > 0 && !list[at[0]].Peek {
+		if err := r.opts.Gate.AwaitOffsets(ctx, group); err != nil {
+			return err
+		}
+	}
+	known, err := r.readRegistry(ctx, position.Version0, group, list, at)
+	if rule := position.For(position.Version0, known.facts()); err == nil && rule != position.RegistryOnly {
+		return r.mergeTopic(ctx, group, rule, list, at)
+	}
+	return err
 }
 
 // readRegistry fills in the offsets of list at the given indexes.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -49,7 +50,7 @@ type Session interface {
 	CheckSession() error
 }
 
-// Options configure a Router. All fields are required, but only RefuseReset needs Roster.
+// Options configure a Router. All fields are required, but only RefuseReset needs Roster, and Gate may be nil.
 type Options struct {
 	BrokerID int32
 	Address  string // of this daemon; the seed for reaching other coordinators
@@ -58,6 +59,7 @@ type Options struct {
 	Topic TopicStore
 	// InKafka says that Topic keeps the offsets in Kafka, which may have some before the topic exists.
 	InKafka bool
+	Gate    *cutovercoord.Gate
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters

@@ -1,0 +1,69 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/muster-io/muster/broker/internal/cutovercoord"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// assembleCutover creates the parts for --zookeeper-from. A daemon without that flag has them too,
+// because its clients must wait while another daemon has it.
+func (d *Daemon) assembleCutover() {
+	if d.kafka == nil {
+		return
+	}
+	d.gate = cutovercoord.NewGate(d.store, d.cfg.Root)
+	d.cutover = cutovercoord.New(cutovercoord.Options{
+		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
+		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
+			return cutovercoord.Dial(ctx, d.cfg.ZooKeeperFrom, d.kafka.ID())
+		},
+		Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
+	})
+}
+
+// openCutover runs before the daemon registers, so that no client of it can start too early.
+func (d *Daemon) openCutover(ctx context.Context) error {
+	if d.kafka == nil {
+		return nil
+	}
+	d.cutoverStore.Store = d.store
+	if d.server != nil {
+		d.cutoverStore.Store = d.server.Filtered(d.store, cutovercoord.Keep(d.cfg.Root))
+	}
+	if err := d.cutover.Announce(ctx); err != nil {
+		return err
+	}
+	run, err := d.gate.Open(ctx, registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Logger: d.log})
+	if err == nil {
+		d.work.Go(func() { run(d.ctx) })
+	}
+	return err
+}
+
+// releaseHold asks a group's coordinator to leave the group in Kafka.
+func (d *Daemon) releaseHold(ctx context.Context, group string) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*d.cfg.OffsetsCommitTimeout)
+	defer cancel()
+	daemons, err := groupapi.OpenWith(d.Dialer(), d.Address())
+	if err != nil {
+		return err
+	}
+	defer daemons.Close()
+	holds, err := daemons.Holds(ctx, group)
+	switch hold := holds[group]; {
+	case err != nil:
+	case hold.Held:
+		_, err = daemons.Release(ctx, group)
+	case hold.Passing:
+		err = errors.New(hold.Problem)
+	}
+	if err != nil {
+		return fmt.Errorf("release the group in Kafka: %w", err)
+	}
+	return nil
+}

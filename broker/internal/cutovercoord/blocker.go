@@ -1,0 +1,270 @@
+package cutovercoord
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+// A subscription is what the members of a group at Muster read.
+type subscription struct {
+	topics  map[string]int // the number of partitions, by topic
+	pattern string         // of the filter that all members share, or registry.PatternStatic
+	filter  string
+	filters []*rebalance.Filter
+}
+
+// subscriptionOf returns the union of the members' subscriptions. A topic that the daemons do not
+// serve has no partitions.
+func subscriptionOf(members []registry.KV, served *keys.Topics) subscription {
+	s := subscription{topics: map[string]int{}, pattern: registry.PatternStatic}
+	type filter struct{ pattern, text string }
+	seen, static := map[filter]bool{}, false
+	for _, kv := range members {
+		rec, _ := keys.ParseZooKeeperMember(kv)
+		for name := range rec.Subscription {
+			if rec.Pattern == registry.PatternStatic {
+				s.topics[name], static = len(served.Logs[name]), true
+			} else if key := (filter{rec.Pattern, name}); !seen[key] {
+				seen[key] = true
+				if f, err := rebalance.ParseFilter(rec.Pattern, name, rec.ExcludesInternal()); err == nil {
+					s.filters = append(s.filters, f)
+				}
+			}
+		}
+	}
+	if len(s.filters) > 0 {
+		for name, partitions := range served.Logs {
+			if s.includes(name) {
+				s.topics[name] = len(partitions)
+			}
+		}
+	}
+	if len(seen) == 1 && !static {
+		for f := range seen {
+			s.pattern, s.filter = f.pattern, f.text
+		}
+	}
+	return s
+}
+
+func (s subscription) includes(topic string) bool {
+	_, named := s.topics[topic]
+	return named || slices.ContainsFunc(s.filters, func(f *rebalance.Filter) bool {
+		allowed, _ := f.Allows(topic)
+		return allowed
+	})
+}
+
+func (s subscription) equal(other subscription) bool {
+	return s.pattern == other.pattern && s.filter == other.filter && maps.Equal(s.topics, other.topics)
+}
+
+// registration returns the blocker's value. A roundrobin consumer fails unless all members name the
+// same topics, and gets nothing only if the blocker has a stream for each partition of all of them.
+// Each stream costs that consumer time, so there are few to spare.
+func (s subscription) registration() []byte {
+	partitions := 0
+	for _, n := range s.topics {
+		partitions += n
+	}
+	streams := int32(partitions + partitions/4 + 4)
+	rec := registry.ConsumerRecord{Version: 1, Pattern: s.pattern, Timestamp: "0", Subscription: map[string]int32{s.filter: streams}}
+	if s.pattern == registry.PatternStatic {
+		clear(rec.Subscription)
+		for name := range s.topics {
+			rec.Subscription[name] = streams
+		}
+	}
+	value, _ := registry.Encode(rec) // it holds only text and numbers
+	return value
+}
+
+func (t *turn) idsPath() string     { return t.path + "/ids" }
+func (t *turn) blockerPath() string { return t.idsPath() + "/" + cutover.BlockerID(t.name) }
+
+// planRegistration returns the one multi that creates or renews the blocker's registration. Unless
+// force is set, a new one needs a group without consumers.
+func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) {
+	create := oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: s.registration()}
+	value, _, err := t.old.Get(create.Path)
+	switch {
+	case err == nil && (t.members == 0 || string(value) == string(create.Value)):
+		return nil, nil
+	case err == nil: // consumers watch only the list of registrations
+		return []oldzk.Op{{Kind: oldzk.Delete, Path: create.Path}, create}, nil
+	case !errors.Is(err, zk.ErrNoNode):
+		return nil, err
+	}
+	switch _, _, err := t.old.Get(t.idsPath()); {
+	case errors.Is(err, zk.ErrNoNode):
+		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath()}, create}, nil
+	case err != nil:
+		return nil, err
+	case force:
+		return []oldzk.Op{create}, nil
+	}
+	return []oldzk.Op{{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, create}, nil
+}
+
+// An ownedError means that a consumer in the old ZooKeeper owns a partition.
+type ownedError oldzk.PartitionNode
+
+func (e ownedError) Error() string {
+	return fmt.Sprintf("%.200q in ZooKeeper owns partition %s of topic %s; stop that consumer", e.Value, safetext.Name(e.Name), safetext.Name(e.Topic))
+}
+
+// planOwners returns the creations of the owner nodes that the topics lack, and an ownedError for the
+// first node that is not the blocker's.
+func (t *turn) planOwners(topics map[string]int) (ops []oldzk.Op, owned, err error) {
+	dir, thread := t.path+"/owners", cutover.BlockerThread(t.name)
+	nodes, err := oldzk.ReadPartitionNodes(t.old, dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, n := range nodes {
+		if string(n.Value) != thread && owned == nil {
+			owned = ownedError(n)
+		}
+	}
+	w, err := t.newWriter(dir, nodes)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		for p := range topics[topic] {
+			w.create(topic, strconv.Itoa(p), []byte(thread))
+		}
+	}
+	return w.ops, owned, nil
+}
+
+// A nodeWriter plans writes of the nodes dir/TOPIC/NAME, with the directories that they lack.
+type nodeWriter struct {
+	dir    string
+	exists map[string]bool
+	ops    []oldzk.Op
+}
+
+func (t *turn) newWriter(dir string, nodes []oldzk.PartitionNode) (*nodeWriter, error) {
+	topics, err := t.old.Children(dir)
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		return nil, err
+	}
+	w := &nodeWriter{dir: dir, exists: map[string]bool{dir: err == nil}}
+	for _, topic := range topics {
+		w.exists[dir+"/"+topic] = true
+	}
+	for _, n := range nodes {
+		w.exists[n.Path] = true
+	}
+	return w, nil
+}
+
+// create reports false if the node exists.
+func (w *nodeWriter) create(topic, name string, value []byte) bool {
+	path := w.dir + "/" + topic + "/" + name
+	if w.exists[path] {
+		return false
+	}
+	for _, dir := range []string{w.dir, w.dir + "/" + topic} {
+		if !w.exists[dir] {
+			w.exists[dir] = true
+			w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Create, Path: dir})
+		}
+	}
+	w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Create, Path: path, Value: value})
+	return true
+}
+
+// block brings the blocker up to date. Its owner nodes also cover the topics that only have offsets,
+// because the members that read those may not have come to Muster yet.
+func (t *turn) block(offsets []oldzk.PartitionNode, force bool) error {
+	s := subscriptionOf(t.registrations, t.topics)
+	owned := maps.Clone(s.topics)
+	for _, n := range offsets {
+		if partitions := len(t.topics.Logs[n.Topic]); partitions > 0 {
+			owned[n.Topic] = partitions
+		}
+	}
+	if t.members == 0 {
+		s.topics = owned
+	}
+	ops, err := t.planRegistration(s, force)
+	if err == nil {
+		err = t.writeOld(ops)
+	}
+	if err != nil {
+		return err
+	}
+	t.group.blocker = true // the watch may fire later than the next turn begins
+	ops, foreign, err := t.planOwners(owned)
+	if err == nil {
+		err = t.writeOld(ops)
+	}
+	if err != nil {
+		return err
+	}
+	return foreign
+}
+
+func (t *turn) hasBlocker() (bool, error) {
+	_, _, err := t.old.Get(t.blockerPath())
+	if errors.Is(err, zk.ErrNoNode) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// unblock deletes the blocker. Its registration goes first, and in a group of ordinary size the
+// owner nodes go in the same multi.
+func (t *turn) unblock(registered bool) error {
+	nodes, err := oldzk.ReadPartitionNodes(t.old, t.path+"/owners")
+	if err != nil {
+		return err
+	}
+	remove := oldzk.Op{Kind: oldzk.Delete, Path: t.blockerPath()}
+	var ops []oldzk.Op
+	if registered {
+		ops = append(ops, remove)
+	}
+	for _, n := range nodes {
+		if string(n.Value) == cutover.BlockerThread(t.name) {
+			ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: n.Path})
+		}
+	}
+	if err := t.writeOld(ops); err != nil {
+		return err
+	}
+	t.group.blocker = false
+	if registered && len(ops) <= maxMulti || t.consumers == 0 {
+		return nil
+	}
+	// The consumers may have given up on owner nodes that outlasted the registration.
+	return t.writeOld([]oldzk.Op{{Kind: oldzk.Create, Path: remove.Path}, remove})
+}
+
+// deleteDirectories deletes the group's node, if only empty directories are left of it.
+func (t *turn) deleteDirectories() {
+	topics, _ := t.old.Children(t.path + "/owners")
+	var ops []oldzk.Op
+	for _, topic := range topics {
+		ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.path + "/owners/" + topic})
+	}
+	if len(topics) > 0 {
+		ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.path + "/owners"})
+	}
+	// It fails if a consumer uses them, and empty directories do no harm.
+	_ = t.writeOld(append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.idsPath()}, oldzk.Op{Kind: oldzk.Delete, Path: t.path}))
+}

@@ -1,0 +1,300 @@
+package cutovercoord_test
+
+import (
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/registry"
+)
+
+func inWorld(t *testing.T, test func(*testing.T, *world)) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 3)
+		w.do(w.startDaemon)
+		w.await("there is a coordinator", func() bool { return w.coordinator() != nil })
+		test(t, w)
+	})
+}
+
+// ask returns the refusal of an operator's request.
+func (w *world) ask(action string) (refusal string) {
+	w.t.Helper()
+	w.do(func() { w.request(action) })
+	w.await("the request is answered", func() (over bool) { over, refusal = w.answer(); return over })
+	return refusal
+}
+
+func (w *world) wantRefusal(action, want string) {
+	w.t.Helper()
+	if got := w.ask(action); !strings.Contains(got, want) || want == "" && got != "" {
+		w.t.Fatalf("%s: refusal %q, want %q", action, got, want)
+	}
+}
+
+func (w *world) awaitBlocked(want string) {
+	w.t.Helper()
+	w.await("the report says "+want, func() bool { return strings.Contains(w.report().Blocked, want) })
+}
+
+func (w *world) awaitReading(here bool) {
+	w.t.Helper()
+	w.await("one side reads", func() bool { return w.reads(here) && w.atRest() })
+}
+
+func (w *world) stopAll() {
+	w.do(func() {
+		for _, m := range w.members {
+			m.stopping = true
+		}
+	})
+	w.await("all have stopped", func() bool { return len(w.members) == 0 })
+}
+
+func TestForcedMoves(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(oldJVM)
+		w.wantRefusal(cutover.ActionTake, "no member at Muster")
+		w.do(func() { w.start(newJVM) })
+		w.awaitReading(false)
+		w.wantRefusal(cutover.ActionTake, "")
+		w.awaitReading(true)
+		w.wantRefusal(cutover.ActionReturn, "")
+		w.awaitReading(false)
+		w.wantRefusal(cutover.ActionTake, "")
+		w.do(func() { w.start(newMuster) })
+		w.awaitReading(true)
+		w.wantRefusal(cutover.ActionReturn, "stop the other members")
+	})
+}
+
+func TestForcedMoveEndsIfAnOwnerStays(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(oldLibrary)
+		var here *member
+		w.do(func() { here = w.start(newJVM) })
+		w.awaitReading(false)
+		w.wantRefusal(cutover.ActionTake, "have not released")
+		w.awaitReading(false)
+
+		w.do(func() { w.members[0].stopping = true })
+		w.awaitReading(true)
+		w.do(func() { w.start(oldJVM); here.frozen = true })
+		w.awaitReading(true)
+		w.wantRefusal(cutover.ActionReturn, "have not released")
+		w.awaitReading(true)
+	})
+}
+
+func TestBlockedTakeChangesNothing(t *testing.T) {
+	for want, spoil := range map[string]func(*world){
+		"/offsets/orders/1: zk: not authenticated": func(w *world) { w.old.put(offsetPath(1), unreadable, 0) },
+		`holds "12x", which is not an offset`:      func(w *world) { w.old.put(offsetPath(1), "12x", 0) },
+		"topic orders, but the daemons do not see": func(w *world) { w.txn(nil, registry.Delete(root.Topic("orders"))) },
+	} {
+		t.Run(want, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				var before map[string]node
+				w.do(func() {
+					spoil(w)
+					before = maps.Clone(w.old.nodes)
+					w.start(newJVM)
+				})
+				w.awaitBlocked(want)
+				w.do(func() {
+					if !maps.Equal(before, w.old.nodes) || w.get(paths.Record(name)).ModRevision != 0 {
+						t.Errorf("the take has written something: %v", w.old.nodes)
+					}
+					w.old.put(offsetPath(1), "101", 0)
+					w.createTopic("orders", 3, true)
+				})
+				w.awaitReading(true)
+			})
+		})
+	}
+}
+
+func TestWhichOffsetsATakeCopies(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		key := func(topic string, p int32) string { return keys.Offset(registry.Partition{Topic: topic, Number: p}) }
+		w.do(func() {
+			w.createTopic("hidden", 1, false)
+			w.createTopic("other", 4, true)
+			for path, value := range map[string]string{"hidden/0": "5", "deleted/0": "x", "other/0": "-1", "other/1": " 8\n", "other/2": "3", "other/3": "", "other/4": "9"} {
+				w.old.put(groupPath+"/offsets/"+path, value, 0)
+			}
+			w.txn(nil, registry.Put(key("other", 2), []byte("30"), 0))
+		})
+		w.roll(newJVM)
+		for key, want := range map[string]string{key("hidden", 0): "5", key("deleted", 0): "", key("other", 0): "", key("other", 1): "8",
+			key("other", 2): "30", key("other", 3): "", key("other", 4): ""} {
+			if got := string(w.get(key).Value); got != want {
+				t.Errorf("%s is %q, want %q", key, got, want)
+			}
+		}
+		w.do(func() {
+			if !w.old.has(groupPath + "/owners/other/3") {
+				t.Error("a consumer in ZooKeeper can claim a topic that has offsets, but no member here yet")
+			}
+		})
+	})
+}
+
+func TestBlockerFollowsTheSubscription(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		subscribe := func(id, pattern, name string) {
+			w.txn(nil, registry.Put(keys.ID(id), []byte(`{"version":1,"subscription":{"`+name+`":1},"pattern":"`+pattern+`","timestamp":"1"}`), 0))
+		}
+		awaitBlocker := func(want, owner string) {
+			t.Helper()
+			w.await("the blocker has "+want, func() bool {
+				return strings.Contains(w.old.nodes[blockerPath].value, want) && w.old.has(groupPath+"/owners/"+owner)
+			})
+		}
+		subscribe("a", "white_list", "ord.*")
+		awaitBlocker(`{"ord.*":7},"pattern":"white_list"`, "orders/2")
+		w.do(func() { w.createTopic("ordinals", 37, true) })
+		awaitBlocker(`{"ord.*":54}`, "ordinals/36")
+		w.do(func() { w.createTopic("refunds", 4, true) })
+		subscribe("b", "static", "refunds")
+		awaitBlocker(`{"orders":59,"ordinals":59,"refunds":59},"pattern":"static"`, "refunds/3")
+	})
+}
+
+func TestGroupStaysHere(t *testing.T) {
+	for want, change := range map[string]func(*world){
+		"no broker is registered": func(w *world) { w.old.delete("/brokers/ids/0") },
+		"migration": func(w *world) {
+			w.txn(nil, registry.Put(keys.Migration(), []byte(`{"version":1,"phase":"dual","from":"registry","to":"topic","timestamp":"1"}`), 0))
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				w.roll(oldJVM, newJVM)
+				w.do(func() { change(w); w.start(oldJVM) })
+				w.do(func() { w.members[0].stopping = true })
+				w.run(time.Minute, nil)
+				w.wantRefusal(cutover.ActionReturn, strings.Replace(want, "migration", "migrate rollback", 1))
+				if rec, report := w.record(), w.report(); rec.State != cutover.Here || len(report.IDs) != 1 {
+					t.Errorf("record %+v and report %+v, want the group here with one stray consumer", rec, report)
+				}
+			})
+		})
+	}
+}
+
+func TestOutage(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		outage := func() bool { return string(w.get(paths.Outage()).Value) == errNoSession.Error() }
+		w.do(func() { w.old.down = true; w.start(newJVM) })
+		w.await("the outage is published", outage)
+		w.wantRefusal(cutover.ActionTake, "no session")
+		w.do(func() { w.old.down = false })
+		w.await("the group runs", func() bool { return w.reads(true) && !outage() })
+
+		w.do(func() { w.old.down = true; w.kill(w.coordinator()) })
+		w.stopAll()
+		w.do(func() { w.start(newKafka) })
+		w.await("the group runs without ZooKeeper", func() bool { return w.reads(true) && outage() })
+	})
+}
+
+func TestGroupThatRunsHereIsAdopted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 1)
+		w.txn(nil, registry.Put(keys.Offset(partition(0)), []byte("40"), 0)) // reset since its import
+		w.committed[0] = 40
+		w.do(func() { w.start(newMuster) })
+		w.await("it reads", func() bool { return w.reads(true) })
+		w.do(w.startDaemon)
+		w.await("it has its blocker", func() bool { return w.atRest() && !w.record().Adopted })
+		w.do(func() { w.start(oldJVM); w.members[0].stopping = true })
+		w.awaitReading(false)
+	})
+}
+
+func TestBlockerDeletedByHand(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(newJVM)
+		w.do(func() { w.old.delete(blockerPath) })
+		w.awaitReading(true)
+
+		// The operator goes back while Muster is down.
+		w.stopAll()
+		w.do(func() {
+			w.coordinator().stop()
+			for p := range w.readers {
+				w.old.delete(ownerPath(p))
+				w.committed[p] += 1000
+				w.old.put(offsetPath(p), string(registry.FormatOffset(w.committed[p])), 0)
+			}
+			w.old.delete(blockerPath)
+			w.startDaemon()
+		})
+		w.await("ZooKeeper has the group", func() bool { return w.record().State == cutover.There })
+		w.roll(newJVM)
+	})
+}
+
+func TestBlockerWithoutARecord(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.wantRefusal(cutover.ActionTake, "")
+		w.do(func() { w.coordinator().stop() })
+		w.await("the daemon is gone", func() bool { return w.coordinator() == nil })
+		w.do(func() {
+			w.txn(nil, registry.Delete(paths.Record(name))) // as a restore does
+			w.startDaemon()
+			w.start(oldJVM)
+		})
+		w.awaitReading(false)
+	})
+}
+
+// A reader that does not register goes on in ZooKeeper after the take, and then comes here.
+func TestLaterCommitsAreCopied(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for _, offset := range []string{"101", "500"} {
+			w.do(func() { w.old.put(offsetPath(1), offset, 0) })
+			w.run(time.Minute, nil)
+			if err := w.gate.AwaitOffsets(t.Context(), name); err != nil {
+				t.Fatal(err)
+			}
+			if got := string(w.get(keys.Offset(partition(1))).Value); got != offset {
+				t.Errorf("the reader starts at %q, want %s", got, offset)
+			}
+		}
+	})
+}
+
+func TestNothingIsLeftOfAnUnusedGroup(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() {
+			maps.DeleteFunc(w.old.nodes, func(path string, _ node) bool { return strings.HasPrefix(path, groupPath) })
+			w.txn(nil, registry.Put(keys.Since(), []byte("1"), 0))
+		})
+		for _, group := range []string{name, "no/such/name"} {
+			if err := w.gate.AwaitOffsets(t.Context(), group); err != nil {
+				t.Fatal(err)
+			}
+		}
+		records := func() int {
+			e, _ := cutover.Read(t.Context(), w.store, root)
+			return len(e.Records)
+		}
+		time.Sleep(61 * time.Minute)
+		if records() != 1 || w.record().State != cutover.Here {
+			t.Fatalf("%d records, want that of the group which still has a key", records())
+		}
+		w.txn(nil, registry.Delete(keys.Since()))
+		time.Sleep(61 * time.Minute)
+		w.do(func() {
+			if left := w.old.children("/consumers"); records() != 0 || len(left) != 0 {
+				t.Errorf("%d records and the nodes %q are left", records(), left)
+			}
+		})
+	})
+}

@@ -1,0 +1,218 @@
+package cutovercoord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	probeEvery = 2 * time.Second
+	// probeLimit is how long the old ZooKeeper may be silent before its session is replaced.
+	probeLimit = 10 * time.Second
+)
+
+// ZooKeeper is a session in the old ZooKeeper; see oldzk.Conn.
+type ZooKeeper interface {
+	oldzk.Reader
+	Watch(path string, changed func()) ([]string, error)
+	Touch(path string) (version int32, err error)
+	Multi(ops ...oldzk.Op) error
+	Close()
+}
+
+// Options configure a Coordinator. All fields are required.
+type Options struct {
+	BrokerID int32
+	// Address is --zookeeper-from, or empty.
+	Address string
+	// Dial opens a session there; see the function Dial.
+	Dial func(context.Context) (ZooKeeper, error)
+	// Release ends the hold on a group in Kafka, if there is one. It fails with groupapi.ErrInUse
+	// while the group has members here.
+	Release func(ctx context.Context, group string) error
+	// Session returns the daemon's newest session.
+	Session func() *registry.Session
+
+	Store registry.Store
+	// ViewStore is Store, but it may omit the keys that Keep rejects.
+	ViewStore registry.Store
+	Root      registry.Root
+	Metrics   prometheus.Registerer
+	Logger    *slog.Logger
+}
+
+// A Coordinator moves groups while its daemon is elected.
+type Coordinator struct {
+	opts  Options
+	paths cutover.Paths
+	log   *slog.Logger
+	moves *prometheus.CounterVec
+}
+
+// New returns a Coordinator. It starts nothing.
+func New(o Options) *Coordinator {
+	return &Coordinator{opts: o, paths: cutover.In(o.Root), log: o.Logger,
+		moves: metric.CountersBy(o.Metrics, "cutover_moves_total", "Groups that this daemon has moved between the old ZooKeeper and Muster.", "to", "muster", "zookeeper")}
+}
+
+// Dial opens a session in the ZooKeeper of the Kafka with the given cluster id, and refuses any other.
+func Dial(ctx context.Context, address, kafkaID string) (ZooKeeper, error) {
+	conn, err := oldzk.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeout(ctx, probeLimit)
+	defer cancel()
+	defer context.AfterFunc(limited, conn.Close)()
+	if err := conn.CheckKafka(kafkaID); err != nil {
+		conn.Close()
+		return nil, fmt.Errorf("ZooKeeper %s: %w", address, err)
+	}
+	return conn, nil
+}
+
+// Announce makes the daemon's Source agree with its flag. It checks a new address first. One that
+// the daemon has used before need not answer, because the groups that are here do not depend on it.
+func (c *Coordinator) Announce(ctx context.Context) error {
+	key := c.paths.Source(c.opts.BrokerID)
+	kv, _, err := registry.GetKey(ctx, c.opts.Store, key)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", key, err)
+	}
+	value, _ := registry.Encode(cutover.Source{Version: 1, Address: c.opts.Address}) // it holds only text and numbers
+	op := registry.Put(key, value, 0)
+	switch {
+	case c.opts.Address == "" && kv == nil, kv != nil && string(kv.Value) == string(value):
+		return nil
+	case c.opts.Address == "":
+		op = c.paths.DeleteSource(c.opts.BrokerID)
+		c.log.Info("--zookeeper-from is gone; once no daemon has it, groups start without a look at the old ZooKeeper")
+	default:
+		session, err := c.opts.Dial(ctx)
+		if err != nil {
+			return fmt.Errorf("--zookeeper-from: %w", err)
+		}
+		session.Close()
+	}
+	if _, err := c.opts.Store.Txn(ctx, registry.Txn{Then: []registry.Op{op}}); err != nil {
+		return fmt.Errorf("write %s: %w", key, err)
+	}
+	return nil
+}
+
+// Run takes part in the election until ctx ends. It returns at once without an Address.
+func (c *Coordinator) Run(ctx context.Context) {
+	for ok := c.opts.Address != ""; ok; ok = pause.Sleep(ctx, maxRetry/4) {
+		if err := c.campaign(ctx); err != nil && ctx.Err() == nil {
+			c.log.Debug("cannot coordinate the cut-over, trying again", "error", err)
+		}
+	}
+}
+
+func (c *Coordinator) campaign(ctx context.Context) error {
+	session := c.opts.Session()
+	own, err := registry.Own(ctx, session, c.paths.Coordinator(), []byte(strconv.Itoa(int(c.opts.BrokerID))))
+	if err != nil {
+		return err
+	}
+	elected, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(own.Context(), cancel)()
+	c.log.Info("coordinating the cut-over", "zookeeper", c.opts.Address)
+	err = c.runTerm(elected, own, session.Lease())
+	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), maxRetry)
+	defer stop()
+	return errors.Join(err, own.Release(limited))
+}
+
+// keepSession keeps a session in the old ZooKeeper until ctx ends.
+func (t *term) keepSession(ctx context.Context) {
+	for ok := true; ok; ok = pause.Sleep(ctx, maxRetry/4) {
+		session, err := t.opts.Dial(ctx)
+		if err == nil {
+			t.setSession(session, nil)
+			var search sync.WaitGroup
+			search.Go(func() { t.findBlockers(session) })
+			t.probe(ctx, session)
+			search.Wait()
+			t.setSession(nil, nil)
+		} else if ctx.Err() == nil {
+			t.setSession(nil, err)
+			t.publishOutage(ctx, err)
+		}
+	}
+}
+
+// findBlockers wakes the groups that have a blocker. After a restore the registry may not know them,
+// and their consumers in the old ZooKeeper would wait for ever.
+func (t *term) findBlockers(session ZooKeeper) {
+	names, _ := session.Children("/consumers") // the next session looks again
+	_ = oldzk.Each(len(names), func(i int) error {
+		if _, _, err := session.Get("/consumers/" + names[i] + "/ids/" + cutover.BlockerID(names[i])); err == nil {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			t.wakeLocked(names[i]).found = true
+		}
+		return nil
+	})
+}
+
+// probe returns, and closes the session, when it fails to answer.
+func (t *term) probe(ctx context.Context, session ZooKeeper) {
+	defer session.Close()
+	defer context.AfterFunc(ctx, session.Close)()
+	for ok := true; ok; ok = pause.Sleep(ctx, probeEvery) {
+		t.publishOutage(ctx, nil)
+		watchdog := time.AfterFunc(probeLimit, session.Close)
+		_, _, err := session.Get("/cluster/id")
+		watchdog.Stop()
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (t *term) setSession(session ZooKeeper, outage error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if session != nil || outage != nil && t.outage == nil {
+		defer t.wakeAllLocked()
+	}
+	t.session, t.outage = session, outage
+}
+
+// publishOutage writes or deletes the key, if it differs. After a failure the next call does.
+func (t *term) publishOutage(ctx context.Context, outage error) {
+	kv, exists := t.view.Snapshot().Get(viewCutover, t.paths.Outage())
+	op := registry.Delete(t.paths.Outage())
+	if outage != nil {
+		op = registry.Put(op.Key, []byte(safetext.Abridge(outage.Error(), maxReason)), t.lease)
+	}
+	if string(kv.Value) == string(op.Value) && exists == (outage != nil) && kv.Lease == op.Lease {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, err := t.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{t.own.Fence()}, Then: []registry.Op{op}}); err != nil {
+		return
+	}
+	if outage != nil {
+		t.log.Warn("groups that are not at Muster yet wait for the old ZooKeeper; if it is switched off, remove --zookeeper-from", "error", outage)
+	} else {
+		t.log.Info("the old ZooKeeper answers again")
+	}
+}

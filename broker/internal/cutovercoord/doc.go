@@ -1,0 +1,53 @@
+// Package cutovercoord moves groups between the old ZooKeeper and Muster, for --zookeeper-from.
+//
+// One side has a group. When that side has no members and the other has some, the group changes
+// sides with its offsets. One elected daemon, the coordinator, does this for all groups. Package
+// cutover has the keys.
+//
+//	decide.go       the facts of a group, and its next step
+//	steps.go        the steps
+//	blocker.go      the nodes that keep the old ZooKeeper's consumers idle
+//	offsets.go      which offsets are copied
+//	term.go         the driver: watches, workers and reports
+//	coordinator.go  the election, and the session in the old ZooKeeper
+//	gate.go         how a daemon makes its Kafka clients and unregistered readers wait
+//
+// # Taking a group
+//
+//  1. Read its offsets in the old ZooKeeper, to see that nothing blocks the move. Write "taking".
+//  2. Create the blocker: a registration that is due every partition. The same multi fails if a
+//     consumer is registered, unless the take is forced.
+//  3. Create each owner node, or wait until its owner has released it. That also keeps out clients
+//     which divide partitions by another rule.
+//  4. Read the offsets again, and store them.
+//  5. Write "here". The members at Muster wake up.
+//
+// The blocker is persistent, so a group that is here does not need the old ZooKeeper, and stays here
+// while Muster is down.
+//
+// # Returning a group
+//
+//  1. Write "returning", if the group has no members here. A forced return idles them, and waits
+//     until they have released their partitions.
+//  2. Release the hold in Kafka.
+//  3. Write the offsets to the old ZooKeeper.
+//  4. Delete the blocker and its owner nodes. Once the blocker is gone, no repeated step writes offsets.
+//  5. Write "zookeeper".
+//
+// # Fencing
+//
+// Each write to the registry compares the coordinator's key and the group's record. Before it writes
+// to the old ZooKeeper, a step raises the version of the group's node there, and then makes those
+// comparisons. Each of its multis checks that version. So a former coordinator, or a request that was
+// delayed, either has written before the version rose or fails.
+//
+// # Limits
+//
+//   - A consumer whose session has expired reads on until it learns that, as it does within one
+//     ZooKeeper. Its records come twice.
+//   - Muster's consumers of earlier releases do not wait, and neither do those whose etcd user may not
+//     read /cluster/. A group in which one of them owns a partition counts as here, without a take.
+//   - The blocker follows the subscription of a group that is here, but the members do not wait for
+//     it. For that moment a consumer in the old ZooKeeper can read a new topic or partition.
+//   - A take copies no offsets to a group whose migration to the topic has begun.
+package cutovercoord

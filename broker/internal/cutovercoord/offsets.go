@@ -1,0 +1,152 @@
+package cutovercoord
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// An oldOffset is an offset node that a take copies.
+type oldOffset struct {
+	partition registry.Partition
+	offset    int64
+	zxid      int64
+}
+
+func (t *turn) readOffsetNodes() ([]oldzk.PartitionNode, error) {
+	return oldzk.ReadPartitionNodes(t.old, t.path+"/offsets")
+}
+
+func lastZxid(nodes []oldzk.PartitionNode) (zxid int64) {
+	for _, n := range nodes {
+		zxid = max(zxid, n.Stat.Mzxid)
+	}
+	return zxid
+}
+
+// usableOffsets returns the nodes that a consumer would have used. A take has nobody to ask, so it
+// keeps an offset outside the log, as that consumer would have found it. It skips -1 and deleted topics.
+//
+// It keeps the offsets of a topic that Kafka hides from the daemons, for when they see it. If the
+// members subscribe to such a topic, only an operator may move the group.
+func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err error) {
+	s := subscriptionOf(t.registrations, t.topics)
+	inZooKeeper := map[string]int32{}
+	for _, n := range nodes {
+		number, err := strconv.ParseUint(n.Name, 10, 31)
+		text := strings.TrimSpace(string(n.Value))
+		if err != nil || text == "" || registry.ValidateTopicName(n.Topic) != nil {
+			continue // consumers of 0.8 read no such node, and those of 0.7 had other offsets
+		}
+		p := registry.Partition{Topic: n.Topic, Number: int32(number)}
+		var served bool
+		if p.Home, served = t.topics.Logs[n.Topic][p.Number]; !served {
+			if _, read := inZooKeeper[n.Topic]; !read {
+				if inZooKeeper[n.Topic], _, err = oldzk.ReadTopic(t.old, n.Topic); err != nil {
+					return nil, err
+				}
+			}
+			if p.Number >= inZooKeeper[n.Topic] {
+				continue
+			}
+			if s.includes(n.Topic) && t.request != cutover.ActionTake {
+				return nil, fmt.Errorf("ZooKeeper has partition %d of topic %s, but the daemons do not see it: check their rights in Kafka and --kafka-topics, "+
+					"or move the group without it by muster cutover take %s", p.Number, n.Topic, safetext.ShellWord(t.name))
+			}
+		}
+		offset, err := strconv.ParseInt(text, 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: correct or delete it", safetext.Name(n.Path), n.Value)
+		}
+		if offset >= 0 {
+			list = append(list, oldOffset{p, offset, n.Stat.Mzxid})
+		}
+	}
+	return list, nil
+}
+
+// readOffsetKeys returns the group's offset keys, by key.
+func (t *turn) readOffsetKeys() (map[string]registry.KV, error) {
+	kvs, _, err := registry.List(t.ctx, t.opts.Store, t.keys.Offsets(), 0)
+	if err != nil {
+		return nil, fmt.Errorf("read the group's offsets: %w", err)
+	}
+	byKey := make(map[string]registry.KV, len(kvs))
+	for _, kv := range kvs {
+		byKey[kv.Key] = kv
+	}
+	return byKey, nil
+}
+
+// storeOffsets writes offsets to the registry, and returns how many it has changed. It keeps larger
+// ones unless replace is set.
+func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Cond) (int, error) {
+	if t.migrating {
+		return 0, nil
+	}
+	stored, err := t.readOffsetKeys()
+	if err != nil {
+		return 0, err
+	}
+	list = slices.DeleteFunc(list, func(o oldOffset) bool {
+		have, err := registry.ParseOffset(stored[t.keys.Offset(o.partition)])
+		return err == nil && (have == o.offset || have > o.offset && !replace)
+	})
+	for part := range slices.Chunk(list, registry.MaxNested) {
+		txn := registry.Txn{If: slices.Clone(conds)}
+		for _, o := range part {
+			key := t.keys.Offset(o.partition)
+			txn.If = append(txn.If, registry.ModifiedAt(key, stored[key].ModRevision))
+			txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(o.offset), 0))
+		}
+		if _, err := t.commit(txn); err != nil {
+			return 0, err
+		}
+	}
+	return len(list), nil
+}
+
+// returnOffsets writes the registry's offsets to the old ZooKeeper. It keeps a larger one that a
+// reader there has committed since the take.
+func (t *turn) returnOffsets() error {
+	stored, err := t.readOffsetKeys()
+	if err != nil {
+		return err
+	}
+	nodes, err := t.readOffsetNodes()
+	if err != nil {
+		return err
+	}
+	w, err := t.newWriter(t.path+"/offsets", nodes)
+	if err != nil {
+		return err
+	}
+	byPath := make(map[string]oldzk.PartitionNode, len(nodes))
+	for _, n := range nodes {
+		byPath[n.Path] = n
+	}
+	for key, kv := range stored {
+		p, errKey := t.keys.ParsePartition(key)
+		offset, errValue := registry.ParseOffset(kv)
+		if errKey != nil || errValue != nil || !t.topics.InKafka(p.Topic) {
+			continue
+		}
+		name, value := strconv.Itoa(int(p.Number)), registry.FormatOffset(offset)
+		if w.create(p.Topic, name, value) {
+			continue
+		}
+		n := byPath[w.dir+"/"+p.Topic+"/"+name]
+		there, err := strconv.ParseInt(string(n.Value), 10, 64)
+		newer := there > offset && n.Stat.Mzxid > t.record.Zxid
+		if err != nil || there != offset && !newer {
+			w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Set, Path: n.Path, Value: value})
+		}
+	}
+	return t.writeOld(w.ops)
+}

@@ -1,0 +1,374 @@
+package cutovercoord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// maxMulti is the number of writes in one multi. With the longest names they stay below ZooKeeper's
+// limit of 1 MB.
+const maxMulti = 500
+
+// errChanged means that the facts of a turn are out of date.
+var errChanged = errors.New("the group or its coordinator has changed")
+
+// A turn takes one step of one group, by the facts at one revision.
+type turn struct {
+	*term
+	facts
+	ctx   context.Context
+	name  string
+	keys  registry.GroupPaths
+	group *group
+
+	revision                      int64 // of the view
+	recordAt, requestAt, wantedAt int64 // the last revisions of those keys, or 0
+	requestLease                  registry.LeaseID
+	reported                      registry.KV
+	registrations                 []registry.KV
+	topics                        *keys.Topics
+
+	old     ZooKeeper // nil during an outage
+	path    string    // of the group in the old ZooKeeper
+	version int32     // of that node, once fenceOld has raised it; else 0
+}
+
+func (t *turn) run(next step, refusal string) error {
+	switch next {
+	case stepAdopt:
+		return t.adopt()
+	case stepTake:
+		return t.beginTake()
+	case stepShut:
+		return t.finishTake()
+	case stepUndo:
+		return t.undo(refusal)
+	case stepDrop:
+		return t.drop()
+	case stepBlock:
+		return t.renewBlocker()
+	case stepRefresh:
+		return t.refresh()
+	case stepReturn:
+		return t.beginReturn()
+	case stepOpen:
+		return t.finishReturn()
+	case stepKeep:
+		return t.keep(refusal)
+	case stepAnswer:
+		return t.answer(refusal)
+	}
+	return nil
+}
+
+// commit runs a transaction on condition that the coordinator and the group's record are unchanged.
+func (t *turn) commit(txn registry.Txn) (revision int64, err error) {
+	txn.If = append(txn.If, t.own.Fence(), registry.ModifiedAt(t.paths.Record(t.name), t.recordAt))
+	if len(txn.Then) == 0 { // without any operation, etcd would not ask its leader
+		txn.Then = []registry.Op{registry.Get(t.paths.Coordinator())}
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, callTimeout)
+	defer cancel()
+	res, err := t.opts.Store.Txn(ctx, txn)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("write to the registry: %w", err)
+	case !res.Succeeded:
+		return 0, errChanged
+	}
+	return res.Revision, nil
+}
+
+// setRecord replaces the group's record, together with further operations.
+func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...registry.Op) (err error) {
+	rec.Version = 1
+	if rec.State != t.record.State {
+		rec.Timestamp = strconv.FormatInt(time.Now().UnixMilli(), 10)
+	}
+	value, _ := registry.Encode(rec) // it holds only text and numbers
+	revision, err := t.commit(registry.Txn{If: conds, Then: append(ops, registry.Put(t.paths.Record(t.name), value, 0))})
+	if err == nil {
+		t.record, t.recordAt, t.group.written = rec, revision, revision
+	}
+	return err
+}
+
+// fenceOld keeps all earlier turns from writing to the group in the old ZooKeeper. What is read
+// there afterwards includes all that they have written.
+func (t *turn) fenceOld(conds ...registry.Cond) error {
+	version, err := t.old.Touch(t.path)
+	if err != nil {
+		return err
+	}
+	if _, err := t.commit(registry.Txn{If: conds}); err != nil {
+		return err
+	}
+	t.version = version
+	return nil
+}
+
+func (t *turn) writeOld(ops []oldzk.Op) error {
+	if len(ops) > 0 && t.version == 0 {
+		if err := t.fenceOld(); err != nil {
+			return err
+		}
+	}
+	for part := range slices.Chunk(ops, maxMulti) {
+		if err := t.old.Multi(append([]oldzk.Op{{Kind: oldzk.Check, Path: t.path, Version: t.version}}, part...)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func noKeys(prefix string) registry.Cond {
+	c := registry.Absent(prefix)
+	c.Prefix = true
+	return c
+}
+
+// unused returns the conditions that nothing reads the group at Muster, and that it has not begun to migrate.
+func (t *turn) unused() []registry.Cond {
+	return []registry.Cond{noKeys(t.keys.IDs()), registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
+}
+
+// ifUnchanged returns op, on condition that its key was last written at revision.
+func ifUnchanged(op registry.Op, revision int64) registry.Op {
+	return registry.Nested(registry.Txn{If: []registry.Cond{registry.ModifiedAt(op.Key, revision)}, Then: []registry.Op{op}})
+}
+
+// refuse returns the operations that refuse the operator's request, if there are both a reason and a request.
+func (t *turn) refuse(reason string) []registry.Op {
+	if reason == "" || t.request == "" {
+		return nil
+	}
+	value, _ := registry.Encode(cutover.Request{Version: 1, Action: t.request, Refused: reason}) // it holds only text and numbers
+	return []registry.Op{ifUnchanged(registry.Put(t.paths.Request(t.name), value, t.requestLease), t.requestAt)}
+}
+
+// fulfil returns the operations that tell those who have asked for an action that it is done.
+func (t *turn) fulfil(action string) (ops []registry.Op) {
+	if t.request == action {
+		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Request(t.name)), t.requestAt))
+	}
+	if t.wanted && action == cutover.ActionTake {
+		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Wanted(t.name)), t.wantedAt))
+	}
+	return ops
+}
+
+func (t *turn) answer(refusal string) error {
+	ops := t.refuse(refusal)
+	if refusal == "" && t.record.State == cutover.Here {
+		ops = t.fulfil(cutover.ActionTake)
+	} else if refusal == "" {
+		ops = t.fulfil(cutover.ActionReturn)
+	}
+	_, err := t.commit(registry.Txn{Then: ops})
+	return err
+}
+
+func (t *turn) adopt() error {
+	err := t.setRecord(cutover.Record{State: cutover.Here, Adopted: !t.impossible, New: t.impossible}, nil)
+	if err == nil && !t.impossible {
+		t.log.Info("group runs at Muster already, and keeps its offsets", "group", t.name)
+	}
+	return err
+}
+
+func (t *turn) beginTake() error {
+	nodes, err := t.readOffsetNodes()
+	if err != nil {
+		return err
+	}
+	if _, err := t.usableOffsets(nodes); err != nil {
+		return err
+	}
+	if err := t.fenceOld(); err != nil { // fails if the daemon may not write there
+		return err
+	}
+	return t.setRecord(cutover.Record{State: cutover.Taking, Forced: t.consumers > 0, Returned: t.record.Returned}, nil)
+}
+
+func (t *turn) finishTake() error {
+	if err := t.fenceOld(); err != nil {
+		return err
+	}
+	nodes, err := t.readOffsetNodes() // for their topics only
+	if err != nil {
+		return err
+	}
+	if err := t.block(nodes, t.record.Forced); err != nil {
+		return err
+	}
+	if nodes, err = t.readOffsetNodes(); err != nil {
+		return err
+	}
+	list, err := t.usableOffsets(nodes)
+	if err != nil {
+		return err
+	}
+	copied, err := t.storeOffsets(list, t.record.Returned)
+	if err != nil {
+		return err
+	}
+	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes)}
+	if err := t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...); err != nil {
+		return err
+	}
+	t.moves.WithLabelValues("muster").Inc()
+	t.log.Info("group has moved from ZooKeeper to Muster", "group", t.name, "offsets", copied, "forced", rec.Forced)
+	return nil
+}
+
+func (t *turn) undo(refusal string) error {
+	rec := cutover.Record{State: cutover.Returning, Undo: true}
+	if t.record.State == cutover.Taking {
+		rec.Returned = t.record.Returned
+		return t.setRecord(rec, nil, t.refuse(refusal)...)
+	}
+	// The offsets here are given up, so what the watch has shown is not enough.
+	if err := t.fenceOld(); err != nil {
+		return err
+	}
+	if registered, err := t.hasBlocker(); registered || err != nil {
+		return cmp.Or(err, errChanged)
+	}
+	t.log.Warn("the blocker of a group was deleted in ZooKeeper, so the group goes on at the offsets there", "group", t.name)
+	return t.setRecord(rec, t.unused())
+}
+
+func (t *turn) renewBlocker() error {
+	s := subscriptionOf(t.registrations, t.topics)
+	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (t.members == 0 || covered.equal(s)) {
+		return nil
+	}
+	nodes, err := t.readOffsetNodes()
+	if err != nil {
+		return err
+	}
+	err = t.block(nodes, true)
+	if _, owned := errors.AsType[ownedError](err); (err == nil || owned) && t.record.Adopted {
+		rec := t.record
+		rec.Adopted, rec.New, rec.Zxid = false, len(nodes) == 0, lastZxid(nodes)
+		if err := t.setRecord(rec, nil); err != nil {
+			return err
+		}
+	}
+	if err == nil {
+		t.group.covered = &s
+	}
+	return err
+}
+
+func (t *turn) refresh() error {
+	nodes, err := t.readOffsetNodes()
+	if err != nil {
+		return err
+	}
+	rec := t.record
+	if lastZxid(nodes) <= rec.Zxid {
+		return t.answer("")
+	}
+	list, err := t.usableOffsets(nodes)
+	if err != nil {
+		return err
+	}
+	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.zxid <= rec.Zxid })
+	copied, err := t.storeOffsets(list, false, t.unused()...)
+	if err != nil {
+		return err
+	}
+	t.log.Info("offsets that were committed to ZooKeeper after the take are copied", "group", t.name, "offsets", copied)
+	rec.New, rec.Zxid = false, lastZxid(nodes)
+	return t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...)
+}
+
+var errNoBrokers = errors.New("no broker is registered in ZooKeeper, so a consumer there cannot read; start it at Muster")
+
+func (t *turn) beginReturn() error {
+	switch brokers, err := t.old.Children("/brokers/ids"); {
+	case err != nil && !errors.Is(err, zk.ErrNoNode):
+		return err
+	case len(brokers) == 0:
+		return errNoBrokers
+	}
+	rec := cutover.Record{State: cutover.Returning, Forced: t.members > 0, Zxid: t.record.Zxid}
+	conds := t.unused()
+	if rec.Forced {
+		conds[0] = registry.UnmodifiedSince(t.keys.IDs(), t.revision)
+	}
+	return t.setRecord(rec, conds)
+}
+
+func (t *turn) finishReturn() error {
+	var conds []registry.Cond
+	if !t.record.Undo {
+		conds = append(conds, noKeys(t.keys.Owners()))
+	}
+	if err := t.fenceOld(conds...); err != nil {
+		return err
+	}
+	registered, err := t.hasBlocker()
+	if err != nil {
+		return err
+	}
+	if registered && !t.record.Undo {
+		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && t.members > 0 {
+			return t.keep("its members at Muster commit to Kafka, which refuses other commits meanwhile; stop them")
+		} else if err != nil {
+			return err
+		}
+		if err := t.returnOffsets(); err != nil {
+			return err
+		}
+	}
+	if err := t.unblock(registered); err != nil {
+		return err
+	}
+	if t.record.New {
+		t.deleteDirectories()
+		return t.deleteRecord(nil)
+	}
+	undo := t.record.Undo
+	if err := t.setRecord(cutover.Record{State: cutover.There, Returned: t.record.Returned || !undo}, nil, t.fulfil(cutover.ActionReturn)...); err != nil || undo {
+		return err
+	}
+	t.moves.WithLabelValues("zookeeper").Inc()
+	t.log.Warn("group has returned from Muster to ZooKeeper", "group", t.name, "consumers", t.group.consumers[:min(len(t.group.consumers), 3)])
+	return nil
+}
+
+// keep ends a return in state Here. Its caller has seen that the blocker is still there, or that
+// the group has owners here.
+func (t *turn) keep(refusal string) error {
+	return t.setRecord(cutover.Record{State: cutover.Here, Zxid: t.record.Zxid}, nil, t.refuse(refusal)...)
+}
+
+// drop begins to delete what a group has left that neither side knows any more.
+func (t *turn) drop() error {
+	unused := []registry.Cond{noKeys(t.keys.Prefix())}
+	t.group.used = time.Now() // if it has keys, look again later
+	if t.impossible {
+		return t.deleteRecord(unused)
+	}
+	return t.setRecord(cutover.Record{State: cutover.Returning, Undo: true, New: true}, unused)
+}
+
+func (t *turn) deleteRecord(conds []registry.Cond) (err error) {
+	t.group.written, err = t.commit(registry.Txn{If: conds, Then: []registry.Op{registry.Delete(t.paths.Record(t.name))}})
+	return err
+}

@@ -1,0 +1,123 @@
+package zookeeper
+
+import (
+	"context"
+	"strings"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/registry"
+)
+
+// While the old ZooKeeper has a group, its members here must start normally and read nothing. A
+// refused claim would make the JVM consumer fail, and a delayed reply would block its start. But it
+// rebalances with success if its topics have no partitions, and looks again at a child event on "ids".
+
+const noPartitions = `{"version":1,"partitions":{}}`
+
+// Cutover asks for the groups of readers that do not register; see cutovercoord.Gate.
+type Cutover interface {
+	// AwaitOffsets returns when the registry has the group's offsets. It fails after a few seconds
+	// if the old ZooKeeper keeps the group.
+	AwaitOffsets(ctx context.Context, group string) error
+}
+
+func (t *tree) inCutover() bool {
+	sources := t.nodes[t.cutoverSources]
+	return sources != nil && len(sources.children) > 0
+}
+
+// waits reports whether a group's members get no partitions. It takes an escaped group.
+func (t *tree) waits(group string) bool { return t.inCutover() && !t.isHere(group) }
+
+func (t *tree) isHere(group string) bool {
+	n := t.nodes[t.cutover.Records()+group]
+	if n == nil {
+		return false
+	}
+	rec, _ := cutover.ParseRecord(n.kv) // an unreadable record has no state
+	return rec.State == cutover.Here
+}
+
+// isParked reports whether a session is registered in a group that waits.
+func (t *tree) isParked(id registry.LeaseID) bool {
+	if !t.inCutover() {
+		return false
+	}
+	for path := range t.ephemerals[id] {
+		if g := t.inGroup(path); g.dir == "ids" && !t.isHere(g.group) {
+			return true
+		}
+	}
+	return false
+}
+
+// applyCutover takes a change of a key of the cut-over, and wakes the members that it concerns.
+func (t *tree) applyCutover(e registry.Event, nowMs int64) {
+	group, isRecord := strings.CutPrefix(e.Key, t.cutover.Records())
+	wasHere := isRecord && t.isHere(group)
+	t.applyNode(e.Key, e, nowMs)
+	switch {
+	case isRecord && t.isHere(group) != wasHere && t.inCutover():
+		t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
+	case e.Key == t.cutover.Ended() && !t.inCutover():
+		for group := range t.nodes[strings.TrimSuffix(t.groups, "/")].children {
+			if !t.isHere(group) {
+				t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
+			}
+		}
+	}
+}
+
+// missedCutover reports whether path is the ids of a group that may have changed sides after a revision.
+func (t *tree) missedCutover(path string, since int64) bool {
+	group := t.inGroup(path).group
+	if group == "" || path != t.ids(group) {
+		return false
+	}
+	return t.znode(t.cutover.Records()+group).mzxid > since || !t.isHere(group) && t.znode(t.cutover.Ended()).mzxid > since
+}
+
+// admitCutover lets a claim pass only while Muster has its group.
+func (p *plan) admitCutover(s *session, g groupPath) error {
+	t := p.tree
+	if !t.inCutover() {
+		return nil
+	}
+	p.peek(t.cutover.Records() + g.group)
+	if t.waits(g.group) {
+		return t.refuseClaim(s, g, errNoAuth).because("the group has not moved from ZooKeeper to Muster yet; see muster cutover status")
+	}
+	return nil
+}
+
+// awaitCutover precedes a read of offsets by a client that is no member, such as Flink. It would
+// take a missing node for no offset, so its connection ends instead, and it asks again. Monitors
+// set watches, and are answered at once. It needs the replica's lock, and may release it meanwhile.
+func (c *conn) awaitCutover(req *request) error {
+	r, t := c.replica, c.replica.tree
+	if r.opts.Cutover == nil || req.watch || !t.inCutover() {
+		return nil
+	}
+	path := t.resolve(req.wirePath)
+	g := t.inGroup(path)
+	if g.dir != "offsets" || t.member(g.group, c.id) != "" || !c.mayWrite(g) {
+		return nil
+	}
+	hasOffset := func() bool { z := t.znode(path); return z.children > 0 || z.offset() != noOffset }
+	if c.awaitedGroup == g.group && (!t.waits(g.group) || hasOffset()) {
+		return nil
+	}
+	c.awaitedGroup = g.group
+	r.mu.Unlock()
+	err := c.askCoordinator(func(ctx context.Context) error {
+		if err := r.opts.Cutover.AwaitOffsets(ctx, t.root.Locate(t.ids(g.group)).Group); err != nil {
+			return err
+		}
+		return r.catchUp(ctx)
+	})
+	r.mu.Lock()
+	if err != nil && hasOffset() { // an import has left it, so the reader loses nothing
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+package oldzk
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// An Op is one operation of a multi.
+type Op struct {
+	Kind    OpKind
+	Path    string
+	Value   []byte // of Create and Set
+	Version int32  // of Check
+}
+
+// OpKind is the kind of an Op.
+type OpKind int
+
+const (
+	Create OpKind = iota // a persistent node that is open to all, as Kafka's nodes below /consumers are
+	Set
+	Delete
+	Check
+	// RequireEmpty fails if the node has children. ZooKeeper has no such check, so the node is
+	// deleted and created again.
+	RequireEmpty
+)
+
+// Multi applies all operations or none. If the connection is lost, it may have applied them.
+func (c *Conn) Multi(ops ...Op) error {
+	var requests []any
+	var paths []string // of the requests
+	for _, op := range ops {
+		path := c.chroot + op.Path
+		switch op.Kind {
+		case Create:
+			requests = append(requests, &zk.CreateRequest{Path: path, Data: op.Value, Acl: zk.WorldACL(zk.PermAll)})
+		case Set:
+			requests = append(requests, &zk.SetDataRequest{Path: path, Data: op.Value, Version: -1})
+		case Delete:
+			requests = append(requests, &zk.DeleteRequest{Path: path, Version: -1})
+		case Check:
+			requests = append(requests, &zk.CheckVersionRequest{Path: path, Version: op.Version})
+		case RequireEmpty:
+			acl, _, err := c.conn.GetACL(path)
+			if err != nil {
+				return fmt.Errorf("read the ACL of %s: %w", safetext.Name(path), err)
+			}
+			requests = append(requests, &zk.DeleteRequest{Path: path, Version: -1}, &zk.CreateRequest{Path: path, Acl: acl})
+			paths = append(paths, path)
+		}
+		paths = append(paths, path)
+	}
+	results, err := c.conn.Multi(requests...)
+	for i, r := range results[:min(len(results), len(paths))] {
+		if r.Error != nil {
+			return fmt.Errorf("write %s: %w", safetext.Name(paths[i]), r.Error)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", safetext.Name(paths[len(paths)-1]), err)
+	}
+	return nil
+}
+
+// Touch raises the version of a node, and returns the new one. It creates a missing node.
+func (c *Conn) Touch(path string) (version int32, err error) {
+	value, stat, err := c.Get(path)
+	if errors.Is(err, zk.ErrNoNode) {
+		if parent := path[:strings.LastIndexByte(path, '/')]; parent != "" {
+			_ = c.Multi(Op{Kind: Create, Path: parent}) // it usually exists
+		}
+		stat, err = &zk.Stat{}, c.Multi(Op{Kind: Create, Path: path})
+	}
+	if err != nil {
+		return 0, err
+	}
+	if stat, err = c.conn.Set(c.chroot+path, value, stat.Version); err != nil {
+		return 0, fmt.Errorf("write %s: %w", safetext.Name(c.chroot+path), err)
+	}
+	return stat.Version, nil
+}
+
+// Watch lists a node's children, of which a missing node has none. Unless it fails, it calls changed
+// once: when they change, or the session ends.
+func (c *Conn) Watch(path string, changed func()) (names []string, err error) {
+	var event <-chan zk.Event
+	err = c.read(path, func() (err error) {
+		names, _, event, err = c.conn.ChildrenW(c.chroot + path)
+		if errors.Is(err, zk.ErrNoNode) {
+			var exists bool
+			if exists, _, event, err = c.conn.ExistsW(c.chroot + path); exists {
+				return zk.ErrConnectionClosed // makes read try again
+			}
+		}
+		return err
+	})
+	if err == nil {
+		go func() { // the library ends each watch when the session is closed
+			<-event
+			changed()
+		}()
+	}
+	return names, err
+}
