@@ -91,7 +91,10 @@ func returnGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withCutover(c, func(ctx context.Context, cl *client, _ cutover.Estate) error {
+	return withCutover(c, func(ctx context.Context, cl *client, estate cutover.Estate) error {
+		if _, known := estate.Records[name]; !known { // the name may be misspelled
+			return fmt.Errorf("group %s is not at Muster, so there is nothing to return; see: muster cutover status", safetext.Name(name))
+		}
 		return cl.moveGroups(ctx, c, cutover.ActionReturn, []string{name})
 	})
 }

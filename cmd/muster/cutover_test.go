@@ -241,9 +241,11 @@ func TestCutoverStatusNamesTheCause(t *testing.T) {
 	e.set("/brokers/topics/orders", `{"partitions":{"0":[1],"1":[1]}}`)
 	e.muster(1, "cutover status ZK", "upgrade the brokers first: the topics have no ids")
 
-	e.set("/cluster/id", `{"version":"1","id":"another"}`)
-	fails(1, "cutover status ZK KAFKA", "it belongs to ")
-	fails(1, "cutover status ZK ETCD", "it belongs to ")
+	for _, id := range []string{"another", ""} {
+		e.set("/cluster/id", `{"version":"1","id":"`+id+`"}`)
+		fails(1, "cutover status ZK KAFKA", "it belongs to another Kafka")
+		fails(1, "cutover status ZK ETCD", "it belongs to another Kafka")
+	}
 }
 
 func TestCutoverStatusFromTheRegistry(t *testing.T) {
@@ -274,11 +276,15 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.rows(1, "ETCD", "billing split 1(stray) 1(web-2) - lag=13 [] stop the consumers in ZooKeeper")
 	e.stopOld("billing", "stray")
 
+	e.set("/consumers/billing/offsets/orders/0", "4")
+	e.muster(1, "cutover status ETCD", "late-commits", "stop the reader in ZooKeeper")
+	e.muster(0, "cutover status ETCD --idle-after 0")
+
 	leave()
 	e.muster(0, "offsets migrate billing ETCD")
 	e.muster(0, "offsets release billing ETCD")
 	e.join(e.kafka.ListenAddrs())
-	e.rows(0, "ETCD", "billing kafka - - 1(127.0.0.1) lag=13 [] -")
+	e.rows(0, "ETCD --idle-after 0", "billing kafka - - 1(127.0.0.1) lag=13 [] -")
 
 	e.runOld("flink")
 	e.pretendTake("flink")
@@ -307,6 +313,7 @@ func TestCutoverRequests(t *testing.T) {
 	e.runOld("flink")
 	e.runOld("locked", "a")
 	e.muster(1, "cutover take biling ETCD", "no such group: biling")
+	e.muster(1, "cutover return biling ETCD", "there is nothing to return")
 	e.muster(1, "cutover take billing --timeout 100ms ETCD", "billing may not have moved: no answer within 100ms")
 	plant(t, e.daemon.Registry(), cutoverKeys.Request("flink"), "{}", 0)
 	e.muster(1, "cutover take flink ETCD", "another command is moving it")

@@ -81,9 +81,16 @@ func (s standing) taken() bool {
 
 func (s standing) isRecent(at *time.Time) bool { return at != nil && s.now.Sub(*at) < s.idleAfter }
 
-// lateCommits reports whether ZooKeeper has offsets that the group's take has not seen.
+// lateCommits reports whether ZooKeeper has offsets that the group's take has not seen. Those that
+// no take would copy any more count only while their writer may be at work.
 func (s standing) lateCommits() bool {
-	return s.record.State == cutover.Here && !s.record.Adopted && s.old.written > s.record.Zxid
+	late := s.record.State == cutover.Here && !s.record.Adopted && s.old.written > s.record.Zxid
+	return late && (!s.goesOnHere() || s.isRecent(s.old.writtenAt))
+}
+
+// goesOnHere reports whether the group has members at Muster, or its offsets have begun to migrate.
+func (s standing) goesOnHere() bool {
+	return s.here != nil && (s.here.Members > 0 || s.phase() != registry.StorageRegistry)
 }
 
 // unregisteredThere reports whether a client that is no member has lately committed to ZooKeeper.
@@ -120,6 +127,9 @@ func (s standing) judge() Group {
 		if s.old.commitsElsewhere(s.now) && recordsAhead(s.old.offsets, s.inKafka()) > 0 {
 			g.LastCommit = nil // Kafka does not tell
 		}
+	}
+	if s.lateCommits() && g.LastCommit == nil {
+		g.LastCommit = s.old.writtenAt
 	}
 	s.addObstacles(&g)
 	unsettled := len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
@@ -320,9 +330,12 @@ func (s standing) committedLate(*Group) Obstacle {
 	if !s.lateCommits() {
 		return Obstacle{}
 	}
+	const what = "a client has committed to ZooKeeper since the group moved to Muster"
+	if s.goesOnHere() {
+		return Obstacle{LateCommits, what, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"}
+	}
 	take := s.command("cutover take")
-	return Obstacle{LateCommits, "a client has committed to ZooKeeper since the group moved to Muster",
-		"stop it, run " + take + " to copy its offsets, and start it at Muster", "stop the reader, then " + take}
+	return Obstacle{LateCommits, what, "stop it, run " + take + " to copy its offsets, and start it at Muster", "stop the reader, then " + take}
 }
 
 func (s standing) hiddenTopic(g *Group) Obstacle {
@@ -388,7 +401,7 @@ func (s standing) kafkaAhead(g *Group) Obstacle {
 		return Obstacle{}
 	}
 	return Obstacle{KafkaAhead, "Kafka's offsets are " + safetext.Count(records, "record") + " ahead, and may be another client's",
-		"that is right with offsets.storage=kafka; otherwise " + s.command("offsets migrate") + " will ask which offsets count", "find who commits to Kafka"}
+		"that is right with offsets.storage=kafka; otherwise " + s.command("offsets migrate") + " refuses until you choose which offsets count", "find who commits to Kafka"}
 }
 
 // oldClients returns the clients of the members in ZooKeeper, sorted.

@@ -61,18 +61,19 @@ func (t *oldTree) hasBlocker() bool {
 	return false
 }
 
-// readOldTree fails unless ZooKeeper belongs to the Kafka with that id, which may be unknown.
+// readOldTree fails unless ZooKeeper belongs to the Kafka with that id. It is empty if no Kafka was
+// asked, and before Kafka 0.10.1.
 func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error) {
 	if err := conn.CheckChroot(); err != nil {
 		return nil, err
 	}
-	if clusterID != "" {
+	if clusterID != "" || len(o.Kafka) > 0 {
 		own, err := conn.ClusterID()
 		if err != nil {
 			return nil, err
 		}
-		if own != "" && own != clusterID {
-			return nil, fmt.Errorf("it belongs to Kafka cluster %q, not to %q; use the brokers' zookeeper.connect, with its chroot", own, clusterID)
+		if own != clusterID {
+			return nil, fmt.Errorf("it belongs to another Kafka: its cluster id is %q, and Kafka's is %q; use the brokers' zookeeper.connect", own, clusterID)
 		}
 	}
 	t := &oldTree{groups: map[string]*oldGroup{}, topics: map[string]bool{}}
