@@ -51,7 +51,7 @@ func (c *Config) nodeSettings() []Setting {
 		{Flag: "zookeeper-allow", field: &c.ZooKeeperAllow, Default: []netip.Prefix(nil), DefaultText: "loopback only",
 			Help: "`NETWORK,…` from which ZooKeeper clients may connect, such as 10.1.0.0/16,10.2.0.7; required to listen beyond loopback"},
 		{Flag: "zookeeper-from", field: &c.ZooKeeperFrom, Default: "", DefaultText: "groups move only by hand", validate: c.checkZooKeeperFrom,
-			Help: "`HOST:PORT,…/CHROOT` of the ZooKeeper of --kafka; a group then moves from there with its offsets when its last consumer has"},
+			Help: "`HOST:PORT,…/CHROOT` of the ZooKeeper of --kafka; groups then leave it by a rolling deploy, with their offsets"},
 		{Flag: "zookeeper-max-bytes", field: &c.ZooKeeperMaxBytes, Default: 0, min: minZooKeeperBytes, zero: zeroIsUnset,
 			DefaultText: "a quarter of the daemon's memory limit or of etcd's quota, whichever is less, with at most 32 MiB outside groups",
 			Help:        "maximum total size of the nodes that ZooKeeper clients write; nodes outside groups may use a quarter of it"},
