@@ -14,6 +14,6 @@ func TestMixedGroupMutantsAreCaught(t *testing.T) {
 		{"keys outlive their topic", standIns + "changes.go", "s.outlived(p) || ", "", "TestStandInDropsTheKeysOfADeletedTopic"},
 		{"user data is ignored", machine + "mixed.go", "len(meta.UserData) > 0", "false", refused},
 		{"members are ignored", machine + "mixed.go", "len(g.members) == 0", "true", refused},
-		{"strategy is ignored", standIns + "check.go", `strategy == ""`, "true", refused},
+		{"strategy is ignored", standIns + "check.go", `why != ""`, "false", refused},
 	})
 }
