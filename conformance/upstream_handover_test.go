@@ -76,6 +76,7 @@ type handover struct {
 	behind       *realKafka
 	daemons      *three
 	stopProducer func()
+	producing    sync.Mutex // is held for each write; a test takes it to pause the producer
 	turns        int
 	// next is the offset at which the last finished turn has stopped, by partition.
 	next map[int]int64
@@ -101,7 +102,10 @@ func startHandoverAt(k *realKafka) *handover {
 	producer.Go(func() {
 		for began, end := time.Now(), 0; ctx.Err() == nil; time.Sleep(5 * handoverInterval) {
 			due := int(time.Since(began) / handoverInterval)
-			if err := client.ProduceSync(t.Context(), handoverRecords(end, due)...).FirstErr(); err != nil && ctx.Err() == nil {
+			h.producing.Lock()
+			err := client.ProduceSync(t.Context(), handoverRecords(end, due)...).FirstErr()
+			h.producing.Unlock()
+			if err != nil && ctx.Err() == nil {
 				t.Errorf("produce: %v", err)
 				return
 			}

@@ -72,9 +72,22 @@ func (r *podSet) startWaiting(address string) *process {
 // stopPod stops a pod in order, and returns when it has ended.
 func (r *podSet) stopPod(p *process) time.Time {
 	r.t.Helper()
+	if r.kind.name == kcatPods.name { // it commits a record that arrives with the signal, but does not print it
+		r.producing.Lock()
+		defer r.producing.Unlock()
+		r.awaitEnds()
+	}
 	p.signal(syscall.SIGTERM)
 	p.exits(r.kind.stopped, patience)
 	return time.Now()
+}
+
+// awaitEnds waits until the pods have printed the last record of each partition.
+func (r *podSet) awaitEnds() {
+	r.t.Helper()
+	for p, end := range r.behind.ends(mainTopic) {
+		until(r.t, patience, "the pods have read all records", func() bool { return slices.Contains(r.reads(r.pods...)[p], end-1) })
+	}
 }
 
 // deploy replaces the pods one by one. meanwhile runs while a pod of each side is up.
