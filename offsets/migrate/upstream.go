@@ -82,7 +82,8 @@ func (f Facts) kafkaNote() string {
 	case h.Wanted():
 		return fmt.Sprintf("daemon %d holds the upstream group, and these clients wait for it: %s", h.Holder, h.Clients())
 	case h.Held:
-		return fmt.Sprintf("daemon %d holds the upstream group; to hand it to upstream clients, stop its consumers and run muster offsets release %s", h.Holder, safetext.ShellWord(f.Group))
+		return fmt.Sprintf("daemon %d holds the upstream group; to hand it to upstream clients, start them and stop its consumers here, or stop these and run muster offsets release %s",
+			h.Holder, safetext.ShellWord(f.Group))
 	case h.Taken():
 		return "the upstream group has clients: " + h.Clients()
 	}
