@@ -30,7 +30,7 @@ func (l *fakeLog) Start() int64       { return l.start }
 func (l *fakeLog) LeaderEpoch() int32 { return int32(len(l.epochEnds)) }
 
 func (l *fakeLog) EpochEnd(epoch int32) (int32, int64) {
-	if int(epoch) >= len(l.epochEnds) {
+	if epoch < 0 || int(epoch) >= len(l.epochEnds) {
 		return -1, -1
 	}
 	return epoch, slices.Min(l.epochEnds[epoch:])

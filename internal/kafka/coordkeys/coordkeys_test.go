@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
+	"github.com/muster-io/muster/internal/kafka/txnrecord"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -58,6 +59,8 @@ var names = []struct {
 	{consumerKey(grouprecord.TypeShareMember, "jobs", "m"), "jobs/share/members/m/subscription"},
 	{consumerKey(grouprecord.TypeShareMemberTarget, "jobs", "m"), "jobs/share/members/m/target"},
 	{consumerKey(grouprecord.TypeShareCurrent, "jobs", "m"), "jobs/share/members/m/current"},
+	{(&txnrecord.Transaction{ID: "a/b"}).Key(), "%/transactions/a%2Fb"},
+	{(&txnrecord.Pending{Of: offsets.Key{Group: "shop", Topic: "orders", Partition: 3}, ProducerID: 7}).Key(), "shop/pending/orders/3/7"},
 	{[]byte{0, 3, 0, 0, 0}, "%/unknown/0003000000"},
 	{[]byte{0, 5, 0, 0, 0xff, 0xff}, "%/unknown/00050000ffff"},
 	{[]byte{0, 9, 0, 0}, "%/unknown/00090000"},
@@ -91,6 +94,12 @@ func keyOf(name string) (key []byte) {
 		return string(b)
 	}
 	switch parts := strings.Split(name, "/"); {
+	case len(parts) == 3 && parts[1] == "transactions":
+		return (&txnrecord.Transaction{ID: unescape(parts[2])}).Key()
+	case len(parts) == 5 && parts[1] == "pending":
+		p := txnrecord.Pending{Of: offsets.Key{Group: unescape(parts[0]), Topic: unescape(parts[2])}}
+		_, _ = fmt.Sscan(parts[3]+" "+parts[4], &p.Of.Partition, &p.ProducerID)
+		return p.Key()
 	case len(parts) == 2 && parts[1] == "group":
 		return groupKey(unescape(parts[0]))
 	case len(parts) == 4 && parts[1] == "offsets":

@@ -88,6 +88,7 @@ func newChunk(b *block, offset int64, aborted []Transaction) (*chunk, error) {
 		entry := b.bytes[at:]
 		h, err := checkEntry(entry)
 		if err != nil && at == 0 {
+			b.bytes = b.bytes[:0] // a chunk has only checked entries
 			return c, fmt.Errorf("the records at offset %d are malformed: %v: %w", offset, err, kerr.CorruptMessage)
 		}
 		if err != nil || h.Size() > int64(len(entry)) || at > 0 && h.Next() <= c.to {
