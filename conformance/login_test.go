@@ -210,14 +210,15 @@ func TestLoginWithPassword(t *testing.T) {
 		if !c.short && !soaking() {
 			continue
 		}
-		var allowed []copying
-		refused := map[copying]string{}
+		// Only a few run at a time. Ten JVMs that start together can miss the daemon's limit for a login.
 		for _, user.Mechanism = range inTurn(i, saslMechanisms) {
-			allowed = append(allowed, g.startCopier(c, g.newJob(c.name+"-"+user.Mechanism, user, count)))
+			allowed := g.startCopier(c, g.newJob(c.name+"-"+user.Mechanism, user, count))
 			j := g.newJob(c.name+"-wrong-"+user.Mechanism, user, count)
 			j.Password = "wrong-secret"
-			refused[g.startCopier(c, j)] = c.says.password
+			g.checkRefusal(g.startCopier(c, j), c.says.password)
+			g.checkCopy(allowed)
 		}
+		refused := map[copying]string{}
 		for n, lack := range inTurn(i, []func(*copyJob) string{
 			func(j *copyJob) string { j.To = "visible"; return c.says.topic },
 			func(j *copyJob) string { j.Group = "foreign"; return c.says.group },
@@ -230,9 +231,6 @@ func TestLoginWithPassword(t *testing.T) {
 		}
 		for run, says := range refused {
 			g.checkRefusal(run, says)
-		}
-		for _, run := range allowed {
-			g.checkCopy(run)
 		}
 	}
 	g.terminate()
