@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -42,6 +43,7 @@ func init() {
 func TestMain(m *testing.M) {
 	text := os.Getenv(childVariable)
 	if text == "" {
+		soak.SetParallel(8) // each test waits for its etcd to start
 		os.Exit(m.Run())
 	}
 	var cfg childConfig

@@ -207,6 +207,7 @@ func TestRevocationIsTriedAgain(t *testing.T) {
 
 // Whoever listens there and says nothing does not keep a client from its end.
 func TestClientOfASilentDaemon(t *testing.T) {
+	t.Parallel()
 	if !supported {
 		t.Skip("only Linux can do it")
 	}

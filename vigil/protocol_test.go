@@ -86,6 +86,7 @@ func (c *raw) ended() {
 // Nobody has the lease of another revoked, with what the registry shows to all or
 // with what is his own.
 func TestProof(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve()
 	mine, lease := f.registered("mine")
@@ -143,6 +144,7 @@ func TestProof(t *testing.T) {
 // A connection that ends while the process lives takes nothing with it: at once after
 // a bye, after a while without.
 func TestConnectionEndsBeforeTheProcess(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve(func(o *ServerOptions) { o.linger = 50 * time.Millisecond })
 	a, lease := f.registered("a")
@@ -172,6 +174,7 @@ func TestConnectionEndsBeforeTheProcess(t *testing.T) {
 
 // What comes from outside is bounded.
 func TestLimits(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve(func(o *ServerOptions) { o.MaxConnections = 2 })
 	a, lease := f.registered("a")
@@ -288,6 +291,7 @@ func TestIdleConnectionsEnd(t *testing.T) {
 
 // Of one process only so many sessions are watched.
 func TestSessionsOfAProcessAreBounded(t *testing.T) {
+	t.Parallel()
 	s := &Server{o: ServerOptions{}}
 	w := &watch{s: s, sessions: map[registry.LeaseID]session{}}
 	for n := range maxSessions {
@@ -300,6 +304,7 @@ func TestSessionsOfAProcessAreBounded(t *testing.T) {
 
 // A process that dies while its proof is looked up is not forgotten.
 func TestDeathDuringTheProof(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve()
 	a, lease := f.registered("a")

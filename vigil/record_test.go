@@ -17,6 +17,7 @@ import (
 )
 
 func TestRecordOfADeath(t *testing.T) {
+	t.Parallel()
 	group := registry.Root("").Group("g")
 	for name, c := range map[string]struct {
 		entries, want int
@@ -65,6 +66,7 @@ func (s stuckHistory) Range(context.Context, registry.RangeRequest) (registry.Ra
 }
 
 func TestRevocationDoesNotWaitForTheRecord(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	st := stuckHistory{f.st, make(chan struct{})}
 	defer close(st.free)
@@ -100,6 +102,7 @@ func (s *lateStore) Range(ctx context.Context, r registry.RangeRequest) (registr
 }
 
 func TestDeathIsRecordedDespiteLostReplies(t *testing.T) {
+	t.Parallel()
 	f, group := newFixture(t), registry.Root("").Group("g")
 	_, err := f.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{history.Departure(group, "x", history.Left, time.UnixMilli(1))}})
 	must(t, err)

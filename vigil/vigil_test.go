@@ -159,6 +159,7 @@ func (f *fixture) registered(id string) (session wish, lease registry.LeaseID) {
 // The lease of a process that was killed is revoked, whichever way the process was
 // found and whichever thread of it ended last.
 func TestKilled(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	path := filepath.Join(t.TempDir(), "socket")
 	for name, c := range map[string]struct {
@@ -192,6 +193,7 @@ func TestKilled(t *testing.T) {
 
 // A process that is stopped has not ended.
 func TestStopped(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve()
 	one, two := f.child(t, "one"), f.child(t, "two")
@@ -270,6 +272,7 @@ func TestDaemonRestart(t *testing.T) {
 
 // A process dies while etcd is away.
 func TestRegistryAway(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	s := f.serve(func(o *ServerOptions) { o.call = callLimit })
 	c := f.child(t, "c")
@@ -289,6 +292,7 @@ func TestRegistryAway(t *testing.T) {
 // Whose session is over already leaves nothing to revoke; and a registration that
 // another session has made meanwhile is left alone.
 func TestSessionOverBeforeTheProcess(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.serve()
 	c := f.child(t, "c", func(c *childConfig) { c.Sessions = 2 })
@@ -440,6 +444,7 @@ const fs0660 = os.ModeSocket | 0o660
 
 // Without the abstract socket the daemon goes on, and says so.
 func TestAbstractSocketTaken(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	taken, err := net.Listen("unix", SocketName(f.id, 1))
 	must(t, err)

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 		soak.SetParallel(4)
 	} else {
 		soak.SetParallel(soak.Choose(20, 10))
+		soak.CollectLess()
 	}
 	wal.SegmentSizeBytes = 8_000_000 // as in a daemon
 	dir, err := os.MkdirTemp("", "muster-etcd-")
