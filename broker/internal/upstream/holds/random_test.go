@@ -38,6 +38,9 @@ type world struct {
 	settled map[Partition]int64
 	highest map[Partition]int64 // of the commits that Kafka has had
 	counts  map[string]int
+	// merged has the commits that were sent in a batch with the one that they expect. If the outcome is
+	// unknown, both count as stored, even if only the later one is sent again.
+	merged []int64
 }
 
 type daemon struct {
@@ -216,6 +219,11 @@ func (w *world) drive(i int) {
 		} else {
 			d.flight = f
 		}
+		for _, o := range a.offsets {
+			if o.Expects && slices.ContainsFunc(d.sent, func(r *Request) bool { return r.Offsets[0].Offset == o.Expected }) {
+				w.merged = append(w.merged, o.Offset)
+			}
+		}
 	}
 }
 
@@ -293,7 +301,7 @@ func (w *world) perform(a action) result {
 		if o.Offset < w.settled[o.Partition] && o.Offset != before[o.Partition] {
 			w.failf("commit %d of %v is stored after %d was over", o.Offset, o.Partition, w.settled[o.Partition])
 		}
-		if was := before[o.Partition]; o.Expects && was != o.Expected && was != o.Offset && !w.waitsWith(o.Expected) {
+		if was := before[o.Partition]; o.Expects && was != o.Expected && was != o.Offset && !w.waitsWith(o.Expected) && !slices.Contains(w.merged, o.Offset) {
 			w.failf("commit %d has replaced %d, not %d", o.Offset, was, o.Expected)
 		}
 	}
