@@ -45,6 +45,7 @@ const (
 	ByKafka       = "kafka"       // the Kafka behind the daemons, or a client of it, is in the way
 	ByBehind      = "behind"      // the topic lacks offsets of the registry, and the command cannot carry them
 	ByAhead       = "ahead"       // the store that the group does not use has larger offsets, so it would skip records
+	ByCutover     = "cutover"     // the old ZooKeeper has the group, and its newest offsets
 	ByReaders     = "readers"     // a reader that never registers is at work
 	ByPositions   = "positions"   // a ZooKeeper client has its own position, which differs from the group's offset
 )
@@ -222,6 +223,9 @@ var noGroup = Refusal{ByGroup, "there is no such group: no member, no offset in 
 func refusals(f Facts, step Step, force Force) []Refusal {
 	if text := f.strands(step); text != "" {
 		return []Refusal{{ByProtocol, text}}
+	}
+	if f.inZooKeeper && step.To != registry.StorageRegistry {
+		return []Refusal{{ByCutover, "the group has not moved from ZooKeeper to Muster: deploy it with Muster's address, or run muster cutover take " + safetext.ShellWord(f.Group)}}
 	}
 	var list []Refusal
 	refuse := func(name, format string, args ...any) {

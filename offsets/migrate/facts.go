@@ -69,6 +69,7 @@ type Facts struct {
 	unread   unread        // what the group would skip in phase dual
 
 	unregistered keys.Unregistered
+	inZooKeeper  bool // a cut-over is under way, and Muster does not have the group
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }

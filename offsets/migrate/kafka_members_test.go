@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -55,6 +56,22 @@ func TestStepsStrandNoMember(t *testing.T) {
 	w.leads(m, migrate.Rollback, nil, "dual", "")
 	w.toggleClient()
 	w.leads(m, migrate.Rollback, nil, "registry", "")
+}
+
+// A take copies no offsets once the migration has begun.
+func TestGroupInZooKeeperDoesNotMigrate(t *testing.T) {
+	w := newWorld(t, 0)
+	w.quiet = true
+	w.setRegistry(0, 90)
+	paths := cutover.In(w.root)
+	w.putText(paths.Source(1), "{}")
+	if _, err := w.migrator().Run(t.Context(), group, migrate.Migrate, migrate.Options{}); !strings.Contains(fmt.Sprint(err), "muster cutover take g") {
+		t.Fatalf("migrate: %v, want a refusal", err)
+	}
+	w.put(paths.Record(group), cutover.Record{Version: 1, State: cutover.Here})
+	if _, err := w.migrator().Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil {
+		t.Fatalf("migrate after the take: %v", err)
+	}
 }
 
 // afterFetch calls a function after each read of the topic.

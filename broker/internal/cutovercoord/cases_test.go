@@ -1,6 +1,7 @@
 package cutovercoord_test
 
 import (
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -141,6 +142,21 @@ func TestWhichOffsetsATakeCopies(t *testing.T) {
 				t.Error("a consumer in ZooKeeper can claim a topic that has offsets, but no member here yet")
 			}
 		})
+	})
+}
+
+// The group was imported and migrated too early, before the flag came.
+func TestTakeOfAMigratedGroup(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() {
+			record := fmt.Sprintf(`{"version":1,"phase":"dual","from":"registry","to":"topic","timestamp":"%d"}`, w.old.zxid) // the tree's clock
+			w.txn(nil, registry.Put(keys.Migration(), []byte(record), 0),
+				registry.Put(keys.Offset(partition(0)), []byte("20"), 0), registry.Put(keys.Offset(partition(1)), []byte("20"), 0))
+			w.committed[0] = 20 // it was reset after its last commit in ZooKeeper
+			w.committed[1] = 500
+			w.old.put(offsetPath(1), "500", 0)
+		})
+		w.roll(newJVM)
 	})
 }
 

@@ -49,5 +49,6 @@
 //     read /cluster/. A group in which one of them owns a partition counts as here, without a take.
 //   - The blocker follows the subscription of a group that is here, but the members do not wait for
 //     it. For that moment a consumer in the old ZooKeeper can read a new topic or partition.
-//   - A take copies no offsets to a group whose migration to the topic has begun.
+//   - A take writes only to the registry. A group that reached phase topic before the flag came goes on
+//     at the topic's offsets, and repeats what it has read in the old ZooKeeper since.
 package cutovercoord

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-zookeeper/zk"
+
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
@@ -16,7 +18,7 @@ import (
 type oldOffset struct {
 	partition registry.Partition
 	offset    int64
-	zxid      int64
+	stat      zk.Stat
 }
 
 func (t *turn) readOffsetNodes() ([]oldzk.PartitionNode, error) {
@@ -65,7 +67,7 @@ func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err
 			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: correct or delete it", safetext.Name(n.Path), n.Value)
 		}
 		if offset >= 0 {
-			list = append(list, oldOffset{p, offset, n.Stat.Mzxid})
+			list = append(list, oldOffset{p, offset, n.Stat})
 		}
 	}
 	return list, nil
@@ -87,15 +89,15 @@ func (t *turn) readOffsetKeys() (map[string]registry.KV, error) {
 // storeOffsets writes offsets to the registry, and returns how many it has changed. It keeps larger
 // ones unless replace is set.
 func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Cond) (int, error) {
-	if t.migrating {
-		return 0, nil
-	}
 	stored, err := t.readOffsetKeys()
 	if err != nil {
 		return 0, err
 	}
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		have, err := registry.ParseOffset(stored[t.keys.Offset(o.partition)])
+		if t.migrating { // the group may have been reset in the topic since an older commit
+			return err == nil && (have >= o.offset || o.stat.Mtime <= t.migratedMs)
+		}
 		return err == nil && (have == o.offset || have > o.offset && !replace)
 	})
 	for part := range slices.Chunk(list, registry.MaxNested) {

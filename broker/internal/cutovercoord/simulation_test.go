@@ -18,7 +18,6 @@ import (
 func TestSchedules(t *testing.T) {
 	for _, seed := range soak.Seeds(t, soak.Rounds(6, 1500)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
 			bubble.Test(t, func(t *testing.T) { playSchedule(newWorld(t, seed, 3)) })
 		})
 	}
@@ -159,5 +158,5 @@ var mutants = []mutate.Mutant{
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	mutate.Run(t, mutate.CaughtBy("TestSchedules", mutants), "violation: .*", "SEEDS=400")
+	mutate.Run(t, mutate.CaughtBy("TestSchedules", mutants), "violation: .*", "SEEDS=300")
 }

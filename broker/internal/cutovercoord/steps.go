@@ -38,6 +38,7 @@ type turn struct {
 	recordAt, requestAt, wantedAt int64 // the last revisions of those keys, or 0
 	requestLease                  registry.LeaseID
 	reported                      registry.KV
+	migratedMs                    int64 // the time of the migration record
 	registrations                 []registry.KV
 	topics                        *keys.Topics
 
@@ -287,7 +288,7 @@ func (t *turn) refresh() error {
 	if err != nil {
 		return err
 	}
-	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.zxid <= rec.Zxid })
+	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.stat.Mzxid <= rec.Zxid })
 	copied, err := t.storeOffsets(list, false, t.unused()...)
 	if err != nil {
 		return err

@@ -313,6 +313,7 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	if kv, exists := s.Get(viewGroups, u.keys.Migration()); exists {
 		migration, err := registry.ParseMigration(kv)
 		u.migrating = err != nil || migration.Phase != registry.StorageRegistry
+		u.migratedMs, _ = strconv.ParseInt(migration.Time, 10, 64)
 	}
 	if u.runsHere() || u.wanted {
 		g.used = time.Time{}

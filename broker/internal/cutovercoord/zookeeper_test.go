@@ -161,7 +161,7 @@ func (s *session) Get(path string) ([]byte, *zk.Stat, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return []byte(n.value), &zk.Stat{Version: n.version, Mzxid: n.mzxid}, nil
+	return []byte(n.value), &zk.Stat{Version: n.version, Mzxid: n.mzxid, Mtime: n.mzxid}, nil
 }
 
 // unreadable is the value of a node whose ACL keeps the daemons out.
