@@ -9,6 +9,7 @@ import (
 
 var cutoverParts = []part{
 	{"survey", (*bench).measureSurvey},
+	{"roll", (*bench).measureRolls},
 }
 
 func (b *bench) measureCutover(ctx context.Context) error {

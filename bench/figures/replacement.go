@@ -99,7 +99,8 @@ func (b *bench) replacementOnKafka(ctx context.Context) (float64, error) {
 // replacement is a group of console consumers. The values of its topic count up across the partitions.
 type replacement struct {
 	b       *bench
-	old     []string   // the command line of an old consumer
+	old     []string // the command line of an old consumer
+	oldAt   func(zookeeper string) []string
 	members []*process // the oldest first
 	started int        // members; they are numbered from 1
 
@@ -124,7 +125,10 @@ func (b *bench) withReplacement(ctx context.Context, broker, zookeeper string, m
 	if err != nil {
 		return err
 	}
-	l := &replacement{b: b, old: command("kafka.tools.ConsoleConsumer", "--zookeeper", zookeeper, "--topic", replacementName, "--consumer.config", conf)}
+	oldAt := func(zookeeper string) []string {
+		return command("kafka.tools.ConsoleConsumer", "--zookeeper", zookeeper, "--topic", replacementName, "--consumer.config", conf)
+	}
+	l := &replacement{b: b, old: oldAt(zookeeper), oldAt: oldAt}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var producer sync.WaitGroup
 	producer.Go(func() { cancel(produceTicks(ctx, broker)) })
@@ -171,14 +175,9 @@ func (l *replacement) replaceAll(ctx context.Context, successor []string, row fu
 			return err
 		}
 		l.takeLongest()
-		oldest := l.members[0]
-		if err := oldest.signal(syscall.SIGTERM); err != nil {
+		if err := l.stopOldest(ctx); err != nil {
 			return err
 		}
-		if err := oldest.wait(ctx, stopLimit); oldest.alive() == nil { // a JVM's status is not 0 after a signal
-			return err
-		}
-		l.members = l.members[1:]
 		if err := l.admit(ctx, successor); err != nil {
 			return err
 		}
@@ -191,6 +190,18 @@ func (l *replacement) replaceAll(ctx context.Context, successor []string, row fu
 
 // admit starts a member and waits until the group has settled.
 func (l *replacement) admit(ctx context.Context, argv []string) error {
+	if err := l.startMember(argv); err != nil {
+		return err
+	}
+	return l.awaitSettled(ctx)
+}
+
+func (l *replacement) awaitSettled(ctx context.Context) error {
+	newest := l.members[len(l.members)-1]
+	return until(ctx, replacementTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), newest.alive() })
+}
+
+func (l *replacement) startMember(argv []string) error {
 	l.started++
 	member := l.started
 	p, err := l.b.start(spec{name: "replacement-member", args: argv, lines: func(line string, at time.Time) {
@@ -198,11 +209,22 @@ func (l *replacement) admit(ctx context.Context, argv []string) error {
 			l.noteRead(newestRead{value, member, at})
 		}
 	}})
-	if err != nil {
+	if err == nil {
+		l.members = append(l.members, p)
+	}
+	return err
+}
+
+func (l *replacement) stopOldest(ctx context.Context) error {
+	oldest := l.members[0]
+	if err := oldest.signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	l.members = append(l.members, p)
-	return until(ctx, replacementTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), p.alive() })
+	if err := oldest.wait(ctx, stopLimit); oldest.alive() == nil { // a JVM's status is not 0 after a signal
+		return err
+	}
+	l.members = l.members[1:]
+	return nil
 }
 
 func (l *replacement) noteRead(r newestRead) {

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	// podStart is how long a deploy gives a new consumer before it stops an old one.
+	podStart = 5 * time.Second
+	// classicHeartbeat is the default of Java's consumer.
+	classicHeartbeat = 3 * time.Second
+)
+
+// measureRolls deploys a group of three console consumers with their default settings, one at a time, and
+// takes the longest time that a partition goes unread: within ZooKeeper, to Muster, back, and on to Kafka.
+func (b *bench) measureRolls(ctx context.Context) error {
+	jars, err := b.jars(ctx, "kafka-4.4")
+	if err != nil {
+		return err
+	}
+	kafka, err := b.startOldKafka(ctx)
+	if err != nil {
+		return err
+	}
+	defer kafka.kill()
+	p, err := freePorts()
+	if err != nil {
+		return err
+	}
+	old := kafka.zookeeper + oldChroot
+	d, err := b.startDaemon(ctx, b.dir+"/roll", p, append(withZooKeeper(p), "--kafka", kafka.address, "--zookeeper-from", old)...)
+	if err != nil {
+		return err
+	}
+	defer d.kill()
+	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
+		return err
+	}
+	return b.withReplacement(ctx, kafka.address, old, func(ctx context.Context, l *replacement) error {
+		atMuster := l.oldAt(d.zookeeper)
+		atKafka := java(jars, nil, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", kafka.address,
+			"--topic", replacementName, "--group", replacementName)
+		row := func(way string) *figure { return b.figure("cutover", "unread in a roll "+way, "s") }
+		within, there, back, on := row("within ZooKeeper"), row("to Muster"), row("back to ZooKeeper"), row("from Muster to Kafka")
+		type roll struct {
+			to []string
+			f  *figure
+		}
+		var rolls []roll
+		for run := range b.replacementRuns() {
+			if run > 0 {
+				rolls = append(rolls, roll{l.old, back})
+			}
+			rolls = append(rolls, roll{l.old, within}, roll{atMuster, there})
+		}
+		for _, r := range rolls {
+			if err := l.roll(ctx, r.to, r.f); err != nil {
+				return err
+			}
+		}
+		if err := b.call(ctx, "migrate", d.client("offsets", "migrate", replacementName)...); err != nil {
+			return err
+		}
+		for run := range b.replacementRuns() {
+			if run > 0 {
+				if err := l.restart(ctx, atMuster); err != nil {
+					return err
+				}
+			}
+			if err := l.roll(ctx, atKafka, on); err != nil {
+				return err
+			}
+		}
+		there.kafka(within.Median).target(within.Median + 1)
+		on.kafka(within.Median).target(within.Median + classicHeartbeat.Seconds())
+		return nil
+	})
+}
+
+// roll starts a successor and stops the oldest member, until all are replaced.
+func (l *replacement) roll(ctx context.Context, successor []string, f *figure) error {
+	l.takeLongest()
+	for range turns {
+		if err := l.startMember(successor); err != nil {
+			return err
+		}
+		// The random part spreads the stops over the heartbeat interval.
+		if err := sleep(ctx, podStart+rand.N(classicHeartbeat)); err != nil {
+			return err
+		}
+		if err := l.stopOldest(ctx); err != nil {
+			return err
+		}
+	}
+	if err := l.awaitSettled(ctx); err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	longest := l.takeLongest()
+	f.addTime(longest)
+	l.b.progress("cutover: %s: %.2f s", f.Name, longest.Seconds())
+	return nil
+}
+
+// restart stops all members, and starts as many others.
+func (l *replacement) restart(ctx context.Context, successor []string) error {
+	for len(l.members) > 0 {
+		if err := l.stopOldest(ctx); err != nil {
+			return err
+		}
+	}
+	for range turns {
+		if err := l.admit(ctx, successor); err != nil {
+			return err
+		}
+	}
+	return nil
+}
