@@ -71,8 +71,15 @@ func (s *guideShell) words(command string) []string {
 // do runs a command, whose output must match the patterns.
 func (s *guideShell) do(command string, want ...string) string {
 	s.t.Helper()
+	return s.doWithStatus(0, command, want...)
+}
+
+func (s *guideShell) doWithStatus(status int, command string, want ...string) string {
+	s.t.Helper()
+	p := s.start("tool", nil, nil, s.words(command)...)
+	p.exits(status, patience)
 	// The guide's etcd has the default address, which suggested commands leave out.
-	out := strings.ReplaceAll(string(s.run(s.words(command)...)), " --etcd-endpoints "+s.etcd, "")
+	out := strings.ReplaceAll(p.printed(), " --etcd-endpoints "+s.etcd, "")
 	for _, problem := range lacks(out, want...) {
 		s.t.Errorf("%s: %s", command, problem)
 	}

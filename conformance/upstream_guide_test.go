@@ -44,6 +44,7 @@ func newKafka4Walk(t *testing.T, commands guideCommands) *kafka4Walk {
 			scripts: map[string][]string{
 				"kafka-consumer-offset-checker.sh": v082.java("kafka.tools.ConsumerOffsetChecker"),
 				"kafka-run-class.sh":               v082.runClass(),
+				"zkCli.sh":                         k.v39.java("org.apache.zookeeper.ZooKeeperMain"),
 				"kafka-features.sh":                k.v44.java("org.apache.kafka.tools.FeatureCommand"),
 				"kafka-console-consumer.sh":        k.v44.java("org.apache.kafka.tools.consumer.ConsoleConsumer"),
 				"kafka-consumer-groups.sh":         k.v44.java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
@@ -142,8 +143,8 @@ func (w *kafka4Walk) moveProducer() {
 	w.restartProducer(w.behind.direct)
 	w.startBothOld("before Muster", w.behind.zookeeper, "auto.offset.reset=smallest")
 
-	w.daemon = w.start("daemon", nil, nil, w.words("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181")...)
-	w.ready(w.daemon)
+	w.doWithStatus(1, "muster cutover status --zookeeper zk1:2181 --kafka kafka1:9092", `^billing +zookeeper `, `^audit +zookeeper `)
+	w.startServer("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181 --zookeeper-from zk1:2181")
 	until(w.t, patience, "Muster lists the topic", func() bool { return lacks(w.do("muster topics list"), `^orders .*\bkafka\b`) == nil })
 
 	for _, brokers := range []string{w.kafka, w.behind.direct, w.kafka} {
@@ -153,7 +154,44 @@ func (w *kafka4Walk) moveProducer() {
 	w.do("muster brokers clients --old", `Produce_0`)
 }
 
-// Step 3.
+func (w *kafka4Walk) startServer(command string) {
+	w.t.Helper()
+	w.daemon = w.start("daemon", nil, nil, w.words(command)...)
+	w.ready(w.daemon)
+}
+
+// rollBoth starts a second consumer of each group, and then stops the first.
+func (w *kafka4Walk) rollBoth(event, zookeeper string) {
+	w.t.Helper()
+	for _, g := range []*walkGroup{w.billing, w.audit} {
+		former := g.consumer
+		w.startOld(g, zookeeper, "consumer.id="+strings.ReplaceAll(event, " ", "-"))
+		until(w.t, javaPatience, "the new consumer has started", func() bool { return g.consumer.timesLogged("selected partitions") > 0 })
+		former.stopInOrder()
+	}
+	w.flows(event)
+}
+
+// Step 3, and its ways back. The groups end at ZooKeeper, and the daemon without the flag.
+func (w *kafka4Walk) rollConsumers() {
+	w.rollBoth("rolled to Muster", w.zookeeper)
+	w.do("muster cutover take --all-idle")
+	w.do("muster cutover status", `^billing +muster `, `^audit +muster `)
+	w.rollBoth("rolled back", w.behind.zookeeper)
+	w.stopOld()
+	for _, command := range []string{"take", "return", "take"} {
+		w.do("muster cutover " + command + " billing")
+	}
+	w.restartProducer(w.behind.direct)
+	w.terminate()
+	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/owners")
+	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/ids")
+	w.startBothOld("the blocker is removed", w.behind.zookeeper)
+	w.startServer("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181")
+	w.restartProducer(w.kafka)
+}
+
+// The way by hand.
 func (w *kafka4Walk) moveConsumers() {
 	w.stopOld()
 	row := fmt.Sprintf(`^billing +orders +%%d +%d +%d +%d +none`, w.sent/movePartitions-moveBatch, w.sent/movePartitions, moveBatch)
@@ -210,7 +248,7 @@ func stopConsoleConsumer(p *process) {
 	p.exits(128+int(syscall.SIGTERM), javaPatience)
 }
 
-// Steps 5 to 7. billing gets a consumer of the classic protocol beside its old one. audit stops, and gets one of KIP-848.
+// Steps 5 and 6. billing gets a consumer of the classic protocol beside its old one. audit stops, and gets one of KIP-848.
 func (w *kafka4Walk) replaceConsumers() {
 	w.do("muster offsets migrate billing", `phase registry -> dual`)
 	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
@@ -262,6 +300,7 @@ func TestFromZooKeeperToKafka4(t *testing.T) {
 	commands := readGuide(t, false)
 	w := newKafka4Walk(t, commands)
 	w.moveProducer()
+	w.rollConsumers()
 	w.moveConsumers()
 	w.moveConsumersBack()
 	w.moveConsumers()
