@@ -75,7 +75,7 @@ func (e *estate) wrongAddresses() {
 	for address, want := range map[string]string{
 		host:            `no Kafka at the path /; /kafka, /other has one`,
 		host + "/kafak": `no Kafka at the path /kafak`,
-		host + "/other": `belongs to another Kafka: its cluster id is AnotherClusterAnother1`,
+		host + "/other": `belongs to another Kafka: its cluster id is "AnotherClusterAnother1"`,
 		"127.0.0.1:" + freePorts(e.sandbox, 1)[0]: `connect to ZooKeeper .*: no session`,
 	} {
 		out, status := e.finish(e.start("refused", nil, nil, e.serverArgs("--kafka", e.behind.direct, "--zookeeper-from", address)...))
@@ -252,7 +252,7 @@ func (e *estate) flagRemoved() {
 	d := e.newDeployment("new", "0.8.2.2", "")
 	d.startOld(e.zookeeper)
 	d.awaitStarted()
-	e.awaitOutput("status", `old-zookeeper-unreachable`)
+	e.awaitOutput("status", `the old ZooKeeper is out of reach`)
 	d.wantIdle("without ZooKeeper")
 	e.terminate()
 	e.startDaemon("--kafka", e.behind.direct)

@@ -99,7 +99,7 @@ func TestCutoverByRolls(t *testing.T) {
 	r.rollOld("to Muster, while ZooKeeper is cut off", e.zookeeper, func(stop func()) {
 		heal := e.cutZooKeeper()
 		stop()
-		e.awaitOutput("status", `old-zookeeper-unreachable`)
+		e.awaitOutput("status", `the old ZooKeeper is out of reach`)
 		r.each(func(d *deployment) { d.wantIdle("ZooKeeper is cut off") })
 		heal()
 	})

@@ -220,6 +220,5 @@ func (c *Conn) CheckKafka(want string) error {
 	if err := c.CheckChroot(); err != nil {
 		return err
 	}
-	return fmt.Errorf("it belongs to another Kafka: its cluster id is %s, and that of --kafka is %s; use the brokers' zookeeper.connect",
-		safetext.Name(cmp.Or(id, "missing")), want)
+	return fmt.Errorf("it belongs to another Kafka: its cluster id is %q, and Kafka's is %q; use the brokers' zookeeper.connect", id, want)
 }

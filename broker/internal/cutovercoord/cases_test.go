@@ -33,7 +33,7 @@ func (w *world) ask(action string) (refusal string) {
 func (w *world) wantRefusal(action, want string) {
 	w.t.Helper()
 	if got := w.ask(action); !strings.Contains(got, want) || want == "" && got != "" {
-		w.t.Fatalf("%s: refusal %q, want %q", action, got, want)
+		w.t.Fatalf("violation: %s: refusal %q, want %q", action, got, want)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestForcedMoveEndsIfAnOwnerStays(t *testing.T) {
 
 		w.do(func() { w.members[0].stopping = true })
 		w.awaitReading(true)
-		w.do(func() { w.start(oldJVM); here.frozen = true })
+		w.do(func() { w.start(oldJVM); here.busyUntil = time.Now().Add(time.Hour) })
 		w.awaitReading(true)
 		w.wantRefusal(cutover.ActionReturn, "have not released")
 		w.awaitReading(true)
@@ -230,6 +230,26 @@ func TestGroupThatRunsHereIsAdopted(t *testing.T) {
 		w.await("it has its blocker", func() bool { return w.atRest() && !w.record().Adopted })
 		w.do(func() { w.start(oldJVM); w.members[0].stopping = true })
 		w.awaitReading(false)
+	})
+}
+
+// The coordinator dies when it has deleted the blocker, and an operator resets the group in ZooKeeper.
+func TestRepeatedReturnWritesNoOffsets(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(newJVM)
+		w.stopAll()
+		w.do(func() {
+			w.onWrite = func(d *daemon) {
+				if !w.old.has(blockerPath) {
+					w.onWrite = nil
+					w.kill(d)
+					w.committed[0] = 3
+					w.old.put(offsetPath(0), "3", 0)
+				}
+			}
+		})
+		w.wantRefusal(cutover.ActionReturn, "")
+		w.roll(oldJVM)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/registry"
@@ -28,8 +29,8 @@ type member struct {
 	kind       kind
 	registered bool
 	stopping   bool
-	frozen     bool // it keeps its session and its partitions
-	allowed    bool // its last look has shown partitions to claim
+	busyUntil  time.Time // it keeps its session and its partitions meanwhile
+	allowed    bool      // its last look has shown partitions to claim
 	asked      bool
 	conds      []registry.Cond
 	position   map[int]int64 // of the partitions that it owns
@@ -50,7 +51,7 @@ func (w *world) start(k kind) *member {
 
 func (m *member) step() {
 	switch w := m.w; {
-	case m.frozen || !m.here() && w.old.down:
+	case time.Now().Before(m.busyUntil) || !m.here() && w.old.down:
 	case !m.registered && m.stopping:
 		m.crash()
 	case !m.registered:

@@ -46,6 +46,9 @@ func playSchedule(w *world) {
 }
 
 func (w *world) disturb() {
+	if len(w.members) > 0 && w.rand.IntN(4) == 0 {
+		w.members[w.rand.IntN(len(w.members))].busyUntil = time.Now().Add(2 * time.Second)
+	}
 	switch n := w.rand.IntN(100); {
 	case n < 40 && len(w.members) < 3:
 		w.start(kind(w.rand.IntN(kindsToDraw)))
@@ -149,14 +152,16 @@ var mutants = []mutate.Mutant{
 	{"offsets from before the blocker", "steps.go", "if nodes, err = t.readOffsetNodes(); err != nil {", "if err != nil {"},
 	{"keep larger offsets after a return", "steps.go", "t.storeOffsets(list, t.record.Returned)", "t.storeOffsets(list, false)"},
 	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, nil)"},
-	{"return beside an owner", "steps.go", "if err := t.fenceOld(conds...); err != nil {", "if err := t.fenceOld(); err != nil && conds == nil {"},
 	{"return without offsets", "offsets.go", "	return t.writeOld(w.ops)", "	return nil"},
 	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {"},
-	{"write offsets again", "steps.go", "if registered && !t.record.Undo {", "if !t.record.Undo {"},
 	{"owner nodes stay", "blocker.go", "if string(n.Value) == cutover.BlockerThread(t.name) {", "if string(n.Value) == t.name {"},
 	{"force Muster's consumers", "term.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9"},
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	mutate.Run(t, mutate.CaughtBy("TestSchedules", mutants), "violation: .*", "SEEDS=300")
+	again := mutate.Case{Name: "write offsets again", File: "steps.go", Guard: "if registered && !t.record.Undo {", Replacement: "if !t.record.Undo {",
+		Test: "TestRepeatedReturnWritesNoOffsets"}
+	early := mutate.Case{Name: "return beside an owner", File: "decide.go", Guard: "f.record.Undo || !f.owners", Replacement: "f.known",
+		Test: "TestForcedMoveEndsIfAnOwnerStays"}
+	mutate.Run(t, append(mutate.CaughtBy("TestSchedules", mutants), again, early), "violation: .*", "SEEDS=300")
 }

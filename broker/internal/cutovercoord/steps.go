@@ -109,12 +109,12 @@ func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...regis
 
 // fenceOld keeps all earlier turns from writing to the group in the old ZooKeeper. What is read
 // there afterwards includes all that they have written.
-func (t *turn) fenceOld(conds ...registry.Cond) error {
+func (t *turn) fenceOld() error {
 	version, err := t.old.Touch(t.path)
 	if err != nil {
 		return err
 	}
-	if _, err := t.commit(registry.Txn{If: conds}); err != nil {
+	if _, err := t.commit(registry.Txn{}); err != nil {
 		return err
 	}
 	t.version = version
@@ -316,11 +316,7 @@ func (t *turn) beginReturn() error {
 }
 
 func (t *turn) finishReturn() error {
-	var conds []registry.Cond
-	if !t.record.Undo {
-		conds = append(conds, noKeys(t.keys.Owners()))
-	}
-	if err := t.fenceOld(conds...); err != nil {
+	if err := t.fenceOld(); err != nil {
 		return err
 	}
 	registered, err := t.hasBlocker()

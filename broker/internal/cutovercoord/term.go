@@ -406,7 +406,10 @@ func (t *turn) report(failure error) error {
 		}
 	}
 	var was cutover.Report
-	_ = json.Unmarshal(t.reported.Value, &was) // an unreadable one is replaced
+	_ = json.Unmarshal(t.reported.Value, &was)                                               // an unreadable one is replaced
+	if t.record.State == cutover.Here && was.Since != "" && was.Since < t.record.Timestamp { // both have 13 digits
+		was.Since = t.record.Timestamp // those who were left behind are strays only from then on
+	}
 	r.Version, r.Since = 1, cmp.Or(was.Since, strconv.FormatInt(time.Now().UnixMilli(), 10))
 	value, _ := registry.Encode(r) // it holds only text and numbers
 	switch empty := r.Members == 0 && r.Blocked == ""; {

@@ -68,12 +68,8 @@ func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error
 		return nil, err
 	}
 	if clusterID != "" || len(o.Kafka) > 0 {
-		own, err := conn.ClusterID()
-		if err != nil {
+		if err := conn.CheckKafka(clusterID); err != nil {
 			return nil, err
-		}
-		if own != clusterID {
-			return nil, fmt.Errorf("it belongs to another Kafka: its cluster id is %q, and Kafka's is %q; use the brokers' zookeeper.connect", own, clusterID)
 		}
 	}
 	t := &oldTree{groups: map[string]*oldGroup{}, topics: map[string]bool{}}
