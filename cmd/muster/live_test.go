@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -30,6 +31,10 @@ var live struct {
 func TestMain(m *testing.M) {
 	if os.Getenv(asMuster) != "" {
 		main()
+		return
+	}
+	if slices.Contains(os.Args, "-test.fuzzworker") { // it needs no daemon, and has only a second to answer
+		m.Run()
 		return
 	}
 	soak.SetParallel(1000)  // the function parallel sets the limit
