@@ -28,8 +28,9 @@ muster status`,
 	"muster server": `
 # One node that stores records itself, with the web page
 muster server --data-dir ./data --http 127.0.0.1:8080
-# In front of Kafka, for consumers that need ZooKeeper
-muster server --kafka kafka1:9092 --zookeeper-listen 127.0.0.1:2181
+# In front of Kafka, for consumers that leave its ZooKeeper
+muster server --kafka kafka1:9092 --zookeeper-listen 127.0.0.1:2181 \
+  --zookeeper-from zk1:2181/kafka
 # One of several nodes on an existing etcd
 muster server --broker-id 2 --listen 10.0.0.2:9092 \
   --listen-allow 10.0.0.0/24 --etcd-external http://etcd1:2379`,

@@ -10,7 +10,7 @@ import (
 // mainServerFlags are the flags that most people need. Only muster recover has the first.
 var mainServerFlags = []string{
 	"backup", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
-	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "registry-root", "log-level",
+	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "log-level",
 }
 
 // serverSections sorts the other flags. A flag is in the section with its longest prefix.
@@ -19,7 +19,7 @@ var serverSections = []struct {
 	prefixes []string
 }{
 	{"node", []string{""}},
-	{"etcd", []string{"etcd-"}},
+	{"etcd", []string{"etcd-", "registry-root"}},
 	{"upstream Kafka", []string{"kafka"}},
 	{"listeners and security", []string{"listener", "listen-allow", "tls-", "acls", "connections-", "insecure"}},
 	{"topics", []string{"auto-create-", "num-partitions", "segment-", "topic-", "log-retention-"}},
