@@ -184,7 +184,7 @@ type PlanRow struct {
 	token   int64  // of its owner; 0 for none
 
 	lease registry.LeaseID // of its owner
-	node  keys.OffsetNode  // if Position is set
+	node  *keys.OffsetNode // if Position is set; a pointer keeps PlanRow comparable
 
 	copied   bool   // the coordinator copies the write to the topic to its key
 	position *int64 // the offset that counted before, if copied is set

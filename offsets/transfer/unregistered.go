@@ -60,7 +60,7 @@ func (g *groupOffsets) planPosition(r *PlanRow, after *int64) {
 	if !exists || node.Position == nil && after == nil || r.How == HowRefused || r.How == HowLeft {
 		return
 	}
-	r.node, r.Position = node, &Change{Before: node.Position, After: after, Write: true}
+	r.node, r.Position = &node, &Change{Before: node.Position, After: after, Write: true}
 	switch uses := g.uses(); {
 	case after != nil:
 		r.note("the position of a ZooKeeper client is restored")
