@@ -91,6 +91,25 @@ func TestForcedMoveEndsIfAnOwnerStays(t *testing.T) {
 	})
 }
 
+func TestAbandonedTakeWritesNoOffsets(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(oldLibrary)
+		w.do(func() {
+			w.members[0].busyUntil = time.Now().Add(time.Hour)
+			w.txn(nil, registry.Put(keys.Offset(partition(0)), []byte("999999"), 0))
+			w.start(newJVM)
+		})
+		w.awaitReading(false)
+		w.wantRefusal(cutover.ActionTake, "have not released")
+		w.awaitReading(false)
+		w.do(func() {
+			if got := w.old.nodes[offsetPath(0)].value; got != fmt.Sprint(w.committed[0]) {
+				w.violate("ZooKeeper has offset %s, but the last commit is %d", got, w.committed[0])
+			}
+		})
+	})
+}
+
 func TestBlockedTakeChangesNothing(t *testing.T) {
 	for want, spoil := range map[string]func(*world){
 		"/offsets/orders/1: zk: not authenticated": func(w *world) { w.old.put(offsetPath(1), unreadable, 0) },

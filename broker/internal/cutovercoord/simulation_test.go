@@ -153,15 +153,17 @@ var mutants = []mutate.Mutant{
 	{"keep larger offsets after a return", "steps.go", "t.storeOffsets(list, t.record.Returned)", "t.storeOffsets(list, false)"},
 	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, nil)"},
 	{"return without offsets", "offsets.go", "	return t.writeOld(w.ops)", "	return nil"},
-	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {"},
 	{"owner nodes stay", "blocker.go", "if string(n.Value) == cutover.BlockerThread(t.name) {", "if string(n.Value) == t.name {"},
-	{"force Muster's consumers", "term.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9"},
+}
+
+// Random schedules seldom reach these.
+var directedMutants = []struct{ Name, File, Guard, Replacement, Test string }{
+	{"write offsets again", "steps.go", "if registered && !t.record.Undo {", "if !t.record.Undo {", "TestRepeatedReturnWritesNoOffsets"},
+	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {", "TestAbandonedTakeWritesNoOffsets"},
+	{"return beside an owner", "decide.go", "f.record.Undo || !f.owners", "f.known", "TestForcedMoveEndsIfAnOwnerStays"},
+	{"force Muster's consumers", "term.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9", "TestForcedMoves"},
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	again := mutate.Case{Name: "write offsets again", File: "steps.go", Guard: "if registered && !t.record.Undo {", Replacement: "if !t.record.Undo {",
-		Test: "TestRepeatedReturnWritesNoOffsets"}
-	early := mutate.Case{Name: "return beside an owner", File: "decide.go", Guard: "f.record.Undo || !f.owners", Replacement: "f.known",
-		Test: "TestForcedMoveEndsIfAnOwnerStays"}
-	mutate.Run(t, append(mutate.CaughtBy("TestSchedules", mutants), again, early), "violation: .*", "SEEDS=300")
+	mutate.Run(t, append(mutate.CaughtBy("TestSchedules", mutants), directedMutants...), "violation: .*", "SEEDS=300")
 }
