@@ -268,12 +268,14 @@ func (p *pageRun) watchOutage() {
 		w.await(func() string { return strings.Join(w.inspect("greens"), " is green; ") })
 	}
 	p.timed("banner after SIGSTOP", func() { p.daemon.freeze(); stale() })
+	w.shows("#groups tr", `^shop stable 2 6 of 6 0 `)
 	p.daemon.thaw()
 	p.showsLive()
 
 	p.timed("banner after SIGTERM", func() { p.daemon.signal(syscall.SIGTERM); stale() })
 	p.daemon.exits(0, patience)
-	w.shows("#groups tr", `^shop stable `)
+	// The daemon gives up its registration first, and the page's last update may show that.
+	w.shows("#groups tr", `^shop (stable|blocked) 2 6 of 6 0 `)
 	p.review("stale")
 	p.serve()
 	p.timed("live after a restart", p.showsLive)
