@@ -8,7 +8,7 @@ func shareCoordinatorMutants() []daemonMutant {
 	const claim, calls, machine = "internal/coord/groupregistry/", "internal/coord/groupcoord/", "internal/coord/group/"
 	const keys, frozen, limits = "TestShareGroupAndTheRegistry", "TestShareCoordinatorAndAFrozenLeader", "TestShareGroupLimits"
 	return []daemonMutant{
-		{"claim despite members", claim + "share.go", "{noKeys(paths.IDs())}", "{}", keys},
+		{"claim despite members", claim + "share.go", "{keys.None(paths.IDs())}", "{}", keys},
 		{"claim despite offsets", claim + "share.go", "if op.fresh {", "if false {", keys},
 		{"release settles offsets", claim + "protocol.go", "op.step == stepRead && isShareKey(res.Items[0].KVs)", "false", keys},
 		{"members outlive the key", machine + "claim.go", "s.evict()", "", keys},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance"
@@ -58,6 +59,12 @@ func verifyGroup(c *cli.Context) error {
 			return err
 		}
 		cl.warn(bad)
+		// Only a warning, because some members also commit there.
+		if u, err := keys.ReadUnregistered(limited, cl.store, cl.root, name, time.Now()); err != nil {
+			return err
+		} else if u.AtWork() && v.Members > 0 {
+			say(c.App.ErrWriter, "%s", u.TextBesideMembers())
+		}
 		f := cmp.Or(known[name], &groups.Facts{})
 		err = show(c, struct {
 			*groups.Verdict

@@ -101,6 +101,7 @@ func TestPositionsAreNamedAndAdopted(t *testing.T) {
 	j := g.startJob()
 	j.commit(4)
 	g.describe("both read all records", "POSITION")
+	(&front{t: g.T, etcd: g.daemon.EtcdEndpoints()[0]}).want(0, "groups verify --wait 1m "+g.name, "both read all records")
 	g.stopMember(leave)
 	j.commit(6)
 	j.stop()

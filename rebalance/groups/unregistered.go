@@ -25,7 +25,7 @@ func (d *Description) setUnregistered(u keys.Unregistered) {
 		d.Unregistered = &Unregistered{Hosts: append([]string{}, u.Hosts...), LastCommit: u.LastCommit.UTC()}
 		text := u.Text()
 		if len(d.Members) > 0 {
-			text += "; unless it is one of the members, both read all records"
+			text = u.TextBesideMembers()
 		}
 		d.Warnings = append(d.Warnings, text)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 )
@@ -320,6 +321,49 @@ func TestLaterCommitsAreCopied(t *testing.T) {
 			}
 			if got := string(w.get(keys.Offset(partition(1))).Value); got != offset {
 				t.Errorf("the reader starts at %q, want %s", got, offset)
+			}
+		}
+	})
+}
+
+func TestReaderWaitsForASlowCopy(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.wantRefusal(cutover.ActionTake, "")
+		w.do(func() { w.old.put(offsetPath(1), "500", 0); w.latency = 2 * time.Second })
+		refused := 0
+		for ; w.gate.AwaitOffsets(t.Context(), name) != nil; refused++ {
+			if refused == 10 {
+				t.Fatal("the reader never starts")
+			}
+		}
+		if got := string(w.get(keys.Offset(partition(1))).Value); got != "500" || refused == 0 {
+			t.Errorf("the reader starts at %q after %d refusals, want 500 after some", got, refused)
+		}
+	})
+}
+
+func TestReaderDoesNotWaitForACopyThatFails(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.wantRefusal(cutover.ActionTake, "")
+		w.do(func() { w.old.put(offsetPath(1), unreadable, 0) })
+		w.gate.Ask(name)
+		w.awaitBlocked("not authenticated")
+		if err := w.gate.AwaitOffsets(t.Context(), name); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestTakeMovesPositions(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		stat := func(p int) string { return groupkeys.ZooKeeperStat(root, keys.Offset(partition(p))) }
+		for p, position := range []string{"7", "700"} {
+			w.txn(nil, registry.Put(keys.Offset(partition(p)), []byte("5"), 0), registry.Put(stat(p), []byte(`{"position":"`+position+`"}`), 0))
+		}
+		w.wantRefusal(cutover.ActionTake, "")
+		for p, want := range []string{`{"position":"100"}`, `{"position":"700"}`} {
+			if got := string(w.get(stat(p)).Value); got != want {
+				t.Errorf("partition %d has %s, want %s", p, got, want)
 			}
 		}
 	})

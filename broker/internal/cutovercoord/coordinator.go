@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-zookeeper/zk"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -146,8 +148,13 @@ func (t *term) keepSession(ctx context.Context) {
 		if err == nil {
 			t.setSession(session, nil)
 			var search sync.WaitGroup
-			search.Go(func() { t.findBlockers(session) })
+			open, closed := context.WithCancel(ctx)
+			search.Go(func() {
+				for t.findBlockers(session) != nil && pause.Sleep(open, probeLimit) {
+				}
+			})
 			t.probe(ctx, session)
+			closed()
 			search.Wait()
 			t.setSession(nil, nil)
 		} else if ctx.Err() == nil {
@@ -159,16 +166,23 @@ func (t *term) keepSession(ctx context.Context) {
 
 // findBlockers wakes the groups that have a blocker. After a restore the registry may not know them,
 // and their consumers in the old ZooKeeper would wait for ever.
-func (t *term) findBlockers(session ZooKeeper) {
-	names, _ := session.Children("/consumers") // the next session looks again
-	_ = oldzk.Each(len(names), func(i int) error {
-		if _, _, err := session.Get("/consumers/" + names[i] + "/ids/" + cutover.BlockerID(names[i])); err == nil {
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			t.wakeLocked(names[i]).found = true
-		}
+func (t *term) findBlockers(session ZooKeeper) error {
+	names, err := session.Children("/consumers")
+	if errors.Is(err, zk.ErrNoNode) {
 		return nil
-	})
+	}
+	return cmp.Or(err, oldzk.Each(len(names), func(i int) error {
+		switch _, _, err := session.Get("/consumers/" + names[i] + "/ids/" + cutover.BlockerID(names[i])); {
+		case errors.Is(err, zk.ErrNoNode), errors.Is(err, zk.ErrNoAuth): // the daemons cannot have written there
+			return nil
+		case err != nil:
+			return err
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.wakeLocked(names[i]).found = true
+		return nil
+	}))
 }
 
 // probe returns, and closes the session, when it fails to answer.

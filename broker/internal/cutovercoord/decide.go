@@ -51,12 +51,12 @@ const (
 	stepTake         // begin a take
 	stepShut         // create the blocker, copy the offsets, and finish the take
 	stepUndo         // begin a return without offsets
-	stepDrop         // stepUndo for a group of which nothing is left
+	stepForget       // stepUndo for a group of which nothing is left
 	stepBlock        // bring the blocker up to date
 	stepRefresh      // copy the offsets that an unregistered reader has committed since the take
 	stepReturn       // begin a return
 	stepOpen         // copy the offsets back, delete the blocker, and finish the return
-	stepKeep         // give up a return that has changed nothing yet
+	stepCancel       // give up a return that has changed nothing yet
 	stepAnswer       // end the operator's request
 )
 
@@ -70,7 +70,7 @@ func decide(f facts) (next step, refusal string) {
 	case f.impossible && (f.request != "" || f.wanted):
 		return stepAnswer, ""
 	case f.impossible && f.idle >= unusedLimit:
-		return stepDrop, ""
+		return stepForget, ""
 	case !f.known:
 		return stepNone, ""
 	case state == cutover.There:
@@ -131,7 +131,7 @@ func decideHere(f facts) (step, string) {
 	case f.consumers > 0 && mayLeave:
 		return stepReturn, ""
 	case f.record.New && mayLeave && f.idle >= unusedLimit:
-		return stepDrop, ""
+		return stepForget, ""
 	}
 	return stepBlock, ""
 }
@@ -153,7 +153,7 @@ func decideReturning(f facts) (step, string) {
 	case f.record.Undo || !f.owners:
 		return stepOpen, ""
 	case f.inState >= moveLimit:
-		return stepKeep, "its members at Muster have not released their partitions within a minute; stop them"
+		return stepCancel, "its members at Muster have not released their partitions within a minute; stop them"
 	}
 	return stepNone, ""
 }

@@ -8,7 +8,8 @@
 //	steps.go        the steps
 //	blocker.go      the nodes that keep the old ZooKeeper's consumers idle
 //	offsets.go      which offsets are copied
-//	term.go         the driver: watches, workers and reports
+//	term.go         the driver: watches and workers
+//	turn.go         how a worker gathers the facts, and reports on the group
 //	coordinator.go  the election, and the session in the old ZooKeeper
 //	gate.go         how a daemon makes its Kafka clients and unregistered readers wait
 //

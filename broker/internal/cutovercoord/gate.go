@@ -2,6 +2,7 @@ package cutovercoord
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,6 +17,8 @@ import (
 const (
 	// gateWait is how long a request waits for its group. Its client then tries again.
 	gateWait = 3 * time.Second
+	// answerWait is how long the coordinator's answer counts. After wantedFor it deletes the key unanswered.
+	answerWait = wantedFor * 2 / 3
 	// refreshEvery is how often a daemon has the offsets of a group that is here copied again for a
 	// reader that does not register.
 	refreshEvery = 10 * time.Second
@@ -35,21 +38,21 @@ type Gate struct {
 
 	mu        sync.Mutex
 	snapshot  registry.Snapshot
-	waiting   map[string]*ask
+	waiting   map[string]*question
 	refreshed map[string]time.Time
 }
 
-// An ask is one write of a group's key "wanted", and those who wait for its answer.
-type ask struct {
+// A question is one write of a group's key "wanted", which the coordinator answers by deleting it.
+type question struct {
 	until    time.Time
 	sent     bool
 	revision int64 // of the write, once it is known
-	done     []func()
+	answered chan struct{}
 }
 
 // NewGate returns a Gate. Call Open before it is used.
 func NewGate(st registry.Store, root registry.Root) *Gate {
-	return &Gate{store: st, paths: cutover.In(root), wake: make(chan struct{}, 1), waiting: map[string]*ask{}, refreshed: map[string]time.Time{}}
+	return &Gate{store: st, paths: cutover.In(root), wake: make(chan struct{}, 1), waiting: map[string]*question{}, refreshed: map[string]time.Time{}}
 }
 
 // Open reads the state of the cut-over. The caller then calls run, which returns when its context ends.
@@ -92,111 +95,113 @@ func (g *Gate) Check(group string) ([]registry.Cond, error) {
 	return g.check(group)
 }
 
-// Ask asks the coordinator for a group, and calls done when it has answered or after a few seconds.
-// done must not block. Ask returns false, and does not call it, if too many groups are waiting.
-func (g *Gate) Ask(group string, done func()) bool {
+// Ask asks the coordinator for a group. The channel is closed when it has answered, which may never
+// happen. Callers that ask meanwhile share one question.
+func (g *Gate) Ask(group string) <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	a := g.waiting[group]
-	if a == nil {
-		if g.waiting == nil || len(g.waiting) == maxWaiting {
-			return false
+	q := g.waiting[group]
+	if q == nil {
+		if len(g.waiting) == maxWaiting {
+			return nil
 		}
-		a = &ask{until: time.Now().Add(gateWait)}
-		g.waiting[group] = a
+		q = &question{until: time.Now().Add(answerWait), answered: make(chan struct{})}
+		g.waiting[group] = q
 		pause.Signal(g.wake)
 	}
-	a.done = append(a.done, done)
-	return true
+	return q.answered
 }
 
 // AwaitOffsets returns when the registry has the offsets of a reader that does not register, or
 // ErrWaits. Such a reader may have gone on in the old ZooKeeper after the take.
 func (g *Gate) AwaitOffsets(ctx context.Context, group string) error {
-	if g == nil {
+	if g == nil || g.hasOffsets(group) {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, gateWait)
+	defer cancel()
+	select {
+	case <-g.Ask(group):
+	case <-ctx.Done():
+	}
+	if !g.hasOffsets(group) {
+		return ErrWaits
+	}
+	return nil
+}
+
+// hasOffsets reports whether a group is here, with all that can be had of its commits in the old
+// ZooKeeper. A group that is here must not depend on that ZooKeeper, so a reader does not wait for a
+// coordinator that is missing or has reported a failure.
+func (g *Gate) hasOffsets(group string) bool {
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	conds, err := g.check(group)
+	if conds == nil {
+		return err == nil
+	}
 	_, coordinated := g.snapshot.Get(0, g.paths.Coordinator())
 	_, outage := g.snapshot.Get(0, g.paths.Outage())
-	refresh := conds != nil && coordinated && !outage && time.Since(g.refreshed[group]) >= refreshEvery
-	g.mu.Unlock()
-	if err == nil && !refresh {
-		return nil
-	}
-	if answered := make(chan struct{}); g.Ask(group, func() { close(answered) }) {
-		select {
-		case <-answered:
-		case <-ctx.Done():
-		}
-	}
-	_, err = g.Check(group)
-	return err
+	kv, _ := g.snapshot.Get(0, g.paths.Report(group))
+	var report cutover.Report
+	_ = json.Unmarshal(kv.Value, &report) // most groups have none
+	return time.Since(g.refreshed[group]) < refreshEvery || !coordinated || outage || report.Blocked != ""
 }
 
 func (g *Gate) run(ctx context.Context) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
-	for stopping := false; !stopping; {
+	for {
 		var tick <-chan time.Time
-		unsent, done, waiting := g.review()
-		for group, a := range unsent {
-			writes.Go(func() { g.send(ctx, group, a) })
+		unsent, waiting := g.review()
+		for group, q := range unsent {
+			writes.Go(func() { g.send(ctx, group, q) })
 		}
 		if waiting {
 			tick = time.After(gateWait / 10)
-		}
-		for _, f := range done {
-			f()
 		}
 		select {
 		case <-g.wake:
 		case <-tick:
 		case <-ctx.Done():
-			stopping = true
-		}
-	}
-	g.mu.Lock()
-	left := g.waiting
-	g.waiting = nil
-	g.mu.Unlock()
-	for _, a := range left {
-		for _, f := range a.done {
-			f()
+			return
 		}
 	}
 }
 
-// review returns the asks to send, and the calls of those that are over.
-func (g *Gate) review() (unsent map[string]*ask, done []func(), waiting bool) {
+// review ends the questions that are answered or too old, and returns those to send.
+func (g *Gate) review() (unsent map[string]*question, waiting bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, unsent := time.Now(), map[string]*ask{}
+	now, unsent := time.Now(), map[string]*question{}
 	if len(g.refreshed) >= maxWaiting {
 		maps.DeleteFunc(g.refreshed, func(_ string, at time.Time) bool { return now.Sub(at) >= refreshEvery })
 	}
-	for group, a := range g.waiting {
+	for group, q := range g.waiting {
 		_, open := g.snapshot.Get(0, g.paths.Wanted(group))
-		answered := a.revision != 0 && g.snapshot.Revision >= a.revision && !open
-		if answered || now.After(a.until) {
-			done = append(done, a.done...)
+		switch {
+		case now.After(q.until):
+			delete(g.waiting, group)
+		case q.revision != 0 && g.snapshot.Revision >= q.revision && !open:
 			delete(g.waiting, group)
 			g.refreshed[group] = now
-		} else if !a.sent {
-			a.sent, unsent[group] = true, a
+			close(q.answered)
+		case !q.sent:
+			q.sent, unsent[group] = true, q
 		}
 	}
-	return unsent, done, len(g.waiting) > 0
+	return unsent, len(g.waiting) > 0
 }
 
-func (g *Gate) send(ctx context.Context, group string, a *ask) {
-	ctx, cancel := context.WithTimeout(ctx, gateWait)
+func (g *Gate) send(ctx context.Context, group string, q *question) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
-	// After a failure the ask runs out, and its clients try again.
-	res, _ := g.store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(g.paths.Wanted(group), nil, 0)}})
+	res, err := g.store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(g.paths.Wanted(group), nil, 0)}})
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	a.revision = res.Revision
+	q.revision = res.Revision
+	if err != nil {
+		q.until = time.Time{} // the next client asks again
+	}
 	pause.Signal(g.wake)
 }

@@ -88,7 +88,7 @@ func (m *member) register() {
 			m.registered = w.txn(append(m.conds, empty, registry.Absent(keys.Protocol())), registry.Put(keys.Protocol(), nil, 0))
 			m.conds = nil
 		} else if m.conds, _ = w.gate.Check(name); m.conds == nil {
-			w.gate.Ask(name, func() {})
+			w.gate.Ask(name)
 		}
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -93,6 +95,9 @@ func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Co
 	if err != nil {
 		return 0, err
 	}
+	if err := t.storePositions(list, replace, conds); err != nil {
+		return 0, err
+	}
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		have, err := registry.ParseOffset(stored[t.keys.Offset(o.partition)])
 		if t.migrating { // the group may have been reset in the topic since an older commit
@@ -112,6 +117,26 @@ func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Co
 		}
 	}
 	return len(list), nil
+}
+
+// storePositions does the same for the positions that the ZooKeeper port shows in place of some offsets.
+// They are left from an earlier time at Muster.
+func (t *turn) storePositions(list []oldOffset, replace bool, conds []registry.Cond) error {
+	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
+	if err != nil {
+		return err
+	}
+	for _, o := range list {
+		n := u.Nodes[o.partition]
+		if n.Position == nil || *n.Position == o.offset || *n.Position > o.offset && !replace {
+			continue
+		}
+		unchanged := append(slices.Clone(conds), registry.ModifiedAt(n.Stat.Key, n.Stat.ModRevision))
+		if _, err := t.commit(registry.Txn{If: unchanged, Then: []registry.Op{n.WithPosition(&o.offset)}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // returnOffsets writes the registry's offsets to the old ZooKeeper. It keeps a larger one that a

@@ -161,7 +161,7 @@ var directedMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"write offsets again", "steps.go", "if registered && !t.record.Undo {", "if !t.record.Undo {", "TestRepeatedReturnWritesNoOffsets"},
 	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {", "TestAbandonedTakeWritesNoOffsets"},
 	{"return beside an owner", "decide.go", "f.record.Undo || !f.owners", "f.known", "TestForcedMoveEndsIfAnOwnerStays"},
-	{"force Muster's consumers", "term.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9", "TestForcedMoves"},
+	{"force Muster's consumers", "turn.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9", "TestForcedMoves"},
 }
 
 func TestMutantsAreCaught(t *testing.T) {

@@ -57,8 +57,8 @@ func (t *turn) run(next step, refusal string) error {
 		return t.finishTake()
 	case stepUndo:
 		return t.undo(refusal)
-	case stepDrop:
-		return t.drop()
+	case stepForget:
+		return t.forgetGroup()
 	case stepBlock:
 		return t.renewBlocker()
 	case stepRefresh:
@@ -67,8 +67,8 @@ func (t *turn) run(next step, refusal string) error {
 		return t.beginReturn()
 	case stepOpen:
 		return t.finishReturn()
-	case stepKeep:
-		return t.keep(refusal)
+	case stepCancel:
+		return t.cancelReturn(refusal)
 	case stepAnswer:
 		return t.answer(refusal)
 	}
@@ -135,15 +135,9 @@ func (t *turn) writeOld(ops []oldzk.Op) error {
 	return nil
 }
 
-func noKeys(prefix string) registry.Cond {
-	c := registry.Absent(prefix)
-	c.Prefix = true
-	return c
-}
-
 // unused returns the conditions that nothing reads the group at Muster, and that it has not begun to migrate.
 func (t *turn) unused() []registry.Cond {
-	return []registry.Cond{noKeys(t.keys.IDs()), registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
+	return []registry.Cond{keys.None(t.keys.IDs()), registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
 }
 
 // ifUnchanged returns op, on condition that its key was last written at revision.
@@ -325,7 +319,7 @@ func (t *turn) finishReturn() error {
 	}
 	if registered && !t.record.Undo {
 		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && t.members > 0 {
-			return t.keep("its members at Muster commit to Kafka, which refuses other commits meanwhile; stop them")
+			return t.cancelReturn("its members at Muster commit to Kafka, which refuses other commits meanwhile; stop them")
 		} else if err != nil {
 			return err
 		}
@@ -349,15 +343,15 @@ func (t *turn) finishReturn() error {
 	return nil
 }
 
-// keep ends a return in state Here. Its caller has seen that the blocker is still there, or that
+// cancelReturn ends a return in state Here. Its caller has seen that the blocker is still there, or that
 // the group has owners here.
-func (t *turn) keep(refusal string) error {
+func (t *turn) cancelReturn(refusal string) error {
 	return t.setRecord(cutover.Record{State: cutover.Here, Zxid: t.record.Zxid}, nil, t.refuse(refusal)...)
 }
 
-// drop begins to delete what a group has left that neither side knows any more.
-func (t *turn) drop() error {
-	unused := []registry.Cond{noKeys(t.keys.Prefix())}
+// forgetGroup begins to delete what a group has left that neither side knows any more.
+func (t *turn) forgetGroup() error {
+	unused := []registry.Cond{keys.None(t.keys.Prefix())}
 	t.group.used = time.Now() // if it has keys, look again later
 	if t.impossible {
 		return t.deleteRecord(unused)

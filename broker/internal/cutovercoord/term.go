@@ -1,24 +1,16 @@
 package cutovercoord
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/go-zookeeper/zk"
-
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -248,7 +240,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 		_, errExpire := u.commit(registry.Txn{Then: []registry.Op{ifUnchanged(registry.Delete(t.paths.Wanted(g.name)), u.wantedAt)}})
 		err = errors.Join(err, errExpire)
 	}
-	if next == stepDrop && err == errChanged {
+	if next == stepForget && err == errChanged {
 		err = nil // the group still has keys
 	}
 	if err == nil {
@@ -274,164 +266,4 @@ func (t *turn) nextDeadline() time.Duration {
 		return unusedLimit
 	}
 	return 0
-}
-
-// newTurn gathers the facts of a group at Muster. The error is about its record.
-func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
-	u := &turn{term: t, ctx: ctx, name: g.name, keys: t.opts.Root.Group(g.name), group: g}
-	u.old, u.topics = t.current()
-	t.mu.Lock()
-	if g.found && g.watchedOn == nil {
-		g.blocker = true
-	}
-	g.found = false
-	t.mu.Unlock()
-	s := t.view.Snapshot()
-	u.revision, u.blocker = s.Revision, g.blocker
-
-	kv, _ := s.Get(viewCutover, t.paths.Record(g.name))
-	record, errRecord := cutover.ParseRecord(kv)
-	u.record, u.recordAt, u.inState = record, kv.ModRevision, g.record.age(kv.ModRevision)
-	if kv, exists := s.Get(viewCutover, t.paths.Wanted(g.name)); exists {
-		u.wantedAt, u.wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < wantedFor
-	}
-	var request cutover.Request
-	kv, _ = s.Get(viewCutover, t.paths.Request(g.name))
-	if json.Unmarshal(kv.Value, &request) == nil && request.Refused == "" && (request.Action == cutover.ActionTake || request.Action == cutover.ActionReturn) {
-		u.request, u.requestAt, u.requestLease = request.Action, kv.ModRevision, kv.Lease
-	}
-
-	u.reported, _ = s.Get(viewCutover, t.paths.Report(g.name))
-
-	u.registrations = s.WithPrefix(u.keys.IDs())
-	u.members, u.owners = len(u.registrations), len(s.WithPrefix(u.keys.Owners())) > 0
-	u.allJVM = u.request != cutover.ActionReturn || !slices.ContainsFunc(u.registrations, func(kv registry.KV) bool {
-		rec, client := keys.ParseZooKeeperMember(kv)
-		return client != keys.ClientJVM || len(rec.Strategy) > 0 // only Muster's members name strategies
-	})
-	_, u.kafkaClients = s.Get(viewGroups, u.keys.Protocol())
-	if kv, exists := s.Get(viewGroups, u.keys.Migration()); exists {
-		migration, err := registry.ParseMigration(kv)
-		u.migrating = err != nil || migration.Phase != registry.StorageRegistry
-		u.migratedMs, _ = strconv.ParseInt(migration.Time, 10, 64)
-	}
-	if u.runsHere() || u.wanted {
-		g.used = time.Time{}
-	} else if g.used.IsZero() {
-		g.used = time.Now()
-	} else {
-		u.idle = time.Since(g.used)
-	}
-	var err error
-	u.path, err = oldzk.GroupPath(g.name)
-	u.impossible = err != nil
-	if errRecord != nil {
-		return u, fmt.Errorf("%w; delete the key, so that the group is taken again", errRecord)
-	}
-	return u, nil
-}
-
-// current returns the session and the topics. It indexes these without the term's lock, because
-// the view calls noteChanges under its own.
-func (t *term) current() (ZooKeeper, *keys.Topics) {
-	t.indexing.Lock()
-	defer t.indexing.Unlock()
-	t.mu.Lock()
-	session, due := t.session, t.topicsDue
-	t.topicsDue = false
-	t.mu.Unlock()
-	if due {
-		t.topics = keys.IndexTopics(t.opts.Root, t.view.Snapshot().Under(viewTopics), t.topics)
-	}
-	return session, t.topics
-}
-
-// readConsumers adds the facts of the old ZooKeeper. It asks only after the group's watch has fired.
-func (t *turn) readConsumers() error {
-	if t.impossible {
-		return nil
-	}
-	g := t.group
-	t.mu.Lock()
-	watched, outage := g.watchedOn == t.old, t.outage
-	g.watchedOn = t.old
-	t.mu.Unlock()
-	if t.old == nil {
-		if outage != nil && t.request != "" {
-			return t.answer(outage.Error())
-		}
-		return nil
-	}
-	if !watched {
-		unwatch := func(wake bool) {
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			if g.watchedOn == t.old {
-				g.watchedOn = nil
-			}
-			if wake && t.groups[g.name] == g {
-				t.wakeLocked(g.name)
-			}
-		}
-		names, err := t.old.Watch(t.idsPath(), func() { unwatch(true) })
-		if err != nil {
-			unwatch(false)
-			return err
-		}
-		g.blocker = slices.Contains(names, cutover.BlockerID(g.name))
-		g.consumers = slices.DeleteFunc(names, func(id string) bool { return id == cutover.BlockerID(g.name) })
-		slices.Sort(g.consumers)
-		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
-	}
-	t.known, t.consumers, t.blocker = true, len(g.consumers), g.blocker
-	return nil
-}
-
-// report publishes what keeps the group from running on one side alone. failure is the error of its step.
-func (t *turn) report(failure error) error {
-	g := t.group
-	var r cutover.Report
-	if t.known && t.consumers > 0 && t.relevant() {
-		r.Members, r.IDs = t.consumers, g.consumers[:min(t.consumers, cutover.MaxReported)]
-	}
-	var ops []registry.Op
-	if failure != nil && failure != errChanged && time.Since(g.failing) >= reportAfter {
-		r.Blocked = safetext.Abridge(failure.Error(), maxReason)
-		if errors.Is(failure, zk.ErrNoAuth) {
-			r.Blocked += "; let everybody read and write that node"
-		}
-		// A move that waits for an owner has a limit of its own.
-		if _, waits := errors.AsType[ownedError](failure); !waits || t.consumers == 0 {
-			ops = t.refuse(r.Blocked)
-		}
-	}
-	var was cutover.Report
-	_ = json.Unmarshal(t.reported.Value, &was)                                               // an unreadable one is replaced
-	if t.record.State == cutover.Here && was.Since != "" && was.Since < t.record.Timestamp { // both have 13 digits
-		was.Since = t.record.Timestamp // those who were left behind are strays only from then on
-	}
-	r.Version, r.Since = 1, cmp.Or(was.Since, strconv.FormatInt(time.Now().UnixMilli(), 10))
-	value, _ := registry.Encode(r) // it holds only text and numbers
-	switch empty := r.Members == 0 && r.Blocked == ""; {
-	case empty && t.reported.Key != "":
-		ops = append(ops, registry.Delete(t.reported.Key))
-	case !empty && (string(value) != string(t.reported.Value) || t.reported.Lease != t.lease):
-		ops = append(ops, registry.Put(t.paths.Report(g.name), value, t.lease))
-	case len(ops) == 0:
-		return nil
-	}
-	revision, err := t.commit(registry.Txn{Then: ops})
-	if err != nil {
-		return err
-	}
-	if t.reported.Key == "" {
-		g.written = revision // or the next turn would date the report again
-	}
-	if r.Blocked != "" && r.Blocked != was.Blocked {
-		t.log.Warn("cut-over of a group is blocked", "group", g.name, "error", r.Blocked)
-	}
-	if r.Members > 0 && was.Members == 0 {
-		t.log.Info("group has consumers in ZooKeeper", "group", g.name, "consumers", r.Members, "members_here", t.members, "state", t.record.State)
-	}
-	return nil
 }

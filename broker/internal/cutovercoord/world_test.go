@@ -55,6 +55,7 @@ type world struct {
 	committed []int64   // by partition: where the next reader must start
 	readers   []*member // by partition
 	faults    bool
+	latency   time.Duration // is added to each call to ZooKeeper
 	// onWrite, if set, is called after each write of a daemon.
 	onWrite func(*daemon)
 }

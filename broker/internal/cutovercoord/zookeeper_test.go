@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 
@@ -118,6 +119,10 @@ func (s *session) Close() { s.close() }
 // call runs f on the tree, through the daemon's network.
 func (s *session) call(what string, f func(*tree) error) error {
 	w := s.d.w
+	w.mu.Lock()
+	latency := w.latency
+	w.mu.Unlock()
+	time.Sleep(latency)
 	return s.d.send(s.ctx, what, func() error {
 		if w.old.down {
 			return zk.ErrConnectionClosed

@@ -17,7 +17,7 @@ const noPartitions = `{"version":1,"partitions":{}}`
 // Cutover asks for the groups of readers that do not register; see cutovercoord.Gate.
 type Cutover interface {
 	// AwaitOffsets returns when the registry has the group's offsets. It fails after a few seconds
-	// if the old ZooKeeper keeps the group.
+	// if the old ZooKeeper keeps the group, or its later commits have not been copied yet.
 	AwaitOffsets(ctx context.Context, group string) error
 }
 
@@ -116,7 +116,7 @@ func (c *conn) awaitCutover(req *request) error {
 		return r.catchUp(ctx)
 	})
 	r.mu.Lock()
-	if err != nil && hasOffset() { // an import has left it, so the reader loses nothing
+	if err != nil && t.waits(g.group) && hasOffset() { // an import has left it, so the reader loses nothing
 		return nil
 	}
 	return err

@@ -126,5 +126,11 @@ func TestUnregisteredReaderAsksForItsGroup(t *testing.T) {
 		if got := string(job.Must(zk.GetData(shopOffsets+"/0", false)).Data); got != "9" {
 			t.Errorf("the job starts at %q, want the offset of the take", got)
 		}
+
+		// The group is here, but the job's later commits in ZooKeeper are not.
+		job = split.client()
+		job.Must(zk.Sync())
+		job.Send(zk.GetData(shopOffsets+"/0", false))
+		<-job.Ended()
 	})
 }

@@ -167,3 +167,8 @@ func (g *Group) Errors(prefix string) (errs []error) {
 	}
 	return errs
 }
+
+// None returns the condition that no key has the prefix.
+func None(prefix string) registry.Cond {
+	return registry.Cond{Key: prefix, Prefix: true, Field: registry.FieldCreateRevision}
+}

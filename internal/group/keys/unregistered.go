@@ -63,6 +63,11 @@ func (u Unregistered) Text() string {
 		u.LastCommit.UTC().Format(time.RFC3339)
 }
 
+// TextBesideMembers is Text for a group that has members.
+func (u Unregistered) TextBesideMembers() string {
+	return u.Text() + "; unless it is one of the members, both read all records"
+}
+
 // Position returns the offset that ZooKeeper clients get in place of the group's, or nil. A node gets a
 // position when it is written while the group has Kafka members.
 func (u Unregistered) Position(p registry.Partition) *int64 { return u.Nodes[p].Position }

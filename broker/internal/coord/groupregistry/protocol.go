@@ -177,7 +177,7 @@ func (w *Writer) passGate(op *operation) error {
 	}
 	here, err := w.opts.Gate.Check(op.group)
 	if err != nil {
-		w.opts.Gate.Ask(op.group, func() {}) // the client tries again
+		w.opts.Gate.Ask(op.group) // the client tries again
 	}
 	op.lead = slices.Concat(op.lead, here)
 	return err
@@ -227,7 +227,7 @@ func (w *Writer) trySteps(ctx context.Context, f *fence, batch []*operation) err
 func (op *operation) txn(root registry.Root) registry.Txn {
 	paths := root.Group(op.group)
 	key, record := paths.Protocol(), paths.Migration()
-	noOffsets := []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}
+	noOffsets := []registry.Cond{keys.None(paths.Offsets()), keys.None(paths.Resets())}
 	probe := registry.Nested(registry.Txn{If: noOffsets, Then: []registry.Op{registry.Get(record)}})
 	if op.share {
 		return op.shareClaim(paths)
@@ -243,7 +243,7 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 			Then: []registry.Op{registry.Delete(key), registry.Put(record, keys.AutomaticMigration(time.Now()), 0)},
 		}
 	case stepDeleteRecord:
-		t := registry.Txn{If: append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record))}
+		t := registry.Txn{If: append(noOffsets, keys.None(paths.IDs()), registry.ModifiedAt(record, op.record))}
 		if op.record != 0 {
 			t.Then = []registry.Op{registry.Delete(record), registry.Delete(paths.Since()), {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}}
 		}
@@ -253,9 +253,9 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 		}
 		return t
 	}
-	free := []registry.Cond{noKeys(paths.IDs())}
+	free := []registry.Cond{keys.None(paths.IDs())}
 	if !op.checked {
-		free = append(free, noKeys(keys.OffsetStats(root, op.group)))
+		free = append(free, keys.None(keys.OffsetStats(root, op.group)))
 	}
 	return registry.Txn{
 		If:   free,
@@ -272,12 +272,6 @@ func readProbe(res *registry.TxnResult) (record int64, settled bool) {
 	}
 	rec, err := registry.ParseMigration(res.Items[0].KVs[0])
 	return modRevision(res.Items[0]), err == nil && rec.Automatic
-}
-
-func noKeys(prefix string) registry.Cond {
-	c := registry.Absent(prefix)
-	c.Prefix = true
-	return c
 }
 
 // advance continues an operation with the result of its txn.

@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -15,12 +16,12 @@ func (w *Writer) ClaimShare(group string, fresh bool, done func(error)) {
 
 func (op *operation) shareClaim(paths registry.GroupPaths) registry.Txn {
 	t := registry.Txn{
-		If:   []registry.Cond{noKeys(paths.IDs())},
+		If:   []registry.Cond{keys.None(paths.IDs())},
 		Then: []registry.Op{registry.Put(paths.Protocol(), []byte(`{"version":1,"type":"`+registry.ProtocolShare+`"}`), 0)},
-		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Nested(registry.Txn{If: []registry.Cond{noKeys(paths.Offsets())}})},
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Nested(registry.Txn{If: []registry.Cond{keys.None(paths.Offsets())}})},
 	}
 	if op.fresh {
-		t.If = append(t.If, noKeys(paths.Offsets()))
+		t.If = append(t.If, keys.None(paths.Offsets()))
 	}
 	return t
 }

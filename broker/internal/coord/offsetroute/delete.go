@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,7 +29,7 @@ func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group strin
 		return err
 	}
 	paths := r.opts.Root.Group(group)
-	t := registry.Txn{If: []registry.Cond{noKeys(paths.IDs())},
+	t := registry.Txn{If: []registry.Cond{keys.None(paths.IDs())},
 		Then: []registry.Op{registry.Delete(paths.Migration()), registry.Delete(paths.Since()), registry.Delete(paths.LastReset())}}
 	for _, prefix := range []string{paths.Offsets(), paths.Resets(), paths.Superseded()} {
 		t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true})

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
@@ -65,7 +66,7 @@ const keysEach = 3
 // replaceSomeKeys is replaceKeys for one transaction. It reports whether a key changed meanwhile.
 func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int16, partitions []registry.Partition) (again bool, err error) {
 	paths := r.opts.Root.Group(group)
-	read := registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}}
+	read := registry.Txn{If: []registry.Cond{keys.None(paths.IDs())}}
 	for _, p := range partitions {
 		read.Then = append(read.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)))
 	}
@@ -127,7 +128,7 @@ func (r *Router) hasMembers(ctx context.Context, group string, connected time.Ti
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	// Without a Get, etcd would compare the keys on one member, which may be behind too.
-	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}, Then: []registry.Op{registry.Get(paths.Migration())}})
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{keys.None(paths.IDs())}, Then: []registry.Op{registry.Get(paths.Migration())}})
 	if err != nil {
 		return false, keysError(err)
 	}
@@ -374,10 +375,6 @@ func storedPartitions(commits []api.OffsetCommit) (list []registry.Partition) {
 
 func partitionOf(c api.OffsetCommit) registry.Partition {
 	return registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}
-}
-
-func noKeys(prefix string) registry.Cond {
-	return registry.Cond{Key: prefix, Prefix: true, Field: registry.FieldCreateRevision}
 }
 
 // keysError makes the client retry after err.

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -14,7 +15,7 @@ import (
 // keyless returns a transaction that succeeds if a group has no offsets or resets in the registry.
 func (g *modeCache) keyless(group string) registry.Txn {
 	paths := g.opts.Root.Group(group)
-	return registry.Txn{If: []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}}
+	return registry.Txn{If: []registry.Cond{keys.None(paths.Offsets()), keys.None(paths.Resets())}}
 }
 
 // noteKeys caches the result of that transaction, which was sent at a time.
