@@ -42,6 +42,8 @@
 //	security.go    what 10,000 ACLs cost, and how soon a revocation holds
 //	security_tls.go  records over TLS beside Kafka 4.4
 //	security_login.go  logins among silent connections
+//	scale.go       a registry that is large, busy or both: the list of parts
+//	scale_members.go  what Muster's own members ask of it
 //	paired.go      two daemons in turns, for small differences
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared

@@ -79,6 +79,7 @@ var sections = []part{
 	{"behind", (*bench).measureBehind},
 	{"cutover", (*bench).measureCutover},
 	{"security", (*bench).measureSecurity},
+	{"scale", (*bench).measureScale},
 }
 
 // The children ask the kernel to be killed when the thread that started them
@@ -101,7 +102,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts) {
+	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -121,7 +122,7 @@ func parseFlags() (o options, err error) {
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover and security, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover, security and scale, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()
