@@ -160,7 +160,8 @@ func (l *Layout) uses(topics map[string]bool) bool {
 			return true
 		}
 	}
-	return len(l.Waiting) > 0 || l.hasRows(topics)
+	awaited := slices.ContainsFunc(l.Missing, func(m Missing) bool { return m.Topic == "" || topics[m.Topic] })
+	return awaited || l.hasRows(topics)
 }
 
 func (d *Description) hasRows(topics map[string]bool) bool {

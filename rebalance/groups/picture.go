@@ -46,12 +46,13 @@ type Owner struct {
 	Stream int32  // of Member; -1 if Value names none
 }
 
-// Painter makes the Pictures of one group. It remembers what it has parsed. It must
-// not be used concurrently.
+// Painter makes the Pictures of one group. It remembers what it has parsed, but nothing of the
+// topics that the group does not read. It must not be used concurrently.
 type Painter struct {
 	group  string
 	root   registry.Root
 	reader *rebalance.Reader
+	topics *keys.Selection
 
 	painted    bool
 	roundRobin bool // JVM consumers last divided the group by roundrobin
@@ -59,13 +60,13 @@ type Painter struct {
 
 // NewPainter returns the Painter of a group.
 func NewPainter(root registry.Root, group string) *Painter {
-	return &Painter{group: group, root: root, reader: rebalance.NewReader(root, root.Group(group), "")}
+	return &Painter{group: group, root: root, reader: rebalance.NewReader(root, root.Group(group), ""), topics: &keys.Selection{}}
 }
 
 // Paint makes the Picture at a revision from the group's keys, of which it looks at
-// registrations, owners and the target, and from those of topics. It recognizes ZooKeeper
-// members if keys also has their session records. Errors name keys
-// that cannot be read, which are left out.
+// registrations, owners and the target, and from those of topics. Both are in byte order, as
+// a list or a View has them. It recognizes ZooKeeper members if keys also has their session
+// records. Errors name keys that cannot be read, which are left out.
 func (pr *Painter) Paint(revision int64, kvs, topics []registry.KV) (*Picture, []error) {
 	return pr.paint(revision, keys.Parse(pr.root, pr.group, kvs), topics)
 }
@@ -85,6 +86,7 @@ func (pr *Painter) paint(revision int64, g *keys.Group, topics []registry.KV) (*
 		}
 		p.Owners[k.Partition] = o
 	}
+	topics = pr.selectTopics(p, g, topics)
 	bad := pr.readSnapshot(p, g, topics)
 	if len(p.Snapshot.Members) > 0 && p.TooCostly == nil {
 		p.Due, p.Refusal = rebalance.AssignWithinLimits(p.Snapshot)
@@ -97,8 +99,9 @@ func (pr *Painter) paint(revision int64, g *keys.Group, topics []registry.KV) (*
 	return p, append(bad, g.Errors(g.Paths.Owners())...)
 }
 
-// readSnapshot sets the Snapshot of p. If the filters are too costly, they subscribe to nothing in it.
-func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV) (bad []error) {
+// selectTopics returns the records of the topics that the group reads. It sets p.TooCostly if the
+// filters are.
+func (pr *Painter) selectTopics(p *Picture, g *keys.Group, topics []registry.KV) []registry.KV {
 	var filtered []registry.ConsumerRecord
 	for _, m := range p.Members {
 		if m.Pattern != registry.PatternStatic {
@@ -108,6 +111,17 @@ func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV)
 	if len(filtered) > 0 {
 		p.TooCostly = rebalance.CheckFilters(filtered, countTopics(pr.root, topics))
 	}
+	var ids []registry.KV // whose filters are matched
+	if len(filtered) > 0 && p.TooCostly == nil {
+		ids = registrations(g)
+	}
+	selected, err := pr.topics.Select(pr.root, g, p.Revision, ids, topics)
+	p.TooCostly = cmp.Or(p.TooCostly, err)
+	return selected
+}
+
+// readSnapshot sets the Snapshot of p. If the filters are too costly, they subscribe to nothing in it.
+func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV) (bad []error) {
 	ids := slices.Clone(registrations(g))
 	if p.TooCostly == nil {
 		p.Snapshot, bad, p.TooCostly = pr.reader.ReadInTime(p.Revision, ids, topics, g.Target)

@@ -1,11 +1,6 @@
 package keys
 
-import (
-	"slices"
-	"strings"
-
-	"github.com/muster-io/muster/registry"
-)
+import "github.com/muster-io/muster/registry"
 
 // Topics is the topic records, parsed once for all groups. It is immutable. The zero value
 // has no topics.
@@ -110,24 +105,12 @@ func (x *Topics) DeletedIn(y *Topics) map[string]bool {
 // UsedBy returns the records of the topics that g subscribes to or owns, in byte order. It
 // returns all records if a member has a filter.
 func (x *Topics) UsedBy(g *Group) []registry.KV {
-	names := map[string]bool{}
-	for _, m := range g.Members {
-		if m.Record.Pattern != registry.PatternStatic {
-			return x.records
-		}
-		for topic := range m.Record.Subscription {
-			names[topic] = true
-		}
+	names, filtered := g.namedTopics()
+	if filtered {
+		return x.records
 	}
-	for _, o := range g.Owners {
-		names[o.Partition.Topic] = true
-	}
-	var records []registry.KV
-	for name := range names {
-		if t, ok := x.byName[name]; ok {
-			records = append(records, t.kv)
-		}
-	}
-	slices.SortFunc(records, func(a, b registry.KV) int { return strings.Compare(a.Key, b.Key) })
-	return records
+	return lookUp(names, func(name string) (registry.KV, bool) {
+		t, ok := x.byName[name]
+		return t.kv, ok
+	})
 }

@@ -90,12 +90,34 @@ type group struct {
 	painter *groups.Painter
 	tracker groups.Tracker
 	emptied time.Time // zero while it has members
+	// restores is that of the snapshot last painted. The painter compares revisions, which a restore repeats.
+	restores int
+}
+
+// mayRead reports whether a change of the topics can change the group's Picture.
+func (g *group) mayRead(topics map[string]bool) bool {
+	p := g.tracker.Picture()
+	if p == nil {
+		return true
+	}
+	for _, m := range p.Members {
+		if m.Pattern != registry.PatternStatic || len(m.Subscription) == 0 { // a filter, or whatever it owns
+			return true
+		}
+		for topic := range m.Subscription {
+			if topics[topic] {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // batch is the changes that have not been evaluated yet.
 type batch struct {
 	snapshot registry.Snapshot
 	topics   period
+	names    map[string]bool // of the topics that have changed
 	groups   map[string]*changes
 }
 
@@ -121,6 +143,14 @@ func (p *period) include(t time.Time) {
 	if t.After(p.to) {
 		p.to = t
 	}
+}
+
+func (b *batch) topicChanged(name string, at time.Time) {
+	if b.names == nil {
+		b.names = map[string]bool{}
+	}
+	b.names[name] = true
+	b.topics.include(at)
 }
 
 func (b *batch) changed(name string, at time.Time) *changes {
@@ -241,7 +271,7 @@ func (f *Follower) record(s registry.Snapshot, events []registry.Event) {
 		switch at := f.o.Root.Locate(e.Key); {
 		case !inPicture(at):
 		case at.Kind == registry.KindTopic:
-			b.topics.include(now)
+			b.topicChanged(at.Topic, now)
 		case at.Kind == registry.KindOwner && b == &f.pending:
 			created := !e.Deleted && (e.Previous == nil || e.Previous.CreateRevision != e.CreateRevision)
 			c := b.changed(at.Group, now)
@@ -343,7 +373,7 @@ func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
 	if !b.topics.from.IsZero() {
 		f.topics = b.snapshot.Under(0)
 		for name, g := range f.groups {
-			if f.workers.Busy(name) || g.emptied.IsZero() { // a member's filter may match any topic
+			if f.workers.Busy(name) || g.mayRead(b.names) {
 				b.changed(name, b.topics.from).include(b.topics.to)
 			}
 		}
@@ -374,6 +404,9 @@ func (f *Follower) evaluateGroup(name string, c *changes, report func(Update)) {
 	if g == nil {
 		g = &group{painter: groups.NewPainter(f.o.Root, name)}
 		f.groups[name] = g
+	}
+	if g.restores != s.Restores {
+		g.painter, g.restores = groups.NewPainter(f.o.Root, name), s.Restores
 	}
 	kvs = append(kvs, keys.ZooKeeperSessionsOf(s, f.o.Root, name)...)
 	var u Update

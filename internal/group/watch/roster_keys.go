@@ -3,6 +3,8 @@ package watch
 import (
 	"context"
 
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,4 +33,13 @@ func (r *Roster) awaitBriefly(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	return r.await(ctx)
+}
+
+// Paint returns the Picture and the parsed keys of one group in a snapshot from Roster.Keys. It
+// leaves out unreadable keys, which the doctor reports.
+func Paint(root registry.Root, group string, all registry.Snapshot) (*groups.Picture, *keys.Group) {
+	kvs := append(all.WithPrefix(picturePrefixes(root.Group(group))...), keys.ZooKeeperSessionsOf(all, root, group)...)
+	g := keys.Parse(root, group, kvs)
+	p, _ := groups.NewPainter(root, group).Paint(all.Revision, kvs, g.TopicsIn(root, all, RosterTopics))
+	return p, g
 }

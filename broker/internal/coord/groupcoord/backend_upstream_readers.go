@@ -55,9 +55,7 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 			return nil, err
 		}
 	}
-	kvs := slices.Concat(all.WithPrefix(paths.IDs()), all.WithPrefix(paths.Owners(), paths.Target()), keys.ZooKeeperSessionsOf(all, root, req.Group))
-	p, _ := groups.NewPainter(root, req.Group).Paint(all.Revision, kvs, all.Under(watch.RosterTopics)) // the doctor reports unreadable keys
-	g := keys.Parse(root, req.Group, kvs)
+	p, g := watch.Paint(root, req.Group, all)
 	started := ofTopics(list, func(topic string) bool { return maySubscribe(g, p, topic) })
 	if !req.Foreign || hasStandIns(p) {
 		return started, nil

@@ -13,7 +13,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/safetext"
@@ -35,9 +34,7 @@ func describeRegistered(root registry.Root, name string, all registry.Snapshot) 
 	if len(ids) == 0 {
 		return kmsg.DescribeGroupsResponseGroup{}, false
 	}
-	kvs := slices.Concat(ids, all.WithPrefix(paths.Owners(), paths.Target()), keys.ZooKeeperSessionsOf(all, root, name))
-	// The doctor reports unreadable keys.
-	p, _ := groups.NewPainter(root, name).Paint(all.Revision, kvs, all.Under(watch.RosterTopics))
+	p, _ := watch.Paint(root, name, all)
 	topics, owned := map[string][]string{}, map[string][]registry.Partition{}
 	for _, member := range p.Snapshot.Members {
 		topics[member.ID] = slices.Sorted(maps.Keys(member.Subscription))

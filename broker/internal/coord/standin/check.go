@@ -2,15 +2,12 @@ package standin
 
 import (
 	"context"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/mixing"
 	"github.com/muster-io/muster/internal/group/watch"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // CheckMembers refuses to mix a group whose ZooKeeper members divide it by another rule than
@@ -20,9 +17,7 @@ func (k *Keeper) CheckMembers(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	root, paths := k.opts.Root, k.opts.Root.Group(name)
-	kvs := slices.Concat(all.WithPrefix(paths.IDs(), paths.Owners()), keys.ZooKeeperSessionsOf(all, root, name))
-	p, _ := groups.NewPainter(root, name).Paint(all.Revision, kvs, all.Under(watch.RosterTopics)) // the doctor reports unreadable keys
+	p, _ := watch.Paint(k.opts.Root, name, all)
 	if why := mixing.Obstacle(p); why != "" {
 		return &group.Refusal{Code: kerr.InconsistentGroupProtocol, Message: why}
 	}

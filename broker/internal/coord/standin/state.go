@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -101,7 +102,8 @@ func newState(m *memory, lineup group.Lineup, res registry.TxnResult, cluster re
 			s.waiting = append(s.waiting, kv)
 		}
 	}
-	s.snapshot, _ = s.reader.Read(s.revision, res.Items[3].KVs, cluster.Under(watch.RosterTopics), nil)
+	registered := keys.Parse(s.root, s.root.Locate(s.paths.Mixed()).Group, res.Items[3].KVs)
+	s.snapshot, _ = s.reader.Read(s.revision, res.Items[3].KVs, registered.TopicsIn(s.root, cluster, watch.RosterTopics), nil)
 	s.observe(s.snapshot)
 	s.findShared()
 	return s
