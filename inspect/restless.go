@@ -34,7 +34,7 @@ func identities(list []Finding) map[identity]bool {
 // addRestless adds the problems to a report that last although their keys keep changing. They get no
 // repair, because somebody is writing those keys. wait is the time between the two looks.
 func (d *Doctor) addRestless(ctx context.Context, view *registry.View, rec *recorder, first, second Look, wait time.Duration, r *Report) error {
-	confirmed, again, changes := identities(r.Findings), identities(second.Findings), rec.taken()
+	confirmed, again, changed := identities(r.Findings), identities(second.Findings), rec.taken().after(first.Revision)
 	add := func(f Finding, how string) {
 		f.What += "; " + how
 		f.Repair = nil
@@ -47,7 +47,7 @@ func (d *Doctor) addRestless(ctx context.Context, view *registry.View, rec *reco
 	for _, f := range first.Findings {
 		switch {
 		case !f.suspicion || f.early || f.changeIsProgress() || confirmed[f.identity()]:
-		case f.Code == CodePartitionUnowned && rec.deletionsOf(f.quiet[0].key) >= maxReleases && !moved(f.quiet[1:], changes, first.Revision):
+		case f.Code == CodePartitionUnowned && rec.deletionsOf(f.quiet[0].key) >= maxReleases && !changed.touch(f.quiet[1:]):
 			add(f, "it is claimed and released again and again")
 		case again[f.identity()]:
 			open = append(open, f)
@@ -64,9 +64,9 @@ func (d *Doctor) addRestless(ctx context.Context, view *registry.View, rec *reco
 		seen := identities(look.Findings)
 		open = slices.DeleteFunc(open, func(f Finding) bool { return !seen[f.identity()] })
 	}
-	changes = rec.taken()
+	changed = rec.taken().after(second.Revision)
 	for _, f := range open {
-		if moved(f.quiet, changes, second.Revision) {
+		if changed.touch(f.quiet) {
 			add(f, "this lasts, although related keys keep changing")
 		}
 	}

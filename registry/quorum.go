@@ -1,6 +1,20 @@
 package registry
 
-import "time"
+import (
+	"errors"
+	"time"
+)
+
+// The error of a call that got no answer matches at most one of these, which tells the cause.
+var (
+	// ErrNoLeader means that a server has said that it has no leader. Nothing else is evidence
+	// of a lost quorum.
+	ErrNoLeader = errors.New("etcd has no leader")
+	// ErrUnreachable means that no connection could be made, as if it is refused or TLS fails.
+	ErrUnreachable = errors.New("etcd cannot be reached")
+	// ErrSlow means that an answer is late, and that nothing else is known to be wrong.
+	ErrSlow = errors.New("etcd is slow")
+)
 
 // A Quorum is the state of the servers that replicate the registry.
 type Quorum struct {

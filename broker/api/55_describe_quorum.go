@@ -64,8 +64,10 @@ func (h *handlers) describeQuorum(_ context.Context, r *wire.Request) wire.Answe
 			return nil, context.Cause(ctx)
 		case errors.Is(err, registry.ErrPermission):
 			err = refuse(kerr.UnknownServerError, "this etcd describes its members only to the root role: use etcdctl endpoint status --cluster")
+		case errors.Is(err, registry.ErrNoLeader):
+			err = refuse(kerr.RequestTimedOut, "etcd has no quorum: run muster status")
 		default:
-			err = refuse(kerr.RequestTimedOut, "etcd has no quorum, or this daemon cannot reach it: run muster status")
+			err = refuse(kerr.RequestTimedOut, "etcd is slow, or this daemon cannot reach it: run muster status")
 		}
 		return &kmsg.DescribeQuorumResponse{ErrorCode: h.code(err), ErrorMessage: detail(err)}, nil
 	}

@@ -43,7 +43,8 @@ func TestDescribeQuorumNumbersAnyMembers(t *testing.T) {
 }
 
 func TestDescribeQuorumSaysWhyItFails(t *testing.T) {
-	for want, err := range map[string]error{"7 etcd has no quorum": context.DeadlineExceeded, "-1 this etcd describes its members only": registry.ErrPermission} {
+	for want, err := range map[string]error{"7 etcd has no quorum": registry.ErrNoLeader, "7 etcd is slow": context.DeadlineExceeded,
+		"-1 this etcd describes its members only": registry.ErrPermission} {
 		c := start(t, api.Options{Quorum: fakeQuorum{err}}).dial(t)
 		resp := ask[*kmsg.DescribeQuorumResponse](c, reqtest.Usual(kmsg.DescribeQuorum, 2, reqtest.Target{}))
 		if got := fmt.Sprint(resp.ErrorCode, " ", *resp.ErrorMessage); !strings.HasPrefix(got, want) {

@@ -73,7 +73,7 @@ func describeGroup(c *cli.Context) error {
 				d.SetDenials(cl.askDenials(ctx, d.DoubtedTopics()))
 			}
 			f := d.Facts()
-			f.Adopt(known[name])
+			f.Adopt(known.Groups[name])
 			if c.String("output") == outputCSV { // which has only the partitions
 				printKafkaTroubles(c.App.ErrWriter, d)
 				printWaiting(c.App.ErrWriter, d.Waiting)

@@ -38,11 +38,11 @@ func newLagFacts(f *groups.Facts) lagFacts {
 
 // withObserved calls look, and returns what the daemons have observed of a group, or of all
 // groups if it is empty. It asks meanwhile, so that a silent daemon is waited for only once.
-func (cl *client) withObserved(ctx context.Context, group string, look func() error) (known map[string]*groups.Facts, err error) {
+func (cl *client) withObserved(ctx context.Context, group string, look func() error) (known watch.Observed, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var asking sync.WaitGroup
-	asking.Go(func() { known = watch.Ask(ctx, cl.store, cl.root, group).Groups })
+	asking.Go(func() { known = watch.Ask(ctx, cl.store, cl.root, group) })
 	if err = look(); err != nil {
 		cancel()
 	}

@@ -67,7 +67,7 @@ func listGroups(c *cli.Context) error {
 			}
 			list := make([]listedGroup, len(found))
 			for i := range found {
-				list[i] = newListedGroup(&found[i], known)
+				list[i] = newListedGroup(&found[i], known.Groups)
 			}
 			if order == "lag" {
 				slices.SortStableFunc(list, func(a, b listedGroup) int { return cmp.Compare(b.sortedLag(), a.sortedLag()) })
@@ -83,9 +83,10 @@ func listGroups(c *cli.Context) error {
 			if err != nil || wantsData(c) {
 				return err
 			}
-			if known == nil && len(list) > 0 {
+			if known.Groups == nil && len(list) > 0 {
 				notice(c, unobserved)
 			}
+			noticeSlowness(c, known.Status)
 			noticeTroubles(c, list, now)
 			return nil
 		})
@@ -158,5 +159,17 @@ func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
 			break
 		}
 		notice(c, "%s", troubleText(*t.Group, t.Trouble, now))
+	}
+}
+
+// noticeSlowness says why the daemon may have told too few problems. s may be nil.
+func noticeSlowness(c *cli.Context, s *groups.Status) {
+	if s == nil {
+		return
+	}
+	for _, t := range s.Troubles {
+		if t.Kind == groups.TroubleBehind || t.Kind == groups.TroubleEtcdSlow {
+			notice(c, "%s %s: %s", t.Subject, t.What, t.Why)
+		}
 	}
 }

@@ -65,7 +65,7 @@ func verifyGroup(c *cli.Context) error {
 		} else if u.AtWork() && v.Members > 0 {
 			say(c.App.ErrWriter, "%s", u.TextBesideMembers())
 		}
-		f := cmp.Or(known[name], &groups.Facts{})
+		f := cmp.Or(known.Groups[name], &groups.Facts{})
 		err = show(c, struct {
 			*groups.Verdict
 			Stalls []groups.Stall `json:"stalls"` // nil if unknown

@@ -53,14 +53,14 @@ func showStatus(c *cli.Context) error {
 	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
 		return err
 	}
-	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.NoQuorum(time.Now())}
+	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err)}
 	return errors.Join(show(c, r, func(w io.Writer) {
 		say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 	}), err)
 }
 
 func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect.Code) error {
-	status, err := cl.askStatus(ctx)
+	status, late, err := cl.askStatus(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,10 +77,13 @@ func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect
 		noticeSecondLook(c, n, wait)
 	})
 	if err == nil && waited && !early {
-		status, err = cl.askStatus(ctx)
+		status, late, err = cl.askStatus(ctx)
 	}
 	if err != nil {
 		return err
+	}
+	if late && report.Healthy && len(status.Troubles) == 0 { // nothing else explains the silence
+		status.Troubles = append(status.Troubles, lateObserver())
 	}
 	verdict := remaining(report)
 	if n := len(status.Troubles); n > 0 {
@@ -95,16 +98,23 @@ func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect
 	return errors.Join(err, oneLine(failed), verdict)
 }
 
-// askStatus returns the status of the oldest daemon that observes, or else what one look tells.
-func (cl *client) askStatus(ctx context.Context) (groups.Status, error) {
+// askStatus returns the status of the oldest daemon that observes, or else what one look tells. late
+// reports that a daemon might have told more, but has not answered in time.
+func (cl *client) askStatus(ctx context.Context) (_ groups.Status, late bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*callLimit)
 	defer cancel()
-	if s := watch.Ask(ctx, cl.store, cl.root, "").Status; s != nil {
-		return *s, nil
+	observed := watch.Ask(ctx, cl.store, cl.root, "")
+	if observed.Status != nil {
+		return *observed.Status, false, nil
 	}
 	s, err := groups.LookAtDaemons(ctx, cl.store, cl.root)
 	s.Groups, s.Unknown = nil, []string{unobserved}
-	return s, err
+	return s, observed.Late, err
+}
+
+func lateObserver() groups.Report {
+	return groups.Report{Subject: "the observing daemon", Affects: []string{}, Trouble: groups.Trouble{Kind: groups.TroubleBehind, What: "is behind",
+		Why: "it has not answered in time, so the state of the groups is unknown; check its processors", Since: time.Now()}}
 }
 
 func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {

@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
 )
 
 const (
@@ -34,7 +33,7 @@ const (
 func (w *waitWatch) cause(ctx context.Context, stage *awaited) string {
 	cl := w.client.Load()
 	if cl == nil {
-		return "etcd at " + w.c.String("etcd-endpoints") + ", which does not answer or has no quorum"
+		return "etcd at " + w.c.String("etcd-endpoints") + ", which does not answer yet"
 	}
 	var partitions []groupapi.Partition
 	if stage.partitions != nil {
@@ -46,10 +45,12 @@ func (w *waitWatch) cause(ctx context.Context, stage *awaited) string {
 	inKafka := err == nil && cl.inKafka(limited)
 	cancel()
 	switch {
-	case errors.Is(err, etcd.ErrNoQuorum):
+	case errors.Is(err, registry.ErrNoLeader):
 		causes = append(causes, "etcd, which has no quorum")
+	case errors.Is(err, registry.ErrUnreachable):
+		causes = append(causes, "etcd, which cannot be reached")
 	case err != nil:
-		causes = append(causes, "etcd, which does not answer")
+		causes = append(causes, "etcd, which does not answer in time")
 	}
 	var asking sync.WaitGroup
 	asking.Go(func() { atBrokers = w.brokerCauses(ctx, cl, partitions) })

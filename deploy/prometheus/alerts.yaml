@@ -11,7 +11,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: etcd has no quorum, or does not answer
+          summary: etcd has no quorum, or cannot be reached
           action: Start the daemons that are down.
       - alert: MusterDaemonDown
         expr: max by (cluster, broker) (muster_cluster_trouble{kind=~"daemon_down|daemon_silent"}) > 0
@@ -21,7 +21,7 @@ groups:
           summary: daemon {{ $labels.broker }} is down, or does not answer
           action: muster status
       - alert: MusterClusterTrouble
-        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent"}) > 0
+        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -83,6 +83,9 @@
 // again, and "since" starts anew. It also forgets the jobs that commit to the registry, and which
 // topics a stopped group read last.
 //
+// A daemon that has not read a group's change within 6 s is behind. It then reports that, and none
+// of that group's troubles, which may have ended.
+//
 // A daemon follows at most 5,000 groups, and takes no more once they have 50,000 partitions. With
 // --http it then prefers the groups with members, and the page counts the others. Without --http it
 // stops observing, and checks again every 10 minutes. "muster groups" shows the state and lag of

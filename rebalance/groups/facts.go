@@ -249,6 +249,7 @@ type Observation struct {
 
 	polled       time.Time // when the latest poll of the stalled groups began
 	cluster      clusterStatus
+	behind       backlog
 	kafkaTrouble string // why no daemon reaches Kafka, if that has made a poll fail
 }
 

@@ -51,6 +51,7 @@ type observerState struct {
 	changed    map[string]*observed // whose keys have to be read
 	partitions int                  // of the groups
 	omitted    map[string]bool      // true for groups with members
+	lateEvent  lateEvent            // the latest
 
 	polling             bool
 	rounds              int // polls of all groups
@@ -89,6 +90,9 @@ type observed struct {
 	active     bool // it has members there, or clients that wait for its hold
 	reading    bool // its keys are being read; a change meanwhile puts it into changed again
 	urgent     bool // it has changed since its last poll
+
+	// When the oldest change was noted that no read has begun for, and that of the read under way.
+	changedAt, readingSince time.Time
 
 	answer groupapi.Classic // of its coordinator
 	last   *polled          // nil until it has been polled
@@ -172,6 +176,7 @@ func (d *Description) hasRows(topics map[string]bool) bool {
 func (s *observerState) beginRead(g *observed) {
 	delete(s.changed, g.name)
 	g.reading = true
+	g.readingSince, g.changedAt = g.changedAt, time.Time{}
 }
 
 // outdated reports whether another layout of the group is to come.
@@ -184,7 +189,7 @@ func (s *observerState) endRead(now time.Time, g *observed, l *Layout, hasKeys b
 		return
 	}
 	if l == nil {
-		s.changed[g.name] = g
+		s.changed[g.name], g.changedAt = g, g.readingSince
 		return
 	}
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
@@ -433,6 +438,9 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	}
 	f.Progress = g.progress.report(f)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
+	if _, behind := s.unreadSince(now, g); behind { // the Status says so
+		f.Troubles = []Trouble{}
+	}
 	f.Moves = g.layout.moves
 	if !reflect.DeepEqual(f, g.facts) {
 		g.facts, s.shown = f, nil
@@ -458,7 +466,7 @@ func (d *Description) sameAs(o *Description) bool {
 func equal[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // observation returns the facts as of a time.
-func (s *observerState) observation(at time.Time) *Observation {
+func (s *observerState) observation(now, at time.Time) *Observation {
 	if s.shown == nil {
 		s.shown = make([]*Facts, 0, len(s.groups))
 		for _, g := range s.groups {
@@ -473,5 +481,6 @@ func (s *observerState) observation(at time.Time) *Observation {
 	if !s.complete {
 		return &Observation{}
 	}
-	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), Cutover: s.estate.Active(), polled: s.polled, kafkaTrouble: s.kafkaTrouble}
+	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), Cutover: s.estate.Active(), polled: s.polled,
+		behind: s.backlog(now), kafkaTrouble: s.kafkaTrouble}
 }

@@ -48,11 +48,13 @@ type watcher struct {
 	muted        sync.Map // keys are the escaped names of the groups whose offsets the watch omits
 
 	workers *offload.Workers // of one run
+	inbox   *inbox           // likewise
 	readErr error            // of a group, not reported yet
 
 	// The View sets these when keys of the cluster or of the cut-over have changed.
 	clusterChanged, estateChanged atomic.Bool
 	estateAt                      time.Time // when the cut-over's keys were last parsed
+	clusterDue                    time.Time // when those of the cluster may be parsed again
 
 	heard    time.Time // from the registry
 	readAt   time.Time // when it last finished reading groups
@@ -120,24 +122,30 @@ func (w *watcher) run(ctx context.Context) error {
 	w.state.restart(names)
 	w.readEstate(view.Snapshot())
 	events := w.filtered.Watch(watchstream.Choose(ctx), w.root.Groups(), revision+1)
+	in, ended := &inbox{filled: make(chan struct{}, 1)}, make(chan error, 1)
+	w.inbox = in
+	var filling contain.Group
+	defer filling.Wait()
+	defer cancel()
+	filling.Go(func() {
+		defer close(ended) // a panic continues in Wait
+		ended <- in.fill(ctx, w.root, events, keep)
+	})
 	polled := make(chan *poll, 1)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
+		filled := in.filled
+		if len(w.state.changed) > 0 { // the timer is set for the next read
+			filled = nil
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case r, ok := <-events:
-			if !ok || r.Err != nil {
-				return fmt.Errorf("watch the groups: %w", errors.Join(r.Err, ctx.Err(), errWatchEnded))
-			}
-			if !w.note(r.Events, keep) {
-				continue
-			}
+		case err := <-ended:
+			return err
+		case <-filled:
 		case <-view.Changed():
-			if w.clusterChanged.Swap(false) {
-				w.readCluster(view.Snapshot())
-			}
 		case p := <-polled:
 			work.Wait() // resumes its panic
 			w.state.apply(time.Now(), p)
@@ -147,6 +155,10 @@ func (w *watcher) run(ctx context.Context) error {
 		case <-w.out.wake:
 		case <-timer.C:
 		}
+		w.takeInbox()
+		if !time.Now().Before(w.clusterDue) && w.clusterChanged.Swap(false) {
+			w.readCluster(view.Snapshot())
+		}
 		if time.Since(w.estateAt) >= heartbeat && w.estateChanged.Swap(false) { // thousands of groups may be moving
 			w.readEstate(view.Snapshot())
 		}
@@ -154,6 +166,7 @@ func (w *watcher) run(ctx context.Context) error {
 			return errTooMany
 		}
 		w.state.setOutage(time.Now(), w.out.outage())
+		w.state.dateChanges(time.Now())
 		wanted := w.out.wanted()
 		err := w.read(ctx, len(wanted) > 0)
 		p, next := w.state.plan(time.Now(), wanted)
@@ -163,10 +176,13 @@ func (w *watcher) run(ctx context.Context) error {
 		if err != nil {
 			w.fail(err)
 		} else {
-			w.out.publish(w.state.observation(w.heard))
+			w.out.publish(w.state.observation(time.Now(), w.heard))
 		}
 		if due := w.nextRead(len(wanted) > 0); len(w.state.changed) > 0 && due.Before(next) {
 			next = due
+		}
+		if w.clusterChanged.Load() && w.clusterDue.Before(next) {
+			next = w.clusterDue
 		}
 		timer.Reset(time.Until(next))
 	}
@@ -181,27 +197,19 @@ func (w *watcher) poll(ctx context.Context, p *poll, to chan<- *poll) {
 	w.poller.run(ctx, p)
 }
 
-var errWatchEnded = errors.New("the watch has ended")
-
 func (w *watcher) fail(err error) {
 	latest := *w.out.Latest()
-	latest.Err = err
+	latest.Err, latest.behind = err, w.state.backlog(time.Now())
 	w.state.interrupt()
 	w.out.publish(&latest)
 }
 
-// note reports whether the events give the watcher something to read that it did not have.
-func (w *watcher) note(events []registry.Event, keep func(string) bool) bool {
-	idle := len(w.state.changed) == 0
-	for _, e := range events {
-		if !keep(e.Key) {
-			continue
-		}
-		if at := w.root.Locate(e.Key); at.Group != "" {
-			w.state.touch(at.Group, !e.Deleted && showsMembers(at))
-		}
+func (w *watcher) takeInbox() {
+	groups, late := w.inbox.take()
+	w.state.lateEvent = late
+	for name, hasMembers := range groups {
+		w.state.touch(name, hasMembers)
 	}
-	return idle && len(w.state.changed) > 0
 }
 
 func showsMembers(at registry.Location) bool {
@@ -237,7 +245,10 @@ func (w *watcher) listNames(ctx context.Context) (names map[string]bool, revisio
 	}
 }
 
+// readCluster visits all topics, so it rests in proportion while thousands are being created.
 func (w *watcher) readCluster(s registry.Snapshot) {
+	began := time.Now()
+	defer func() { w.clusterDue = time.Now().Add(min(readRatio*time.Since(began), maxReadPause)) }()
 	m := daemons.Parse(w.root, slices.Concat(s.Under(0), s.Under(1), s.Under(2)), w.state.topics)
 	w.state.setCluster(m)
 	w.out.setDaemons(m)
@@ -282,9 +293,11 @@ func (w *watcher) read(ctx context.Context, subscribed bool) error {
 	if began.Sub(w.heard) >= patience {
 		ctx, cancel := context.WithTimeout(ctx, registryLimit)
 		defer cancel()
-		if _, _, err := registry.GetKey(ctx, w.store, w.root.ClusterID()); err != nil {
+		_, revision, err := registry.GetKey(ctx, w.store, w.root.ClusterID())
+		if err != nil {
 			return fmt.Errorf("read the registry: %w", err)
 		}
+		w.inbox.mark(revision)
 		w.heard = began
 	}
 	return nil
@@ -314,6 +327,7 @@ func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 func (w *watcher) readGroup(ctx context.Context, g *observed) {
 	w.state.beginRead(g)
 	began, topics, answer := time.Now(), TopicIndex{w.state.topics}, g.answer
+	in := w.inbox
 	var l *Layout
 	var kvs []registry.KV
 	var err error
@@ -322,6 +336,7 @@ func (w *watcher) readGroup(ctx context.Context, g *observed) {
 		defer cancel()
 		var revision int64
 		if kvs, revision, err = readKeys(ctx, w.store, w.root, g.name); err == nil {
+			in.mark(revision)
 			l, _ = Read(w.root, g.name, revision, kvs, topics, answer) // the doctor reports unreadable records
 		}
 	}, func() {

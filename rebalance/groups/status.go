@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
 )
 
 // Status is the answer to "is all well?" that muster status, the page and the metrics share.
@@ -37,7 +38,7 @@ const (
 
 // Report is a Trouble with its subject, which the text What follows.
 type Report struct {
-	Subject string `json:"subject"` // "etcd", "Kafka", "the old ZooKeeper", "daemon 2" or "group shop"
+	Subject string `json:"subject"` // "etcd", "Kafka", "the old ZooKeeper", "the observing daemon", "daemon 2" or "group shop"
 	Trouble
 	Broker  *int32   `json:"broker"`  // nil unless the subject is a daemon
 	Group   *string  `json:"group"`   // nil unless the subject is a group
@@ -48,6 +49,7 @@ type Report struct {
 // Kinds of Trouble that the cluster can have, the gravest first.
 const (
 	TroubleNoQuorum     TroubleKind = "no_quorum"
+	TroubleEtcdSlow     TroubleKind = "etcd_slow"
 	TroubleEtcdAlarm    TroubleKind = "etcd_alarm"
 	TroubleDaemonDown   TroubleKind = "daemon_down"
 	TroubleDaemonSilent TroubleKind = "daemon_silent"
@@ -56,12 +58,13 @@ const (
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
+	TroubleBehind       TroubleKind = "observer_behind"
 )
 
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
-	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleOldZooKeeper,
-		TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow}
+	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleOldZooKeeper,
+		TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleBehind}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.
@@ -190,7 +193,10 @@ func groupNames(names []string) string {
 }
 
 // NoQuorum returns the Status of a cluster whose etcd answers without a quorum.
-func NoQuorum(now time.Time) Status {
-	o := Observation{cluster: clusterStatus{troubles: []Report{noQuorum(now, true, nil)}}}
+func NoQuorum(now time.Time) Status { return EtcdFails(now, registry.ErrNoLeader) }
+
+// EtcdFails returns the Status of a cluster whose etcd fails with err.
+func EtcdFails(now time.Time, err error) Status {
+	o := Observation{Err: err, cluster: clusterStatus{troubles: []Report{etcdTrouble(now, err, false, nil)}}}
 	return o.Status()
 }

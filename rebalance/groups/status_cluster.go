@@ -3,6 +3,7 @@ package groups
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,6 +29,7 @@ const (
 	subjectZooKeeper = "the old ZooKeeper"
 	subjectEtcd      = "etcd"
 	subjectKafka     = "Kafka"
+	subjectObserver  = "the observing daemon"
 )
 
 func subjectOf(broker int32) string { return fmt.Sprint("daemon ", broker) }
@@ -208,11 +210,14 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		}
 	}
 	if o.Err != nil && o.Err != errTooMany && o.Err != errPanicked {
-		sus := suspicion{noQuorum(o.At, noLeader, h.outage().away), outdatedAfter}
+		sus := suspicion{etcdTrouble(o.At, o.Err, noLeader, h.outage().away), outdatedAfter}
 		if noLeader {
 			sus.grace = 0
 		}
 		list = append(list, sus)
+	}
+	if o.behind.groups > 0 && !o.Outdated() {
+		list = append(list, suspicion{o.behind.report(), 0})
 	}
 	if alarm != "" {
 		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "rejects writes", Why: alarm}}, 0})
@@ -237,11 +242,18 @@ func partitionsWait(n int) string {
 	return safetext.Count(n, "partition") + " wait"
 }
 
-// noQuorum returns the trouble of an etcd that has no leader, or does not answer at all.
-func noQuorum(since time.Time, noLeader bool, away []int32) Report {
+// etcdTrouble returns the trouble of an etcd that fails with err. noLeader is what a daemon says.
+func etcdTrouble(since time.Time, err error, noLeader bool, away []int32) Report {
 	r := Report{Subject: subjectEtcd, Affects: []string{}, Trouble: Trouble{Kind: TroubleNoQuorum, What: "has no quorum",
 		Why: "Muster's consumers stop, and nobody can join a group or commit to etcd; start its members that are down, or repair the network between them", Since: since}}
-	if !noLeader {
+	switch {
+	case noLeader || errors.Is(err, registry.ErrNoLeader):
+	case errors.Is(err, registry.ErrUnreachable):
+		r.What, r.Why = "cannot be reached", r.Why+"; "+err.Error()
+	case errors.Is(err, registry.ErrSlow) || errors.Is(err, context.DeadlineExceeded):
+		r.Kind, r.What = TroubleEtcdSlow, "is slow"
+		r.Why = "its answers are late or missing, so joins and commits wait and sessions may end; check the processors and the disks of its members, and the network to them"
+	default:
 		r.What = "does not answer"
 	}
 	var names []string

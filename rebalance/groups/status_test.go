@@ -24,6 +24,7 @@ func TestStatusOfDaemons(t *testing.T) {
 		reports  [3]checkup.Report
 		errs     [3]error
 		noQuorum bool
+		cause    error // of etcd's silence
 		lasts    time.Duration
 		want     string
 	}{
@@ -37,8 +38,9 @@ func TestStatusOfDaemons(t *testing.T) {
 		{name: "all without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}, {Kafka: "cut"}, {Kafka: "cut"}}, lasts: time.Minute, want: "Kafka is unreachable from all daemons: cut"},
 		{name: "a quota", reports: [3]checkup.Report{{Delays: "throttled"}}, lasts: time.Minute, want: "daemon 1 has clients that wait for Kafka: throttled"},
 		{name: "an election", reports: [3]checkup.Report{{NoLeader: true}}, lasts: time.Minute},
-		{name: "a slow etcd", noQuorum: true, lasts: 6 * time.Second},
-		{name: "no etcd", noQuorum: true, lasts: time.Minute, want: "etcd does not answer: Muster's consumers stop"},
+		{name: "a moment without etcd", noQuorum: true, lasts: 6 * time.Second},
+		{name: "a slow etcd", noQuorum: true, lasts: time.Minute, want: "etcd is slow: its answers are late"},
+		{name: "no etcd", noQuorum: true, cause: registry.ErrUnreachable, lasts: time.Minute, want: "etcd cannot be reached: Muster's consumers stop"},
 		{name: "no quorum", noQuorum: true, reports: [3]checkup.Report{{NoLeader: true}}, errs: [3]error{nil, refused, refused}, lasts: 10 * time.Minute,
 			want: "etcd has no quorum: no answer from daemon 2, daemon 3; Muster's"},
 	} {
@@ -63,6 +65,7 @@ func TestStatusOfDaemons(t *testing.T) {
 				w.Store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
 					if c.noQuorum && broken.Load() {
 						<-ctx.Done()
+						return errors.Join(c.cause, ctx.Err())
 					}
 					return ctx.Err()
 				}})

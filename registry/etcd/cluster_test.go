@@ -555,7 +555,7 @@ func loseQuorum(t *testing.T, c *cluster, signal syscall.Signal) {
 			began := time.Now()
 			err := call(ctx)
 			t.Logf("%v, %s: after %s: %v", signal, name, time.Since(began).Round(time.Millisecond), err)
-			if !errors.Is(err, ErrNoQuorum) || time.Since(began) > limit+callLimit/3 {
+			if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, registry.ErrNoLeader) || time.Since(began) > limit+callLimit/3 {
 				t.Errorf("%v, %s: after %s: %v", signal, name, time.Since(began), err)
 			}
 		})

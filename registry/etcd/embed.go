@@ -135,6 +135,10 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 			}
 			return fmt.Errorf("start embedded etcd: %w", ctx.Err())
 		case <-said.C:
+			if s.Alone() || s.etcd.Server.Leader() != 0 {
+				s.log.log.Warn("etcd is slow to start; if that lasts, check this node's processors and disk", "for", time.Since(began).Round(time.Second))
+				continue
+			}
 			s.log.log.Warn("waiting for most members of the etcd cluster: start them, and see that they reach each other; if their data is lost, stop this node and run muster recover",
 				"name", o.Name, "initial_cluster", o.InitialCluster, "for", time.Since(began).Round(time.Second))
 		}

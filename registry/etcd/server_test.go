@@ -281,12 +281,12 @@ func TestServerTLS(t *testing.T) {
 		bad  Options
 		says string
 	}{
-		"no certificate":            {Options{Endpoints: endpoints, CACert: o.CACert}, "no etcd at"}, // the alert may come after the connection's end
-		"certificate of others":     {Options{Endpoints: endpoints, CACert: o.CACert, Cert: otherCert, Key: otherKey}, "no etcd at"},
+		"no certificate":            {Options{Endpoints: endpoints, CACert: o.CACert}, "wants a TLS client certificate"},
+		"certificate of others":     {Options{Endpoints: endpoints, CACert: o.CACert, Cert: otherCert, Key: otherKey}, "refuses the TLS client certificate"},
 		"server's not to be proved": {Options{Endpoints: endpoints, CACert: otherCA, Cert: o.Cert, Key: o.Key}, "certificate signed by unknown authority"},
-		"without TLS":               {Options{Endpoints: []string{strings.Replace(server.Endpoint, "https:", "http:", 1)}}, "no etcd at"},
+		"without TLS":               {Options{Endpoints: []string{strings.Replace(server.Endpoint, "https:", "http:", 1)}}, "it needs https://, --etcd-cacert, --etcd-cert and --etcd-key"},
 	} {
-		c.bad.DialTimeout = 8 * time.Second
+		c.bad.DialTimeout, c.bad.FailFast = 8*time.Second, true
 		st, err := Open(t.Context(), c.bad)
 		if err == nil {
 			st.Close()

@@ -2,6 +2,7 @@ package etcdclient
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"strconv"
@@ -26,6 +27,7 @@ type conn struct {
 	client   *clientv3.Client
 	leases   pb.LeaseClient
 	login    *login
+	secrets  *tls.Config     // nil without TLS files
 	isMember atomic.Bool     // checkMember has passed
 	ctx      context.Context // for streams: ends when the Store turns away
 	leave    context.CancelFunc
@@ -101,6 +103,7 @@ type conns struct {
 	began time.Time
 
 	renewing sync.Mutex // one at a time
+	findings findings
 
 	mu      sync.Mutex
 	current *conn
@@ -347,9 +350,11 @@ func (m *conns) ask(endpoint string, c *conn) {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, questionLimit)
 	defer cancel()
-	a, err := c.ask(ctx)
+	a, err := c.askAndExamine(ctx, func(found error) { m.findings.set(endpoint, found) })
 	if err != nil {
 		a = failedAnswer(endpoint, err)
+	} else {
+		m.findings.clear()
 	}
 	if !m.tell(connEvent{answer: a, conn: c}) && fresh {
 		c.close()

@@ -116,7 +116,9 @@ var (
 	// too, so check for ErrNoSpace before you retry. A transaction that is cut off by its
 	// context or by Close may also have been applied, though its error need not match.
 	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: check, then try again")
-	// ErrNoQuorum: most members are needed, and they do not answer.
+	// ErrNoQuorum means that no member could serve a call, which may be for want of a quorum. The
+	// error has this text only if that is certain, and then matches [registry.ErrNoLeader] too.
+	// Otherwise it matches [registry.ErrSlow] or [registry.ErrUnreachable], and says so.
 	ErrNoQuorum = errors.New("etcd has no quorum: start the members that are down, or see why they do not reach each other; if most have lost their data, run muster recover")
 	// ErrNoSpace is [registry.ErrNoSpace]. See [Store.Reclaim].
 	ErrNoSpace = registry.ErrNoSpace
@@ -142,12 +144,11 @@ func (s *Store) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	late := errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded
-	switch why := s.conns.doubt(); {
-	case late && why != "":
-		return fmt.Errorf("%w (%s): %w", ErrNoQuorum, why, convert(err))
-	case late:
-		return fmt.Errorf("no answer from etcd in time: %w", err)
+	switch {
+	case errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded:
+		return s.conns.explainLate(err)
+	case timedOutInEtcd(err):
+		return matching{s.conns.explainLate(err), ErrNoQuorum}
 	}
 	return convert(err)
 }
@@ -180,8 +181,16 @@ func convert(err error) error {
 		return matching{ErrNoSpace, err}
 	case is(rpctypes.ErrCorrupt):
 		return matching{ErrCorrupt, err}
-	case is(rpctypes.ErrNoLeader, rpctypes.ErrTimeoutDueToLeaderFail, rpctypes.ErrTimeoutDueToConnectionLost, rpctypes.ErrTimeout):
-		return fmt.Errorf("%w: %w", ErrNoQuorum, err)
+	case is(rpctypes.ErrNoLeader):
+		return matching{fmt.Errorf("%w: %w", ErrNoQuorum, err), registry.ErrNoLeader}
+	case timedOutInEtcd(err):
+		return matching{slowError(err), ErrNoQuorum}
 	}
 	return err
+}
+
+// timedOutInEtcd reports whether a member has given up waiting for a call, for whatever reason.
+func timedOutInEtcd(err error) bool {
+	known := rpctypes.Error(err)
+	return errors.Is(known, rpctypes.ErrTimeout) || errors.Is(known, rpctypes.ErrTimeoutDueToLeaderFail) || errors.Is(known, rpctypes.ErrTimeoutDueToConnectionLost)
 }

@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 // Options say how to reach an etcd cluster.
@@ -34,7 +36,7 @@ type Options struct {
 	Logger      *slog.Logger // nil discards
 	// FailFast gives up on an endpoint that refuses connections after about a second,
 	// which is enough for a daemon started at the same time, and at once on a Kafka or
-	// HTTP port. It suits interactive tools.
+	// HTTP port, or if the TLS settings do not fit. It suits interactive tools.
 	FailFast bool
 }
 
@@ -123,7 +125,7 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 	if l == nil && o.User != "" {
 		l = &login{user: o.User, password: o.Password}
 	}
-	c := &conn{endpoint: endpoint, login: l}
+	c := &conn{endpoint: endpoint, login: l, secrets: secrets}
 	c.ctx, c.leave = context.WithCancel(context.Background())
 	client, err := clientv3.New(clientv3.Config{
 		Context:              c.ctx,
@@ -176,7 +178,8 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 	var found result
 	var final error
 	var failed []string
-	var noQuorum bool
+	var answers bool // some member does, but cannot serve
+	cause := registry.ErrUnreachable
 	for range o.Endpoints {
 		switch r := <-results; {
 		case found.conn != nil || final != nil: // too late
@@ -191,7 +194,12 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 			cancel()
 		default:
 			failed = append(failed, r.endpoint+": "+reason(r.err))
-			noQuorum = noQuorum || r.err == errNoQuorum
+			if r.err == errNoQuorum {
+				cause = registry.ErrNoLeader
+			} else if errors.Is(r.err, registry.ErrSlow) && cause != registry.ErrNoLeader {
+				cause = registry.ErrSlow
+			}
+			answers = answers || r.err == errNoQuorum || r.err == errSlow
 		}
 	}
 	// A caller that gave up has learned nothing of them.
@@ -200,11 +208,15 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 	}
 	if found.conn == nil && final == nil {
 		final = fmt.Errorf("no etcd at %s", strings.Join(failed, "; "))
+		if cause == registry.ErrSlow {
+			final = fmt.Errorf("no answer in time from etcd at %s", strings.Join(failed, "; "))
+		}
 		if strings.Contains(final.Error(), "connection refused") {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
+		final = matching{final, cause}
 	}
-	if noQuorum && final != nil {
+	if answers && final != nil {
 		final = matching{final, ErrNoQuorum}
 	}
 	return found.conn, found.answer, final
@@ -223,19 +235,23 @@ func adviseStart(endpoints []string) string {
 	return "start the daemon or etcd member at that address, or list the other members too"
 }
 
-var errNoQuorum = errors.New("it answers, but most members of its cluster do not: start them, or if their data is lost, run muster recover on the survivor")
+var errSilent = matching{errors.New("no answer: it is slow or cut off: " + adviseSlow), registry.ErrSlow}
 
 // firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
 // failing one is retried for half of DialTimeout. The error is the last failure.
 func (o *Options) firstAnswer(ctx context.Context, endpoint string, secrets *tls.Config) (*conn, *answer, error) {
 	patience, began := o.DialTimeout/2, time.Now()
-	last := errors.New("no answer")
+	var last error = errSilent
 	for refusals := 0; ; {
 		c, err := o.connect(ctx, endpoint, secrets)
 		if err == nil {
 			return askFirst(ctx, c, patience)
 		}
-		if wrong := wrongPort(ctx, endpoint, err); wrong != nil {
+		wrong := wrongPort(ctx, endpoint, err)
+		if wrong == nil {
+			wrong = tlsMismatch(ctx, endpoint, secrets, err)
+		}
+		if wrong != nil {
 			if err = wrong; o.FailFast {
 				return nil, nil, err
 			}
@@ -296,13 +312,14 @@ func reachable(ctx context.Context, endpoint string, secrets *tls.Config) error 
 func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	a, err := c.ask(ctx)
+	var found error
+	a, err := c.askAndExamine(ctx, func(err error) { found = err })
 	if err == nil {
 		return c, a, nil
 	}
 	c.close()
 	if !refused(err) && !errors.Is(err, errProxy) && !errors.Is(err, errIncomplete) {
-		err = errNoQuorum
+		err = cmp.Or[error](found, errSlow)
 	}
 	return nil, nil, err
 }

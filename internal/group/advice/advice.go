@@ -68,7 +68,7 @@ func (c Commands) On(words, argument string) string {
 // For returns the command that tells most about a trouble, or "" if there is none.
 func (c Commands) For(r groups.Report) string {
 	switch {
-	case r.Kind == groups.TroubleNoQuorum: // every command needs etcd
+	case r.Kind == groups.TroubleNoQuorum, r.Kind == groups.TroubleEtcdSlow, r.Kind == groups.TroubleBehind: // every command needs etcd
 		return ""
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)

@@ -43,8 +43,11 @@ type entry struct {
 type Observed struct {
 	// Groups has the Progress, Troubles and WaitsFor of each group, by name.
 	Groups map[string]*groups.Facts
-	// Status is nil unless the question was about all groups, and for an older daemon.
+	// Status is nil unless the question was about all groups, and for an older daemon. A daemon
+	// that a slow etcd keeps from observing tells only this.
 	Status *groups.Status
+	// Late reports that no daemon has told anything, and that one has not answered in time.
+	Late bool
 }
 
 // Asked returns the question in the tags of a request.
@@ -55,7 +58,11 @@ func Asked(tags *kmsg.Tags) (group string, asked bool) {
 
 // Tell puts the answer into the tags of a response, unless o knows nothing.
 func Tell(ctx context.Context, o *groups.Observer, group string, tags *kmsg.Tags) error {
-	if o.Latest().Outdated() {
+	if latest := o.Latest(); latest.Outdated() {
+		// Other causes may be this daemon's alone, and the tool would have met them otherwise.
+		if s := latest.Status(); group == "" && len(s.Troubles) > 0 && s.Troubles[0].Kind == groups.TroubleEtcdSlow {
+			return tellStatus(s, tags)
+		}
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmLimit)
@@ -72,7 +79,12 @@ func Tell(ctx context.Context, o *groups.Observer, group string, tags *kmsg.Tags
 	if group != "" {
 		return nil
 	}
-	if value, err = json.Marshal(o.Latest().Status()); err != nil {
+	return tellStatus(o.Latest().Status(), tags)
+}
+
+func tellStatus(s groups.Status, tags *kmsg.Tags) error {
+	value, err := json.Marshal(s)
+	if err != nil {
 		return fmt.Errorf("encode the status: %w", err)
 	}
 	tags.Set(private.TagStatus, value)
@@ -104,13 +116,14 @@ func AskBrokers(ctx context.Context, d client.Dialer, root registry.Root, broker
 		answers[i] = make(chan Observed, 1)
 		asking.Go(func() {
 			defer close(answers[i])
-			found, _ := askBroker(ctx, d, root, kv, group)
+			found, err := askBroker(ctx, d, root, kv, group)
+			found.Late = err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 			answers[i] <- found
 		})
 	}
 	var first Observed
 	for _, answer := range answers {
-		if found := <-answer; first.Groups == nil || first.Status == nil && found.Status != nil {
+		if found := <-answer; found.worth() > first.worth() {
 			first = found
 		}
 		if first.Groups != nil && (group != "" || first.Status != nil) {
@@ -118,6 +131,21 @@ func AskBrokers(ctx context.Context, d client.Dialer, root registry.Root, broker
 		}
 	}
 	return first
+}
+
+// worth orders the answers of daemons.
+func (o Observed) worth() int {
+	switch {
+	case o.Groups != nil && o.Status != nil:
+		return 4
+	case o.Groups != nil:
+		return 3
+	case o.Status != nil:
+		return 2
+	case o.Late:
+		return 1
+	}
+	return 0
 }
 
 func askBroker(ctx context.Context, d client.Dialer, root registry.Root, kv registry.KV, group string) (o Observed, _ error) {
@@ -135,18 +163,18 @@ func askBroker(ctx context.Context, d client.Dialer, root registry.Root, kv regi
 	if err != nil {
 		return o, err
 	}
+	if value, told := client.Field(tags, private.TagStatus); told {
+		if err := json.Unmarshal(value, &o.Status); err != nil {
+			return Observed{}, err
+		}
+	}
 	value, told := client.Field(tags, tag)
 	if !told {
 		return o, errors.New("the daemon does not observe groups")
 	}
 	var list []entry
 	if err := json.Unmarshal(value, &list); err != nil {
-		return o, err
-	}
-	if value, told := client.Field(tags, private.TagStatus); told {
-		if err := json.Unmarshal(value, &o.Status); err != nil {
-			return Observed{}, err
-		}
+		return Observed{}, err
 	}
 	o.Groups = map[string]*groups.Facts{}
 	for _, e := range list {

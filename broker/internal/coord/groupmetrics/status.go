@@ -67,7 +67,7 @@ func (c *statusCollector) Collect(to chan<- prometheus.Metric) {
 	for _, state := range []string{groups.DaemonUp, groups.DaemonSilent, groups.DaemonDown} {
 		gauge(c.daemons, states[state], state)
 	}
-	if latest.Outdated() || latest.Omitted > 0 || all[groups.TroubleNoQuorum] > 0 {
+	if latest.Outdated() || latest.Omitted > 0 || all[groups.TroubleNoQuorum]+all[groups.TroubleBehind] > 0 {
 		gauge(c.unobserved, 1)
 	} else {
 		gauge(c.unobserved, 0)
