@@ -103,6 +103,13 @@ func (w *zooKeeperWire) connections() int {
 	return w.server.Connections()
 }
 
+func (w *zooKeeperWire) piggyback(to registry.Store, maxOps int) (registry.Txn, func(int64)) {
+	if w.server == nil {
+		return registry.Txn{}, nil
+	}
+	return w.server.Piggyback(to, maxOps)
+}
+
 // zooKeeperMode returns the embedded etcd's role in ZooKeeper's terms.
 func (d *Daemon) zooKeeperMode() string {
 	switch {

@@ -41,6 +41,7 @@ type conn struct {
 	// These are guarded by the replica's lock.
 	out        encoder
 	flushing   bool // a goroutine is about to take out
+	hungUp     bool // it only waits to end the session
 	watches    map[watch]struct{}
 	watchBytes int
 }
@@ -111,7 +112,12 @@ func (c *conn) connect() error {
 		return errors.New("the first frame is no ZooKeeper handshake")
 	}
 	c.try.resumed = h.session != 0
+	leave, err := c.awaitTurn(&h)
+	if err != nil {
+		return err
+	}
 	err = c.call(func(ctx context.Context) error { return c.attach(ctx, &h) })
+	leave()
 	if err == errSessionExpired {
 		h = handshake{password: make([]byte, passwordBytes), hasReadOnly: h.hasReadOnly}
 	} else if err != nil {
@@ -143,7 +149,7 @@ func (c *conn) serveRequest() (opcode, error) {
 func (c *conn) call(f func(context.Context) error) error {
 	done := make(chan error)
 	go func() {
-		ctx, cancel := context.WithTimeout(c.ctx, callTimeout)
+		ctx, cancel := context.WithTimeout(c.ctx, max(callTimeout, c.patience()))
 		defer cancel()
 		done <- f(ctx)
 	}()

@@ -77,7 +77,8 @@
 //
 // An application may commit forwards through a second session, as Spark's receiver does.
 //
-// In phases dual and topic, a write of an offset goes to the registry and then to the topic.
+// In phases dual and topic, a write of an offset goes to the registry and then to the topic. An
+// owner's goes to both in one transaction, if this daemon coordinates the group and the topic is in etcd.
 //
 //   - These requests wait while the group has no coordinator. The daemon closes the connection, and
 //     the client reconnects and tries again. It keeps its session, and goes on reading unless it
@@ -129,8 +130,11 @@
 //     has changed, so it does not rebalance. If etcd has compacted the last revision that it saw, a
 //     restarted daemon fires its child watches.
 //   - The session attaches elsewhere. The old connection closes, and its pending writes fail.
-//   - The daemon loses etcd's quorum or its watch. It closes all connections, and refuses new ones
-//     until it has loaded the registry again.
+//   - etcd is slow, or has lost its quorum. After 2.5 s without an answer the daemon refuses new
+//     connections. It closes each of the others after half of its session's timeout, but no sooner. After
+//     20 s, or if etcd has compacted what its watch has missed, it loads the registry again.
+//   - Many clients connect at once. 32 new sessions and 128 old ones are served at a time. A new one
+//     waits up to a second more while others queue for etcd.
 //   - The outcome of a write is unknown. The connection closes.
 //
 // # Differences from ZooKeeper

@@ -20,6 +20,7 @@ import (
 type server struct {
 	t     testing.TB
 	pipes *pipeListener
+	port  *zookeeper.Server
 	stop  func() // returns when Serve has returned
 }
 
@@ -28,10 +29,11 @@ func startServer(t testing.TB, o zookeeper.Options) *server {
 	t.Helper()
 	pipes := &pipeListener{conns: make(chan net.Conn)}
 	pipes.open, pipes.close = context.WithCancel(context.Background())
-	return &server{t, pipes, serveOn(t, pipes, o)}
+	port, stop := serveOn(t, pipes, o)
+	return &server{t, pipes, port, stop}
 }
 
-func serveOn(t testing.TB, l net.Listener, o zookeeper.Options) (stop func()) {
+func serveOn(t testing.TB, l net.Listener, o zookeeper.Options) (_ *zookeeper.Server, stop func()) {
 	t.Helper()
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
@@ -61,7 +63,7 @@ func serveOn(t testing.TB, l net.Listener, o zookeeper.Options) (stop func()) {
 	case <-done:
 		t.Fatal("Serve returned before the server was ready")
 	}
-	return stop
+	return s, stop
 }
 
 // dial returns a connection on which nothing has been sent.

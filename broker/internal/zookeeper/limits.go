@@ -37,7 +37,7 @@ const (
 	watchOverhead = 400
 	maxWatchBytes = 256 << 20
 
-	// callTimeout bounds the handshake and each wait for the registry.
+	// callTimeout bounds the handshake and each call to the registry. etcd itself gives up earlier.
 	callTimeout = 10 * time.Second
 )
 

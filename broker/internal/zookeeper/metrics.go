@@ -88,7 +88,7 @@ func (c treeCollector) Collect(out chan<- prometheus.Metric) {
 func (s *Server) Connections() int { return int(s.connections.Load()) }
 
 // Serving reports whether the server takes sessions.
-func (s *Server) Serving() bool { return s.replica.Load() != nil }
+func (s *Server) Serving() bool { return s.serving() != nil }
 
 // gauge returns a function that reads the current replica, or returns 0 if there is none.
 func (s *Server) gauge(read func(*replica) int) func() int {
@@ -185,7 +185,7 @@ func (c *conn) closeReason(err error) string {
 		return "slow"
 	case err == errNoBuffer || err == errTooManyWatches:
 		return "memory"
-	case c.replica.ctx.Err() != nil:
+	case c.lostRegistry(err):
 		return "unavailable"
 	}
 	return "error"

@@ -17,6 +17,11 @@ type Offsets interface {
 	// at that revision or a later one, without asking etcd.
 	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
 		get func([]registry.Op) registry.TxnResult) error
+	// CommitWithRider stores an owner's commit in the topic before the registry has it, if this daemon
+	// writes that to etcd. It then first calls ride, and otherwise does nothing. token is the create
+	// revision of the owner key, and sequence stands in for the revision of CarryOffset.
+	CommitWithRider(ctx context.Context, group string, p registry.Partition, offset, token, sequence int64,
+		get func([]registry.Op) registry.TxnResult, ride func()) error
 	// InheritOffsets gives a group without a migration the offset keys that it lacks, if
 	// the offsets topic has their offsets.
 	InheritOffsets(ctx context.Context, group string, partitions []registry.Partition) error

@@ -16,18 +16,15 @@ import (
 )
 
 const (
-	// A replica ends after maxSilentTicks without a confirmation from etcd, which is well
-	// within the shortest session. Counting ticks lets it survive a pause of the process.
-	probeEvery     = 500 * time.Millisecond
-	silenceTick    = 250 * time.Millisecond
-	maxSilentTicks = 10
-	// etcd ignores requests for progress while a watch catches up.
-	progressRetry = 20 * time.Millisecond
+	// etcd ignores requests for progress while a watch catches up, so they are repeated.
+	progressRetry, maxProgressRetry = 20 * time.Millisecond, 250 * time.Millisecond
+	// These bound the pause before a watch that has failed goes on.
+	minRewatch, maxRewatch = 50 * time.Millisecond, time.Second
 )
 
-// A replica keeps a tree up to date, and holds the connections that rely on it. At any gap
-// in its watch it ends, together with them. Clients then learn from setWatches what they
-// have missed, as after the failure of a ZooKeeper server.
+// A replica keeps a tree up to date, and holds the connections that rely on it. If etcd has
+// compacted what its watch has missed, or is silent for long, it ends, together with them. Clients
+// then learn from setWatches what they have missed, as after the failure of a ZooKeeper server.
 type replica struct {
 	opts   *Options
 	ctx    context.Context
@@ -36,6 +33,10 @@ type replica struct {
 
 	shares usage // of the limit of the tree
 
+	stalled atomic.Bool   // see patience.go
+	visited chan struct{} // a client has connected
+	door    door
+
 	mu         sync.Mutex
 	tree       *tree
 	advanced   chan struct{} // closed at the next revision; nil if nobody waits
@@ -43,6 +44,7 @@ type replica struct {
 	watches    map[watchKey]map[watcher]struct{}
 	watchBytes int
 	queue      []*queuedWrite
+	riders     []*rider
 	written    usage // see room
 	traffic    traffic
 }
@@ -59,7 +61,8 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
-	r := &replica{opts: o, queued: linger.New(), shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
+	r := &replica{opts: o, queued: linger.New(), visited: make(chan struct{}, 1), door: newDoor(),
+		shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
 	r.ctx, r.cancel = context.WithCancelCause(watchstream.Choose(ctx))
 	return r, nil
@@ -68,35 +71,33 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 // run returns why the replica has ended.
 func (r *replica) run() error {
 	var work sync.WaitGroup
-	var silent atomic.Int32
 	work.Go(func() { r.cancel(r.follow()) })
 	work.Go(r.writeLoop)
 	work.Go(r.sweepLoop)
 	work.Go(r.periodLoop)
-	work.Go(func() {
-		for pause.Sleep(r.ctx, probeEvery) {
-			if r.catchUp(r.ctx) == nil {
-				silent.Store(0)
-			}
-		}
-	})
-	for pause.Sleep(r.ctx, silenceTick) {
-		if silent.Add(1) > maxSilentTicks {
-			r.cancel(fmt.Errorf("the registry has not answered for %v", maxSilentTicks*silenceTick))
-		}
-	}
+	r.probeLoop()
 	work.Wait()
 	return context.Cause(r.ctx)
 }
 
+// follow applies the registry's changes. After a failure it goes on where it was, because loading
+// the tree again would cost a struggling etcd most, and would bring all clients back at once.
 func (r *replica) follow() error {
-	for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), r.tree.base+1) {
-		if res.Err != nil {
-			return fmt.Errorf("watch the registry: %w", res.Err)
+	backoff := pause.Backoff{Min: minRewatch, Max: maxRewatch}
+	for {
+		for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), r.revision()+1) {
+			if errors.Is(res.Err, registry.ErrCompacted) || errors.Is(res.Err, registry.ErrPermission) {
+				return fmt.Errorf("watch the registry: %w", res.Err)
+			}
+			if res.Err == nil {
+				r.apply(res)
+				backoff.Reset()
+			}
 		}
-		r.apply(res)
+		if !backoff.Wait(r.ctx) {
+			return context.Cause(r.ctx)
+		}
 	}
-	return errors.New("the watch of the registry has ended")
 }
 
 func (r *replica) apply(res registry.WatchResponse) {
@@ -153,6 +154,7 @@ func (r *replica) commit(ctx context.Context, txn registry.Txn) (registry.TxnRes
 
 // await waits for a revision. If that may bring no event, ask must be set.
 func (r *replica) await(ctx context.Context, revision int64, ask bool) error {
+	backoff := pause.Backoff{Min: progressRetry, Max: maxProgressRetry}
 	for {
 		r.mu.Lock()
 		reached := r.tree.revision >= revision
@@ -170,7 +172,8 @@ func (r *replica) await(ctx context.Context, revision int64, ask bool) error {
 		select {
 		case <-advanced:
 			ask = false
-		case <-time.After(progressRetry):
+		case <-time.After(backoff.After(backoff.Last())):
+			backoff.Next()
 			ask = true
 		case <-ctx.Done():
 			return fmt.Errorf("wait for revision %d: %w", revision, context.Cause(ctx))

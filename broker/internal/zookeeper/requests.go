@@ -43,8 +43,13 @@ func (c *conn) handle(frame []byte) error {
 	case opMulti:
 		return c.multi(&req)
 	}
-	results, err := c.write(req.operation)
-	err = c.delayRefusal(req.operation, err)
+	results, handled, err := c.commitInOne(req.operation)
+	if !handled {
+		results, err = c.write(req.operation)
+		err = c.delayRefusal(req.operation, err)
+	} else if err == nil {
+		c.logRefusal(req.wirePath, results[0].dropped)
+	}
 	return c.reply(&req, err, func(e *encoder) { e.result(results[0]) })
 }
 

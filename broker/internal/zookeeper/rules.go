@@ -114,11 +114,23 @@ func (t *tree) refuseClaim(s *session, g groupPath, answer code) code {
 
 // member returns the escaped id under which a session is registered in a group, or "".
 func (t *tree) member(group string, id registry.LeaseID) (member string) {
-	if ids := t.nodes[t.ids(group)]; ids != nil {
-		for name, n := range ids.children {
-			if n.kv.Lease == id {
+	path := t.ids(group)
+	ids := t.nodes[path]
+	if ids == nil {
+		return ""
+	}
+	// Every write asks, and a group may have thousands of members, or a member thousands of partitions.
+	if own := t.ephemerals[id]; len(own) < len(ids.children) {
+		for key, n := range own {
+			if above, name := split(key); above == path && n.linked {
 				member = max(member, name)
 			}
+		}
+		return member
+	}
+	for name, n := range ids.children {
+		if n.kv.Lease == id {
+			member = max(member, name)
 		}
 	}
 	return member

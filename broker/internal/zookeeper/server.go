@@ -206,9 +206,14 @@ func (s *Server) finish(c *conn, err error) {
 	switch {
 	case err == errHungUp && c.id != 0:
 		c.expire()
-	case err != errHungUp && err != errSessionClosed && err != errSessionMoved && c.replica.ctx.Err() == nil:
+	case err != errHungUp && err != errSessionClosed && err != errSessionMoved && !c.lostRegistry(err):
 		c.warn("ZooKeeper connection closed", "error", err)
 	}
+}
+
+// lostRegistry reports whether the connection has ended for a reason that the replica logs for all.
+func (c *conn) lostRegistry(err error) bool {
+	return c.replica.ctx.Err() != nil || errors.Is(err, errRegistrySilent)
 }
 
 // open waits for the first bytes. It returns nil if no session can follow.
@@ -221,18 +226,27 @@ func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
 		s.answerWord(socket, string(first))
 		return nil
 	}
-	r := s.replica.Load()
+	r := s.serving()
 	if r == nil {
 		s.metrics.refused.WithLabelValues("unavailable").Inc()
 	}
 	if err != nil || r == nil {
 		return nil
 	}
+	pause.Signal(r.visited)
 	c := &conn{session: session{socket: socket, timeout: callTimeout, client: access.Client{Address: remoteIP(socket)}, rights: s.opts.Access},
 		server: s, replica: r, in: in, watches: map[watch]struct{}{}}
 	c.stats.opened = time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(r.ctx)
 	return c
+}
+
+// serving returns the replica if it takes handshakes, or else nil.
+func (s *Server) serving() *replica {
+	if r := s.replica.Load(); r != nil && !r.stalled.Load() {
+		return r
+	}
+	return nil
 }
 
 // charge counts n more bytes in a buffer of the given size, and reports whether there is room.

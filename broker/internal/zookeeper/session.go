@@ -45,7 +45,12 @@ func (s *session) guard(root registry.Root) registry.Cond {
 // within that margin after a renewal need no renewal of their own.
 func (s *session) ttl() time.Duration { return (s.timeout + time.Second).Round(time.Second) }
 
-const renewRetry = 100 * time.Millisecond
+// sessionTimeout returns the timeout that a client gets when it asks for one.
+func sessionTimeout(asked time.Duration) time.Duration {
+	return min(max(asked, minSessionTimeout), maxSessionTimeout)
+}
+
+const minRenewRetry, maxRenewRetry = 100 * time.Millisecond, 500 * time.Millisecond
 
 func hashPassword(password []byte) string { return fmt.Sprintf("%x", sha256.Sum256(password)) }
 
@@ -112,7 +117,7 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 	if limit := c.server.limits.sessions; sessions >= limit {
 		return fmt.Errorf("the cluster has its maximum of %d sessions", limit)
 	}
-	c.timeout, c.renewed = min(max(h.timeout, minSessionTimeout), maxSessionTimeout), c.server.opts.Store.Now()
+	c.timeout, c.renewed = sessionTimeout(h.timeout), c.server.opts.Store.Now()
 	lease, err := c.server.opts.Store.Grant(ctx, c.ttl())
 	if err != nil {
 		return fmt.Errorf("grant a lease: %w", err)
@@ -151,6 +156,7 @@ func (c *conn) touch() error {
 }
 
 func (c *conn) renew(ctx context.Context) error {
+	backoff := pause.Backoff{Min: minRenewRetry, Max: maxRenewRetry}
 	for {
 		c.renewed = c.server.opts.Store.Now()
 		switch err := c.server.opts.Renew(ctx, c.id); {
@@ -158,7 +164,7 @@ func (c *conn) renew(ctx context.Context) error {
 			return nil
 		case errors.Is(err, registry.ErrLeaseNotFound):
 			return errSessionExpired
-		case !pause.Sleep(ctx, renewRetry):
+		case !backoff.Wait(ctx):
 			return fmt.Errorf("renew the session's lease: %w", err)
 		}
 	}
@@ -193,6 +199,9 @@ func (c *conn) closeSession(ctx context.Context) error {
 // expire ends the session of a client that has hung up, unless it reattaches in time. etcd
 // alone would take up to two seconds longer.
 func (c *conn) expire() {
+	c.replica.mu.Lock()
+	c.hungUp = true
+	c.replica.mu.Unlock()
 	if pause.Sleep(c.ctx, c.timeout) {
 		// After a failure the lease runs out.
 		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, history.DiedExpired) })

@@ -43,14 +43,28 @@ func (t *tree) garbage(nowMs int64) (expired []string, orphans []registry.Op) {
 	if t.nodes[t.root.Restoring()] != nil {
 		return nil, nil
 	}
-	for path, s := range t.stats {
-		if n := t.nodes[path]; n == nil || !n.fixed && !n.stored() {
+	for path := range t.perishable {
+		if s := t.stats[path]; t.isOrphan(path) {
 			key := keys.ZooKeeperStat(t.root, path)
 			orphans = append(orphans, registry.Nested(registry.Txn{
 				If: []registry.Cond{registry.ModifiedAt(key, s.revision)}, Then: []registry.Op{registry.Delete(key)}}))
-		} else if (s.Container || s.TTLMs > 0) && t.znode(path).expired(nowMs) {
+		} else if t.znode(path).expired(nowMs) {
 			expired = append(expired, path)
 		}
 	}
 	return expired, orphans
+}
+
+func (t *tree) isOrphan(path string) bool {
+	n := t.nodes[path]
+	return n == nil || !n.fixed && !n.stored()
+}
+
+// notePerishable follows a change of a node's key or metadata, so that a sweep need not visit all nodes.
+func (t *tree) notePerishable(path string) {
+	if s, ok := t.stats[path]; ok && (s.Container || s.TTLMs > 0 || t.isOrphan(path)) {
+		t.perishable[path] = struct{}{}
+	} else {
+		delete(t.perishable, path)
+	}
 }

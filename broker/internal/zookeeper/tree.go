@@ -20,6 +20,7 @@ type tree struct {
 
 	nodes      map[string]*node
 	stats      map[string]storedMetadata
+	perishable map[string]struct{}                         // the paths of stats that a sweep may delete
 	partitions map[string]map[string]string                // topic, "3": "1-3"
 	fences     map[registry.LeaseID]int64                  // of live sessions
 	ephemerals map[registry.LeaseID]map[string]*node       // by path
@@ -69,7 +70,7 @@ const sessionChanged eventType = -1
 
 func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs int64) *tree {
 	t := &tree{layout: newLayout(root), keep: Keep(root), self: self, revision: revision, base: revision,
-		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{},
+		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{}, perishable: map[string]struct{}{},
 		partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
 		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
 	// Clients expect what ZooKeeper and a broker of 0.8 would have created.
@@ -138,6 +139,7 @@ func (t *tree) applyStat(path string, e registry.Event) {
 		}
 		t.stats[path] = s
 	}
+	t.notePerishable(path)
 	t.recount(path)
 }
 
@@ -154,6 +156,7 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 			return
 		}
 	}
+	defer t.notePerishable(path)
 	n := t.node(path)
 	if t.isTopic(path) {
 		record := t.applyTopic(path, e, nowMs)

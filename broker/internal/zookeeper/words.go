@@ -35,7 +35,7 @@ func isWord(b []byte) bool {
 
 // answerWord answers a four-letter word in one write, because kazoo reads only once.
 func (s *Server) answerWord(socket net.Conn, word string) {
-	p := &report{server: s, replica: s.replica.Load()}
+	p := &report{server: s, replica: s.serving()}
 	switch {
 	case word == "ruok":
 		p.printf("imok")

@@ -81,15 +81,20 @@ func (r *replica) writeLoop() {
 	}
 }
 
+// newPlan returns a plan with room for so many commits. It needs the replica's lock.
+func (r *replica) newPlan(commits int) *plan {
+	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps, room{shares: r.shares, used: r.tree.used, written: r.written})
+	p.drafts, p.conds = make([]draft, 0, commits), make([]registry.Cond, 0, 4*commits)
+	return p
+}
+
 func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.queue) == 0 {
 		return nil, registry.Txn{}, false
 	}
-	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps, room{shares: r.shares, used: r.tree.used, written: r.written})
-	n := min(len(r.queue), maxBatch)
-	p.drafts, p.conds = make([]draft, 0, n), make([]registry.Cond, 0, 4*n) // what commits need
+	p := r.newPlan(min(len(r.queue), maxBatch))
 	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {

@@ -17,6 +17,25 @@ import (
 // Neither function may block.
 type Piggyback func(to registry.Store, maxOps int) (t registry.Txn, done func(revision int64))
 
+// And returns a Piggyback that offers the writes of p, and those of q in the room that is left.
+// They are stored together or not at all.
+func (p Piggyback) And(q Piggyback) Piggyback {
+	return func(to registry.Store, maxOps int) (registry.Txn, func(int64)) {
+		first, firstDone := p(to, maxOps)
+		second, secondDone := q(to, maxOps-max(len(first.If), len(first.Then)))
+		switch {
+		case secondDone == nil:
+			return first, firstDone
+		case firstDone == nil:
+			return second, secondDone
+		}
+		return registry.Txn{If: slices.Concat(first.If, second.If), Then: slices.Concat(first.Then, second.Then)}, func(revision int64) {
+			firstDone(revision)
+			secondDone(revision)
+		}
+	}
+}
+
 // send runs the next attempt of a write. Its outcome does not depend on the piggyback.
 func (w *Writer) send(ctx context.Context, to registry.Store, wr *write) (registry.TxnResult, error) {
 	own := wr.txn()

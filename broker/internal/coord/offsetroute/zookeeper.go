@@ -143,6 +143,23 @@ func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Parti
 	return err
 }
 
+// CommitWithRider is CarryOffset for an owner's commit that the registry does not have yet. It does
+// nothing unless this daemon writes the group's commits to etcd. Otherwise it first calls ride, so
+// that the caller can offer its half to that transaction.
+func (r *Router) CommitWithRider(ctx context.Context, group string, p registry.Partition, offset, token, sequence int64,
+	get func([]registry.Op) registry.TxnResult, ride func()) error {
+	if !r.opts.Topic.WritesEtcd(group) || !r.parsePartitionKeys(group, get(r.partitionOps(group, p))).stores(position.ByZooKeeper).Topic {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	ride()
+	_, err := r.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: token, Sequence: sequence}})
+	commit := []api.OffsetCommit{{Topic: p.Topic, Partition: p.Number, Offset: offset}}
+	r.dual.observe(group, commit, commit, err)
+	return err
+}
+
 // carryKey is CarryOffset for a client that does not own the partition, and so has no fence.
 func (r *Router) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
 	for {

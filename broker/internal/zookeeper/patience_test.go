@@ -1,0 +1,118 @@
+package zookeeper_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/pause"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+// delaying returns a hook that holds each call until a time.
+func delaying(until time.Time) memory.Hooks {
+	return memory.Hooks{Before: func(ctx context.Context, _ string) error {
+		pause.Sleep(ctx, time.Until(until))
+		return ctx.Err()
+	}}
+}
+
+func TestPatienceFollowsTheSessionTimeout(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		st := &countingStore{Store: s.store}
+		daemon := startServer(t, zookeeper.Options{Store: st})
+		short, long, loaded := daemon.attach(zk.Session{TimeoutMs: 6000}), daemon.client(), st.keys.Load()
+		long.Want(zk.NoNode, zk.Exists("/n", true))
+		began := time.Now()
+		s.store.SetHooks(delaying(began.Add(15 * time.Second)))
+		if <-short.Ended(); time.Since(began) < 2500*time.Millisecond || time.Since(began) > 3*time.Second {
+			t.Errorf("a session of 6 s was served for %v", time.Since(began))
+		}
+		daemon.wantHandshake(zk.ConnectionLoss, zk.Session{})
+		time.Sleep(13 * time.Second)
+		s.put("/n", "")
+		wantEvents(t, long, "created /n")
+		if st.keys.Load() != loaded {
+			t.Error("the tree was loaded again")
+		}
+		daemon.client()
+
+		began = time.Now()
+		s.store.SetHooks(delaying(began.Add(time.Minute)))
+		if <-long.Ended(); time.Since(began) > 20*time.Second {
+			t.Errorf("a session of 40 s was served for %v", time.Since(began))
+		}
+	})
+}
+
+// brittleWatch fails its watch when it is told to.
+type brittleWatch struct {
+	registry.Store
+	fail chan struct{}
+}
+
+func (s brittleWatch) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	ctx, cancel := context.WithCancel(ctx)
+	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+	go func() {
+		defer close(out)
+		defer cancel()
+		for {
+			select {
+			case res, ok := <-in:
+				if !ok {
+					return
+				}
+				out <- res
+			case <-s.fail:
+				out <- registry.WatchResponse{Err: errors.New("no leader")}
+				return
+			}
+		}
+	}()
+	return out
+}
+
+func TestFailedWatchGoesOnWhereItWas(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		st := brittleWatch{s.store, make(chan struct{})}
+		c := startServer(t, zookeeper.Options{Store: st}).client()
+		c.Want(zk.NoNode, zk.Exists("/n", true))
+		st.fail <- struct{}{}
+		s.put("/n", "")
+		wantEvents(t, c, "created /n")
+	})
+}
+
+func TestNewSessionsQueueBehindThoseThatExist(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		old := s.attach(zk.Session{})
+		var granting atomic.Int32
+		s.store.SetHooks(memory.Hooks{Before: func(ctx context.Context, op string) error {
+			if op == "grant" {
+				granting.Add(1)
+				pause.Sleep(ctx, time.Second)
+			}
+			return nil
+		}})
+		var crowd sync.WaitGroup
+		for i := range 100 {
+			crowd.Go(func() { s.attach(zk.Session{}).Must(zk.Mkdir(fmt.Sprint("/n", i))) })
+		}
+		synctest.Wait()
+		began := time.Now()
+		s.attach(old.Session).Must(zk.Mkdir("/old"))
+		if granting.Load() != 32 || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("%d sessions are being opened, and an old one has waited for %v", granting.Load(), time.Since(began))
+		}
+		crowd.Wait()
+	})
+}
