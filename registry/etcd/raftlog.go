@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/muster-io/muster/internal/pause"
@@ -74,40 +75,56 @@ func (l *raftLog) trim(s *Server, memoryLimit int64) {
 		return
 	}
 	memoryLimit = cmp.Or(memoryLimit, debug.SetMemoryLimit(-1)) // -1 only reads the limit
-	var counted uint64                                          // the last entry in unsaved
+	var counted uint64                                          // the last entry in held and unsaved
+	var held int64                                              // at least the bytes of the applied entries; etcd also drops some by itself
 	var unsaved int64                                           // bytes since the last snapshot that was asked for
 	for pause.Sleep(s.ctx, trimInterval) {
 		if l.snapshotDue.Load() != nil {
 			s.proposeNothing()
 		}
-		// The methods of MemoryStorage fail only for entries that are gone already.
-		applied := server.AppliedIndex() // before LastIndex, which never falls below it again
-		first, _ := storage.FirstIndex()
-		last, _ := storage.LastIndex()
-		entries, _ := storage.Entries(first, max(first, min(applied, last)+1), math.MaxUint64)
-		room, excess := logBytes(memoryLimit, transfers.Load() > 0), uint64(0)
-		for _, e := range slices.Backward(entries) {
+		applied := server.AppliedIndex()
+		for _, e := range entriesBetween(storage, counted, applied) {
 			size := int64(cap(e.Data))
-			if e.GetIndex() > counted {
-				unsaved += size
-			}
-			room -= size
-			if room < 0 {
-				excess = max(excess, e.GetIndex())
-			}
-		}
-		if len(entries) > 0 {
-			counted = entries[len(entries)-1].GetIndex()
+			held, unsaved, counted = held+size, unsaved+size, e.GetIndex()
 		}
 		if unsaved > logBytes(memoryLimit, false)/2 {
 			unsaved = 0
 			l.snapshotDue.Store(server)
 		}
-		if excess > 0 {
-			snapshot, _ := storage.Snapshot() // raft needs all entries after it
-			_ = storage.Compact(min(excess, snapshot.GetMetadata().GetIndex()))
+		if room := logBytes(memoryLimit, transfers.Load() > 0); held > room {
+			held = dropExcess(storage, counted, room)
 		}
 	}
+}
+
+// entriesBetween returns the entries after one index up to an applied one, as far as the log has them.
+func entriesBetween(storage *raft.MemoryStorage, after, applied uint64) []*raftpb.Entry {
+	for {
+		first, _ := storage.FirstIndex() // these two never fail
+		last, _ := storage.LastIndex()
+		from, to := max(first, after+1), min(applied, last)+1
+		if from >= to {
+			return nil
+		}
+		if entries, err := storage.Entries(from, to, math.MaxUint64); !errors.Is(err, raft.ErrCompacted) { // etcd has just dropped some
+			return entries
+		}
+	}
+}
+
+// dropExcess drops the oldest entries until those up to an applied one fit into room, as far as a
+// snapshot covers them. It returns the bytes that remain.
+func dropExcess(storage *raft.MemoryStorage, applied uint64, room int64) (held int64) {
+	snapshot, _ := storage.Snapshot() // raft needs all entries after it
+	for _, e := range slices.Backward(entriesBetween(storage, 0, applied)) {
+		size := int64(cap(e.Data))
+		if held+size > room && e.GetIndex() <= snapshot.GetMetadata().GetIndex() {
+			_ = storage.Compact(e.GetIndex())
+			break
+		}
+		held += size
+	}
+	return held
 }
 
 // proposeNothing has an idle server apply an entry, which it must do to take a snapshot.
