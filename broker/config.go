@@ -60,6 +60,8 @@ type Config struct {
 	// HTTPPage is --http-page: serve Page beyond loopback too. It has no authentication, and
 	// shows the names of groups, topics and hosts.
 	HTTPPage bool
+	// PprofListen is --pprof-listen, where the process's profiles are served: host:port. Empty means nowhere.
+	PprofListen string
 
 	// ZooKeeperListen is --zookeeper-listen, where ZooKeeper clients connect: host:port.
 	// Empty for none. Port 0 takes a free one.
@@ -214,6 +216,7 @@ type address struct {
 // check fills in defaults and validates c. It returns the address to listen on and the one to
 // advertise, whose port is 0 if the listener's is to be used.
 func (c *Config) check() (listen, advertise address, err error) {
+	c.PprofListen = spellWildcard(c.PprofListen)
 	c.Listen, c.HTTP, c.ZooKeeperListen = spellWildcard(c.Listen), spellWildcard(c.HTTP), spellWildcard(c.ZooKeeperListen)
 	listen, advertise, err = parseAddresses("--listen ", c.Listen, "--advertise ", c.Advertise)
 	if err = cmp.Or(err, c.checkSettings()); err != nil {
@@ -233,7 +236,7 @@ func (c *Config) checkSettings() error {
 			return err
 		}
 	}
-	return cmp.Or(c.checkSecurity(), c.checkHTTP(), c.checkZooKeeper(), c.checkGroupBounds())
+	return cmp.Or(c.checkSecurity(), c.checkHTTP(), c.checkPprof(), c.checkZooKeeper(), c.checkGroupBounds())
 }
 
 // parseAddresses parses an address to listen on, and the one to advertise for it, which may be empty.
@@ -270,6 +273,13 @@ func (c *Config) checkDataDir() error {
 func (c *Config) checkEtcdName() error {
 	if strings.ContainsAny(c.EtcdName, ",=") {
 		return fmt.Errorf("--etcd-name %.80q: want the name of this member alone, without a comma or =; --etcd-initial-cluster lists all members", c.EtcdName)
+	}
+	return nil
+}
+
+func (c *Config) checkPprof() error {
+	if _, _, err := parseAddress(c.PprofListen, defaultPprofPort); c.PprofListen != "" && err != nil {
+		return fmt.Errorf("--pprof-listen: %w", err)
 	}
 	return nil
 }

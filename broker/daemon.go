@@ -157,6 +157,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 		return nil, err
 	}
 	d.assemble()
+	if err = d.serveProfiles(); err != nil {
+		return nil, err
+	}
 	if err = d.serveHTTP(); err != nil {
 		return nil, err
 	}

@@ -26,6 +26,24 @@ func (d *Daemon) serveHTTP() error {
 	return nil
 }
 
+// defaultPprofPort is the one that Go's documentation uses.
+const defaultPprofPort = 6060
+
+// serveProfiles serves the process's profiles, if asked to, for as long as serveHTTP serves.
+func (d *Daemon) serveProfiles() error {
+	if d.cfg.PprofListen == "" {
+		return nil
+	}
+	host, port, _ := parseAddress(d.cfg.PprofListen, defaultPprofPort) // checked before
+	ln, err := Listen("--pprof-listen", host, port)
+	if err != nil {
+		return err
+	}
+	stop := monitor.ServeProfiles(ln, d.log)
+	d.undo = append(d.undo, func() error { stop(); return nil })
+	return nil
+}
+
 // HTTPAddress is where health, metrics and the page are served, "" if nowhere.
 func (d *Daemon) HTTPAddress() string {
 	if d.http == nil {

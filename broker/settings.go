@@ -46,6 +46,8 @@ func (c *Config) nodeSettings() []Setting {
 			Help: "`HOST:PORT` of the web page, /metrics, /healthz and /readyz"},
 		{Flag: "http-page", field: &c.HTTPPage, Default: false,
 			Help: "serve the web page even if --http is not a loopback address; the page is read-only and has no authentication"},
+		{Flag: "pprof-listen", field: &c.PprofListen, Default: "", DefaultText: "not served",
+			Help: "`HOST:PORT` of the daemon's profiles for go tool pprof; they have no authentication"},
 		{Flag: "zookeeper-listen", field: &c.ZooKeeperListen, Default: "", DefaultText: "not served",
 			Help: "`HOST:PORT` to listen on for ZooKeeper clients, such as the consumers of Kafka 0.8"},
 		{Flag: "zookeeper-allow", field: &c.ZooKeeperAllow, Default: []netip.Prefix(nil), DefaultText: "loopback only",

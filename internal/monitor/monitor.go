@@ -48,6 +48,19 @@ func Summary(checks []Check) string {
 // Serve serves on ln, which it closes, until stop, which lets answers under way end. Its
 // connections take a thirty-second of the process's open files at most.
 func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
+	return serve(ln, "metrics and health", h, log)
+}
+
+// ServeProfiles is like Serve for the process's profiles.
+func ServeProfiles(ln net.Listener, log *slog.Logger) (stop func()) {
+	h := profiles()
+	if IsLoopback(ln) {
+		h = LocalOnly(h)
+	}
+	return serve(ln, "profiles", h, log)
+}
+
+func serve(ln net.Listener, what string, h http.Handler, log *slog.Logger) (stop func()) {
 	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: headerLimit,
@@ -63,13 +76,13 @@ func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
 		defer close(done)
 		// The process goes on without: what it is for does not hang on who watches.
 		if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			log.Error("metrics and health are not served any more", "error", err)
+			log.Error(what+" are not served any more", "error", err)
 		}
 	}()
 	if IsLoopback(ln) {
-		log.Info("serving metrics and health", "listen", ln.Addr().String())
+		log.Info("serving "+what, "listen", ln.Addr().String())
 	} else {
-		log.Info("serving metrics and health, read-only and without authentication, to the network", "listen", ln.Addr().String())
+		log.Info("serving "+what+", read-only and without authentication, to the network", "listen", ln.Addr().String())
 	}
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), stopLimit)
