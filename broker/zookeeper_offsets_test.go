@@ -495,3 +495,24 @@ func TestZooKeeperMemberCommitsALostPartitionToTheTopic(t *testing.T) {
 		t.Errorf("the lost partition's key is %q, want 30; the other partition has %d, want 20", key.Value, member.read(1))
 	}
 }
+
+func TestZooKeeperCommitReachesBothStoresAtOneRevision(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	g.attached = g.coordinator
+	member := g.join("a", 0)
+	member.commit(0, 1)
+	g.move(migrate.Advance, registry.StorageDual)
+	const key = "/consumers/g/offsets/t/1-0"
+	offset := int64(1)
+	wait.Until(t, "a commit shares its revision with a record of the topic", func() bool { // a transaction that times out is repeated alone
+		offset++
+		member.commit(0, offset)
+		revision, shared := keys(t, g.st, key)[key].ModRevision, false
+		for _, kv := range keys(t, g.st, registry.Root("").Coordination()) {
+			shared = shared || kv.ModRevision == revision
+		}
+		return shared
+	})
+	g.wantOffsets("at last", offset, offset)
+}
