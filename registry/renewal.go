@@ -7,7 +7,8 @@ import "time"
 //
 // The deadline is the time at which the last answered renewal was sent, plus the time to live
 // in the answer, minus a margin. The store starts counting after the sending, so the deadline
-// always precedes the expiry in the store.
+// always precedes the expiry in the store. That holds however late the answer comes, so an
+// overdue renewal is repeated on a new stream, but its answer still counts.
 type renewal struct {
 	deadline time.Duration
 	ttl      time.Duration
@@ -51,13 +52,16 @@ const (
 type renewalInput struct {
 	answered bool
 	ttl      time.Duration // the time to live in the answer, if answered is set
+	sentAt   time.Duration // when the answered renewal was sent
+	late     bool          // the answer comes from a stream that has been replaced
 	broken   bool
-	check    bool // renew at once, on a new stream
+	jitter   float64 // from 0 to 1; shortens the pause after a broken stream by up to half
+	check    bool    // renew at once, on a new stream
 }
 
 type renewalAction struct {
 	lost    error // the session is over
-	reopen  bool  // first open a new stream in place of the present one
+	reopen  bool  // first open a new stream; the present one only awaits its answer
 	send    bool  // send a renewal now
 	stalled bool  // a renewal has become overdue
 	resumed bool  // the overdue renewal was answered after all
@@ -84,19 +88,22 @@ func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
 	}
 	var act renewalAction
 	switch {
-	case in.answered && m.waiting:
-		m.waiting = false
-		if in.ttl <= 0 {
-			return renewalAction{lost: ErrLeaseGone}
+	case in.answered && in.ttl <= 0:
+		return renewalAction{lost: ErrLeaseGone}
+	case in.answered:
+		m.ttl, m.renewed = in.ttl, max(m.renewed, in.sentAt)
+		m.deadline = max(m.deadline, in.sentAt+in.ttl-margin(in.ttl))
+		if m.stalled && now < m.renewed+m.ttl/stallShare {
+			act.resumed, m.stalled = true, false
 		}
-		m.ttl, m.renewed = in.ttl, m.sentAt
-		act.resumed, m.stalled = m.stalled, false
-		m.deadline = max(m.deadline, m.sentAt+in.ttl-margin(in.ttl))
-		m.nextSend = m.sentAt + in.ttl/renewalShare
-		m.backoff = minReopenPause
+		if !in.late {
+			m.waiting = false
+			m.nextSend = in.sentAt + in.ttl/renewalShare
+			m.backoff = minReopenPause
+		}
 	case in.broken:
 		m.open, m.waiting = false, false
-		m.nextSend = now + m.backoff
+		m.nextSend = now + m.backoff - time.Duration(in.jitter*float64(m.backoff/2))
 		m.backoff = min(2*m.backoff, maxReopenPause)
 	case in.check && now >= m.sentAt+checkPause:
 		m.open, m.waiting = false, false

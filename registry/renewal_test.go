@@ -85,7 +85,9 @@ func (w *renewalWorld) step(in renewalInput, sentAt time.Duration, healthy bool)
 	act := w.m.step(w.now, in)
 	if in.answered && in.ttl > 0 && act.lost == nil {
 		w.proven = max(w.proven, sentAt)
-		w.unanswered = 0
+		if !in.late {
+			w.unanswered = 0
+		}
 	}
 	if act.lost != nil {
 		if act.send || act.reopen {
@@ -153,7 +155,8 @@ func (w *renewalWorld) run(until time.Duration, healthy bool) {
 		}
 		f := w.inFlight[pick]
 		w.inFlight = append(w.inFlight[:pick], w.inFlight[pick+1:]...)
-		if f.stream == w.stream { // the driver leaves out former streams
+		f.in.sentAt, f.in.late, f.in.jitter = f.sentAt, f.stream != w.stream, w.r.Float64()
+		if !f.in.late || f.in.answered { // the driver leaves out the failures of former streams
 			w.step(f.in, f.sentAt, healthy)
 		}
 	}
@@ -229,7 +232,7 @@ func TestRenewalOutlivesTwoFailuresInARow(t *testing.T) {
 			t.Fatalf("%+v", act)
 		}
 	}
-	m.step(now+time.Millisecond, renewalInput{answered: true, ttl: ttl})
+	m.step(now+time.Millisecond, renewalInput{answered: true, ttl: ttl, sentAt: now})
 	if want := now + ttl - margin(ttl); m.deadline != want {
 		t.Fatalf("deadline %s, want %s", m.deadline, want)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -264,8 +265,8 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) keepAlive(m *renewal) {
 	defer close(s.stopped)
 	d := streamDriver{store: s.store, lease: s.lease, answers: make(chan streamAnswer)}
-	defer d.close()
-	s.end(s.renew(m, &d)) // an earlier reason takes precedence
+	defer d.streams.Wait() // they end with s.ctx
+	s.end(s.renew(m, &d))  // an earlier reason takes precedence
 	s.deadline.Store(0)
 	if reason := s.Err(); errors.Is(reason, ErrSessionClosed) {
 		s.tell(SessionClosed, nil)
@@ -289,10 +290,15 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 		case <-s.checks:
 			in = renewalInput{check: true}
 		case a := <-d.answers:
-			if a.stream != d.current {
+			late := a.stream != d.current
+			if late {
+				a.stream.cancel()
+			}
+			if late && a.err != nil {
 				continue
 			}
-			in = renewalInput{answered: a.err == nil, ttl: a.ttl, broken: a.err != nil}
+			a.stream.pending = false
+			in = renewalInput{answered: a.err == nil, ttl: a.ttl, sentAt: a.stream.sentAt, late: late, broken: a.err != nil, jitter: rand.Float64()}
 			if a.err != nil {
 				s.log.Debug("keep-alive stream broke", "error", a.err)
 			}
@@ -305,10 +311,10 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 		s.extend(m.deadline)
 		s.note(m)
 		if act.reopen {
-			d.open(s.ctx)
+			d.open(s.ctx, m.ttl)
 		}
 		if act.send {
-			d.send()
+			d.send(m.sentAt)
 		}
 		timer.Reset(act.wake)
 		switch {
@@ -321,8 +327,8 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 }
 
 // streamDriver holds the current keep-alive stream. Opening, sending and receiving block, so
-// each stream has a goroutine, which ends with the stream's context. Only close waits for
-// those goroutines, so that a stream that is slow to end cannot delay the session's timer.
+// each stream has a goroutine, which ends with the stream's context. They are awaited only
+// after the session's end, so that a stream that is slow to end cannot delay the session's timer.
 type streamDriver struct {
 	store   Store
 	lease   LeaseID
@@ -332,8 +338,10 @@ type streamDriver struct {
 }
 
 type keepAliveStream struct {
-	cancel context.CancelFunc
-	sends  chan struct{}
+	cancel  context.CancelFunc
+	sends   chan struct{}
+	sentAt  time.Duration // of its latest renewal
+	pending bool          // that renewal awaits its answer
 }
 
 type streamAnswer struct {
@@ -342,16 +350,15 @@ type streamAnswer struct {
 	err    error
 }
 
-func (d *streamDriver) close() {
-	if d.current != nil {
-		d.current.cancel()
-	}
-	d.streams.Wait()
-}
-
-func (d *streamDriver) open(parent context.Context) {
-	if d.current != nil {
-		d.current.cancel()
+// open replaces the current stream. If that one awaits an answer, it stays open for ttl, after
+// which the answer would prove nothing.
+func (d *streamDriver) open(parent context.Context, ttl time.Duration) {
+	if former := d.current; former != nil {
+		if former.pending {
+			time.AfterFunc(ttl, former.cancel)
+		} else {
+			former.cancel()
+		}
 	}
 	ctx, cancel := context.WithCancel(parent)
 	st := &keepAliveStream{cancel: cancel, sends: make(chan struct{}, maxUnanswered)}
@@ -388,7 +395,8 @@ func (d *streamDriver) open(parent context.Context) {
 	})
 }
 
-func (d *streamDriver) send() {
+func (d *streamDriver) send(now time.Duration) {
+	d.current.sentAt, d.current.pending = now, true
 	// This does not block: the channel has room for maxUnanswered renewals, and the session
 	// never has more than that awaiting an answer on one stream.
 	d.current.sends <- struct{}{}

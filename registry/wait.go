@@ -54,7 +54,7 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 		}
 		return nil
 	}
-	backoff := pause.Backoff{Min: minWatchPause, Max: maxWatchPause}
+	backoff := pause.Backoff{Min: minWatchPause, Max: maxWatchPause, Jitter: true}
 	for {
 		next, err := watchOnce(ctx, st, key, from, lost)
 		if err != nil {
