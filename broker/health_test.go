@@ -212,8 +212,8 @@ func TestReadinessAsksWhenTheRegistryWasHeardOf(t *testing.T) {
 		}
 		st.silent.Store(false)
 		time.Sleep(registry.DefaultTTL)
-		if n := counted(t, d, "muster_view_relists_total", "watch_ended"); n != 1 {
-			t.Errorf("%v times listed again", n)
+		if n := counted(t, d, "muster_view_relists_total", "watch_ended"); n != 0 {
+			t.Errorf("%v times listed again, although the watches went on", n)
 		}
 		if got := failing(d.Ready()); got != "" {
 			t.Errorf("after the silence these fail: %s", got)

@@ -19,7 +19,7 @@ type Guard struct {
 	Registration Registration // the claimer's registration, which must be unchanged
 	// IDs is the prefix of the group's registrations. None of them may have been written
 	// after the revision Snapshot; etcd reads them all to check this. An empty IDs skips the
-	// check.
+	// check. The member of a large group does so, and checks its own View after the claim.
 	IDs      string
 	Snapshot int64
 	// Target is the key of the group's target record, the assignment that a sticky group moves

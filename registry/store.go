@@ -35,7 +35,8 @@ type Store interface {
 	//
 	// The channel is closed when ctx ends, or after a response with Err set. ErrCompacted
 	// means that the history before CompactRevision is gone. The caller must keep receiving
-	// until ctx ends.
+	// until ctx ends. The watches of a View end when their connection breaks, because the
+	// store may come back restored from a backup.
 	Watch(ctx context.Context, prefix string, from int64) <-chan WatchResponse
 
 	// WatchKey is like Watch for one key, but does not replay history. If the store has
@@ -104,6 +105,9 @@ type RangeRequest struct {
 	Limit     int64  // 0 is all
 	ByCreated bool   // sort by create revision instead of by key; ties are in any order
 	KeysOnly  bool   // omit values and leases; some versions of etcd return neither
+	// Since lets the store omit the keys that were last written before this revision, and count
+	// them in RangeResult.Older. A store may ignore it. Do not combine it with Limit.
+	Since int64
 }
 
 // A RangeResult holds the keys that were found. Revision is the store's current revision,
@@ -112,6 +116,7 @@ type RangeResult struct {
 	Revision int64
 	KVs      []KV
 	More     bool
+	Older    int64 // how many keys were omitted because of RangeRequest.Since
 }
 
 // Event is one change of a key.
@@ -278,16 +283,16 @@ const listPage = 5000
 // List reads all keys under prefix at the given revision, or at the current one if revision
 // is 0. It returns the revision that it read.
 func List(ctx context.Context, st Store, prefix string, revision int64) ([]KV, int64, error) {
-	return listPages(ctx, st, prefix, revision, 0, nil)
+	return listPages(ctx, st.Range, RangeRequest{Key: prefix, Revision: revision}, nil)
 }
 
-// listPages is like List, but returns only the keys that keep accepts, and gives each call of
-// the store the timeout limit. A nil keep and a zero limit have no effect.
-func listPages(ctx context.Context, st Store, prefix string, revision int64, limit time.Duration, keep func(key string) bool) ([]KV, int64, error) {
+// listPages is like List for the prefix req.Key, but returns only the keys that keep accepts. A
+// nil keep accepts all.
+func listPages(ctx context.Context, read func(context.Context, RangeRequest) (RangeResult, error), req RangeRequest, keep func(key string) bool) ([]KV, int64, error) {
 	var kvs []KV
-	req := RangeRequest{Key: prefix, Prefix: true, Revision: revision, Limit: listPage}
+	req.Prefix, req.Limit = true, listPage
 	for {
-		res, err := rangeWithin(ctx, st, req, limit)
+		res, err := read(ctx, req)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -304,15 +309,6 @@ func listPages(ctx context.Context, st Store, prefix string, revision int64, lim
 		}
 		req.After = res.KVs[len(res.KVs)-1].Key
 	}
-}
-
-func rangeWithin(ctx context.Context, st Store, req RangeRequest, limit time.Duration) (RangeResult, error) {
-	if limit == 0 {
-		return st.Range(ctx, req)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	return st.Range(ctx, req)
 }
 
 // GetKey reads one key, and returns it with the store's revision. The KV is nil if the key

@@ -17,7 +17,7 @@ func WriteTarget(ctx context.Context, st Store, g Guard, key string, value []byt
 		return 0, errors.New("write target: the record would be empty")
 	}
 	res, err := st.Txn(ctx, Txn{
-		If:   append(g.conds(), ModifiedAt(key, replace)),
+		If:   append([]Cond{ModifiedAt(key, replace)}, g.conds()...), // a loser fails before the costly check
 		Then: []Op{Put(key, value, 0)},
 	})
 	if err != nil {

@@ -74,19 +74,20 @@ func (s Snapshot) Len(i int) int {
 	return s.keys[i].Len()
 }
 
-// viewMachine keeps several prefixes at the same revision. Each prefix has its own watch, and
+// viewMachine keeps several prefixes at the same revision. Each prefix has its own watches, and
 // the watches advance independently. A viewMachine shows only a revision that all of them have
 // reached, and holds later events back, because a decision must not mix an old state of one
 // prefix with a new state of another. It has no clock and does no I/O.
 type viewMachine struct {
-	parts    []viewPart
-	revision int64 // of the state in parts[i].keys: the lowest that a watch has reached
+	keys     []*keyMap  // by prefix
+	parts    []viewPart // by watch
+	revision int64      // of the state in keys: the lowest that a watch has reached
 	restores int
 	copies   []*keyMap // shared by the snapshots since the last change; may be nil
 }
 
 type viewPart struct {
-	keys    *keyMap
+	keys    *keyMap // of the watch's prefix
 	reached int64
 	ahead   []WatchResponse // events held back because they are after viewMachine.revision
 }
@@ -95,18 +96,13 @@ type viewPart struct {
 // It returns the difference as events, which stand in for those that a broken watch has missed.
 func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	var events []Event
-	parts := make([]viewPart, len(lists))
+	m.parts = nil
 	for i, list := range lists {
-		keys := &keyMap{}
-		for _, kv := range list {
-			keys.Load(kv.Key, kv)
+		if i == len(m.keys) {
+			m.keys = append(m.keys, &keyMap{})
 		}
-		old := &keyMap{}
-		if i < len(m.parts) {
-			old = m.parts[i].keys
-		}
-		events = appendDifference(events, revision, old, list)
-		parts[i] = viewPart{keys: keys, reached: revision}
+		events = append(events, m.replace(i, revision, list)...)
+		m.parts = append(m.parts, viewPart{keys: m.keys[i], reached: revision})
 	}
 	// The view has already seen every write up to m.revision. If the new lists show a write at
 	// or before that revision that the view did not have, the store's history has changed, so
@@ -115,9 +111,29 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	if revision < m.revision || slices.ContainsFunc(events, rewritten) {
 		m.restores++
 	}
-	m.parts, m.revision, m.copies = parts, revision, nil
+	m.revision = revision
 	inOrder(events)
 	return events
+}
+
+// replace makes list the keys of the i-th prefix, and returns the difference. The caller must
+// restart the watches.
+func (m *viewMachine) replace(i int, revision int64, list []KV) []Event {
+	events := appendDifference(nil, revision, m.keys[i], list)
+	m.keys[i], m.copies = &keyMap{}, nil
+	for _, kv := range list {
+		m.keys[i].Load(kv.Key, kv)
+	}
+	return events
+}
+
+// restart replaces the watches by one for each span, which begin after m.revision. They send
+// the events that were held back again.
+func (m *viewMachine) restart(spans []span) {
+	m.parts = nil
+	for _, s := range spans {
+		m.parts = append(m.parts, viewPart{keys: m.keys[s.prefix], reached: m.revision})
+	}
 }
 
 // inOrder sorts events by revision. The sort is stable, so events of one revision stay in order.
@@ -153,7 +169,7 @@ func appendDifference(events []Event, revision int64, old *keyMap, now []KV) []E
 	return events
 }
 
-// step records a response of the watch on the i-th prefix. It applies the events up to the
+// step records a response of the i-th watch. It applies the events up to the
 // revision that all watches have now reached, and returns them in order of revision.
 func (m *viewMachine) step(i int, r WatchResponse) (events []Event) {
 	p := &m.parts[i]
@@ -232,9 +248,9 @@ func (p *viewPart) put(e Event) Event {
 // snapshot returns the current state.
 func (m *viewMachine) snapshot() Snapshot {
 	if m.copies == nil {
-		m.copies = make([]*keyMap, len(m.parts))
-		for i := range m.parts {
-			m.copies[i] = m.parts[i].keys.Copy()
+		m.copies = make([]*keyMap, len(m.keys))
+		for i, keys := range m.keys {
+			m.copies[i] = keys.Copy()
 		}
 	}
 	return Snapshot{Revision: m.revision, Restores: m.restores, keys: m.copies}

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,8 @@ import (
 // ViewOptions are the settings of a View.
 type ViewOptions struct {
 	// Stall is how long the store may be silent before the View reports trouble. The View asks
-	// for a progress report every quarter of that time, and lists its prefixes again after half
-	// of it in silence. If you call [Session.Check] on trouble, set Stall to half of the
+	// for a progress report every quarter of that time. After half of it in silence, it reads
+	// one key to tell a slow store from a watch that hangs. If you call [Session.Check] on trouble, set Stall to half of the
 	// session's time to live. Zero means 3 s.
 	Stall time.Duration
 	// Listener, if not nil, receives the View's events on the View's goroutine. It must not
@@ -26,7 +27,10 @@ type ViewOptions struct {
 	Listener func(ViewEvent)
 	// Keep, if not nil, selects the keys to keep. The store still sends the others, but the
 	// View drops them. Keep must always give the same answer for a key.
-	Keep   func(key string) bool
+	Keep func(key string) bool
+	// Narrow, if not nil, limits one prefix to the keys that are needed. Unlike with Keep, the
+	// store does not send the others.
+	Narrow *Narrowing
 	Logger *slog.Logger // nil discards
 }
 
@@ -40,8 +44,8 @@ const (
 	ViewTrouble ViewEventKind = iota
 	// ViewRecovered reports that the View is up to date again.
 	ViewRecovered
-	// ViewRelisted reports that a watch ended or was silent. The View has listed its prefixes
-	// again and delivered the difference.
+	// ViewRelisted reports that the View could not resume its watches, or was told to reload.
+	// It has listed its prefixes again and delivered the difference.
 	ViewRelisted
 )
 
@@ -64,8 +68,9 @@ func (e ViewEvent) String() string {
 }
 
 // A View keeps a live copy of the keys under some prefixes. It lists them at one revision and
-// watches from the next. If a watch ends, for example after a compaction, the View lists
-// again and delivers the difference. Create one with [OpenView].
+// watches from the next. If a watch ends, the View checks that the store still has the history
+// that it knows, and resumes the watch. Only if that is impossible, as after a compaction or a
+// restore, does it list again and deliver the difference. Create one with [OpenView].
 type View struct {
 	store    Store
 	prefixes []string
@@ -76,14 +81,34 @@ type View struct {
 	trouble  chan struct{} // signaled while the store has been silent for o.Stall
 	heard    atomic.Int64  // when every watch had last received a response
 	watching chan struct{} // closed when every watch has caught up
-	troubled bool          // between ViewTrouble and ViewRecovered; owned by run
+	requests chan viewRequest
+	urged    chan struct{} // signaled when awaited has grown
 
-	reloads chan chan struct{} // from Reload; each is closed once the prefixes are listed again
-	waiting []chan struct{}    // received from reloads; owned by run
+	// The View's goroutine owns these.
+	tick     <-chan time.Time // every quarter of o.Stall; nil during the first list
+	troubled bool             // between ViewTrouble and ViewRecovered
+	failure  error            // why the store was last not heard
+	waiting  []viewRequest    // received from requests
+	always   Selection        // from o.Narrow and Include
+	selected Selection        // what the View has of the narrowed prefix
 
 	mu       sync.Mutex
 	machine  viewMachine
 	onChange func(Snapshot, []Event)
+	// While lacking is set, the machine lacks keys of the narrowed prefix that its other keys need.
+	// The View then shows the snapshot from before, and keeps the events since.
+	lacking  bool
+	before   Snapshot
+	unshown  []Event
+	restores int                     // as last published
+	awaited  map[chan struct{}]int64 // calls of CatchUp, and the revision that ends each
+}
+
+// A viewRequest is a call of Reload or Include. done is closed when it has had its effect.
+type viewRequest struct {
+	reload  bool
+	include Selection
+	done    chan struct{}
 }
 
 // OpenView lists the prefixes and then follows them until the caller calls [View.Close]. ctx
@@ -101,12 +126,20 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, reloads: make(chan chan struct{}),
+	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest),
+		urged: make(chan struct{}, 1), awaited: map[chan struct{}]int64{},
 		stopped: make(chan struct{}), changed: make(chan struct{}, 1), trouble: make(chan struct{}, 1), watching: make(chan struct{})}
-	if err := v.list(ctx, 0); err != nil {
+	if n := o.Narrow; n != nil {
+		if n.Prefix < 0 || n.Prefix >= len(prefixes) || len(prefixes) < 2 || n.Needs == nil {
+			return nil, errors.New("open view: Narrow needs a function, and the index of one of several prefixes")
+		}
+		v.always.add(n.Always)
+		v.selected.add(n.Always)
+	}
+	if err := v.repair(ctx, relist); err != nil {
 		return nil, err
 	}
-	run, cancel := context.WithCancel(watchstream.Choose(context.Background()))
+	run, cancel := context.WithCancel(watchstream.ChooseForView(context.Background()))
 	v.cancel = cancel
 	go v.run(run)
 	return v, nil
@@ -116,6 +149,9 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 func (v *View) Snapshot() Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if v.lacking {
+		return v.before
+	}
 	return v.machine.snapshot()
 }
 
@@ -123,6 +159,9 @@ func (v *View) Snapshot() Snapshot {
 func (v *View) Revision() int64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if v.lacking {
+		return v.before.Revision
+	}
 	return v.machine.revision
 }
 
@@ -145,32 +184,90 @@ func (v *View) Changed() <-chan struct{} { return v.changed }
 func (v *View) Trouble() <-chan struct{} { return v.trouble }
 
 // Reload lists the prefixes again, and returns when the View shows that list. Call it after
-// the loss of a session: the store may have been restored from a backup, and a watch would
-// then go on without an error.
+// the loss of a session: the store may have been restored from a backup, and a list shows
+// that more surely than the check before a watch is resumed.
 func (v *View) Reload(ctx context.Context) error {
-	done := make(chan struct{})
-	for ask := v.reloads; ; ask = nil {
+	if err := v.request(ctx, viewRequest{reload: true}); err != nil {
+		return fmt.Errorf("list again: %w", err)
+	}
+	return nil
+}
+
+// Include adds s to [Narrowing].Always, and returns when the View shows those keys.
+func (v *View) Include(ctx context.Context, s Selection) error {
+	if v.o.Narrow == nil {
+		return nil
+	}
+	if err := v.request(ctx, viewRequest{include: s}); err != nil {
+		return fmt.Errorf("read more keys: %w", err)
+	}
+	return nil
+}
+
+var errViewClosed = errors.New("the view is closed")
+
+// request passes r to the View's goroutine and waits for its effect.
+func (v *View) request(ctx context.Context, r viewRequest) error {
+	r.done = make(chan struct{})
+	for ask := v.requests; ; ask = nil {
 		select {
-		case ask <- done:
-		case <-done:
+		case ask <- r:
+		case <-r.done:
 			return nil
 		case <-v.stopped:
-			return errors.New("list again: the view is closed")
+			return errViewClosed
 		case <-ctx.Done():
-			return fmt.Errorf("list again: %w", context.Cause(ctx))
+			return context.Cause(ctx)
 		}
 	}
 }
 
-// gatherReloads moves all waiting calls of Reload to v.waiting, so that one listing of the
-// prefixes serves them all.
-func (v *View) gatherReloads() {
-	for {
+// CatchUp waits until the View shows the given revision or a later one, and fails if ctx ends
+// first. To see every write so far, pass the revision that a read of the store has just returned.
+func (v *View) CatchUp(ctx context.Context, revision int64) error {
+	reached := make(chan struct{})
+	v.mu.Lock()
+	v.awaited[reached] = revision
+	v.endAwaited()
+	_, waits := v.awaited[reached]
+	v.mu.Unlock()
+	if !waits {
+		return nil
+	}
+	pause.Signal(v.urged)
+	// The View repeats its request ever more seldom, so ask once more before giving up.
+	var lastTry <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok {
+		lastTry = time.After(time.Until(deadline) - lastTryBefore)
+	}
+	var err error
+	for err == nil {
 		select {
-		case done := <-v.reloads:
-			v.waiting = append(v.waiting, done)
-		default:
-			return
+		case <-reached:
+			return nil
+		case <-lastTry:
+			_ = v.store.RequestProgress(ctx) // ctx is about to end anyway
+		case <-v.stopped:
+			err = errViewClosed
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+	}
+	v.mu.Lock()
+	delete(v.awaited, reached)
+	v.mu.Unlock()
+	return fmt.Errorf("at revision %d of %d: %w", v.Revision(), revision, err)
+}
+
+// lastTryBefore is how long before its deadline CatchUp makes its last request for progress.
+const lastTryBefore = 100 * time.Millisecond
+
+// endAwaited ends the calls of CatchUp whose revision the View shows. The caller holds v.mu.
+func (v *View) endAwaited() {
+	for reached, revision := range v.awaited {
+		if !v.lacking && revision <= v.machine.revision {
+			close(reached)
+			delete(v.awaited, reached)
 		}
 	}
 }
@@ -181,84 +278,130 @@ func (v *View) Close() {
 	<-v.stopped
 }
 
-// list loads all prefixes at one revision. ctx bounds the whole list, and limit, unless it is
-// 0, bounds each call of the store. A large list may thus take long, provided that the store
-// keeps answering.
-func (v *View) list(ctx context.Context, limit time.Duration) error {
-	var revision int64
-	lists := make([][]KV, len(v.prefixes))
-	for i, prefix := range v.prefixes {
-		kvs, at, err := listPages(ctx, v.store, prefix, revision, limit, v.o.Keep)
-		if err != nil {
-			return fmt.Errorf("list %s: %w", prefix, err)
-		}
-		lists[i], revision = kvs, at
-	}
+// apply changes the machine, and publishes the events that change returns as soon as no keys of
+// the narrowed prefix are missing.
+func (v *View) apply(change func() []Event) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	restores := v.machine.restores
-	if events := v.machine.load(revision, lists); len(events) > 0 || v.machine.restores != restores {
-		v.publish(events)
+	if v.o.Narrow != nil && !v.lacking {
+		v.before = v.machine.snapshot()
 	}
-	v.heard.Store(int64(v.store.Now()))
-	return nil
+	events := change()
+	v.lacking = v.lacking || v.needMore(events)
+	if v.unshown != nil {
+		events = append(v.unshown, events...)
+	}
+	if v.lacking {
+		v.unshown = events
+		return
+	}
+	v.before, v.unshown = Snapshot{}, nil
+	if len(events) > 0 || v.machine.restores != v.restores {
+		v.restores = v.machine.restores
+		if v.onChange != nil {
+			v.onChange(v.machine.snapshot(), events)
+		}
+		pause.Signal(v.changed)
+	}
+	v.endAwaited()
 }
 
-// publish passes the events to onChange and signals v.changed. The caller holds v.mu.
-func (v *View) publish(events []Event) {
-	if v.onChange != nil {
-		v.onChange(v.machine.snapshot(), events)
-	}
-	pause.Signal(v.changed)
+// known returns the machine's state, which may be ahead of what the View shows.
+func (v *View) known() Snapshot {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.machine.snapshot()
 }
+
+// A remedy is what a View must do before it watches again. Each includes the ones before it,
+// or does more.
+type remedy int
 
 const (
-	minRelistPause = 20 * time.Millisecond
-	maxRelistPause = 2 * time.Second
-	// progressRetry is the pause before an unanswered request for progress is repeated. The
-	// store ignores such requests until a new watch has caught up, which in etcd can take 100
-	// ms.
-	progressRetry = 50 * time.Millisecond
-	// The first request for progress is repeated sooner, because its answer shows that all
-	// watches have caught up, and a caller of View.Watching may be waiting for that.
-	firstProgressRetry = 10 * time.Millisecond
+	widen  remedy = iota // read the keys of the narrowed prefix that are missing
+	verify               // check that the store has the history that the View knows
+	relist               // list all prefixes
 )
 
-// run follows the prefixes, and lists again whenever a watch ends.
+const (
+	minRepairPause = 20 * time.Millisecond
+	maxRepairPause = 2 * time.Second
+	// maxFruitless is how often in a row a View resumes watches that end without a response.
+	// After that it lists, which keeps it up to date even if watches do not work at all.
+	maxFruitless = 2
+)
+
+// run follows the prefixes, and repairs the View whenever its watches end.
 func (v *View) run(ctx context.Context) {
 	defer close(v.stopped)
-	longest := min(maxRelistPause, v.o.Stall/4)
-	backoff := pause.Backoff{Min: minRelistPause, Max: longest}
-	for {
-		began := v.store.Now()
-		why := v.follow(ctx)
-		if v.store.Now()-began > maxRelistPause {
+	tick := time.NewTicker(v.o.Stall / 4)
+	defer tick.Stop()
+	v.tick = tick.C
+	backoff := pause.Backoff{Min: minRepairPause, Max: min(maxRepairPause, v.o.Stall/4), Jitter: true}
+	for fruitless := 0; ; {
+		began, heard := v.store.Now(), v.heard.Load()
+		need, why := v.follow(ctx)
+		if v.store.Now()-began > maxRepairPause {
 			backoff.Reset()
 		}
-		limit := v.o.Stall / 4
-		for listed, asked := false, len(v.waiting) > 0; !listed; asked = false {
-			if !asked { // no pause before a reload: nothing has failed, and a caller waits
-				if !backoff.Wait(ctx) {
-					return
-				}
+		switch {
+		case v.heard.Load() != heard:
+			fruitless = 0
+		case need == verify:
+			fruitless++
+		}
+		if fruitless > maxFruitless {
+			need = relist
+		}
+		for v.failure = why; ; {
+			if v.failure != nil && !backoff.Wait(ctx) {
+				return
 			}
-			heard := time.Duration(v.heard.Load())
-			v.gatherReloads()
-			err := v.list(ctx, limit)
+			need = max(need, v.gatherRequests())
+			err := v.repair(ctx, need)
 			if ctx.Err() != nil {
 				return
 			}
-			listed = err == nil
-			if listed {
-				v.relisted(v.store.Now()-heard, why)
-			} else {
-				v.notListed(err)
+			if err == nil {
+				break
 			}
-			if v.troubled {
-				// The store may stay slow, so double the timeout of each read: listing the
-				// prefixes late is better than never.
-				limit = min(2*limit, 4*v.o.Stall)
+			need, v.failure = max(need, verify), err
+			if errors.Is(err, ErrCompacted) || errors.Is(err, errOtherHistory) {
+				need = relist
 			}
+			v.checkSilence()
+		}
+		for _, r := range v.waiting {
+			close(r.done)
+		}
+		v.waiting = nil
+	}
+}
+
+// accept takes a call of Reload or Include. It reports whether that needs a repair; if not, the
+// call is answered.
+func (v *View) accept(r viewRequest) bool {
+	v.always.add(r.include)
+	if !r.reload && v.selected.covers(r.include) {
+		close(r.done)
+		return false
+	}
+	v.waiting = append(v.waiting, r)
+	return true
+}
+
+// gatherRequests accepts all waiting calls, so that one repair serves them all. It returns the
+// remedy that they need.
+func (v *View) gatherRequests() remedy {
+	for {
+		select {
+		case r := <-v.requests:
+			v.accept(r)
+		default:
+			if slices.ContainsFunc(v.waiting, func(r viewRequest) bool { return r.reload }) {
+				return relist
+			}
+			return widen
 		}
 	}
 }
@@ -273,173 +416,26 @@ func (v *View) tell(e ViewEvent) {
 	}
 }
 
-func (v *View) relisted(silent time.Duration, why error) {
-	for _, done := range v.waiting {
-		close(done)
-	}
-	v.waiting = nil
-	v.tell(ViewEvent{Kind: ViewRelisted, Silent: silent, Err: why})
-	if v.troubled {
+// noteHeard records that the View was up to date at that time, and ends the trouble if that is
+// recent.
+func (v *View) noteHeard(at time.Duration) {
+	silent := v.Heard()
+	v.heard.Store(int64(at))
+	if v.troubled && v.Heard() < v.o.Stall {
 		v.troubled = false
 		v.tell(ViewEvent{Kind: ViewRecovered, Silent: silent})
 	}
 }
 
-func (v *View) notListed(err error) {
+// checkSilence reports trouble if the store has been silent for o.Stall.
+func (v *View) checkSilence() {
 	silent := v.Heard()
 	if silent < v.o.Stall {
 		return
 	}
 	if !v.troubled {
 		v.troubled = true
-		v.tell(ViewEvent{Kind: ViewTrouble, Silent: silent, Err: err})
+		v.tell(ViewEvent{Kind: ViewTrouble, Silent: silent, Err: cmp.Or(v.failure, errSilent)})
 	}
 	pause.Signal(v.trouble)
-}
-
-type partResponse struct {
-	part int
-	WatchResponse
-	closed bool
-}
-
-// errSilent ends a watch that has sent neither events nor progress reports, so that the View
-// lists its prefixes again. The store may be healthy: etcd ignores requests for progress while
-// a watch on the stream starts at a future revision, as it does when the stream is reopened and
-// nobody writes.
-var errSilent = errors.New("watch is silent")
-
-// follow watches all prefixes from the revision after the View's, until one of the watches
-// ends, or nothing has been heard for half of ViewOptions.Stall.
-func (v *View) follow(parent context.Context) error {
-	ctx, cancel := context.WithCancel(parent)
-	var readers sync.WaitGroup
-	defer readers.Wait()
-	defer cancel()
-	responses := make(chan partResponse)
-	heard := slices.Repeat([]int64{v.heard.Load()}, len(v.prefixes))
-	from := v.Revision() + 1
-	for i, prefix := range v.prefixes {
-		ch := v.store.Watch(ctx, prefix, from)
-		readers.Go(func() { pass(ctx, i, ch, responses) })
-	}
-	tick := time.NewTicker(v.o.Stall / 4)
-	defer tick.Stop()
-	retry := time.NewTimer(0)
-	defer retry.Stop()
-	spoke := map[int]bool{} // watches that have sent a response
-	// Keep at most one progress request pending. The store answers each request on every
-	// watch of the process, so one for each event would be costly.
-	var asked int64
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case done := <-v.reloads:
-			v.waiting = append(v.waiting, done)
-			return errors.New("a reload was asked for")
-		case r := <-responses:
-			if err := v.ends(r, from); err != nil {
-				return err
-			}
-			heard[r.part] = int64(v.store.Now())
-			v.heard.Store(slices.Min(heard)) // one watch that hangs must not hide behind the others
-			spoke[r.part] = true
-			if len(spoke) == len(v.prefixes) {
-				v.upToDate()
-			}
-			wanted, reached := v.take(r)
-			if reached >= asked {
-				asked = 0
-			}
-			if wanted == 0 || asked != 0 {
-				continue
-			}
-			asked = wanted
-		case <-retry.C:
-			if asked == 0 && len(spoke) == len(v.prefixes) {
-				continue
-			}
-		case <-tick.C:
-			if v.Heard() >= v.o.Stall/2 {
-				return errSilent
-			}
-		}
-		if len(spoke) < len(v.prefixes) {
-			retry.Reset(firstProgressRetry)
-		} else {
-			retry.Reset(progressRetry)
-		}
-		limited, cancelAsk := context.WithTimeout(ctx, v.o.Stall/4)
-		if err := v.store.RequestProgress(limited); err != nil && ctx.Err() == nil {
-			v.o.Logger.Debug("progress request failed", "error", err)
-		}
-		cancelAsk()
-	}
-}
-
-// ends returns an error if the response r means that the View must stop its watches, which
-// started at the revision from, and list its prefixes again. Otherwise it returns nil.
-func (v *View) ends(r partResponse, from int64) error {
-	switch {
-	case r.closed:
-		return errors.New("watch closed")
-	case r.Err != nil:
-		return r.Err
-	case r.Progress && r.Revision < from-1:
-		return fmt.Errorf("the store is back at revision %d", r.Revision)
-	case v.Heard() >= v.o.Stall/2: // the process was suspended, and another store may be answering now
-		return errSilent
-	}
-	return nil
-}
-
-// upToDate closes v.watching, if it is still open, to signal that all watches have caught up.
-// Only the View's goroutine calls it.
-func (v *View) upToDate() {
-	select {
-	case <-v.watching:
-	default:
-		close(v.watching)
-	}
-}
-
-// pass forwards the responses of one watch, and then reports its end.
-func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- partResponse) {
-	for r := range from {
-		select {
-		case to <- partResponse{part: part, WatchResponse: r}:
-		case <-ctx.Done():
-		}
-	}
-	select {
-	case to <- partResponse{part: part, closed: true}:
-	case <-ctx.Done():
-	}
-}
-
-// take applies a watch response to the View, and publishes the events that all watches have
-// now reached. wanted is the newest revision of the events still held back, or 0 if there are
-// none; reached is the View's revision.
-func (v *View) take(r partResponse) (wanted, reached int64) {
-	if v.o.Keep != nil {
-		r.Events = v.kept(r.Events)
-	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if events := v.machine.step(r.part, r.WatchResponse); len(events) > 0 {
-		v.publish(events)
-	}
-	return v.machine.wanted(), v.machine.revision
-}
-
-// kept returns the events that ViewOptions.Keep selects. It copies them because it does not
-// own the slice.
-func (v *View) kept(events []Event) (kept []Event) {
-	for i := range events {
-		if v.o.Keep(events[i].Key) {
-			kept = append(kept, events[i])
-		}
-	}
-	return kept
 }

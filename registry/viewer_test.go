@@ -155,6 +155,7 @@ func TestViewOfAQuietStoreIsQuiet(t *testing.T) {
 
 // A View says when its watches have been brought up to the present, each of them.
 func TestViewSaysWhenItIsWatching(t *testing.T) {
+	const held = 100 * time.Millisecond // as long as etcd takes
 	bubble.Test(t, func(t *testing.T) {
 		st := memory.New()
 		st.HoldWatches(true)
@@ -163,12 +164,12 @@ func TestViewSaysWhenItIsWatching(t *testing.T) {
 		select {
 		case <-v.Watching():
 			t.Error("watching, and the store has said nothing")
-		case <-time.After(stall / 4):
+		case <-time.After(held):
 		}
 		st.HoldWatches(false)
 		began := time.Now()
 		<-v.Watching()
-		if took := time.Since(began); took > 10*time.Millisecond {
+		if took := time.Since(began); took > held {
 			t.Errorf("said so after %s", took)
 		}
 	})
@@ -458,8 +459,7 @@ func TestViewSaysTroubleWhenTheStoreIsSilent(t *testing.T) {
 		<-v.Changed()
 		synctest.Wait()
 		want(t, "snapshot", keys(v.Snapshot(), 1), "/ids/a=1")
-		if got := events.take(); len(got) != 2 || got[0].Kind != registry.ViewRelisted || got[0].Err == nil ||
-			got[1].Kind != registry.ViewRecovered || got[1].Silent < time.Minute || got[1].Revision != rev {
+		if got := events.take(); len(got) != 1 || got[0].Kind != registry.ViewRecovered || got[0].Silent < time.Minute || got[0].Revision != rev {
 			t.Errorf("told %v", got)
 		}
 		if v.Heard() > stall/4 || v.Revision() != rev {
@@ -552,6 +552,7 @@ func TestViewOfManyKeysIsListedAgain(t *testing.T) {
 		<-v.Changed()
 		st.HoldWatches(true)
 		st.Compact(put(t, st, "/k/new", "1"))
+		st.HoldWatches(false)
 		<-v.Changed()
 		synctest.Wait()
 		if got := events.take(); v.Snapshot().Len(0) != n+1 || len(got) != 1 || got[0].Kind != registry.ViewRelisted {

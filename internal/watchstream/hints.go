@@ -8,6 +8,7 @@ import "context"
 type (
 	previousKey struct{}
 	omittedKey  struct{}
+	exactKey    struct{}
 )
 
 // WithoutPrevious returns a context whose watches need no Event.Previous. It costs etcd one
@@ -32,3 +33,9 @@ func Omitted(ctx context.Context) string {
 	prefix, _ := ctx.Value(omittedKey{}).(string)
 	return prefix
 }
+
+// Exact returns a context whose watches need only the key that equals their prefix.
+func Exact(ctx context.Context) context.Context { return context.WithValue(ctx, exactKey{}, true) }
+
+// IsExact reports whether ctx comes from Exact.
+func IsExact(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }

@@ -9,6 +9,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 )
 
 // maxStreams is a limit because etcd's client never closes a stream that a late progress
@@ -21,6 +22,17 @@ type key struct{}
 func Choose(ctx context.Context) context.Context {
 	return context.WithValue(ctx, key{}, strconv.Itoa(rand.IntN(maxStreams)))
 }
+
+const viewPrefix = "view-"
+
+// ChooseForView is like Choose, but the stream's watches end when its connection breaks. etcd's
+// client would resume them silently, even on a store that was restored meanwhile.
+func ChooseForView(ctx context.Context) context.Context {
+	return context.WithValue(ctx, key{}, viewPrefix+strconv.Itoa(rand.IntN(maxStreams)))
+}
+
+// OfView reports whether name is that of a stream from ChooseForView.
+func OfView(name string) bool { return strings.HasPrefix(name, viewPrefix) }
 
 // Name returns the stream that was chosen for ctx, or "" if none was.
 func Name(ctx context.Context) string {

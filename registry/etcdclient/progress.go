@@ -2,6 +2,7 @@ package etcdclient
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -9,6 +10,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/muster-io/muster/internal/watchstream"
 )
 
 // etcd tells all watches of a stream together how far they have come. It looks at
@@ -32,11 +38,13 @@ func watchProgress(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientCo
 	if err != nil || method != pb.Watch_Watch_FullMethodName {
 		return stream, err
 	}
-	return &progressStream{ClientStream: stream}, nil
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	return &progressStream{ClientStream: stream, ofView: slices.ContainsFunc(headers.Get(streamHeader), watchstream.OfView)}, nil
 }
 
 type progressStream struct {
 	grpc.ClientStream
+	ofView  bool
 	created int64 // newest revision under which a watch was created
 	at      time.Time
 }
@@ -45,6 +53,10 @@ type progressStream struct {
 func (s *progressStream) RecvMsg(m any) error {
 	for {
 		if err := s.ClientStream.RecvMsg(m); err != nil {
+			if code := status.Code(err); s.ofView && (code == codes.Unavailable || code == codes.Internal) {
+				// After an error with one of these codes, etcd's client would resume the watches.
+				return errors.New("the watch has ended: " + reason(err))
+			}
 			return err
 		}
 		r, ok := m.(*pb.WatchResponse)

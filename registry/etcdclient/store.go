@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -78,6 +79,9 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 	if r.Limit != 0 {
 		opts = append(opts, clientv3.WithLimit(r.Limit))
 	}
+	if r.Since != 0 {
+		opts = append(opts, clientv3.WithMinModRev(r.Since))
+	}
 	if r.ByCreated {
 		opts = append(opts, clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	}
@@ -101,7 +105,11 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 			kvs[i].Lease = 0 // before 3.7 it is told
 		}
 	}
-	return registry.RangeResult{Revision: res.Header.Revision, KVs: kvs, More: res.More}, nil
+	result := registry.RangeResult{Revision: res.Header.Revision, KVs: kvs, More: res.More}
+	if r.Since != 0 && !res.More {
+		result.Older = res.Count - int64(len(kvs))
+	}
+	return result, nil
 }
 
 // Grant implements registry.Store. etcd raises times to live that are shorter
@@ -156,7 +164,8 @@ func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.Ke
 	c, _ := s.conns.use(ctx)
 	ctx, cancel := bind(ctx, c.ctx)
 	context.AfterFunc(ctx, cancel) // ends with the stream's own context, or with the connection
-	stream, err := c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(ctx))
+	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
+	stream, err := c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(ctx), grpc.WaitForReady(true))
 	if err != nil {
 		cancel()
 		return nil, s.explain(err)

@@ -18,15 +18,21 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// streamHeader is the gRPC header with the name of a watch stream.
+const streamHeader = "muster-stream"
+
 // watchContext is the same for Watch and RequestProgress of a view, since the
 // client shares a stream among those whose metadata are equal. A watch on a
 // member that lost its leader ends, in place of hanging in the past.
 func watchContext(ctx context.Context, stream string) context.Context {
-	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "muster-stream", stream)
+	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), streamHeader, stream)
 }
 
 // Watch implements registry.Store.
 func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	if watchstream.IsExact(ctx) {
+		return s.watchRange(ctx, prefix, "", from)
+	}
 	if omitted := watchstream.Omitted(ctx); len(omitted) > len(prefix) && strings.HasPrefix(omitted, prefix) {
 		return s.watchAround(ctx, prefix, omitted, from)
 	}
@@ -41,7 +47,8 @@ func watchOptions(ctx context.Context, options ...clientv3.OpOption) []clientv3.
 	return options
 }
 
-// watchRange watches the keys from first up to, but not including, end.
+// watchRange watches the keys from first up to, but not including, end. An empty end means
+// only the first.
 //
 // It begins one revision early and leaves that out: etcd answers no progress
 // request of a stream as long as one of its watches begins in the future, and

@@ -497,6 +497,10 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (res registr
 		slices.Sort(names)
 		for _, name := range names {
 			kv := keys[name]
+			if kv.ModRevision < r.Since {
+				res.Older++
+				continue
+			}
 			if r.KeysOnly {
 				kv.Value, kv.Lease = nil, 0
 			}

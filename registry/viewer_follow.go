@@ -1,0 +1,240 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/internal/watchstream"
+)
+
+const (
+	// progressRetry is the pause before an unanswered request for progress is repeated. The
+	// store ignores such requests until a new watch has caught up, which in etcd can take 100
+	// ms. The pause doubles from then on, because the store may only be slow.
+	progressRetry = 50 * time.Millisecond
+	// The first request for progress is repeated sooner, because its answer shows that all
+	// watches have caught up, and a caller of View.Watching may be waiting for that.
+	firstProgressRetry = 10 * time.Millisecond
+)
+
+// errSilent describes a watch that sends neither events nor progress reports.
+var errSilent = errors.New("watch is silent")
+
+// A follower runs a View's watches, from their start until one of them ends.
+type follower struct {
+	*View
+	spans   []span
+	began   time.Duration
+	from    int64 // the revision at which the watches started
+	heardAt []time.Duration
+	silent  map[int]bool // the watches that have not sent a response yet
+	work    sync.WaitGroup
+
+	// At most one request for progress is pending. The store answers each on every watch of the
+	// stream, so one for each event would be costly.
+	asked   int64 // the revision that the pending request is to reach, or 0
+	askedAt time.Duration
+	retry   *time.Timer
+
+	probing bool
+	probed  chan probeResult
+	verdict <-chan time.Time // when watches that are still silent after a probe count as hung
+}
+
+type partResponse struct {
+	part int
+	WatchResponse
+	closed bool
+}
+
+type probeResult struct {
+	took time.Duration
+	err  error
+}
+
+// follow watches from the revision after the View's, until the View needs a repair. The error
+// is nil if nothing has failed.
+func (v *View) follow(parent context.Context) (remedy, error) {
+	f := &follower{View: v, spans: v.spans(), began: v.store.Now(), silent: map[int]bool{},
+		retry: time.NewTimer(0), probed: make(chan probeResult, 1)}
+	ctx, cancel := context.WithCancel(parent)
+	defer f.work.Wait()
+	defer cancel()
+	defer f.retry.Stop()
+	f.askedAt = f.began
+	responses := f.watch(ctx)
+	for {
+		select {
+		case <-ctx.Done():
+			return verify, ctx.Err()
+		case r := <-v.requests:
+			if v.accept(r) {
+				return widen, nil
+			}
+		case r := <-responses:
+			if need, err := f.ends(r); err != nil {
+				return need, err
+			}
+			if lacking := f.take(r); lacking {
+				return widen, nil
+			}
+			f.askIfBehind(ctx)
+		case <-v.urged:
+			f.askIfBehind(ctx)
+		case <-f.retry.C:
+			f.asked = f.wanted()
+			if f.asked != 0 || len(f.silent) > 0 {
+				f.ask(ctx)
+			}
+		case <-v.tick:
+			v.checkSilence()
+			f.ask(ctx)
+			if f.quiet() {
+				f.startProbe(ctx)
+			}
+		case r := <-f.probed:
+			f.probing, v.failure = false, r.err
+			if r.err == nil && f.quiet() {
+				f.verdict = time.After(max(2*r.took, v.o.Stall/8))
+				f.ask(ctx)
+			}
+		case <-f.verdict:
+			return relist, errSilent
+		}
+	}
+}
+
+// watch starts the watches, and returns the channel with their responses.
+func (f *follower) watch(ctx context.Context) <-chan partResponse {
+	f.mu.Lock()
+	f.machine.restart(f.spans)
+	f.from = f.machine.revision + 1
+	f.mu.Unlock()
+	responses := make(chan partResponse)
+	for i, s := range f.spans {
+		hinted := ctx
+		if s.exact {
+			hinted = watchstream.Exact(ctx)
+		}
+		ch := f.store.Watch(hinted, s.key, f.from)
+		f.work.Go(func() { pass(ctx, i, ch, responses) })
+		f.heardAt, f.silent[i] = append(f.heardAt, time.Duration(f.heard.Load())), true
+	}
+	return responses
+}
+
+// pass forwards the responses of one watch, and then reports its end.
+func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- partResponse) {
+	for r := range from {
+		select {
+		case to <- partResponse{part: part, WatchResponse: r}:
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case to <- partResponse{part: part, closed: true}:
+	case <-ctx.Done():
+	}
+}
+
+// ends returns an error and its remedy if r means that the watches cannot go on.
+func (f *follower) ends(r partResponse) (remedy, error) {
+	switch {
+	case r.closed:
+		return verify, errors.New("watch closed")
+	case errors.Is(r.Err, ErrCompacted):
+		return relist, r.Err
+	case r.Progress && r.Revision < f.from-1:
+		return relist, fmt.Errorf("the store is back at revision %d", r.Revision)
+	}
+	return verify, r.Err
+}
+
+// take applies a response to the View. It reports whether keys of the narrowed prefix are missing.
+func (f *follower) take(r partResponse) (lacking bool) {
+	if keep := f.spans[r.part].keep; keep != nil {
+		r.Events = slices.DeleteFunc(slices.Clone(r.Events), func(e Event) bool { return !keep(e.Key) })
+	}
+	f.apply(func() []Event { return f.machine.step(r.part, r.WatchResponse) })
+	f.heardAt[r.part], f.failure = f.store.Now(), nil
+	f.noteHeard(slices.Min(f.heardAt)) // one watch that hangs must not hide behind the others
+	if !f.quiet() {
+		f.verdict = nil
+	}
+	delete(f.silent, r.part)
+	if len(f.silent) == 0 {
+		select {
+		case <-f.watching:
+		default:
+			close(f.watching)
+		}
+	}
+	return f.lacking // only this goroutine writes it
+}
+
+// wanted returns the revision that held-back events or a call of CatchUp wait for, or 0. A write
+// outside a watch's keys causes no event, so only a progress report brings the watch there.
+func (f *follower) wanted() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	wanted := f.machine.wanted()
+	for _, revision := range f.awaited {
+		if wanted == 0 || revision < wanted {
+			wanted = revision
+		}
+	}
+	return wanted
+}
+
+// askIfBehind asks for progress if something waits for it, unless a pending request will do.
+func (f *follower) askIfBehind(ctx context.Context) {
+	if f.Revision() >= f.asked {
+		f.asked = 0
+	}
+	if wanted := f.wanted(); wanted != 0 && (f.asked == 0 || wanted < f.asked) {
+		f.asked, f.askedAt = wanted, f.store.Now()
+		f.ask(ctx)
+	}
+}
+
+// ask requests a progress report, unless the store has yet to answer a probe.
+func (f *follower) ask(ctx context.Context) {
+	if f.probing {
+		return
+	}
+	least := progressRetry
+	if len(f.silent) > 0 {
+		least = firstProgressRetry
+	}
+	// Once the pause would be longer, the View's ticks repeat the request.
+	if wait := max(least, f.store.Now()-f.askedAt); wait < f.o.Stall/4 && (f.asked != 0 || len(f.silent) > 0) {
+		f.retry.Reset(wait)
+	}
+	limited, cancel := context.WithTimeout(ctx, f.o.Stall/4)
+	defer cancel()
+	if err := f.store.RequestProgress(limited); err != nil && ctx.Err() == nil {
+		f.o.Logger.Debug("progress request failed", "error", err)
+	}
+}
+
+// quiet reports whether a watch has been silent for half of ViewOptions.Stall.
+func (f *follower) quiet() bool { return min(f.Heard(), f.store.Now()-f.began) >= f.o.Stall/2 }
+
+// startProbe reads one key, to learn why the watches are quiet. A slow store answers the probe
+// and the requests for progress at about the same time, and the View then has cost it nothing
+// more. If only the probe is answered, the watches hang.
+func (f *follower) startProbe(ctx context.Context) {
+	if f.probing || f.verdict != nil {
+		return
+	}
+	f.probing = true
+	f.work.Go(func() {
+		sent := f.store.Now()
+		_, err := f.rangePatiently(ctx, f.probe())
+		f.probed <- probeResult{took: f.store.Now() - sent, err: err}
+	})
+}
