@@ -124,6 +124,10 @@ type Action interface{ action() }
 //   - the create revision of a claimed partition's topic;
 //   - the stored sticky assignment, if Target is not 0;
 //   - the group's registrations since the revision Snapshot, if Target is 0.
+//
+// For the last check etcd reads every registration. If Confirm is set, the driver may leave it
+// out. It must then send a [Snapshot] of the claim's revision or a later one before an answer that
+// grants a partition. The member delivers the partition only if that snapshot assigns it too.
 type Claim struct {
 	Number       uint64
 	Registration registry.Registration
@@ -133,8 +137,10 @@ type Claim struct {
 	// Target is the mod-revision that the key with the group's sticky assignment must still have,
 	// or 0 if the group uses another strategy.
 	Target int64
-	Reason string                  // Causes in words
-	Causes []registry.HistoryCause // why the partitions were assigned to this member
+	// Confirm is set in a large group that does not use the sticky strategy.
+	Confirm bool
+	Reason  string                  // Causes in words
+	Causes  []registry.HistoryCause // why the partitions were assigned to this member
 }
 
 // Propose tells the driver to store a new sticky assignment in the group's target record, and

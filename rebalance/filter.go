@@ -27,6 +27,7 @@ type Filter struct {
 	regex           string // text without quotes and spaces, and with | for commas
 	black           bool
 	excludeInternal bool
+	backtracks      bool
 	matches         func(topic string) (bool, error) // matchOnce, retried after a timeout
 	matchOnce       func(topic string) (bool, error)
 }
@@ -42,7 +43,7 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 		return nil, fmt.Errorf("%w: pattern is %q, want %s or %s", ErrFilter, pattern, registry.PatternWhiteList, registry.PatternBlackList)
 	}
 	var err error
-	if f.matchOnce, err = compileJava(f.regex); err != nil {
+	if f.matchOnce, f.backtracks, err = compileJava(f.regex); err != nil {
 		return nil, fmt.Errorf("%w: %s is an invalid regex: %w", ErrFilter, f.regex, err)
 	}
 	f.matches = repeated(f.matchOnce)
@@ -52,27 +53,27 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 // compileJava compiles a Java regular expression into a function that matches whole topic
 // names. Most expressions need no backtracking. For those it uses package regexp, which runs in
 // linear time and needs no timeout.
-func compileJava(regex string) (func(topic string) (bool, error), error) {
+func compileJava(regex string) (match func(topic string) (bool, error), backtracks bool, err error) {
 	translated, linear, err := javaRegexp(regex)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	translated = `\A(?:` + translated + `)\z`
 	if linear {
 		// Package regexp has its own limits, such as 1,000 repetitions. Beyond them use
 		// regexp2.
 		if re, err := regexp.Compile(translated); err == nil {
-			return func(topic string) (bool, error) { return re.MatchString(topic), nil }, nil
+			return func(topic string) (bool, error) { return re.MatchString(topic), nil }, false, nil
 		}
 	}
 	re, err := regexp2.Compile(translated, regexp2.None)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	// Tests on a fake clock cannot use a filter that reaches this point: regexp2 enforces the
 	// timeout with a background goroutine, which lives for a second after the last match.
 	re.MatchTimeout = matchTimeout
-	return re.MatchString, nil
+	return re.MatchString, true, nil
 }
 
 // matchAttempts is how often a match that times out is tried.
@@ -101,6 +102,10 @@ func filterRegex(text string) string {
 
 // Text returns the text that was passed to [ParseFilter].
 func (f *Filter) Text() string { return f.text }
+
+// Backtracks reports whether the expression needs backtracking. Only then can Allows take long
+// or fail.
+func (f *Filter) Backtracks() bool { return f.backtracks }
 
 // Allows reports whether the filter selects the topic. It never selects an invalid topic
 // name. Allows returns an error if the match takes too long.

@@ -203,7 +203,7 @@ func (m *Member) Step(now time.Duration, e Event) []Action {
 		// A consumer rebalances after it registers (step 5 of Kafka 0.8's registration algorithm).
 		// That needs a snapshot which shows the registration, and one may have arrived already.
 		m.registration, m.asked = &e.Registration, false
-		if m.snapshot != nil {
+		if m.snapshot != nil && !m.awaitJoins(now) {
 			out = m.divide(now)
 		}
 	case SessionLost:

@@ -1,6 +1,8 @@
 package rebalance
 
 import (
+	"fmt"
+	"hash/crc32"
 	"strings"
 	"time"
 
@@ -13,6 +15,8 @@ import (
 const (
 	minRetryPause = 50 * time.Millisecond
 	maxRetryPause = 2 * time.Second
+	// minJitteredPause keeps the first retries exact.
+	minJitteredPause = 400 * time.Millisecond
 )
 
 // A claim is stale if etcd refuses it because the group has changed. The member retries as soon
@@ -27,12 +31,15 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 		return nil
 	}
 	m.claim = nil
+	// The newest snapshot has every registration up to the claim. If the member's share does not
+	// follow from it yet, the claim is treated like one that etcd has refused as stale.
+	unconfirmed := c.Confirm && (m.considered != m.snapshot || m.frozen) && !m.off.Confirm
 	var out []Action
 	for i, w := range c.Wants {
 		pt := m.parts[w.Partition]
 		m.touch(w.Partition)
 		if i < len(e.Outcomes) {
-			out = append(out, m.outcome(w, pt, e.Revision, e.Outcomes[i])...)
+			out = append(out, m.outcome(w, pt, e.Revision, e.Outcomes[i], unconfirmed)...)
 			continue
 		}
 		if pt.news != nil && pt.news.Exists && pt.news.Mine {
@@ -72,7 +79,7 @@ func (m *Member) stale(now time.Duration, c *Claim) {
 
 // outcome updates a partition's state with the result of the attempt to create its owner key.
 // last is the revision of the claim's last transaction.
-func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action {
+func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome, unconfirmed bool) []Action {
 	revision := last
 	if o.Revision != 0 {
 		revision = o.Revision
@@ -96,11 +103,11 @@ func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action 
 		pt.state, pt.token = idle, 0
 	case !o.Mine:
 		pt.state = waiting
-	case !due || stream != o.Stream || m.outlived(w.Partition, o.Token):
-		// The owner key is this member's, but must be released: the partition is no longer assigned
-		// here, or an earlier claim, whose reply was lost, created the key for another stream or
-		// for a topic since deleted. No records were delivered, so there is no work to finish
-		// first.
+	case !due || unconfirmed || stream != o.Stream || m.outlived(w.Partition, o.Token):
+		// The owner key is this member's, but must be released: the partition is no longer known
+		// to be assigned here, or an earlier claim, whose reply was lost, created the key for
+		// another stream or for a topic since deleted. No records were delivered, so there is no
+		// work to finish first.
 		pt.state = releasing
 	default:
 		pt.state, pt.stream = owned, stream
@@ -193,6 +200,17 @@ func (m *Member) dropHeld(p registry.Partition, pt *part, reason, event string) 
 }
 
 func (m *Member) pause(now time.Duration) {
-	m.retryAt = now + m.retrying
+	m.retryAt = now + m.jittered(m.retrying)
 	m.retrying = min(2*m.retrying, maxRetryPause)
+}
+
+// jittered shortens a long pause by up to half, so that members whose requests have failed
+// together do not repeat them together. It is a hash, because the same events must give the same
+// actions.
+func (m *Member) jittered(pause time.Duration) time.Duration {
+	if pause < minJitteredPause {
+		return pause
+	}
+	hash := crc32.ChecksumIEEE(fmt.Append(nil, m.id, m.number))
+	return pause - pause/2*time.Duration(hash%1000)/1000
 }

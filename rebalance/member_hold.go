@@ -87,6 +87,7 @@ func (m *Member) sendClaim() []Action {
 	if Agree(m.snapshot.Members) == StrategySticky && !m.off.Target {
 		m.claim.Target = m.snapshot.Target.Record
 	}
+	m.claim.Confirm = m.inLargeGroup()
 	for p := range m.wanting {
 		m.claim.Wants = append(m.claim.Wants, Want{p, m.share[p]})
 	}

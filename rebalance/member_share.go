@@ -40,10 +40,40 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	switch {
 	case !rest && m.storm.divideAt != 0:
 		return out // a rebalance is already scheduled, and will see any new sticky assignment
+	case rest && m.inLargeGroup() && onlyJoins(before, &s) && m.awaitJoins(now):
+		return out
 	case !rest || m.registration == nil || m.storm.change(now, len(s.Members)):
 		return append(out, m.divide(now)...)
 	}
 	return out
+}
+
+// maxSmallGroup is the size of the largest group in which etcd checks all registrations for each
+// claim, and in which a join is followed at once.
+const maxSmallGroup = 32
+
+// inLargeGroup reports whether the group is large and has no sticky assignment. A join then moves
+// partitions between most of its members.
+func (m *Member) inLargeGroup() bool {
+	members := m.snapshot.Members
+	return (len(members) > maxSmallGroup || m.off.Small) && Agree(members) != StrategySticky
+}
+
+// onlyJoins reports whether new members are the only difference between two snapshots.
+func onlyJoins(before, after *Snapshot) bool {
+	gone, joined, resubscribed := memberChanges(before.Members, after.Members)
+	return len(joined) > 0 && len(gone)+len(resubscribed)+len(topicChanges(*before, *after)) == 0
+}
+
+// awaitJoins postpones the rebalance after a join in a large group, because more may follow. It
+// reports false if the member must not wait. Waiting stops no partition, unless the member has one
+// to claim.
+func (m *Member) awaitJoins(now time.Duration) bool {
+	if m.registration == nil || m.leaving || len(m.wanting) > 0 || !m.inLargeGroup() {
+		return false
+	}
+	m.storm.join(now, len(m.snapshot.Members))
+	return true
 }
 
 // outlive drops the held partitions of topics that were deleted and created again. An offset in
@@ -179,7 +209,8 @@ func (m *Member) changed(p registry.Partition, why []history.Cause) {
 // leave starts to release all partitions.
 func (m *Member) leave() {
 	m.leaving = true
-	m.storm.divideAt, m.expecting, m.frozen = 0, false, false
+	m.storm.cancel()
+	m.expecting, m.frozen = false, false
 	// Release the partitions at once, even if an earlier failure has started a pause before the
 	// next retry.
 	m.retryAt, m.retrying = 0, minRetryPause

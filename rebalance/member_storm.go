@@ -29,7 +29,28 @@ type storm struct {
 	changedAt time.Duration // when the group last changed
 	dividedAt time.Duration // when the assignment was last computed
 	divideAt  time.Duration // when a postponed computation will run; 0 if there is none
+	// joinsUntil is set while the computation waits for more joins, and is when it stops waiting.
+	joinsUntil time.Duration
 }
+
+// maxJoinPauses bounds how long joins can postpone a rebalance: 2 s in the largest groups. A
+// consumer of Kafka 0.8 gives up if it does not get its partitions within 6 s.
+const maxJoinPauses = 10
+
+// join notes a join, and postpones the computation until joins have paused.
+func (s *storm) join(now time.Duration, members int) {
+	s.longest, s.changedAt = longestPause(members), now
+	pause := max(s.longest, minStormPause)
+	if s.divideAt == 0 {
+		s.joinsUntil = now + maxJoinPauses*pause
+	}
+	if s.joinsUntil != 0 { // otherwise another change is waiting, which must not wait longer
+		s.divideAt = min(now+pause, s.joinsUntil)
+	}
+}
+
+// cancel drops a postponed computation.
+func (s *storm) cancel() { s.divideAt, s.joinsUntil = 0, 0 }
 
 // change notes a change in a group with that many members. It reports whether to recompute the
 // assignment at once; if not, that is postponed until s.divideAt.
@@ -39,6 +60,9 @@ func (s *storm) change(now time.Duration, members int) bool {
 		s.pause = 0
 	}
 	s.changedAt = now
+	if s.joinsUntil != 0 {
+		s.cancel() // this change may have left partitions without an owner
+	}
 	if s.divideAt != 0 {
 		return false
 	}
@@ -56,7 +80,8 @@ func (s *storm) over(now time.Duration) bool {
 	if s.divideAt == 0 || now < s.divideAt {
 		return false
 	}
-	s.divideAt, s.dividedAt = 0, now
+	s.cancel()
+	s.dividedAt = now
 	s.pause = min(2*s.pause, s.longest)
 	return true
 }

@@ -115,9 +115,9 @@ func (d *driver) follow() {
 		d.storage.learn(record, s.Revision)
 		d.resets.learn(s.Under(requests), s.Revision)
 	}
-	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for {
-		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout / 2, Logger: d.log}, learn)
+		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout, Logger: d.log}, learn)
 		if err == nil {
 			d.requests.Store(v)
 			<-d.ctx.Done()

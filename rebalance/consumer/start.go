@@ -24,7 +24,7 @@ import (
 // one, it applies the reset policy and commits the result at once. It retries after an error,
 // and never treats one as "nothing committed".
 func (d *driver) start(list []*delivery) {
-	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for len(list) > 0 {
 		again := d.startOnce(list)
 		for _, o := range list {
@@ -440,7 +440,7 @@ func timestampOf(r Reset) int64 {
 // log.
 func (d *driver) restart(was source) {
 	o := was.o
-	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for o.waiting() {
 		r := d.listOffsets(o.Context(), d.c.cfg.Isolation, []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
 		if r.err == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-io/muster/rebalance"
@@ -14,13 +15,17 @@ import (
 // does not depend on it, but on the session's deadline.
 const callLimit = 5 * time.Second
 
+// patience is the callLimit for a call that is repeated until it succeeds. A call that is given up
+// may still wait in a slow etcd, and its repetition then waits behind it.
+func (m *Membership) patience() time.Duration { return max(callLimit, m.cfg.SessionTimeout) }
+
 // longOwnerBytes is about the size from which a full claim exceeds etcd's request limit.
 const longOwnerBytes = 3000
 
 // claim creates the member's new owner keys (step 9 of Kafka's rebalancing algorithm). If the
 // previous owner still holds a key, the member asks for a watch on it and waits.
 func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry.Note) {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	claims := make([]registry.OwnerClaim, len(a.Wants))
 	for i, w := range a.Wants {
@@ -34,7 +39,17 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		guard.IDs = ""
 		guard.Target, guard.TargetRevision = m.group.Target(), a.Target
 	}
+	if a.Confirm {
+		guard.IDs = ""
+	}
 	results, revision, err := registry.Claim(ctx, m.store, s.Lease(), guard, claims, note)
+	confirm := a.Confirm && slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil })
+	if confirm {
+		// The view sees a registration whoever has written it, which no cheap condition does.
+		if behind := m.seat.view.CatchUp(ctx, revision); behind != nil {
+			results, err = nil, fmt.Errorf("confirm the claim: the view is %w", behind)
+		}
+	}
 	answer := rebalance.ClaimAnswered{Number: a.Number, Revision: revision, Stale: errors.Is(err, registry.ErrStale)}
 	answer.Unknown = err != nil && !answer.Stale
 	m.meter.claimed(len(claims), results, answer)
@@ -56,6 +71,9 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		m.doubt(s, err)
 	}
 	m.post(func() {
+		if confirm {
+			m.takeSnapshot()
+		}
 		if m.session != s {
 			return
 		}
@@ -81,7 +99,7 @@ func (m *Membership) propose(s *registry.Session, a rebalance.Propose) {
 }
 
 func (m *Membership) writeTarget(a rebalance.Propose) rebalance.ProposeAnswered {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot}
 	revision, err := registry.WriteTarget(ctx, m.store, guard, m.group.Target(), a.Value, a.Replace)
@@ -102,7 +120,7 @@ func (m *Membership) doubt(s *registry.Session, err error) {
 
 // release deletes the member's old owner keys (step 8 of Kafka's rebalancing algorithm).
 func (m *Membership) release(s *registry.Session, a rebalance.Release, note registry.Note) {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	list := make([]registry.OwnerRelease, len(a.Held))
 	for i, h := range a.Held {

@@ -71,7 +71,7 @@ func (m *Membership) prune() {
 	if !m.pruneDue.Swap(false) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	if err := history.Prune(ctx, m.store, m.group, 0); err != nil && m.ctx.Err() == nil {
 		m.log.Debug("cannot prune the history; another member will", "error", err)

@@ -35,28 +35,31 @@ func (m *Membership) post(f func()) bool {
 }
 
 func (m *Membership) run(ctx context.Context) error {
+	if err := m.awaitCalm(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
 	// Watch the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
 	// registration). Topics are watched even without a filter, because they grow, appear and
 	// disappear. The watches start before the member registers, so that it sees what its
 	// registration causes.
-	view := m.cfg.View
+	view, topics := m.cfg.View, topicsOf(m.cfg.Root, m.cfg.Subscription.record())
+	var err error
 	if view == nil {
-		var err error
-		view, err = OpenView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout / 2, Logger: m.log})
-		switch {
-		case err == nil:
+		view, err = openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Logger: m.log}, topics)
+		if err == nil {
 			defer view.Close()
-		case ctx.Err() != nil:
-			return nil // stopped before it registered
-		default:
-			return err
 		}
+	} else {
+		err = view.view.Include(ctx, topics)
+	}
+	if ctx.Err() != nil {
+		return nil // stopped before it registered
+	}
+	if err != nil {
+		return err
 	}
 	m.seat = view.sit(m.cfg.ID)
 	defer m.seat.rise()
-	if err := m.checkProtocol(ctx); err != nil {
-		return err
-	}
 	if err := m.admissible(); err != nil {
 		return err
 	}

@@ -226,7 +226,7 @@ func TestClaimedAndRevokedInOneStep(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		defer b.done()
-		const others = 40
+		const others = 20
 		snapshot := func(after int64, partitions int32, names string) rebalance.Snapshot {
 			s := rebalance.Snapshot{Revision: b.reg.Revision + after, Registered: b.reg.Revision, Topology: rebalance.Topology{"t": nil},
 				Incarnations: map[string]int64{"t": 1}, Members: []rebalance.MemberInfo{{ID: "c", Subscription: map[string]int32{"t": 1}}}}

@@ -95,7 +95,7 @@ type Listener struct {
 // one goroutine, and must not block.
 type Work interface {
 	// Snapshot reports a new state of the group and its topics, before the calls that result
-	// from it. keys has the prefixes of a [View].
+	// from it. keys has the prefixes of a [View]. Both have only the topics of that View.
 	Snapshot(s rebalance.Snapshot, keys registry.Snapshot)
 	// Begin reports that the member now owns the partitions. Partitions that were claimed
 	// together arrive in one call.

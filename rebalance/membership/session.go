@@ -28,7 +28,10 @@ const (
 func (m *Membership) join(former *registry.Session, departure ...registry.Op) {
 	m.tasks.Go(func() {
 		m.seat.await(m.ctx)
-		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+		if former == nil {
+			m.awaitBatch()
+		}
+		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause, Jitter: true}
 		for {
 			s, err := m.open(former, departure)
 			if err == nil {
@@ -67,7 +70,7 @@ func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 
 func (m *Membership) open(former *registry.Session, departure []registry.Op) (*registry.Session, error) {
 	if former != nil {
-		ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+		ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 		defer cancel()
 		// The entry comes first, so that nobody who sees the keys go takes this member for dead.
 		if err := m.recordLoss(ctx, former, departure); err != nil {
@@ -77,8 +80,10 @@ func (m *Membership) open(former *registry.Session, departure []registry.Op) (*r
 			return nil, err
 		}
 		m.reload()
+		_ = m.awaitCalm(m.ctx) // the registration reports a refusal
+		m.awaitBatch()
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	return registry.OpenSession(ctx, m.store, registry.SessionOptions{TTL: m.cfg.SessionTimeout, Logger: m.log})
 }
@@ -86,7 +91,7 @@ func (m *Membership) open(former *registry.Session, departure []registry.Op) (*r
 // reload makes the view check whether the registry was restored. If that takes too long, the
 // member continues, and starts over when the view finds a restore.
 func (m *Membership) reload() {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	if err := m.seat.view.Reload(ctx); err != nil {
 		m.log.Debug("view is not reloaded yet", "error", err)
@@ -123,14 +128,14 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 func (m *Membership) register(s *registry.Session, lost int64) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
-	backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+	backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause, Jitter: true}
 	for m.ctx.Err() == nil && s.Alive() {
 		value, err := m.record(secret)
 		if err != nil {
 			m.post(func() { m.leave(err) })
 			return
 		}
-		ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+		ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 		reg, err := m.registerOnce(ctx, s, value)
 		cancel()
 		if err == nil {
@@ -190,9 +195,9 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 func (m *Membership) awaitCutover(s *registry.Session) bool {
 	ctx, cancel := s.Context(m.ctx)
 	defer cancel()
-	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4}, false
+	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4, Jitter: true}, false
 	for {
-		limited, cancel := context.WithTimeout(ctx, callLimit)
+		limited, cancel := context.WithTimeout(ctx, m.patience())
 		waits, err := cutover.Waits(limited, m.store, m.cfg.Root, m.cfg.Group)
 		cancel()
 		// Users that were set up before there was a cut-over may lack the right to read its keys.
@@ -239,17 +244,6 @@ func (m *Membership) barredError(refusal error) error {
 	return fmt.Errorf("cannot join group %s: %w", m.cfg.Group, refusal)
 }
 
-// checkProtocol refuses a barred member before it writes or logs anything. It ignores a
-// failed read, because the registration checks again.
-func (m *Membership) checkProtocol(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
-	defer cancel()
-	if _, err := admission.Check(ctx, m.store, m.cfg.Root, m.cfg.Group); errors.Is(err, registry.ErrGroupProtocol) {
-		return m.barredError(err)
-	}
-	return nil
-}
-
 // displaced abandons the session after another process has taken this member's id. The group
 // now counts that process, which would wait forever for this member's owner keys. The member
 // then behaves as if it had just started with an id that is in use.
@@ -264,19 +258,25 @@ func (m *Membership) displaced(s *registry.Session, err error) {
 
 // record returns the value of the registration.
 func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
-	sub := m.cfg.Subscription
-	rec := registry.ConsumerRecord{Version: 1, Subscription: sub.Topics, Pattern: registry.PatternStatic,
-		Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Strategy: m.cfg.Strategies, Host: m.host}
+	rec := m.cfg.Subscription.record()
+	rec.Timestamp = strconv.FormatInt(time.Now().UnixMilli(), 10)
+	rec.Strategy, rec.Host = m.cfg.Strategies, m.host
 	if m.vigil != nil {
 		rec.Notice = secret.Notice()
 	}
-	if sub.Pattern != "" {
-		rec.Subscription, rec.Pattern = map[string]int32{sub.Filter: sub.Streams}, sub.Pattern
-		if sub.IncludeInternal {
+	return registry.Encode(rec)
+}
+
+// record returns the part of a registration that states the subscription.
+func (s Subscription) record() registry.ConsumerRecord {
+	rec := registry.ConsumerRecord{Version: 1, Subscription: s.Topics, Pattern: registry.PatternStatic}
+	if s.Pattern != "" {
+		rec.Subscription, rec.Pattern = map[string]int32{s.Filter: s.Streams}, s.Pattern
+		if s.IncludeInternal {
 			rec.ExcludeInternalTopics = new(bool)
 		}
 	}
-	return registry.Encode(rec)
+	return rec
 }
 
 // sessionLost ends all ownerships of the session first, and then joins again or finishes

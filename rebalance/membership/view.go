@@ -17,14 +17,17 @@ import (
 const (
 	ViewIDs     = iota // the group's registrations
 	ViewBrokers        // the live brokers
-	ViewTopics         // the topics
+	ViewTopics         // the records of the topics that are needed; see [View]
 	ViewTarget         // the group's target record
 )
 
-// A View follows the keys that a group's members need: registrations, brokers, topics and the
-// target record. A member opens its own View unless Config.View is set. Members of one group
+// A View follows the keys that a group's members need: registrations, brokers, their topics and
+// the target record. A member opens its own View unless Config.View is set. Members of one group
 // in the same process can share a View, so that the process watches and parses the keys only
 // once.
+//
+// A View has only the topics that its own members subscribe to. It adds those of every other
+// member that supports sticky or roundrobin, because these strategies divide all topics together.
 type View struct {
 	view  *registry.View
 	root  registry.Root
@@ -52,8 +55,13 @@ type seat struct {
 }
 
 // OpenView opens a View of the group, which the caller must close. ctx bounds only the first
-// list of the keys. o.Listener is ignored.
+// list of the keys. o.Listener and o.Narrow are ignored.
 func OpenView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions) (*View, error) {
+	return openView(ctx, st, root, group, o, registry.Selection{})
+}
+
+// openView is OpenView for a member that is yet to register for the given topics.
+func openView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions, topics registry.Selection) (*View, error) {
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
 	v.reader = rebalance.NewReader(root, v.group, "")
 	o.Listener = func(e registry.ViewEvent) {
@@ -61,6 +69,16 @@ func OpenView(ctx context.Context, st registry.Store, root registry.Root, group 
 			v.tell(func(s *seat) chan struct{} { return s.trouble })
 		}
 	}
+	o.Narrow = &registry.Narrowing{Prefix: ViewTopics, Always: topics, Needs: func(kv registry.KV) registry.Selection {
+		if !strings.HasPrefix(kv.Key, v.group.IDs()) {
+			return registry.Selection{}
+		}
+		rec, _ := registry.ParseConsumer(kv) // the reader reports a bad record
+		if !slices.Contains(rec.Strategy, rebalance.StrategySticky) && !slices.Contains(rec.Strategy, rebalance.StrategyRoundRobin) {
+			return registry.Selection{} // the group divides each topic by itself, so only its subscribers need it
+		}
+		return topicsOf(root, rec)
+	}}
 	prefixes := []string{ViewIDs: v.group.IDs(), ViewBrokers: root.Brokers(), ViewTopics: root.Topics(), ViewTarget: v.group.Target()}
 	var err error
 	v.view, err = registry.OpenView(ctx, st, prefixes, o, func(registry.Snapshot, []registry.Event) {
@@ -70,6 +88,37 @@ func OpenView(ctx context.Context, st registry.Store, root registry.Root, group 
 		return nil, fmt.Errorf("view of group %s: %w", group, err)
 	}
 	return v, nil
+}
+
+// topicsOf returns the records of the topics that a registration subscribes to.
+func topicsOf(root registry.Root, rec registry.ConsumerRecord) registry.Selection {
+	s := registry.Selection{Keys: map[string]bool{}, Filters: map[string]func(string) bool{}}
+	for text := range rec.Subscription {
+		if rec.Pattern == registry.PatternWhiteList || rec.Pattern == registry.PatternBlackList {
+			s.Filters[rec.Pattern+" "+text] = selectorOf(root, rec.Pattern, text)
+		} else {
+			s.Keys[root.Topic(text)] = true
+		}
+	}
+	return s
+}
+
+// selectorOf returns a function that accepts at least the records of the topics that a filter
+// selects. It compiles the filter on first use, because most members repeat a known one.
+func selectorOf(root registry.Root, pattern, text string) func(key string) bool {
+	parse := sync.OnceValues(func() (*rebalance.Filter, error) { return rebalance.ParseFilter(pattern, text, false) })
+	return func(key string) bool {
+		filter, err := parse()
+		topic := strings.TrimPrefix(key, root.Topics()) // a valid name is not escaped
+		if err != nil || strings.Contains(topic, "/") {
+			return false
+		}
+		if filter.Backtracks() {
+			return true // a match may time out, which only the reader can deal with
+		}
+		allowed, _ := filter.Allows(topic)
+		return allowed
+	}
 }
 
 // Close closes the View. All members that use it must have stopped.

@@ -18,7 +18,7 @@ func (m *Membership) watch(a rebalance.Watch) {
 	m.tasks.Go(func() {
 		defer cancel()
 		after := a.After
-		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause, Jitter: true}
 		for {
 			after = m.followOwner(ctx, a.Partition, key, after)
 			if !backoff.Wait(ctx) {
@@ -26,7 +26,7 @@ func (m *Membership) watch(a rebalance.Watch) {
 			}
 			// The watch has ended, perhaps after a compaction. The member needs only the
 			// key's current state.
-			limited, cancel := context.WithTimeout(ctx, callLimit)
+			limited, cancel := context.WithTimeout(ctx, m.patience())
 			kv, revision, err := registry.GetKey(limited, m.store, key)
 			cancel()
 			if err != nil {

@@ -24,4 +24,10 @@ type Off struct {
 	Target bool
 	// Refusal: nothing is claimed in a group that cannot be divided.
 	Refusal bool
+	// Confirm: in a large group, a partition is delivered only if a snapshot from after its claim
+	// assigns it to the member.
+	Confirm bool
+	// Small is no check: without it every group counts as large, so that small simulations reach
+	// that code.
+	Small bool
 }

@@ -1,0 +1,176 @@
+package membership_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/membership"
+	"github.com/muster-io/muster/registry"
+)
+
+// tapped shows a store's transactions and reads to a test.
+type tapped struct {
+	registry.Store
+	before func(context.Context, registry.Txn)
+	read   func(registry.KV) // for each value
+}
+
+func (s tapped) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if s.before != nil {
+		s.before(ctx, t)
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func (s tapped) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	res, err := s.Store.Range(ctx, r)
+	for _, kv := range res.KVs {
+		if s.read != nil && !r.KeysOnly {
+			s.read(kv)
+		}
+	}
+	return res, err
+}
+
+func (a *arena) isClaim(t registry.Txn) bool {
+	return len(t.Then) > 0 && t.Then[0].Kind == registry.OpPut && strings.HasPrefix(t.Then[0].Key, a.group.Owners())
+}
+
+// registerOld registers a consumer as Kafka 0.8 does, for a minute. It claims nothing.
+func (a *arena) registerOld(id string) {
+	lease, err := a.st.Grant(context.Background(), time.Minute)
+	a.must(err)
+	a.write(registry.Put(a.group.ID(id), []byte(`{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`), lease.ID))
+}
+
+func TestMemberReadsOnlyItsTopics(t *testing.T) {
+	for want, sub := range map[string]membership.Subscription{
+		"t":    {Topics: map[string]int32{"t": 1}},
+		"t t2": {Pattern: registry.PatternWhiteList, Filter: "t.*", Streams: 1},
+		"t2 u": {Pattern: registry.PatternBlackList, Filter: "t", Streams: 1},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			for _, topic := range []string{"t", "t2", "u"} {
+				a.topic(topic, 1)
+			}
+			var read, owners []string
+			m := a.join(membership.Config{ID: "a", Subscription: sub, Store: tapped{Store: a.st, read: func(kv registry.KV) {
+				if topic, ok := strings.CutPrefix(kv.Key, a.root.Topics()); ok {
+					read = append(read, topic)
+				}
+			}}}, nil)
+			for _, topic := range strings.Fields(want) {
+				owners = append(owners, topic+"/0:a-0")
+			}
+			a.ownedAs(time.Second, strings.Join(owners, " "))
+			m.leave()
+			if got := strings.Join(read, " "); got != want {
+				t.Errorf("has read the topics %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestStickyMembersLearnEachOthersTopics(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 1)
+		a.topic("u", 1)
+		sticky := []string{rebalance.StrategySticky}
+		defer a.join(membership.Config{ID: "a", Strategies: sticky}, nil).leave()
+		a.ownedAs(time.Second, "t/0:a-0")
+		filter := membership.Subscription{Pattern: registry.PatternWhiteList, Filter: "u.*", Streams: 1}
+		defer a.join(membership.Config{ID: "b", Strategies: sticky, Subscription: filter}, nil).leave()
+		a.ownedAs(time.Second, "t/0:a-0 u/0:b-0")
+		a.topic("u2", 1)
+		a.ownedAs(time.Second, "t/0:a-0 u/0:b-0 u2/0:b-0")
+		settled := a.st.Revision()
+		time.Sleep(time.Minute)
+		if n := a.st.Revision() - settled; n != 0 {
+			t.Errorf("the members disagree: %d more writes", n)
+		}
+	})
+}
+
+// A consumer of 0.8 registers while a claim is on its way, and takes the partition over.
+func TestClaimInALargeGroupIsFencedWithoutComparingIt(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 50)
+		for i := range 40 {
+			a.registerOld(fmt.Sprint("x", i))
+		}
+		var overtaken atomic.Bool
+		m := a.join(membership.Config{ID: "m", Store: tapped{Store: a.st, before: func(_ context.Context, txn registry.Txn) {
+			if slices.ContainsFunc(txn.If, func(c registry.Cond) bool { return c.Prefix }) {
+				t.Errorf("a transaction compares a prefix: %v", txn.If)
+			}
+			if a.isClaim(txn) && !overtaken.Swap(true) {
+				a.st.HoldWatches(true)
+				time.AfterFunc(time.Second, func() { a.st.HoldWatches(false) })
+				a.registerOld("a")
+			}
+		}}}, nil)
+		defer m.leave()
+		a.ownedAs(5*time.Second, "t/2:m-0 t/3:m-0")
+		time.Sleep(time.Second)
+		if story := m.story(); story != "begin 2, begin 3" {
+			t.Errorf("the work was told: %s", story)
+		}
+	})
+}
+
+func TestGrowingGroupRebalancesInBatches(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const members = 40
+		a := newArena(t)
+		a.topic("t", members)
+		var rebalances atomic.Int64
+		var want []string
+		for i := range members {
+			cfg := membership.Config{ID: fmt.Sprintf("m%02d", i)}
+			if i == 0 {
+				cfg.Listener.Rebalanced = func(rebalance.Rebalanced) { rebalances.Add(1) }
+			}
+			defer a.join(cfg, nil).leave()
+			want = append(want, fmt.Sprintf("t/%d:%s-0", i, cfg.ID))
+			time.Sleep(40 * time.Millisecond)
+		}
+		time.Sleep(2 * time.Second)
+		a.ownedAs(0, strings.Join(want, " "))
+		if n := rebalances.Load(); n > 24 { // the first 16 join at once
+			t.Errorf("%d joins have caused %d rebalances", members, n)
+		}
+	})
+}
+
+func TestMemberWaitsBeforeItJoinsASlowStore(t *testing.T) {
+	for slowFor, joinsBy := range map[time.Duration]time.Duration{10 * time.Second: 20 * time.Second, time.Hour: 45 * time.Second} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			a.topic("t", 1)
+			began := time.Now()
+			var requests atomic.Int64
+			defer a.join(membership.Config{ID: "a", Store: tapped{Store: a.st, before: func(ctx context.Context, _ registry.Txn) {
+				requests.Add(1)
+				if time.Since(began) < slowFor {
+					pause.Sleep(ctx, time.Second)
+				}
+			}}}, nil).leave()
+			time.Sleep(10 * time.Second)
+			if a.st.Leases() != 0 || requests.Load() > 5 {
+				t.Errorf("%d leases and %d requests while the store is slow", a.st.Leases(), requests.Load())
+			}
+			a.ownedAs(joinsBy-time.Since(began), "t/0:a-0")
+		})
+	}
+}
