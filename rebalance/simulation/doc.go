@@ -7,7 +7,9 @@
 // around the table in a daemon. Offsets are in the registry, in the topic, in both, or
 // where each member has them while a group moves. Members join, leave, crash, stand
 // still, lose sessions; requests and answers are lost or late; watches lag and break;
-// topics, partitions and brokers come and go; people delete keys. Then nothing goes
+// topics, partitions and brokers come and go; people delete keys. In half of the runs
+// the registry serves one request at a time, so that its answers get slower with its load,
+// and in a third the members act as they do in a large group. Then nothing goes
 // wrong any more, and the group must become quiet. One seed decides everything.
 //
 // An observer judges what users see: records handed over, commits admitted, and who
@@ -25,8 +27,8 @@
 // TestMutants leaves out one guard at a time, and something must notice. Of these
 // guards only economy is at stake, for what they prevent is mended by the next
 // snapshot (with -lenient nothing notices their loss): the member's own registration
-// and the registrations since the snapshot, in a claim and in a target; that a stale
-// claim is computed anew; the target in a claim; that a target replaces the one that
+// and the registrations since the snapshot, in a claim and in a target; the confirmation
+// that replaces the latter in a large group; that a stale claim is computed anew; the target in a claim; that a target replaces the one that
 // it was made from. All others are for safety, or for a group to become quiet at all.
 //
 // Files: world_test.go, time and what the registry brings; link_test.go, what goes

@@ -49,6 +49,8 @@ const (
 	topicFormer
 	dualBoth
 	dualMaximum
+	confirmClaim
+	machineConfirm
 	numGuards
 )
 
@@ -99,13 +101,18 @@ var guardNames = [numGuards]string{
 	dualMaximum:         "of both stores the larger offset counts",
 
 	machineTarget: "machine: a claim names the target that it follows",
+
+	confirmClaim:   "a claim in a large group is answered only when the view has reached it",
+	machineConfirm: "machine: a claim in a large group counts only if the newest snapshot confirms it",
 }
 
 func (g guard) String() string { return guardNames[g] }
 
 // inMachine is what the member machine leaves out.
-func (g guard) inMachine() guards.Off {
+func (g guard) inMachine(allLarge bool) guards.Off {
 	return guards.Off{
+		Small:        allLarge,
+		Confirm:      g == machineConfirm,
 		Recompute:    g == machineRecompute,
 		Registration: g == machineRegistration,
 		Outlived:     g == machineOutlived,

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +31,10 @@ const callLimit = 5 * sec
 const maxLate = 12 * sec
 
 // call carries out one request on the twin; the task that runs now waits for it.
-func (l link) call(effect func() error) error {
+func (l link) call(effect func() error) error { return l.callComparing(0, effect) }
+
+// callComparing is call for a request whose conditions read so many keys.
+func (l link) callComparing(keys int, effect func() error) error {
 	w, t := l.w, l.w.turn
 	t.turns++
 	turn := t.turns
@@ -72,10 +76,20 @@ func (l link) call(effect func() error) error {
 	}
 	switch fate := l.fate(); fate {
 	case fine:
-		w.after(w.latency(), func() {
+		w.serve(keys, func() {
 			arrive()
 			t.at(w.now+w.latency(), resume)
 		})
+		if t.limit != 0 && w.busy > t.limit {
+			// The caller gives up, and the request stays in the queue.
+			t.at(t.limit, func() {
+				if t.turns == turn {
+					w.counts[queuedTooLong]++
+					answer = errTimeout
+					t.run()
+				}
+			})
+		}
 	case lostReply:
 		w.counts[lostReplies]++
 		lose(w.latency())
@@ -112,7 +126,11 @@ func (l link) fate() fate {
 
 func (l link) Txn(_ context.Context, t registry.Txn) (res registry.TxnResult, err error) {
 	run := l.w.without(t)
-	err = l.call(func() (err error) {
+	keys := len(t.If)
+	if slices.ContainsFunc(t.If, func(c registry.Cond) bool { return c.Prefix }) {
+		keys += len(l.w.ids)
+	}
+	err = l.callComparing(keys, func() (err error) {
 		l.w.observer.releasing = nil
 		if l.p != nil && l.w.purpose(t) == releases {
 			l.w.observer.releasing = t.If

@@ -198,7 +198,8 @@ func (b *observer) wrote(p *process, t registry.Txn, res registry.TxnResult) {
 			if strings.HasPrefix(op.Key, w.group.Owners()) {
 				part, err := w.group.ParsePartition(op.Key)
 				w.must(err)
-				b.claimed(p, part, string(op.Value), res.Revision)
+				checked := slices.ContainsFunc(t.If, func(c registry.Cond) bool { return c.Prefix || c.Key == w.group.Target() })
+				b.claimed(p, part, string(op.Value), res.Revision, checked)
 			}
 		case proposals:
 			b.proposed(p, registry.KV{Key: op.Key, Value: op.Value, ModRevision: res.Revision})
@@ -228,8 +229,9 @@ func (b *observer) committed(p *process, part registry.Partition, t *registry.Tx
 
 // claimed is an owner key that came into being: it must be what the strategy says by
 // the registrations as they are, at some moment since the last of them was written; or
-// what the target record says, which stands whoever has registered since.
-func (b *observer) claimed(p *process, part registry.Partition, thread string, revision int64) {
+// what the target record says, which stands whoever has registered since. A claim that
+// has checked neither is judged when it is confirmed.
+func (b *observer) claimed(p *process, part registry.Partition, thread string, revision int64, checked bool) {
 	w := b.w
 	w.counts[claimedKeys]++
 	w.tell("%s owns %s as %s, token %d", p.id, part, thread, revision)
@@ -241,6 +243,9 @@ func (b *observer) claimed(p *process, part registry.Partition, thread string, r
 	}
 	if reg := w.ids[p.id]; reg.Lease != b.lease(part) {
 		w.fail("%s becomes the owner of %s, and is not registered under the same lease", p.id, part)
+	}
+	if !checked {
+		return
 	}
 	now := &w.views[len(w.views)-1]
 	newest, stands := now.newest, now.snapshot.Target
@@ -257,6 +262,23 @@ func (b *observer) claimed(p *process, part registry.Partition, thread string, r
 		since = since && v.snapshot.Revision > newest
 	}
 	w.fail("%s becomes the owner of %s as %s, which is not its share by any state since the last registration, nor by the target", p.id, part, thread)
+}
+
+// confirmed is the delivery of a partition whose claim has not checked the registrations. It must
+// be the member's share by the group as it was at the claim, or later.
+func (b *observer) confirmed(p *process, a rebalance.Deliver) {
+	w := b.w
+	w.counts[confirmedKeys]++
+	thread := rebalance.ThreadID(p.id, a.Stream)
+	for i := w.viewAt(a.Token); i < len(w.views); i++ {
+		// A member follows a target that it has written before it sees the record.
+		for _, later := range w.views[i:] {
+			if w.lenient || w.views[i].gives(a.Partition, thread, later.snapshot.Target) {
+				return
+			}
+		}
+	}
+	w.fail("%s delivers %s as %s, which is not its share by any state since its claim", p.id, a.Partition, thread)
 }
 
 // proposed is a target record that was written: it must leave out no member that is
@@ -280,11 +302,7 @@ func (b *observer) proposed(p *process, kv registry.KV) {
 			}
 		}
 	}
-	i := len(w.views) - 1
-	for w.views[i].snapshot.Revision > target.Snapshot {
-		i--
-	}
-	s := w.views[i].snapshot
+	s := w.views[w.viewAt(target.Snapshot)].snapshot
 	s.Revision, s.Target = target.Snapshot, w.views[len(w.views)-1].snapshot.Target
 	want, err := rebalance.NextTarget(s).Encode()
 	w.must(err)

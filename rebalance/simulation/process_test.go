@@ -40,6 +40,7 @@ type process struct {
 	workers map[registry.Partition]*delivery
 	turns   map[streamID]*turnState
 
+	confirming bool // the step answers a claim that etcd has not checked against the registrations
 	committing bool
 	asks       []*delivery
 
@@ -136,7 +137,7 @@ func (w *world) start(id string, rec registry.ConsumerRecord, largest bool) *pro
 		// not read; where both go by the same policy it does no harm there.
 		largest = w.profile.largest
 	}
-	p := &process{w: w, id: id, machine: rebalance.NewMemberWithout(id, w.off.inMachine()), record: rec, largest: largest, view: -1,
+	p := &process{w: w, id: id, machine: rebalance.NewMemberWithout(id, w.off.inMachine(w.profile.allLarge)), record: rec, largest: largest, view: -1,
 		watches: map[registry.Partition]*ownerWatch{}, table: map[registry.Partition]*delivery{},
 		workers: map[registry.Partition]*delivery{}, turns: map[streamID]*turnState{}, early: map[registry.Partition]offsets.Position{}}
 	p.link = link{w, p}
@@ -185,6 +186,7 @@ func (s *session) end(why string) {
 	}
 	s.over = true
 	p := s.p
+	p.w.counts[endedSessions]++
 	p.w.tell("%s session %x is over: %s", p.id, s.lease, why)
 	for _, o := range p.deliveries() {
 		if o.session == s {
@@ -217,7 +219,7 @@ func (s *session) renew() {
 	sent := w.now
 	fate := p.link.fate()
 	if fate == fine || fate == lostReply {
-		w.after(w.latency(), func() {
+		w.serve(0, func() {
 			var ttl time.Duration
 			ka, err := w.twin.KeepAlive(ctx, s.lease)
 			w.must(err)
@@ -480,6 +482,9 @@ func (p *process) act(a rebalance.Action) *delivery {
 		s := p.session
 		w.spawn(p, func(t *task) { p.release(t, s, a) })
 	case rebalance.Deliver:
+		if p.confirming {
+			w.observer.confirmed(p, a)
+		}
 		return p.deliver(a)
 	case rebalance.Revoke:
 		p.revoke(a)
@@ -536,10 +541,17 @@ func (p *process) claim(t *task, s *session, a rebalance.Claim) {
 	if a.Target != 0 {
 		guard.IDs, guard.Target, guard.TargetRevision = "", w.group.Target(), a.Target
 	}
+	if a.Confirm {
+		guard.IDs = ""
+	}
 	results, revision, err := registry.Claim(ctx, p.link, s.lease, guard, list, p.note(registry.ActionClaimed, a.Reason))
 	for w.off == recomputeStale && errors.Is(err, registry.ErrStale) && s.alive() {
 		guard.Snapshot = w.twin.Revision()
 		results, revision, err = registry.Claim(ctx, p.link, s.lease, guard, list, p.note(registry.ActionClaimed, a.Reason))
+	}
+	granted := slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil })
+	if a.Confirm && granted && w.off != confirmClaim && !p.catchUp(t, revision) {
+		results, err = nil, errTimeout
 	}
 	answer := rebalance.ClaimAnswered{Number: a.Number, Revision: revision, Stale: errors.Is(err, registry.ErrStale)}
 	answer.Unknown = err != nil && !answer.Stale
@@ -561,9 +573,21 @@ func (p *process) claim(t *task, s *session, a rebalance.Claim) {
 	}
 	p.post(func() {
 		if p.session == s {
+			p.confirming = a.Confirm
 			p.step(answer)
+			p.confirming = false
 		}
 	})
+}
+
+// catchUp waits until the member has seen the group as it was at a revision; false if that takes too long.
+func (p *process) catchUp(t *task, revision int64) bool {
+	for wanted := p.w.viewAt(revision); p.view < wanted; t.sleep(5 * ms) {
+		if p.w.now > t.limit {
+			return false
+		}
+	}
+	return true
 }
 
 // note makes the history entry of one transaction.

@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -71,6 +72,10 @@ const (
 	forgottenFloors
 	provenFences
 	admittedInTopic
+	longQueues
+	queuedTooLong
+	confirmedKeys
+	endedSessions
 	numCounts
 )
 
@@ -80,7 +85,8 @@ var countNames = [numCounts]string{"joins", "leaves", "crashes", "restarts at on
 	"stale claims", "registered again", "fenced commits", "offsets out of range", "partitions lost", "owner keys claimed", "records handed over",
 	"records finished again", "commits admitted", "target records deleted by hand", "target records garbled", "targets written", "stale proposals", "refusals told", "members with a filter",
 	"second processes with an id", "outages of the registry", "suspends of all", "compactions", "calm joins", "calm leaves", "calm partitions", "calm crashes", "calm broker losses", "calm topics of no concern",
-	"crashes of the coordinator", "coordinators that begin anew", "sweeps that forget floors", "fences that the owner key proved", "commits admitted in the topic"}
+	"crashes of the coordinator", "coordinators that begin anew", "sweeps that forget floors", "fences that the owner key proved", "commits admitted in the topic",
+	"requests that queued for a second", "requests given up in the queue", "claims confirmed by the view", "sessions lost"}
 
 // result is what one run came to.
 type result struct {
@@ -108,6 +114,7 @@ func simulate(seed uint64, off guard, trace func(string)) (r result) {
 		w.close()
 	}()
 	w.draw()
+	w.drawLoad(seed)
 	w.begin()
 	w.storm()
 	r.quiet = w.calm()
@@ -146,6 +153,16 @@ func (w *world) draw() {
 	default:
 		p.lists = [][]string{{"range"}, {"range", "range-numeric"}, {"range-numeric", "range"}, nil, {"sticky", "range"}, {"range", "sticky"}}
 	}
+}
+
+// drawLoad decides how slow the registry is, and whether the members act as in a large group. It
+// has its own random numbers, so that the other runs stay as they are when it changes.
+func (w *world) drawLoad(seed uint64) {
+	r := rand.New(rand.NewPCG(seed, 6))
+	w.profile.allLarge = r.IntN(3) == 0
+	// At the most, renewals alone keep the registry half busy.
+	most := w.profile.ttl / 6 / time.Duration(w.profile.members)
+	w.profile.service = []time.Duration{0, 0, 0, most / 20, most / 4, most}[r.IntN(6)]
 }
 
 var topicNames = []string{"a", "b"}
@@ -314,6 +331,8 @@ func (w *world) storm() {
 		}
 	}
 	w.profile.storming = false
+	// Even a slow registry must work off its queue, and see the group become quiet.
+	w.profile.service /= 20
 }
 
 func (w *world) someone() *process {
@@ -538,6 +557,7 @@ func (w *world) calm() time.Duration {
 	// What is still under way of the storm may come late.
 	w.run(maxLate)
 	w.settle(quietBound)
+	w.profile.service = 0
 	return quiet
 }
 

@@ -102,6 +102,32 @@ func TestSeedsThatFoundFaults(t *testing.T) {
 	}
 }
 
+// A large group starts on a registry that takes 1 ms for each request. The load alone must cost no
+// session, and joins that follow each other must not make every member claim again.
+func TestLargeGroupStartsOnASlowRegistry(t *testing.T) {
+	const members = 120
+	w := newWorld(1)
+	defer w.close()
+	defer func() {
+		if e := recover(); e != nil {
+			t.Fatal(e)
+		}
+	}()
+	w.profile = profile{ttl: 6 * sec, handling: 5 * ms, commits: 5 * sec, storages: []storage{inRegistry}, lists: [][]string{{"range"}},
+		uniform: true, members: members / 2, partitions: members, service: ms}
+	w.begin()
+	w.settle(quietBound)
+	before := w.counts[claimedKeys]
+	for range members / 2 {
+		w.join()
+		w.run(10 * ms)
+	}
+	took := w.settle(10 * sec)
+	if claimed, partitions := w.counts[claimedKeys]-before, members+members/3; w.counts[endedSessions] > 0 || claimed > 3*partitions {
+		t.Errorf("quiet after %s, %d lost sessions and %d claims for %d partitions", took, w.counts[endedSessions], claimed, partitions)
+	}
+}
+
 // A seed tells all: what happens is the same each time.
 func TestSameSeed(t *testing.T) {
 	for seed := range uint64(20) {

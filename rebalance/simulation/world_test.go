@@ -56,6 +56,7 @@ type world struct {
 	started     int
 	entries     uint64        // of history
 	outage      time.Duration // until then the registry does not answer
+	busy        time.Duration // until then it works on the requests that it has
 	ended       bool
 }
 
@@ -73,7 +74,11 @@ type profile struct {
 	uniform    bool       // members have the same subscription
 	members    int
 	partitions int
-	disturb    int // how many disturbances
+	disturb    int  // how many disturbances
+	allLarge   bool // members act as in a large group, however few they are
+	// service is what the registry takes for a request, and for every eighth key that a condition
+	// compares. Requests wait for each other.
+	service time.Duration
 }
 
 // view is the group at one revision, made once for all members.
@@ -259,6 +264,17 @@ func (w *world) latency() time.Duration {
 	return w.between(200*time.Microsecond, 3*ms)
 }
 
+// serve runs f when a request has reached the registry, waited for those before it, and had its turn.
+func (w *world) serve(keys int, f func()) {
+	w.after(w.latency(), func() {
+		if w.busy > w.now+sec {
+			w.counts[longQueues]++
+		}
+		w.busy = max(w.busy, w.now) + w.profile.service + w.profile.service*time.Duration(keys)/8
+		w.at(w.busy, f)
+	})
+}
+
 // A task is a piece of a process that waits in the middle: a coroutine, so that the
 // real functions of the registry run in it and other things happen between their calls.
 type task struct {
@@ -415,6 +431,15 @@ func (w *world) look() {
 	for _, p := range w.procs {
 		p.viewSoon(i)
 	}
+}
+
+// viewAt returns the index of the view that shows the group as it was at a revision.
+func (w *world) viewAt(revision int64) int {
+	i := len(w.views) - 1
+	for w.views[i].snapshot.Revision > revision {
+		i--
+	}
+	return i
 }
 
 // expire lets leases run out when their time comes, a little late as etcd does.
