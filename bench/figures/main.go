@@ -39,6 +39,8 @@ type options struct {
 	synced    time.Duration
 	transfers string
 	parts     string
+
+	baselineSource string
 }
 
 // bench is one run of this program.
@@ -106,7 +108,8 @@ func parseFlags() (o options, err error) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections commits and baseline")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections commits, baseline and scale")
+	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the section scale builds its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
 	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, replacement (3 at most), produce, fetch, baseline, transactions, share, behind, cutover and security")

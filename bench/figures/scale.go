@@ -4,6 +4,9 @@ import "context"
 
 // scaleParts measure a registry that is large, busy or both.
 var scaleParts = []part{
+	{"large", (*bench).startLargeGroup},
+	{"interruptions", (*bench).interruptDaemon},
+	{"overload", (*bench).startManyGroups},
 	{"strategies", (*bench).compareStrategies},
 }
 

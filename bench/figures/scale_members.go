@@ -1,6 +1,286 @@
 package main
 
-import "context"
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+const (
+	crowdPackage = "internal/testkit/crowd"
+	// crowdLimit bounds the wait until all members of a crowd own partitions.
+	crowdLimit = 5 * time.Minute
+	// aftermath is how long a disturbance may take to cost a session: twice its timeout.
+	aftermath = 12 * time.Second
+)
+
+// A fleet is a process with many of Muster's own members: the program in crowdPackage.
+type fleet struct {
+	*process
+	size   int
+	counts atomic.Pointer[fleetCounts]
+}
+
+type fleetCounts struct{ Owned, Working, Lost, Sessions int }
+
+// buildCrowd builds the members' program with the source in the directory root, or with this
+// repository's if root is empty.
+func (b *bench) buildCrowd(ctx context.Context, root string) (string, error) {
+	if root == "" {
+		return b.goBuild(ctx, ".", "./"+crowdPackage)
+	}
+	ours, err1 := repository()
+	root, err2 := filepath.Abs(root)
+	main := filepath.Join(crowdPackage, "main.go")
+	replace, err3 := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, main): filepath.Join(ours, main)}})
+	overlay, out := filepath.Join(b.dir, "overlay.json"), filepath.Join(b.dir, "baseline-crowd")
+	if err := errors.Join(err1, err2, err3, os.WriteFile(overlay, replace, 0o600)); err != nil {
+		return "", err
+	}
+	if text, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", overlay, "-o", out, "./"+crowdPackage).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the members in %s: %w\n%s", root, err, text)
+	}
+	return out, nil
+}
+
+// startFleet starts so many groups of so many members, with more flags of the program.
+func (d *daemon) startFleet(program string, groups, members int, flags ...string) (_ *fleet, err error) {
+	f := &fleet{size: groups * members}
+	f.counts.Store(&fleetCounts{})
+	args := []string{program, "-etcd", d.etcd, "-groups", strconv.Itoa(groups), "-members", strconv.Itoa(members)}
+	f.process, err = d.b.start(spec{name: "crowd", args: append(args, flags...), lines: func(line string, _ time.Time) {
+		var counts fleetCounts
+		if json.Unmarshal([]byte(line), &counts) == nil {
+			f.counts.Store(&counts)
+		}
+	}})
+	return f, err
+}
+
+// await returns when each member owns a partition.
+func (f *fleet) await(ctx context.Context) error {
+	err := until(ctx, 100*time.Millisecond, crowdLimit, "all members own partitions", func() (bool, error) {
+		return f.counts.Load().Working == f.size, f.alive()
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %+v", err, *f.counts.Load())
+	}
+	return nil
+}
+
+// received returns how many bytes each member has read on average, from etcd or anywhere else.
+func (f *fleet) received() float64 {
+	bytes, _ := strconv.ParseFloat(lineAfter(readText(fmt.Sprintf("/proc/%d/io", f.pid())), "rchar", ":"), 64) // 0 spoils the figure visibly
+	return bytes / float64(f.size)
+}
+
+// startWithTopic returns a new daemon with the topic t.
+func (b *bench) startWithTopic(ctx context.Context, partitions int) (*daemon, error) {
+	p, err1 := freePorts()
+	dir, err2 := os.MkdirTemp(b.dir, "scale-")
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	d, err := b.startDaemon(ctx, dir, p)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.call(ctx, "topics-create", d.client("topics", "create", "t", "--partitions", strconv.Itoa(partitions), "--no-log")...); err != nil {
+		d.kill()
+		return nil, err
+	}
+	return d, nil
+}
+
+// startLargeGroup measures the daemon's CPU while 500 members of one group start within 20 s.
+func (b *bench) startLargeGroup(ctx context.Context) error {
+	ours, err := b.timeLargeGroup(ctx, "this build", "")
+	if err != nil {
+		return err
+	}
+	if b.baseline == "" || b.baselineSource == "" {
+		b.progress("the comparison needs -baseline FILE and -baseline-source DIR")
+		return nil
+	}
+	builds, err := b.builds()
+	if err != nil {
+		return err
+	}
+	builds[0].figures = nil
+	theirs, err := builds[0].timeLargeGroup(ctx, "baseline", b.baselineSource)
+	b.figures = append(b.figures, builds[0].figures...)
+	if err != nil {
+		return err
+	}
+	b.figure("scale", "500 members start: the daemon's CPU, this build : baseline", "ratio").target(0.2).add(ours.Seconds() / theirs.Seconds())
+	return nil
+}
+
+func (b *bench) timeLargeGroup(ctx context.Context, build, source string) (cpu time.Duration, _ error) {
+	const members = 500
+	program, err := b.buildCrowd(ctx, source)
+	if err != nil {
+		return 0, err
+	}
+	d, err := b.startWithTopic(ctx, members)
+	if err != nil {
+		return 0, err
+	}
+	defer d.kill()
+	before, err := d.cpu()
+	if err != nil {
+		return 0, err
+	}
+	// The sessions are long, because earlier builds would otherwise lose them and never finish.
+	f, err := d.startFleet(program, 1, members, "-rate", "25", "-shared", "-session", "30s")
+	if err != nil {
+		return 0, err
+	}
+	defer f.kill()
+	if err := f.await(ctx); err != nil {
+		return 0, err
+	}
+	after, err := d.cpu()
+	b.figure("scale", "500 members start, "+build+": until each owns its partition", "s").addTime(time.Since(f.started))
+	b.figure("scale", "500 members start, "+build+": the daemon's CPU", "s").addTime(after - before)
+	return after - before, err
+}
+
+// interruptDaemon stops the daemon of 1,000 members for 2 s, and then restarts it after 2 s.
+func (b *bench) interruptDaemon(ctx context.Context) error {
+	const away = 2 * time.Second
+	program, err := b.buildCrowd(ctx, "")
+	if err != nil {
+		return err
+	}
+	d, err := b.startWithTopic(ctx, 4)
+	if err != nil {
+		return err
+	}
+	defer func() { d.kill() }()
+	f, err := d.startFleet(program, 1000, 1, "-rate", "100")
+	if err != nil {
+		return err
+	}
+	defer f.kill()
+	if err := f.await(ctx); err != nil {
+		return err
+	}
+	for _, step := range []struct {
+		name string
+		run  func() error
+	}{
+		{"no interruption", func() error { return sleep(ctx, away) }},
+		{"a pause of 2 s", func() error {
+			return errors.Join(d.signal(syscall.SIGSTOP), sleep(ctx, away), d.signal(syscall.SIGCONT))
+		}},
+		{"a restart of 2 s", func() error {
+			back := time.Now().Add(away - d.toward) // it is ready again after 2 s
+			if err := errors.Join(d.stop(ctx), sleep(ctx, time.Until(back))); err != nil {
+				return err
+			}
+			again, err := d.again()
+			if err != nil {
+				return err
+			}
+			d = again
+			return d.awaitReady(ctx)
+		}},
+	} {
+		sessions, bytes := f.counts.Load().Sessions, f.received()
+		if err := errors.Join(step.run(), sleep(ctx, aftermath), f.await(ctx)); err != nil {
+			return fmt.Errorf("%s: %w", step.name, err)
+		}
+		b.figure("scale", "1,000 members, "+step.name+": sessions lost", "sessions").target(0).add(float64(f.counts.Load().Sessions - sessions))
+		b.figure("scale", "1,000 members, "+step.name+": each receives in 14 s", "B").add(f.received() - bytes)
+	}
+	return nil
+}
+
+// startManyGroups counts the partitions that groups lose while others start.
+func (b *bench) startManyGroups(ctx context.Context) error {
+	return errors.Join(
+		b.startBesideRunning(ctx, "2,000 groups start, 25 a second", 2000, 25, 0),
+		b.startBesideRunning(ctx, "2,000 groups start at once", 2000, 0, 0),
+		b.startBesideRunning(ctx, "a quarter of a core, 500 groups start, 20 a second", 500, 20, 0.25),
+		b.startBesideRunning(ctx, "a quarter of a core, 500 groups start at once", 500, 0, 0.25))
+}
+
+// startBesideRunning starts groups of one member beside 20 that run. cores limits the daemon, unless it is 0.
+func (b *bench) startBesideRunning(ctx context.Context, name string, groups, rate int, cores float64) error {
+	program, err := b.buildCrowd(ctx, "")
+	if err != nil {
+		return err
+	}
+	d, err := b.startWithTopic(ctx, 4)
+	if err != nil {
+		return err
+	}
+	defer d.kill()
+	running, err := d.startFleet(program, 20, 1, "-prefix", "running")
+	if err != nil {
+		return err
+	}
+	defer running.kill()
+	if err := running.await(ctx); err != nil {
+		return err
+	}
+	if cores > 0 {
+		defer d.throttle(ctx, cores)()
+	}
+	f, err := d.startFleet(program, groups, 1, "-rate", strconv.Itoa(rate))
+	if err != nil {
+		return err
+	}
+	defer f.kill()
+	if err := f.await(ctx); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	b.figure("scale", name+": until all run", "s").addTime(time.Since(f.started))
+	before, err1 := d.cpu()
+	err2 := sleep(ctx, aftermath)
+	after, err3 := d.cpu()
+	b.figure("scale", name+": partitions lost", "partitions").target(0).add(float64(running.counts.Load().Lost + f.counts.Load().Lost))
+	b.figure("scale", name+": the daemon's CPU afterwards", "cores").add((after - before).Seconds() / aftermath.Seconds())
+	return errors.Join(err1, err2, err3, running.alive(), f.alive())
+}
+
+// throttle limits the child to a share of one core until end is called. Like a control group, it
+// stops the child whenever that has used up its share of 100 ms, but it needs no privileges.
+func (p *process) throttle(ctx context.Context, cores float64) (end func()) {
+	const step, period = 10 * time.Millisecond, 100 * time.Millisecond
+	share := func(d time.Duration) time.Duration { return time.Duration(float64(d) * cores) }
+	ctx, cancel := context.WithCancel(ctx)
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		// Errors mean that the child has ended, which its owner notices.
+		used, _ := p.cpu()
+		for credit, last := time.Duration(0), time.Now(); sleep(ctx, step) == nil; {
+			total, _ := p.cpu()
+			credit = min(credit+share(time.Since(last))-(total-used), share(period))
+			used, last = total, time.Now()
+			signal := syscall.SIGCONT
+			if credit < 0 {
+				signal = syscall.SIGSTOP
+			}
+			_ = p.signal(signal)
+		}
+		_ = p.signal(syscall.SIGCONT)
+	})
+	return func() {
+		cancel()
+		loop.Wait()
+	}
+}
 
 // compareStrategies gives the time that a leave takes with range as a multiple of that with sticky.
 func (b *bench) compareStrategies(ctx context.Context) error {
