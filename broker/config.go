@@ -75,7 +75,8 @@ type Config struct {
 	ZooKeeperMaxBytes int64
 	// ZooKeeperFrom is --zookeeper-from: host:port,…[/chroot] of the ZooKeeper of Kafka. Groups then
 	// move between that and Muster by themselves, and run on one side at a time.
-	ZooKeeperFrom string
+	ZooKeeperFrom        string
+	ZooKeeperCredentials ZooKeeperCredentials
 
 	// LocalSocket is --local-socket, a socket file through which the daemon watches members in
 	// containers on this node. Empty for none; members outside containers do not need it.

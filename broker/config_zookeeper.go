@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/oldzk"
 )
 
@@ -50,6 +51,39 @@ func (c *Config) checkZooKeeperFrom() error {
 		return fmt.Errorf("--zookeeper-from: %w", err)
 	}
 	return nil
+}
+
+// ZooKeeperCredentials say how to log in to the old ZooKeeper, that of --zookeeper-from. They do not
+// concern the daemon's own ZooKeeper port. The zero value means plain TCP without a user.
+type ZooKeeperCredentials struct {
+	TLS       bool   // --zookeeper-tls; implied by CACert, Cert and TLSVerify
+	CACert    string // --zookeeper-cacert, a PEM file; empty means the system's CAs
+	Cert, Key string // --zookeeper-cert and --zookeeper-key, the PEM files of a client certificate
+	TLSVerify string // --zookeeper-tls-verify: full, common-name or chain; empty means common-name
+	AuthFile  string // --zookeeper-auth-file, with USER:PASSWORD for the scheme digest
+}
+
+// Settings returns the flags that each set one field of c.
+func (c *ZooKeeperCredentials) Settings() []Setting {
+	return []Setting{
+		{Flag: "zookeeper-auth-file", field: &c.AuthFile, Default: "", Help: "`FILE` with USER:PASSWORD for the digest ACLs of the old ZooKeeper"},
+		{Flag: "zookeeper-tls", field: &c.TLS, Default: false,
+			Help: "connect to the old ZooKeeper with TLS; implied by --zookeeper-cacert and --zookeeper-cert"},
+		{Flag: "zookeeper-cacert", field: &c.CACert, Default: "", DefaultText: "the system's CAs",
+			Help: "PEM `FILE` with the CAs that sign the certificates of the old ZooKeeper"},
+		{Flag: "zookeeper-cert", field: &c.Cert, Default: "", Help: "PEM `FILE` with a client certificate for the old ZooKeeper"},
+		{Flag: "zookeeper-key", field: &c.Key, Default: "", Help: "PEM `FILE` with the key of --zookeeper-cert"},
+		{Flag: "zookeeper-tls-verify", field: &c.TLSVerify, Default: "", DefaultText: "common-name",
+			Help: "`CHECK` of the host in the old ZooKeeper's certificates: full, common-name or chain, as for Kafka"},
+	}
+}
+
+// zooKeeperAccess returns how to log in to the old ZooKeeper.
+func (c *Config) zooKeeperAccess() (oldzk.Login, error) {
+	if c.ZooKeeperFrom == "" && c.ZooKeeperCredentials != (ZooKeeperCredentials{}) {
+		return oldzk.Login{}, errors.New("--zookeeper-auth-file, --zookeeper-tls and the certificates for it need --zookeeper-from; they do not protect --zookeeper-listen")
+	}
+	return login.ZooKeeper(c.ZooKeeperCredentials).Login()
 }
 
 // maxTxnOps returns etcd's limit of operations in a transaction, or 0 for its default.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -20,11 +21,14 @@ func (d *Daemon) assembleCutover() {
 	d.cutover = cutovercoord.New(cutovercoord.Options{
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
 		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
-			return cutovercoord.Dial(ctx, d.cfg.ZooKeeperFrom, d.kafka.ID())
+			return cutovercoord.Dial(ctx, d.cfg.ZooKeeperFrom, d.zooKeeperLogin, d.kafka.ID())
 		},
 		Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
 	})
 }
+
+// ZooKeeperLogin returns how the daemon logs in to the ZooKeeper of --zookeeper-from, for its web page.
+func (d *Daemon) ZooKeeperLogin() transfer.ZooKeeperLogin { return d.zooKeeperLogin }
 
 // openCutover runs before the daemon registers, so that no client of it can start too early.
 func (d *Daemon) openCutover(ctx context.Context) error {

@@ -43,6 +43,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -95,14 +96,15 @@ type Daemon struct {
 	metrics       *telemetry.Metrics
 
 	// These are nil without --kafka.
-	kafka        *upstream.Cluster
-	mirror       *mirror.Mirror
-	lanes        *lanes.Lanes
-	windows      *windows.Windows
-	holds        *holds.Holds
-	gate         *cutovercoord.Gate
-	cutover      *cutovercoord.Coordinator
-	cutoverStore connectedStore
+	kafka          *upstream.Cluster
+	mirror         *mirror.Mirror
+	lanes          *lanes.Lanes
+	windows        *windows.Windows
+	holds          *holds.Holds
+	gate           *cutovercoord.Gate
+	cutover        *cutovercoord.Coordinator
+	cutoverStore   connectedStore
+	zooKeeperLogin oldzk.Login
 
 	wire        *wire.Server
 	zk          zooKeeperWire

@@ -21,7 +21,8 @@ import (
 // The rows of this file are the only source of flags, defaults, ranges and DescribeConfigs. A new
 // setting is a field of Config and a row here.
 func (c *Config) Settings() []Setting {
-	all := slices.Concat(c.nodeSettings(), c.securitySettings(), c.upstreamSettings(), c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings(), c.shareSettings())
+	all := slices.Concat(c.nodeSettings(), c.securitySettings(), c.upstreamSettings(), c.ZooKeeperCredentials.Settings(),
+		c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings(), c.shareSettings())
 	for i, s := range all {
 		if s.isNumber() {
 			all[i].Default = s.inFlagUnits(s.Default)
@@ -79,7 +80,7 @@ func (c *Config) etcdSettings() []Setting {
 		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
 			Help: `"new" forms an etcd cluster; "existing" joins one after etcdctl member add`},
 		{Flag: "insecure", field: &c.Insecure, Default: false,
-			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow the SASL mechanism PLAIN without TLS"},
+			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow SASL with a plain password or a token without TLS"},
 	}
 }
 

@@ -24,6 +24,9 @@ func (d *Daemon) connectKafka(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	if d.zooKeeperLogin, err = d.cfg.zooKeeperAccess(); err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
 	if len(d.cfg.Kafka) == 0 {
 		return nil
 	}

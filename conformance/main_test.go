@@ -35,6 +35,7 @@
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	upstream_test.go    old clients use a real Kafka through a daemon; upstream_faults_test.go adds faults, upstream_secure_test.go logins and
 //	                  refusals, and upstream_handover_test.go and upstream_roll_test.go move groups to Kafka's own clients
+//	upstream_logins_test.go  Kerberos, tokens and Java's stores towards Kafka, and a ZooKeeper with TLS; upstream_logins_setup_test.go has the servers
 //	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
@@ -255,7 +256,8 @@ func newRandom(t testing.TB) *rand.Rand {
 func need(t testing.TB, tools ...string) {
 	t.Helper()
 	packages := map[string]string{"kcat": "kcat", "etcdctl": "etcd-client", "java": "default-jdk-headless", "javac": "default-jdk-headless", "mvn": "maven",
-		"chromium": "chromium", "node": "nodejs", "npm": "npm", "make": "make", "g++": "g++", debianPython: "python3"}
+		"chromium": "chromium", "node": "nodejs", "npm": "npm", "make": "make", "g++": "g++", debianPython: "python3",
+		"keytool": "default-jdk-headless", "kinit": "krb5-user", "/usr/sbin/krb5kdc": "krb5-kdc", "/usr/sbin/kadmin.local": "krb5-admin-server"}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err == nil {
 			continue

@@ -19,6 +19,8 @@ type kafkaSetup struct {
 	brokers   int      // 0 means 1. Each is also a controller.
 	clusterID string   // 22 characters of base64; empty for a default
 	protocol  string   // of the listener FRONT; empty for PLAINTEXT
+	frontHost string   // that FRONT advertises; empty for 127.0.0.1
+	java      []string // more options of the JVM
 	settings  []string // NAME=VALUE; they override the others
 	format    []string // more arguments of kafka-storage format
 }
@@ -51,6 +53,7 @@ func startKafka(b *sandbox, s kafkaSetup) *realKafka {
 	k := &realKafka{peer: newPeer(b, "kafka-4.4")}
 	k.options = []string{"-Xmx384m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info", "-Dorg.slf4j.simpleLogger.showDateTime=true",
 		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"}
+	k.options = append(k.options, s.java...)
 	count := max(s.brokers, 1)
 	var voters, direct, front, proxied []string
 	controllers := freePorts(b, count)
@@ -60,7 +63,7 @@ func startKafka(b *sandbox, s kafkaSetup) *realKafka {
 	var formats []*process
 	for i := range count {
 		ports := freePorts(b, 3)
-		direct, front = append(direct, "127.0.0.1:"+ports[0]), append(front, "127.0.0.1:"+ports[1])
+		direct, front = append(direct, "127.0.0.1:"+ports[0]), append(front, cmp.Or(s.frontHost, "127.0.0.1")+":"+ports[1])
 		proxied = append(proxied, strings.TrimPrefix(k.network.proxy(&cluster{sandbox: b}, "127.0.0.1:"+ports[2]), "http://"))
 		listeners, data := "DIRECT://"+direct[i]+",FRONT://"+front[i], k.path("kafka-"+ports[0])
 		config := k.file("kafka-"+ports[0]+".properties", slices.Concat([]string{

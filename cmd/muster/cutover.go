@@ -52,7 +52,7 @@ func cutoverStatusCommand() *cli.Command {
 		Usage: "show where each group is, what blocks it and its next step; the exit status is 1 while a group needs ZooKeeper",
 		Description: `It only reads. Before any daemon runs, name ZooKeeper and Kafka, and log in to Kafka as the daemons will.
 Later it finds both through the daemons.`,
-		Flags:  tableFlags(append(flags, kafkaLoginFlags()...)...),
+		Flags:  tableFlags(slices.Concat(flags, kafkaLoginFlags(), zooKeeperLoginFlags())...),
 		Action: showCutover,
 	}
 }
@@ -79,6 +79,9 @@ func surveyOptions(c *cli.Context) (o survey.Options, err error) {
 			return o, wrongUse("--zookeeper: %w", err)
 		}
 	}
+	if o.ZooKeeperLogin, err = zooKeeperLogin(c); err != nil {
+		return o, err
+	}
 	if !c.IsSet("kafka") {
 		return o, nil
 	}
@@ -86,10 +89,10 @@ func surveyOptions(c *cli.Context) (o survey.Options, err error) {
 		return o, wrongUse("--kafka needs --zookeeper; once daemons run, leave out both")
 	}
 	o.Kafka = strings.Split(c.String("kafka"), ",")
-	o.Before010 = c.String("kafka-sasl") == "" // as in withKafka
 	if o.Dialer, err = kafkaDialer(c); err != nil {
 		return o, wrongUse("%w", err)
 	}
+	o.Before010 = !o.Dialer.UsesSASL() // as in withKafka
 	return o, nil
 }
 

@@ -37,11 +37,12 @@ func cutoverTakeCommand() *cli.Command {
 		Description: `A group moves by itself when its last consumer has left ZooKeeper and one runs at Muster. This command is for
 idle groups, and for a group that stays split: its consumers in ZooKeeper then commit and get no more partitions.
 For a group that Muster has, it copies the offsets that were committed to ZooKeeper since.`,
-		Flags: clientFlags(
+		Flags: clientFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "all-idle", Usage: "move all groups in ZooKeeper that muster cutover status counts as idle"},
 			idleAfterFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "only name the groups"},
-			moveTimeoutFlag()),
+			moveTimeoutFlag(),
+		}, zooKeeperLoginFlags()...)...),
 		Action: takeGroups,
 	}
 }

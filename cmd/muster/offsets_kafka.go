@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -31,8 +30,8 @@ func withKafka(c *cli.Context, f func(*groupapi.Client) error) error {
 	if err != nil {
 		return wrongUse("%w", err)
 	}
-	open, sasl := groupapi.OpenKafkaWith, c.String("kafka-sasl") != ""
-	if sasl { // no Kafka before 0.10 has these mechanisms, and each try of one would be another login
+	open := groupapi.OpenKafkaWith
+	if dialer.UsesSASL() { // no Kafka before 0.10 has these mechanisms, and each try of one would be another login
 		open = groupapi.OpenWith
 	}
 	kafka, err := open(dialer, strings.Split(c.String("kafka"), ",")...)
@@ -44,10 +43,7 @@ func withKafka(c *cli.Context, f func(*groupapi.Client) error) error {
 	if explained := dialer.Explain(err); explained != err {
 		return fmt.Errorf("connect to Kafka at %s: %w", c.String("kafka"), explained)
 	}
-	if sasl && errors.Is(err, io.EOF) { // which is how Kafka before 1.0 refuses a password
-		return fmt.Errorf("%w; check --kafka-user and --kafka-password-file", err)
-	}
-	return err
+	return dialer.ExplainHangUp(err)
 }
 
 // explainKafka adds to the error of a command what the Kafka behind the daemons has to do with it.
@@ -84,7 +80,11 @@ func (cl *client) readZooKeeper(ctx context.Context, c *cli.Context, groups []st
 	if err != nil {
 		return source{}, err
 	}
-	found, err := transfer.FromZooKeeper(ctx, c.String("zookeeper"), everySecond(c, "%d nodes read"), groups...)
+	login, err := zooKeeperLogin(c)
+	if err != nil {
+		return source{}, err
+	}
+	found, err := transfer.FromZooKeeperWith(ctx, c.String("zookeeper"), login, everySecond(c, "%d nodes read"), groups...)
 	if missing, ok := errors.AsType[*transfer.NotInZooKeeperError](err); ok && behind != "" {
 		err = fmt.Errorf("%w; %s", err, cl.describeInKafka(ctx, missing))
 	}

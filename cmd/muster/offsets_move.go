@@ -125,7 +125,7 @@ func offsetsImportCommand() *cli.Command {
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
 			&cli.BoolFlag{Name: "to-earliest", Usage: "start each group at the beginning of its topics, for logs that do not have the source's records"},
-		}, kafkaLoginFlags(), moveFlags())...),
+		}, kafkaLoginFlags(), zooKeeperLoginFlags(), moveFlags())...),
 		Action: importOffsets,
 	}
 }

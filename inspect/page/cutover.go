@@ -87,7 +87,7 @@ func (v *cutoverView) render(_ *groups.Observation, f *frame) {
 func (s *site) surveyEstate(ctx context.Context) *estate {
 	ctx, cancel := context.WithTimeout(ctx, surveyLimit)
 	defer cancel()
-	r, err := survey.Run(ctx, survey.Options{Store: s.Store, Root: s.Root, Dialer: s.Dialer, IdleAfter: survey.DefaultIdleAfter})
+	r, err := survey.Run(ctx, survey.Options{Store: s.Store, Root: s.Root, Dialer: s.Dialer, ZooKeeperLogin: s.ZooKeeperLogin, IdleAfter: survey.DefaultIdleAfter})
 	e := &estate{At: time.Now().UnixMilli(), Problem: errorText(err), First: []text{}, Unknown: []text{}, Command: s.commands.Plain("cutover status")}
 	if err != nil {
 		return e

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -32,6 +33,8 @@ type Sources struct {
 	Broker int32
 	// CheckLimits is as in inspect.Doctor, and may be nil.
 	CheckLimits func(context.Context, registry.Root) error
+	// ZooKeeperLogin is for the survey of the old ZooKeeper; see broker.Daemon.ZooKeeperLogin.
+	ZooKeeperLogin transfer.ZooKeeperLogin
 }
 
 // Handler serves the page at /, its files, and the stream of changes at /events.

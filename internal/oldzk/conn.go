@@ -62,6 +62,7 @@ type Conn struct {
 
 	conn   *zk.Conn
 	chroot string
+	user   string        // of the scheme digest, or empty
 	slots  chan struct{} // one for each request under way
 }
 
@@ -71,32 +72,62 @@ type quiet struct{}
 func (quiet) Printf(string, ...any) {}
 
 // Dial opens a session at an address of the form that ParseAddress reads.
-func Dial(ctx context.Context, address string) (*Conn, error) {
+func Dial(ctx context.Context, address string, login Login) (*Conn, error) {
 	servers, chroot, err := ParseAddress(address)
 	if err != nil {
 		return nil, err
 	}
-	conn, events, err := zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}))
-	if err != nil {
+	c := &Conn{chroot: chroot, slots: make(chan struct{}, Readers)}
+	if err := c.connect(ctx, servers, login); err != nil {
 		return nil, fmt.Errorf("connect to ZooKeeper %s: %w", strings.Join(servers, ","), err)
 	}
-	limit := time.NewTimer(connectLimit)
-	defer limit.Stop()
-	for {
+	return c, nil
+}
+
+func (c *Conn) connect(ctx context.Context, servers []string, login Login) (err error) {
+	distinct := len(slices.Compact(slices.Sorted(slices.Values(servers))))
+	d := &dialer{login: login, servers: distinct, refused: make(chan struct{}), refusals: map[string]bool{}}
+	var events <-chan zk.Event
+	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(d.dial), zk.WithHostProvider(login.hosts()))
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, connectLimit)
+	defer cancel()
+	for ready := false; !ready && err == nil; {
 		select {
 		case e := <-events:
-			if e.State == zk.StateHasSession {
-				return &Conn{conn: conn, chroot: chroot, slots: make(chan struct{}, Readers)}, nil
+			ready = e.State == zk.StateHasSession
+		case <-d.refused:
+			err = d.lastFailure()
+		case <-limited.Done():
+			if err = fmt.Errorf("no session within %s", connectLimit); d.lastFailure() != nil {
+				err = fmt.Errorf("%w: %w", err, d.lastFailure())
 			}
-			continue
-		case <-limit.C:
-			err = fmt.Errorf("no session within %s", connectLimit)
-		case <-ctx.Done():
-			err = ctx.Err()
+			err = cmp.Or(ctx.Err(), err)
 		}
-		conn.Close()
-		return nil, fmt.Errorf("connect to ZooKeeper %s: %w", strings.Join(servers, ","), err)
 	}
+	if err == nil && login.Digest != nil {
+		err = c.addDigest(ctx, login)
+	}
+	if err != nil {
+		c.conn.Close()
+	}
+	return err
+}
+
+// addDigest logs in. The library does so again on each new connection.
+func (c *Conn) addDigest(ctx context.Context, login Login) error {
+	digest, err := login.Digest()
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, c.conn.Close)()
+	c.user, _, _ = strings.Cut(digest, ":")
+	if err := c.conn.AddAuth("digest", []byte(digest)); err != nil {
+		return fmt.Errorf("log in as %q: %w", c.user, cmp.Or(ctx.Err(), err))
+	}
+	return nil
 }
 
 // Close ends the session, and the calls that are under way.
@@ -136,7 +167,7 @@ func (c *Conn) read(path string, f func() error) (err error) {
 		c.OnRead()
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", safetext.Name(c.chroot+path), err)
+		return fmt.Errorf("%s: %w", safetext.Name(c.chroot+path), c.explain(err))
 	}
 	return nil
 }

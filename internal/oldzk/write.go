@@ -49,7 +49,7 @@ func (c *Conn) Multi(ops ...Op) error {
 		case RequireEmpty:
 			acl, _, err := c.conn.GetACL(path)
 			if err != nil {
-				return fmt.Errorf("read the ACL of %s: %w", safetext.Name(path), err)
+				return fmt.Errorf("read the ACL of %s: %w", safetext.Name(path), c.explain(err))
 			}
 			requests = append(requests, &zk.DeleteRequest{Path: path, Version: -1}, &zk.CreateRequest{Path: path, Acl: acl})
 			paths = append(paths, path)
@@ -59,11 +59,11 @@ func (c *Conn) Multi(ops ...Op) error {
 	results, err := c.conn.Multi(requests...)
 	for i, r := range results[:min(len(results), len(paths))] {
 		if r.Error != nil {
-			return fmt.Errorf("write %s: %w", safetext.Name(paths[i]), r.Error)
+			return fmt.Errorf("write %s: %w", safetext.Name(paths[i]), c.explain(r.Error))
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", safetext.Name(paths[len(paths)-1]), err)
+		return fmt.Errorf("write %s: %w", safetext.Name(paths[len(paths)-1]), c.explain(err))
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func (c *Conn) Touch(path string) (version int32, err error) {
 		return 0, err
 	}
 	if stat, err = c.conn.Set(c.chroot+path, value, stat.Version); err != nil {
-		return 0, fmt.Errorf("write %s: %w", safetext.Name(c.chroot+path), err)
+		return 0, fmt.Errorf("write %s: %w", safetext.Name(c.chroot+path), c.explain(err))
 	}
 	return stat.Version, nil
 }

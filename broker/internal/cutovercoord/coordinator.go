@@ -72,8 +72,8 @@ func New(o Options) *Coordinator {
 }
 
 // Dial opens a session in the ZooKeeper of the Kafka with the given cluster id, and refuses any other.
-func Dial(ctx context.Context, address, kafkaID string) (ZooKeeper, error) {
-	conn, err := oldzk.Dial(ctx, address)
+func Dial(ctx context.Context, address string, login oldzk.Login, kafkaID string) (ZooKeeper, error) {
+	conn, err := oldzk.Dial(ctx, address, login)
 	if err != nil {
 		return nil, err
 	}

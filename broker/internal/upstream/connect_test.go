@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
@@ -39,7 +40,7 @@ func textFile(t *testing.T, text string) string {
 }
 
 // connectTo returns a Cluster that has tried to connect, and that runs if it has succeeded.
-func connectTo(t *testing.T, seeds []string, credentials client.Credentials) (*upstream.Cluster, error) {
+func connectTo(t *testing.T, seeds []string, credentials login.Kafka) (*upstream.Cluster, error) {
 	t.Helper()
 	dialer, err := credentials.Dialer(false)
 	if err != nil {
@@ -58,36 +59,36 @@ func connectTo(t *testing.T, seeds []string, credentials client.Credentials) (*u
 
 func TestConnectNamesTheCause(t *testing.T) {
 	t.Parallel()
-	server, user, stranger := certs.New(t, "kafka"), certs.New(t, "muster"), certs.New(t, "stranger")
+	server, own, stranger := certs.New(t, "kafka"), certs.New(t, "muster"), certs.New(t, "stranger")
 	password := textFile(t, "\ufeffsecret\r\n")
 	sasl := func(mechanism string) []kfake.Opt {
 		return []kfake.Opt{kfake.EnableSASL(), kfake.Superuser(mechanism, "u", "secret"), kfake.TLS(server.Server())}
 	}
-	login := func(mechanism string) client.Credentials {
-		return client.Credentials{CACert: server.Cert, SASL: mechanism, User: "u", PasswordFile: password}
+	user := func(mechanism string) login.Kafka {
+		return login.Kafka{CACert: server.Cert, SASL: mechanism, User: "u", PasswordFile: password}
 	}
-	mutual := []kfake.Opt{kfake.TLS(server.Server(user))}
+	mutual := []kfake.Opt{kfake.TLS(server.Server(own))}
 	for name, c := range map[string]struct {
 		kafka       []kfake.Opt
-		credentials client.Credentials
+		credentials login.Kafka
 		want        string
 	}{
-		"PLAIN":               {sasl("PLAIN"), login("plain"), ""},
-		"SCRAM-SHA-256":       {sasl("SCRAM-SHA-256"), login("SCRAM-SHA-256"), ""},
-		"SCRAM-SHA-512":       {sasl("SCRAM-SHA-512"), login("scram-sha-512"), ""},
-		"client certificate":  {mutual, client.Credentials{CACert: server.Cert, Cert: user.Cert, Key: user.Key}, ""},
-		"Kafka 2.8":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_8_0())}, client.Credentials{}, ""},
-		"Kafka 2.7":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_7_0())}, client.Credentials{}, "needs Kafka 2.8 or later"},
-		"no SASL":             {sasl("PLAIN"), client.Credentials{CACert: server.Cert}, "--kafka-sasl"},
-		"no TLS":              {sasl("PLAIN"), client.Credentials{}, "--kafka-tls"},
-		"other authority":     {sasl("PLAIN"), client.Credentials{CACert: stranger.Cert}, "check --kafka-cacert"},
-		"other certificate":   {mutual, client.Credentials{CACert: server.Cert, Cert: stranger.Cert, Key: stranger.Key}, "--kafka-cert"},
-		"key of another":      {mutual, client.Credentials{Cert: user.Cert, Key: stranger.Key}, "does not match"},
-		"no key":              {mutual, client.Credentials{Cert: user.Cert}, "set both"},
-		"Java's store":        {mutual, client.Credentials{CACert: textFile(t, "\xfe\xed\xfe\xed")}, "not a PEM file"},
-		"unknown mechanism":   {nil, login("gssapi"), "want plain, scram-sha-256"},
-		"user without SASL":   {nil, client.Credentials{User: "u"}, "set all three"},
-		"empty password file": {nil, client.Credentials{SASL: "plain", User: "u", PasswordFile: textFile(t, "\n")}, "is empty"},
+		"PLAIN":               {sasl("PLAIN"), user("plain"), ""},
+		"SCRAM-SHA-256":       {sasl("SCRAM-SHA-256"), user("SCRAM-SHA-256"), ""},
+		"SCRAM-SHA-512":       {sasl("SCRAM-SHA-512"), user("scram-sha-512"), ""},
+		"client certificate":  {mutual, login.Kafka{CACert: server.Cert, Cert: own.Cert, Key: own.Key}, ""},
+		"Kafka 2.8":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_8_0())}, login.Kafka{}, ""},
+		"Kafka 2.7":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_7_0())}, login.Kafka{}, "needs Kafka 2.8 or later"},
+		"no SASL":             {sasl("PLAIN"), login.Kafka{CACert: server.Cert}, "--kafka-sasl"},
+		"no TLS":              {sasl("PLAIN"), login.Kafka{}, "--kafka-tls"},
+		"other authority":     {sasl("PLAIN"), login.Kafka{CACert: stranger.Cert}, "check --kafka-cacert"},
+		"other certificate":   {mutual, login.Kafka{CACert: server.Cert, Cert: stranger.Cert, Key: stranger.Key}, "--kafka-cert"},
+		"key of another":      {mutual, login.Kafka{Cert: own.Cert, Key: stranger.Key}, "does not match"},
+		"no key":              {mutual, login.Kafka{Cert: own.Cert}, "set both"},
+		"Java's store":        {mutual, login.Kafka{CACert: textFile(t, "\xfe\xed\xfe\xed")}, "not a PEM file"},
+		"unknown mechanism":   {nil, user("ntlm"), "want plain, scram-sha-256"},
+		"user without SASL":   {nil, login.Kafka{User: "u"}, "set all three"},
+		"empty password file": {nil, login.Kafka{SASL: "plain", User: "u", PasswordFile: textFile(t, "\n")}, "is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -100,7 +101,7 @@ func TestConnectNamesTheCause(t *testing.T) {
 }
 
 func TestPlainPasswordStaysOnLoopback(t *testing.T) {
-	credentials := client.Credentials{SASL: "plain", User: "u", PasswordFile: textFile(t, "secret")}
+	credentials := login.Kafka{SASL: "plain", User: "u", PasswordFile: textFile(t, "secret")}
 	for _, insecure := range []bool{false, true} {
 		dialer, err := credentials.Dialer(insecure)
 		if err != nil {
@@ -124,7 +125,7 @@ func TestWrongAdvertisedAddress(t *testing.T) {
 		resp.ClusterID, resp.Brokers = new("blue"), []kmsg.MetadataResponseBroker{{Host: nobody.Addr().String(), Port: int32(nobody.Port())}}
 		return resp, nil, true
 	})
-	_, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	_, err := connectTo(t, kafka.ListenAddrs(), login.Kafka{})
 	if err == nil || !strings.Contains(err.Error(), nobody.String()) || !strings.Contains(err.Error(), "advertised.listeners") {
 		t.Errorf("got %v", err)
 	}
@@ -135,7 +136,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 	address := daemontest.Address(t)
 	port := int(netip.MustParseAddrPort(address).Port())
 	blue := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
-	c, err := connectTo(t, []string{address}, client.Credentials{})
+	c, err := connectTo(t, []string{address}, login.Kafka{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +169,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 func TestLostResponseMayHaveBeenSent(t *testing.T) {
 	t.Parallel()
 	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1))
-	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	c, err := connectTo(t, kafka.ListenAddrs(), login.Kafka{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +193,7 @@ func TestLostResponseMayHaveBeenSent(t *testing.T) {
 func TestOnlyKafkaSaysThatATopicIsUnknown(t *testing.T) {
 	t.Parallel()
 	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(1, "orders"))
-	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	c, err := connectTo(t, kafka.ListenAddrs(), login.Kafka{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func (c *Cluster) dialRaw(ctx context.Context, broker int32) (*client.Raw, net.C
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to %s: %w", address, c.opts.Dialer.Explain(err))
 	}
-	raw, err := c.opts.Dialer.Login(ctx, conn, c.clientID())
+	raw, err := c.opts.Dialer.Login(ctx, conn, address, c.clientID())
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to %s: %w", address, err)
 	}

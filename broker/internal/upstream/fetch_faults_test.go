@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
@@ -132,7 +132,7 @@ func TestFetchConnectionsLogInWithTheCurrentPassword(t *testing.T) {
 	t.Parallel()
 	kafka := upstreamtest.Kafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "muster", "secret"))
 	file := textFile(t, "secret")
-	cluster, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{SASL: "plain", User: "muster", PasswordFile: file})
+	cluster, err := connectTo(t, kafka.ListenAddrs(), login.Kafka{SASL: "plain", User: "muster", PasswordFile: file})
 	if err != nil {
 		t.Fatal(err)
 	}

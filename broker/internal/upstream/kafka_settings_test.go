@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
@@ -60,7 +60,7 @@ func TestAConnectionThatKafkaHasClosedCostsNoRequest(t *testing.T) {
 		t.Skip("other systems notice the close only after a pause")
 	}
 	server := certs.New(t, "kafka")
-	for _, credentials := range []client.Credentials{{}, {CACert: server.Cert}} {
+	for _, credentials := range []login.Kafka{{}, {CACert: server.Cert}} {
 		listener := new(closingListener)
 		kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.ListenFn(func(network, address string) (_ net.Listener, err error) {
 			listener.Listener, err = net.Listen(network, address)

@@ -38,7 +38,8 @@ type Options struct {
 	Store registry.Store
 	Root  registry.Root
 	// ZooKeeper is the address of the old one. The default is the daemons' --zookeeper-from.
-	ZooKeeper string
+	ZooKeeper      string
+	ZooKeeperLogin oldzk.Login
 	// Kafka has the brokers to ask if there is no Store. It may be empty.
 	Kafka []string
 	// Dialer reaches the daemons, or else Kafka.
@@ -245,7 +246,7 @@ func dialZooKeeper(ctx context.Context, o Options) (*oldzk.Conn, error) {
 		return nil, nil
 	}
 	o.Progress.begin("connecting to ZooKeeper", 0)
-	return oldzk.Dial(ctx, o.ZooKeeper)
+	return oldzk.Dial(ctx, o.ZooKeeper, o.ZooKeeperLogin)
 }
 
 // read takes nil for a ZooKeeper or a Kafka that there is not.

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
-	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/muster-io/muster/internal/kafka/private"
 )
@@ -31,11 +29,7 @@ type Dialer struct {
 
 	directory *directory // nil unless the brokers are Muster's daemons
 
-	// The rest comes from Credentials.
-	tls          *tls.Config
-	sasl         sasl.Mechanism
-	user         string
-	loopbackOnly bool // the password would be sent unencrypted
+	security Security
 }
 
 // DialContext connects to the broker that advertises address.
@@ -46,10 +40,10 @@ func (d Dialer) DialContext(ctx context.Context, network, address string) (net.C
 		return d.dialDaemon(ctx, network, address)
 	}
 	conn, err := d.dialPort(ctx, network, cmp.Or(d.Redirects[address], address))
-	if err != nil || d.tls == nil && !d.loopbackOnly {
-		return conn, err
+	if err != nil {
+		return nil, err
 	}
-	return d.secure(ctx, conn, address)
+	return d.security.secure(ctx, conn, address)
 }
 
 func (d Dialer) dialPort(ctx context.Context, network, target string) (net.Conn, error) {
@@ -63,8 +57,8 @@ func (d Dialer) dialPort(ctx context.Context, network, target string) (net.Conn,
 // first use. If opts replace the dial function, the new one must call d.DialContext.
 func (d Dialer) NewClient(seeds []string, opts ...kgo.Opt) (*kgo.Client, error) {
 	own := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(d.DialContext), kgo.MaxVersions(newestVersions())}
-	if d.sasl != nil {
-		own = append(own, kgo.SASL(d.sasl))
+	if d.UsesSASL() {
+		own = append(own, kgo.SASL(d.security.SASL))
 	}
 	client, err := kgo.NewClient(append(own, opts...)...)
 	if err != nil {

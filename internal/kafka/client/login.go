@@ -31,16 +31,17 @@ type Raw struct {
 }
 
 // Login learns the request versions of the broker on nc, which comes from DialContext, and logs in
-// if d has a user. It takes over nc, and closes it after an error.
-func (d Dialer) Login(ctx context.Context, nc net.Conn, clientID string) (*Raw, error) {
-	r := &Raw{clientID: clientID, conn: conn{nc: nc, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}}
+// if d has a user. Kerberos needs the address that the broker advertises, for the name in it.
+// Login takes over nc, and closes it after an error.
+func (d Dialer) Login(ctx context.Context, nc net.Conn, address, clientID string) (*Raw, error) {
+	r := &Raw{clientID: clientID, conn: conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}}
 	r.in = bufio.NewReader(patientReader{r})
 	resp, err := r.conn.roundTrip(ctx, kmsg.NewPtrApiVersionsRequest(), dialLimit)
 	if err == nil {
 		versions := resp.(*kmsg.ApiVersionsResponse)
 		r.versions, err = versions.ApiKeys, kerr.ErrorForCode(versions.ErrorCode)
 	}
-	if err == nil && d.sasl != nil {
+	if err == nil && d.UsesSASL() {
 		err = d.authenticate(ctx, r)
 	}
 	if err != nil {
@@ -52,14 +53,14 @@ func (d Dialer) Login(ctx context.Context, nc net.Conn, clientID string) (*Raw, 
 
 func (d Dialer) authenticate(ctx context.Context, r *Raw) error {
 	began := time.Now()
-	resp, err := r.conn.roundTrip(ctx, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: d.sasl.Name()}, dialLimit)
+	resp, err := r.conn.roundTrip(ctx, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: d.security.SASL.Name()}, dialLimit)
 	if err != nil {
 		return err
 	}
 	if err := kerr.ErrorForCode(resp.(*kmsg.SASLHandshakeResponse).ErrorCode); err != nil {
 		return err
 	}
-	session, out, err := d.sasl.Authenticate(ctx, r.conn.nc.RemoteAddr().String())
+	session, out, err := d.security.SASL.Authenticate(ctx, r.conn.address)
 	for done := false; err == nil && (!done || len(out) > 0); {
 		resp, err = r.conn.roundTrip(ctx, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: out}, dialLimit)
 		if err != nil {

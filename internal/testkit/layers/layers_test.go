@@ -37,6 +37,9 @@ var layers = []layer{
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
 	// A program that uses the library chooses whether it links etcd.
 	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
+	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
+	{from: `(registry|offsets|rebalance|inspect|vigil)(/.*)?`, example: "internal/kafka/client internal/login",
+		to: `internal/login|github\.com/jcmturner/.*|.*/sasl/(kerberos|oauth)|golang\.org/x/oauth2.*|.*/go-pkcs12|.*/keystore-go/.*`},
 	// State machines do no I/O.
 	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
