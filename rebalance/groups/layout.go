@@ -63,7 +63,7 @@ type positions struct {
 // answer is what its coordinator says; the zero value means that it has no members there.
 // The errors name the records that cannot be read, which are left out.
 func Read(root registry.Root, group string, revision int64, kvs []registry.KV, topics TopicIndex, answer groupapi.Classic) (*Layout, []error) {
-	return NewPainter(root, group).read(revision, kvs, cmp.Or(topics.topics, &keys.Topics{}), answer)
+	return newPlainPainter(root, group).read(revision, kvs, cmp.Or(topics.topics, &keys.Topics{}), answer)
 }
 
 func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, answer groupapi.Classic) (*Layout, []error) {

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/muster-io/muster/internal/group/keys"
 )
 
 // An Observer follows at most so many groups, and takes no more once they have so many
@@ -18,6 +20,9 @@ const (
 func (s *observerState) restart(names map[string]bool) {
 	s.polling = false
 	maps.Copy(s.changed, s.groups)
+	for _, g := range s.groups {
+		g.selection = keys.Selection{} // the registry may have been restored
+	}
 	s.choose(names)
 }
 

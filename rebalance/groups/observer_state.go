@@ -91,6 +91,8 @@ type observed struct {
 	reading    bool // its keys are being read; a change meanwhile puts it into changed again
 	urgent     bool // it has changed since its last poll
 
+	selection keys.Selection // of its topics; a worker has it while reading is set
+
 	// When the oldest change was noted that no read has begun for, and that of the read under way.
 	changedAt, readingSince time.Time
 

@@ -56,9 +56,10 @@ type watcher struct {
 	estateAt                      time.Time // when the cut-over's keys were last parsed
 	clusterDue                    time.Time // when those of the cluster may be parsed again
 
-	heard    time.Time // from the registry
-	readAt   time.Time // when it last finished reading groups
-	readTook time.Duration
+	heard      time.Time // from the registry
+	readAt     time.Time // when it last finished reading groups
+	readTook   time.Duration
+	publishDue time.Time // when it may plan and publish again
 }
 
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
@@ -169,7 +170,12 @@ func (w *watcher) run(ctx context.Context) error {
 		w.state.dateChanges(time.Now())
 		wanted := w.out.wanted()
 		err := w.read(ctx, len(wanted) > 0)
-		p, next := w.state.plan(time.Now(), wanted)
+		began := time.Now()
+		if err == nil && began.Before(w.publishDue) { // what follows visits all groups, and slow ones finish one by one
+			timer.Reset(time.Until(w.publishDue))
+			continue
+		}
+		p, next := w.state.plan(began, wanted)
 		if p != nil {
 			work.Go(func() { w.poll(ctx, p, polled) })
 		}
@@ -178,6 +184,7 @@ func (w *watcher) run(ctx context.Context) error {
 		} else {
 			w.out.publish(w.state.observation(time.Now(), w.heard))
 		}
+		w.publishDue = time.Now().Add(min(readRatio*time.Since(began), readSlice))
 		if due := w.nextRead(len(wanted) > 0); len(w.state.changed) > 0 && due.Before(next) {
 			next = due
 		}
@@ -326,7 +333,9 @@ func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 
 func (w *watcher) readGroup(ctx context.Context, g *observed) {
 	w.state.beginRead(g)
-	began, topics, answer := time.Now(), TopicIndex{w.state.topics}, g.answer
+	began, topics, answer := time.Now(), w.state.topics, g.answer
+	painter := newPlainPainter(w.root, g.name)
+	painter.topics = &g.selection
 	in := w.inbox
 	var l *Layout
 	var kvs []registry.KV
@@ -337,7 +346,7 @@ func (w *watcher) readGroup(ctx context.Context, g *observed) {
 		var revision int64
 		if kvs, revision, err = readKeys(ctx, w.store, w.root, g.name); err == nil {
 			in.mark(revision)
-			l, _ = Read(w.root, g.name, revision, kvs, topics, answer) // the doctor reports unreadable records
+			l, _ = painter.read(revision, kvs, topics, answer) // the doctor reports unreadable records
 		}
 	}, func() {
 		if err != nil {

@@ -52,7 +52,7 @@ type Painter struct {
 	group  string
 	root   registry.Root
 	reader *rebalance.Reader
-	topics *keys.Selection
+	topics *keys.Selection // nil in a plain Painter
 
 	painted    bool
 	roundRobin bool // JVM consumers last divided the group by roundrobin
@@ -60,7 +60,15 @@ type Painter struct {
 
 // NewPainter returns the Painter of a group.
 func NewPainter(root registry.Root, group string) *Painter {
-	return &Painter{group: group, root: root, reader: rebalance.NewReader(root, root.Group(group), ""), topics: &keys.Selection{}}
+	pr := newPlainPainter(root, group)
+	pr.topics = &keys.Selection{}
+	return pr
+}
+
+// newPlainPainter returns a Painter that remembers all topics that it is given. That is quicker for
+// one group, or for one look.
+func newPlainPainter(root registry.Root, group string) *Painter {
+	return &Painter{group: group, root: root, reader: rebalance.NewReader(root, root.Group(group), "")}
 }
 
 // Paint makes the Picture at a revision from the group's keys, of which it looks at
@@ -110,6 +118,9 @@ func (pr *Painter) selectTopics(p *Picture, g *keys.Group, topics []registry.KV)
 	}
 	if len(filtered) > 0 {
 		p.TooCostly = rebalance.CheckFilters(filtered, countTopics(pr.root, topics))
+	}
+	if pr.topics == nil {
+		return topics
 	}
 	var ids []registry.KV // whose filters are matched
 	if len(filtered) > 0 && p.TooCostly == nil {

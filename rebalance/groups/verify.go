@@ -148,7 +148,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	painter, paths := NewPainter(root, group), root.Group(group)
+	painter, paths := newPlainPainter(root, group), root.Group(group)
 	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol(), paths.Mixed()}
 	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
 	if err != nil {

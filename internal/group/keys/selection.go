@@ -53,7 +53,8 @@ func (g *Group) TopicsIn(root registry.Root, s registry.Snapshot, i int) []regis
 // filters once, and remembers only those that match. The zero value has seen nothing.
 type Selection struct {
 	filters  map[filter]bool
-	revision int64           // of the topics that have been matched
+	revision int64           // of the group
+	newest   int64           // the last change of the topics that have been matched, which may be older than the group
 	keys     int             // their number
 	matches  map[string]bool // by name
 }
@@ -64,7 +65,7 @@ type filter struct {
 }
 
 // Select returns the records of the topics that g subscribes to or owns, in byte order. ids are its
-// registrations in Muster's form, and topics the keys of all topics at the revision, in byte order.
+// registrations in Muster's form at the revision, and topics the keys of all topics, in byte order.
 // If the error is not nil, it is a rebalance.ErrTooCostly, and the filters have selected nothing.
 func (s *Selection) Select(root registry.Root, g *Group, revision int64, ids, topics []registry.KV) ([]registry.KV, error) {
 	get := func(name string) (registry.KV, bool) {
@@ -89,18 +90,18 @@ func (s *Selection) match(root registry.Root, g *Group, revision int64, ids, top
 		return nil
 	}
 	var fresh []registry.KV
-	known := s.revision > 0 && revision >= s.revision && maps.Equal(filters, s.filters)
-	if known {
-		for i := range topics {
-			if topics[i].ModRevision > s.revision {
-				fresh = append(fresh, topics[i])
-			}
+	var newest int64
+	known := s.newest > 0 && revision >= s.revision && maps.Equal(filters, s.filters)
+	for i := range topics {
+		newest = max(newest, topics[i].ModRevision)
+		if known && topics[i].ModRevision > s.newest {
+			fresh = append(fresh, topics[i])
 		}
 	}
 	if !known || len(topics)-len(fresh) > s.keys { // old keys appear only with a restore
 		*s, fresh = Selection{filters: filters, matches: map[string]bool{}}, topics
 	}
-	s.revision, s.keys = revision, len(topics)
+	s.revision, s.newest, s.keys = revision, newest, len(topics)
 	if len(fresh) == 0 {
 		return nil
 	}
