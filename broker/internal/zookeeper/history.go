@@ -112,10 +112,10 @@ func (p *plan) deleteHistory(path string) {
 }
 
 // pruneHistory is called after each claim.
-func (c *conn) pruneHistory(ctx context.Context, group string) {
+func (c *conn) pruneHistory(group string) {
 	c.claims++
 	if c.claims%pruneEvery == 1 {
-		c.prune(ctx, group)
+		_ = c.call(func(ctx context.Context) error { c.prune(ctx, group); return nil })
 	}
 }
 

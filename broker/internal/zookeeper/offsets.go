@@ -242,7 +242,7 @@ func (c *conn) inheritOffsets(z *znode) error {
 func (c *conn) confirmClaim(claim result, revocable bool) error {
 	r, t := c.replica, c.replica.tree
 	at := t.root.Locate(claim.node.path)
-	_ = c.call(func(ctx context.Context) error { c.pruneHistory(ctx, at.Group); return nil })
+	c.pruneHistory(at.Group)
 	if err := c.claimOffset(claim.node); err != nil {
 		return err
 	}

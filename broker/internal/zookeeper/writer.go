@@ -61,7 +61,7 @@ func (r *replica) writeLoop() {
 			if len(batch) > 1 && refusal.Final(err) { // it may be another write's fault
 				w.conflicts = maxSharedConflicts
 				r.queue = append(r.queue, w)
-			} else if w.settle(res, err) {
+			} else if w.settle(res, err) || res.Succeeded && r.stillLacksNode(w) {
 				w.noteClaims(r.tree)
 				done = append(done, w)
 			} else {
@@ -79,6 +79,16 @@ func (r *replica) writeLoop() {
 			}
 		})
 	}
+}
+
+// stillLacksNode reports whether a write that has found no node fails likewise on the tree, which is
+// now current. That answer needs no further transaction. Clients create their directories by such
+// failures. It needs the replica's lock.
+func (r *replica) stillLacksNode(w *queuedWrite) bool {
+	if w.err == errNoNode {
+		r.newPlan(1).add(&w.write)
+	}
+	return w.err == errNoNode
 }
 
 // newPlan returns a plan with room for so many commits. It needs the replica's lock.
