@@ -44,6 +44,7 @@
 //	security_login.go  logins among silent connections
 //	scale.go       a registry that is large, busy or both: the list of parts
 //	scale_members.go  what Muster's own members ask of it
+//	scale_daemon.go  thousands of old consumers beside thousands of topics: memory, starts, dual commits
 //	paired.go      two daemons in turns, for small differences
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared

@@ -28,9 +28,14 @@ func withZooKeeper(p ports) []string { return []string{"--zookeeper-listen", loo
 func (b *bench) measureDual(ctx context.Context) error { return b.runParts(ctx, "dual", dualParts) }
 
 func (b *bench) dualOnOne(ctx context.Context, store string, target float64) error {
+	return b.withOffsetsIn(ctx, store, func(c *cluster) error { return c.measureDual(ctx, store, target) })
+}
+
+// withOffsetsIn calls f with one daemon that has its offsets topic in that store.
+func (b *bench) withOffsetsIn(ctx context.Context, store string, f func(*cluster) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	d, wire, err := b.startWire(ctx, "dual-"+store)
+	d, wire, err := b.startWire(ctx, fmt.Sprint("dual-", store, "-", processNumber.Load()))
 	if err != nil {
 		return err
 	}
@@ -44,7 +49,7 @@ func (b *bench) dualOnOne(ctx context.Context, store string, target float64) err
 	if err := c.newRouter().awaitCoordinators(ctx); err != nil {
 		return err
 	}
-	return c.measureDual(ctx, store, target)
+	return f(c)
 }
 
 // dualKind is a client of the section dual.

@@ -8,6 +8,10 @@ var scaleParts = []part{
 	{"interruptions", (*bench).interruptDaemon},
 	{"overload", (*bench).startManyGroups},
 	{"strategies", (*bench).compareStrategies},
+	{"weight", (*bench).weighGroups},
+	{"cap", (*bench).runUnderCap},
+	{"starts", (*bench).compareStarts},
+	{"both", (*bench).compareDualCommits},
 }
 
 func (b *bench) measureScale(ctx context.Context) error { return b.runParts(ctx, "scale", scaleParts) }

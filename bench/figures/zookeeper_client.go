@@ -15,6 +15,7 @@ const (
 	zkCreate       = 1
 	zkGetData      = 4
 	zkSetData      = 5
+	zkGetChildren  = 8
 	zkPing         = 11
 	zkCloseSession = -11
 
