@@ -45,7 +45,7 @@
 // Create a [Member] with [NewMember]. Pass each [Event] to [Member.Step], and carry out the
 // returned [Action] values in order. The driver must:
 //
-//  1. Watch the group's registrations, its target record and the topics, and pass a
+//  1. Watch the group's registrations, its target record and its topics, and pass a
 //     [Snapshot] at the start and after each change.
 //  2. Open a session, register, and pass [Registered]. Register again after [Reregister].
 //  3. Answer each [Claim], [Release] and [Propose] exactly once, even if the outcome is
