@@ -62,8 +62,8 @@ const (
 	// The period is a power of two times the shortest, so that members who count differently still
 	// meet.
 	minBatchPeriod  = 500 * time.Millisecond
-	maxBatchPeriod  = 4 * time.Second
-	periodPerMember = 25 * time.Millisecond
+	maxBatchPeriod  = 8 * time.Second
+	periodPerMember = 50 * time.Millisecond
 	// A group grows fast if an eighth of its members, and at least eight, have joined within two
 	// periods.
 	recentShare = 8

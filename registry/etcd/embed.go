@@ -57,6 +57,8 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	var raftLog raftLog
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook()), zap.WithFatalHook(core)))
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg)}
+	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
+	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
 	cfg.ServiceRegister = func(api *grpc.Server) {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -51,7 +51,9 @@ const (
 	// A member that is away is tried again at this pace. gRPC's own goes up to two
 	// minutes, and every session would be over when it is found again.
 	minReconnect = 50 * time.Millisecond
-	maxReconnect = time.Second
+	maxReconnect = 400 * time.Millisecond
+	// With fixed windows gRPC does not measure the connection, which costs a ping for each answer.
+	streamWindow, connWindow = 1 << 20, 4 << 20
 )
 
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
@@ -138,7 +140,7 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 		DialOptions: append(l.dialOptions(), grpc.WithChainStreamInterceptor(watchProgress), grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: minReconnect, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxReconnect},
 			MinConnectTimeout: connectTimeout,
-		})),
+		}), grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow)),
 	})
 	if err != nil {
 		c.leave()

@@ -26,6 +26,7 @@ type Store struct {
 	secrets   *tls.Config
 	conns     *conns
 	renewer   renewer
+	reads     keyReads
 	clock     bootClock
 	callLimit time.Duration
 	streams   sync.Map // the name of the stream of each running Watch, by *watch

@@ -184,26 +184,6 @@ func (w *watch) pass(ctx context.Context, r registry.WatchResponse) bool {
 	}
 }
 
-// presentLimit bounds the read that begins a WatchKey; past it the watch ends, and
-// whoever holds it begins another.
-const presentLimit = 5 * time.Second
-
-// present is what happened to a key since a revision, as far as the key shows it.
-func (s *Store) present(ctx context.Context, key string, from int64) registry.WatchResponse {
-	ctx, cancel := context.WithTimeout(ctx, presentLimit)
-	defer cancel()
-	kv, revision, err := registry.GetKey(ctx, s, key)
-	r := registry.WatchResponse{Revision: revision, Err: err}
-	switch {
-	case err != nil:
-	case kv == nil:
-		r.Events = []registry.Event{{KV: registry.KV{Key: key, ModRevision: revision}, Deleted: true}}
-	case kv.ModRevision >= from:
-		r.Events = []registry.Event{{KV: *kv}}
-	}
-	return r
-}
-
 func watchResponse(res clientv3.WatchResponse, from int64) registry.WatchResponse {
 	r := registry.WatchResponse{Revision: res.Header.Revision, Progress: res.IsProgressNotify(), CompactRevision: res.CompactRevision}
 	if res.CompactRevision != 0 {
