@@ -4,6 +4,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
@@ -36,7 +37,11 @@ func Cause(before, after Snapshot) string { return history.Reason("", Changes(be
 // memberChanges returns the ids of the members that are gone, have joined, or have changed
 // their subscription or strategies.
 func memberChanges(before, after []MemberInfo) (gone, joined, resubscribed []string) {
-	before, after = byID(before), byID(after)
+	// A Reader's lists are sorted already, and each member of a group comes here for each join.
+	order := func(a, b MemberInfo) int { return strings.Compare(a.ID, b.ID) }
+	if !slices.IsSortedFunc(before, order) || !slices.IsSortedFunc(after, order) {
+		before, after = byID(before), byID(after)
+	}
 	for len(before) > 0 || len(after) > 0 {
 		switch {
 		case len(after) == 0 || len(before) > 0 && before[0].ID < after[0].ID:

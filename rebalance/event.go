@@ -205,7 +205,8 @@ type Held struct {
 }
 
 // Watch tells the driver to watch the partition's owner key in etcd, and to report each change
-// after the revision After as [OwnerSeen], until [Unwatch].
+// after the revision After as [OwnerSeen], until [Unwatch]. If After is 0, the driver should
+// begin with the key as it is, even if it does not exist.
 type Watch struct {
 	Partition registry.Partition
 	After     int64

@@ -28,6 +28,8 @@ import (
 //	 held by another ▼    │ owner key gone
 //	                 waiting
 //
+// In a large group, a partition that comes from another member begins as waiting.
+//
 // The member has at most one claim and one release under way, so it computes each from the
 // newest snapshot. The cost of a step grows with the partitions that it changes, not with those
 // that the member holds.
@@ -51,6 +53,10 @@ type Member struct {
 	frozen  bool
 	refused string
 	storm   storm
+	// assignment is the one that share was taken from. lookUntil is when the member stops waiting
+	// for the first news of the owner keys that it expects to be held; 0 if it waits for none.
+	assignment *Assignment
+	lookUntil  time.Duration
 
 	number   uint64 // sequence number of the last Claim, Release or Propose
 	claim    *Claim // sent and not yet answered, or nil
@@ -137,6 +143,12 @@ func (m *Member) Owned() []registry.Partition {
 	return list
 }
 
+// Waits reports whether the member waits for another one to release the partition.
+func (m *Member) Waits(p registry.Partition) bool {
+	pt := m.parts[p]
+	return pt != nil && pt.state == waiting
+}
+
 // Settled reports whether the member has finished rebalancing: it holds exactly the partitions
 // that the newest snapshot assigns to it.
 func (m *Member) Settled() bool {
@@ -185,7 +197,7 @@ func (m *Member) Wake() (at time.Duration, ok bool) {
 	if !m.expecting {
 		proposeAt = 0
 	}
-	for _, t := range []time.Duration{m.retryAt, claimAt, m.storm.divideAt, proposeAt} {
+	for _, t := range []time.Duration{m.retryAt, claimAt, m.storm.divideAt, proposeAt, m.lookUntil} {
 		if t != 0 && (at == 0 || t < at) {
 			at = t
 		}
@@ -239,6 +251,9 @@ func (m *Member) due(now time.Duration) []Action {
 			*at = 0
 		}
 	}
+	if m.lookUntil != 0 && now >= m.lookUntil {
+		m.stopLooking()
+	}
 	var out []Action
 	if m.storm.over(now) {
 		out = m.divide(now)
@@ -264,6 +279,7 @@ func (m *Member) lose() []Action {
 	clear(m.giving)
 	m.registration, m.claim, m.release, m.share, m.asked = nil, nil, nil, nil, false
 	m.considered, m.shared, m.frozen = nil, nil, false
+	m.assignment, m.lookUntil = nil, 0
 	m.retryAt, m.retrying, m.claimAt, m.stales = 0, minRetryPause, 0, 0
 	m.proposal, m.outdated, m.expecting = nil, false, false
 	return out

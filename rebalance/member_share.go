@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -66,10 +67,9 @@ func onlyJoins(before, after *Snapshot) bool {
 }
 
 // awaitJoins postpones the rebalance after a join in a large group, because more may follow. It
-// reports false if the member must not wait. Waiting stops no partition, unless the member has one
-// to claim.
+// reports false if the member must not wait. Waiting stops no partition, because all keep theirs.
 func (m *Member) awaitJoins(now time.Duration) bool {
-	if m.registration == nil || m.leaving || len(m.wanting) > 0 || !m.inLargeGroup() {
+	if m.registration == nil || m.leaving || !m.inLargeGroup() {
 		return false
 	}
 	m.storm.join(now, len(m.snapshot.Members))
@@ -164,9 +164,56 @@ func (m *Member) divide(now time.Duration) []Action {
 		why = Changes(*m.shared, *s)
 	}
 	m.setShare(assignment.Of(m.id), why)
-	m.shared = s
+	if m.inLargeGroup() {
+		out = append(out, m.lookFirst(now)...)
+	}
+	m.shared, m.assignment = s, assignment
 	return append(out, Rebalanced{Revision: s.Revision, Strategy: assignment.Strategy,
 		Members: len(s.Members), Share: len(m.share), Reason: history.Reason(m.id, why), Kind: kindOf(why)})
+}
+
+// lookPatience is how long a member waits for a new watch to tell who holds a partition. After
+// that it claims, because a driver need not report a key that has not changed.
+const lookPatience = time.Second
+
+// lookFirst watches the newly assigned partitions that another member probably holds, instead of
+// claiming them. Such a claim would nearly always come before the release, and a refused claim is
+// a write to etcd, which the watch is not.
+func (m *Member) lookFirst(now time.Duration) []Action {
+	var out []Action
+	slices.SortFunc(m.touched, registry.ComparePartitions)
+	for _, p := range m.touched {
+		pt := m.parts[p]
+		if _, due := m.share[p]; !due || pt.state != idle || pt.watched {
+			continue
+		}
+		if m.assignment != nil {
+			if former, ok := m.assignment.Owner(p); !ok || !m.isMember(former) || m.isSelf(former) {
+				continue
+			}
+		}
+		pt.state, pt.token = waiting, 0
+		out = append(out, m.watch(p, pt, 0)...)
+		m.lookUntil = cmp.Or(m.lookUntil, now+lookPatience)
+	}
+	return out
+}
+
+// stopLooking claims the partitions of lookFirst whose watches have said nothing.
+func (m *Member) stopLooking() {
+	m.lookUntil = 0
+	for p, pt := range m.parts {
+		if pt.state == waiting && pt.seen == 0 {
+			pt.state = idle
+			m.touch(p)
+		}
+	}
+}
+
+// isSelf reports whether a thread is one of this member's.
+func (m *Member) isSelf(thread string) bool {
+	_, _, ok := ParseThread(thread, func(id string) bool { return id == m.id })
+	return ok
 }
 
 // refuse returns a Refused action with the reason why the group's partitions cannot be

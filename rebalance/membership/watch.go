@@ -70,6 +70,10 @@ func (m *Membership) ownerSeen(ctx context.Context, seen rebalance.OwnerSeen, kv
 		if seen.Exists {
 			seen.Mine, seen.Owner = kv.Lease == m.session.Lease(), string(kv.Value)
 		}
+		// In a large group the watch, and not a refused claim, is the first to name the holder.
+		if seen.Exists && !seen.Mine && m.waits[seen.Partition] == nil && m.member.Waits(seen.Partition) {
+			m.noteWait(seen.Partition, &registry.HeldError{KV: *kv})
+		}
 		m.step(seen)
 	})
 }
