@@ -17,6 +17,7 @@ type guideCommands map[string]bool
 func readGuide(t *testing.T, withoutKafka bool) guideCommands {
 	t.Helper()
 	steps, variant, _ := strings.Cut(readText(t, "../docs/migrate.md"), "\n## Without Kafka\n")
+	steps = regexp.MustCompile(`(?s)\n## Storm\n.*?\n## `).ReplaceAllString(steps, "\n## ") // TestAppsStorm runs that section
 	commands := guideCommands{}
 	add := func(text string, optional bool) {
 		for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(text, -1) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
@@ -32,7 +33,7 @@ func cutoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "cutover",
 		Usage:       "survey and move groups on their way from ZooKeeper through Muster to Kafka",
-		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand()},
+		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand(), cutoverCopySpoutCommand()},
 	}
 }
 
@@ -122,9 +123,17 @@ func showCutover(c *cli.Context) error {
 			*g.Next = commands.Complete(*g.Next)
 		}
 	}
+	for _, s := range r.Spouts {
+		if s.Next != nil {
+			*s.Next = commands.Complete(*s.Next)
+		}
+	}
 	err = show(c, r, func(w io.Writer) {
 		if c.String("output") == outputCSV {
 			printEstateCSV(w, r)
+			for _, s := range r.Spouts {
+				notice(c, "spout %s of Storm is at %s; next: %s", safetext.Name(s.Path), s.At, or(s.Next, "nothing"))
+			}
 			printEstateNotes(c.App.ErrWriter, r)
 		} else {
 			printEstate(w, r, estateStyle{all: c.Bool("all") || len(o.Groups) > 0, wide: c.String("output") == outputWide || len(o.Groups) > 0})
@@ -185,6 +194,7 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 	if len(shown) > 0 {
 		fmt.Fprintln(w)
 	}
+	printSpouts(w, r.Spouts, now)
 	explained := false
 	for _, g := range shown {
 		for _, o := range g.BlockedBy {
@@ -211,6 +221,9 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 func printEstateNotes(w io.Writer, r *survey.Result) {
 	for _, text := range r.Unknown {
 		say(w, "note: %s", text)
+	}
+	if len(r.Others) > 0 {
+		say(w, "note: %s", spout.OthersText(r.Others))
 	}
 	for _, text := range r.First {
 		say(w, "%s", text)

@@ -55,18 +55,22 @@ func startOldEstate(t *testing.T) oldEstate {
 // set writes a node below the chroot, and creates its ancestors.
 func (e oldEstate) set(path, value string) {
 	e.Helper()
-	path = oldChroot + path
-	_, err := e.conn.Set(path, []byte(value), -1)
+	setNode(e.T, e.conn, oldChroot+path, value)
+}
+
+func setNode(t *testing.T, conn *zk.Conn, path, value string) {
+	t.Helper()
+	_, err := conn.Set(path, []byte(value), -1)
 	for i := 1; err == zk.ErrNoNode && i < len(path); i++ {
 		if path[i] == '/' {
-			_, _ = e.conn.Create(path[:i], nil, 0, zk.WorldACL(zk.PermAll)) // it may exist
+			_, _ = conn.Create(path[:i], nil, 0, zk.WorldACL(zk.PermAll)) // it may exist
 		}
 	}
 	if err == zk.ErrNoNode {
-		_, err = e.conn.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll))
+		_, err = conn.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll))
 	}
 	if err != nil {
-		e.Fatal(path, err)
+		t.Fatal(path, err)
 	}
 }
 

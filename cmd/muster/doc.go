@@ -24,7 +24,7 @@
 //
 // # JSON of cutover status
 //
-//   - zookeeper_needed_by: how many groups need ZooKeeper. The exit status is 0 if that is 0.
+//   - zookeeper_needed_by: how many groups and spouts need ZooKeeper. The exit status is 0 if that is 0.
 //   - zookeeper, zookeeper_brokers: its address, and how many brokers are registered there.
 //   - verdict, "first", "unknown": whether it may be switched off, what to do before any group can
 //     move, and what could not be found out.
@@ -32,6 +32,14 @@
 //   - groups: all, including the idle ones: "group", "at", "idle", needs_zookeeper, "clients",
 //     "phase", last_commit, "lag" and "next"; blocked_by with "kind", "what" and "do"; and
 //     "zookeeper", "muster" and "kafka", each with "members", "hosts" and "unregistered".
+//   - spouts: those of Storm in ZooKeeper, unless groups are named: "spout" (its path), "at",
+//     needs_zookeeper, "topology", "topics", "partitions", last_commit and "next".
+//   - zookeeper_others: the nodes at its top that belong neither to this Kafka nor to a spout.
+//
+// # JSON of cutover copy-spout
+//
+// For each "spout": its path at Muster in "to"; how many offsets are "written", "unchanged" and
+// "kept"; and by how many records the kept ones are "ahead".
 //
 // # JSON of groups
 //

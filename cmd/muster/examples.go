@@ -173,6 +173,10 @@ muster cutover take shop
 # Before ZooKeeper is switched off: move the groups that nobody reads now
 muster cutover take --all-idle`,
 
+	"muster cutover copy-spout": `
+# After the topology has stopped, for zkRoot /kafkastorm and id clicks
+muster cutover copy-spout /kafkastorm/clicks`,
+
 	"muster cutover return": `
 # After the group's consumers at Muster have stopped
 muster cutover return shop`,

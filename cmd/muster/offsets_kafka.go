@@ -85,8 +85,15 @@ func (cl *client) readZooKeeper(ctx context.Context, c *cli.Context, groups []st
 		return source{}, err
 	}
 	found, err := transfer.FromZooKeeperWith(ctx, c.String("zookeeper"), login, everySecond(c, "%d nodes read"), groups...)
-	if missing, ok := errors.AsType[*transfer.NotInZooKeeperError](err); ok && behind != "" {
-		err = fmt.Errorf("%w; %s", err, cl.describeInKafka(ctx, missing))
+	if missing, ok := errors.AsType[*transfer.NotInZooKeeperError](err); ok {
+		if advice := describeAsSpout(ctx, c.String("zookeeper"), login, missing.Group); advice != "" {
+			err = fmt.Errorf("%w; %s", err, advice)
+		} else if behind != "" {
+			err = fmt.Errorf("%w; %s", err, cl.describeInKafka(ctx, missing))
+		}
+	}
+	if len(groups) == 0 && (err == nil || errors.Is(err, transfer.ErrNotFound)) {
+		noticeLeftBehind(ctx, c, login)
 	}
 	if err != nil {
 		return source{}, err

@@ -116,12 +116,13 @@ func readFile(c *cli.Context, name, group string) ([]transfer.Line, error) {
 
 func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "write offsets from a file, a ZooKeeper or a Kafka into the stores", ArgsUsage: "[FILE]",
+		Name: "import", Usage: "write offsets from a file, a ZooKeeper, a Kafka or a spout of Storm into the stores", ArgsUsage: "[FILE]",
 		Flags: clientFlags(slices.Concat([]cli.Flag{
 			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
 			kafkaFlag("read the Kafka cluster at `HOST:PORT,…`"),
+			&cli.StringFlag{Name: "spout", Usage: "read what Muster has of the stopped spout at `PATH`, for the Kafka group of --group"},
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
 			&cli.BoolFlag{Name: "to-earliest", Usage: "start each group at the beginning of its topics, for logs that do not have the source's records"},
@@ -153,13 +154,18 @@ func importOffsets(c *cli.Context) error {
 		return err
 	}
 	sources := c.Args().Len()
-	for _, name := range []string{"file", "zookeeper", "kafka"} {
+	for _, name := range []string{"file", "zookeeper", "kafka", "spout"} {
 		if c.IsSet(name) {
 			sources++
 		}
 	}
 	if sources != 1 {
-		return wrongUse("want one of a file (- for stdin), --zookeeper and --kafka")
+		return wrongUse("want one of a file (- for stdin), --zookeeper, --kafka and --spout")
+	}
+	if c.IsSet("spout") {
+		if err := checkSpoutImport(c); err != nil {
+			return err
+		}
 	}
 	if c.Bool("skip-missing") && c.Bool("create-missing") {
 		return wrongUse("want one of --skip-missing and --create-missing")
@@ -305,6 +311,8 @@ type source struct {
 func (cl *client) readSource(ctx context.Context, c *cli.Context) (from source, err error) {
 	groups := c.StringSlice("group")
 	switch {
+	case c.IsSet("spout"):
+		return cl.readSpout(ctx, c, groups[0])
 	case c.IsSet("zookeeper"):
 		return cl.readZooKeeper(ctx, c, groups)
 	case c.IsSet("kafka"):

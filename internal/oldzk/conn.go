@@ -136,6 +136,13 @@ func (c *Conn) Close() { c.conn.Close() }
 // Path returns the whole path of a node, for messages.
 func (c *Conn) Path(path string) string { return c.chroot + path }
 
+// Unrooted returns the same session without its chroot.
+func (c *Conn) Unrooted() *Conn {
+	whole := *c
+	whole.chroot = ""
+	return &whole
+}
+
 // Children lists a node's children, in any order.
 func (c *Conn) Children(path string) (names []string, err error) {
 	err = c.read(path, func() (err error) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -88,7 +89,7 @@ type Result struct {
 	ZooKeeper *string `json:"zookeeper"` // its address; nil if none was read
 	// Brokers counts those that are registered in ZooKeeper.
 	Brokers *int `json:"zookeeper_brokers"`
-	// NeededBy counts the Groups that need ZooKeeper.
+	// NeededBy counts the Groups and Spouts that need ZooKeeper.
 	NeededBy *int   `json:"zookeeper_needed_by"`
 	Verdict  string `json:"verdict"` // whether ZooKeeper may be switched off
 	// First has what to do before any group can move.
@@ -96,6 +97,9 @@ type Result struct {
 	Unknown []string `json:"unknown"` // what could not be found out
 	Totals  Totals   `json:"totals"`
 	Groups  []Group  `json:"groups"` // by name
+	// Spouts and Others are empty if the Options name groups.
+	Spouts []Spout  `json:"spouts"`           // by path
+	Others []string `json:"zookeeper_others"` // see spout.Found
 }
 
 // Released reports whether it is known that none of the groups needs ZooKeeper.
@@ -193,6 +197,7 @@ type facts struct {
 	old    *oldTree                // nil without a ZooKeeper
 	muster map[string]*musterGroup // nil without a registry
 	kafka  kafkaFacts
+	copies map[string]*spout.Spout // what Muster has of the spouts of old, by their old path
 }
 
 // Run surveys the groups. It fails if ZooKeeper, the registry or the Kafka of the Options cannot be read.
@@ -204,7 +209,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		if f.estate, err = cutover.Read(ctx, o.Store, o.Root); err != nil {
 			return nil, err
 		}
-		o.ZooKeeper = cmp.Or(o.ZooKeeper, sourceOf(f.estate))
+		o.ZooKeeper = cmp.Or(o.ZooKeeper, SourceOf(f.estate))
 	}
 	conn, err := dialZooKeeper(ctx, o)
 	if err != nil {
@@ -231,8 +236,8 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	return f.result(o)
 }
 
-// sourceOf returns the address that the daemon with the lowest id has, or "".
-func sourceOf(e cutover.Estate) string {
+// SourceOf returns the address that the daemon with the lowest id has, or "".
+func SourceOf(e cutover.Estate) string {
 	for _, id := range slices.Sorted(maps.Keys(e.Sources)) {
 		if e.Sources[id] != "" {
 			return e.Sources[id]
@@ -259,6 +264,9 @@ func (f *facts) read(ctx context.Context, o Options, conn *oldzk.Conn, upstream 
 	if o.Store != nil {
 		o.Progress.begin("reading the groups at Muster", 0)
 		if err := f.readMuster(ctx, o); err != nil {
+			return err
+		}
+		if err := f.readSpoutCopies(ctx, o); err != nil {
 			return err
 		}
 	}
@@ -291,7 +299,7 @@ func (f *facts) names(o Options) []string {
 var ErrNoGroup = errors.New("no such group")
 
 func (f *facts) result(o Options) (*Result, error) {
-	r := &Result{First: f.firstSteps(o), Unknown: append([]string{}, f.unknown...), Groups: []Group{}}
+	r := &Result{First: f.firstSteps(o), Unknown: append([]string{}, f.unknown...), Groups: []Group{}, Spouts: []Spout{}, Others: []string{}}
 	var missing []string
 	needed := 0
 	for _, name := range f.names(o) {
@@ -318,6 +326,10 @@ func (f *facts) result(o Options) (*Result, error) {
 		return nil, fmt.Errorf("%w: %s", ErrNoGroup, safetext.List(missing, 10))
 	}
 	if f.old != nil {
+		r.Spouts = f.judgeSpouts(o)
+		r.Others = append(r.Others, f.old.besides.Others...)
+		r.Unknown = append(r.Unknown, f.old.besides.Gaps...)
+		needed += r.spoutsInZooKeeper()
 		r.ZooKeeper, r.Brokers, r.NeededBy = &o.ZooKeeper, &f.old.brokers, &needed
 	}
 	r.Verdict = r.verdict(len(o.Groups) > 0)
@@ -355,7 +367,7 @@ func (r *Result) verdict(named bool) string {
 	case r.NeededBy == nil:
 		return "whether ZooKeeper may be switched off is unknown, because no daemon has --zookeeper-from; name it with --zookeeper"
 	case *r.NeededBy > 0:
-		return "ZooKeeper may not be switched off: it is needed by " + safetext.Count(*r.NeededBy, "group")
+		return "ZooKeeper may not be switched off: it is needed by " + r.neededByText()
 	case named:
 		return "ZooKeeper is not needed by the named groups"
 	case *r.Brokers > 0:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -28,12 +29,15 @@ type oldTree struct {
 	topics        map[string]bool
 	brokers       int
 	lacksTopicIDs bool
+	besides       spout.Found // empty if groups are named
 }
 
 type oldGroup struct {
 	members      []oldMember
 	membersKnown bool
 	blocker      bool
+	// hasGroupDirs and hasOtherNodes tell which kinds of children its node has.
+	hasGroupDirs, hasOtherNodes bool
 	// membersChanged is the zxid of the last arrival or departure of a member.
 	membersChanged int64
 
@@ -87,9 +91,25 @@ func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error
 		found[i], err = readOldGroup(conn, names[i])
 		return err
 	})
+	var unusual []string
 	for i, g := range found {
-		if g != nil {
-			t.groups[names[i]] = g
+		if g == nil {
+			continue
+		}
+		t.groups[names[i]] = g
+		if g.hasOtherNodes {
+			unusual = append(unusual, names[i])
+		}
+	}
+	if err == nil && len(o.Groups) == 0 {
+		o.Progress.begin("looking for Storm's spouts", 0)
+		t.besides, err = spout.Search(conn, unusual)
+	}
+	// With the zkRoot /consumers, a spout looks like an empty group.
+	for _, s := range t.besides.Spouts {
+		name, _, _ := strings.Cut(strings.TrimPrefix(s.Path, conn.Path("/consumers/")), "/")
+		if g := t.groups[name]; g != nil && !g.hasGroupDirs {
+			delete(t.groups, name)
 		}
 	}
 	return t, err
@@ -150,6 +170,8 @@ func readOldGroup(conn *oldzk.Conn, name string) (*oldGroup, error) {
 	if err != nil {
 		return g, g.excuse(err)
 	}
+	g.hasGroupDirs = slices.ContainsFunc(dirs, spout.IsGroupDir)
+	g.hasOtherNodes = slices.ContainsFunc(dirs, func(name string) bool { return !spout.IsGroupDir(name) })
 	// A consumer commits before it leaves. With the offsets read first, such a commit cannot seem
 	// to come after the last member.
 	if slices.Contains(dirs, "offsets") {

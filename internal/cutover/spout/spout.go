@@ -1,0 +1,258 @@
+// Package spout finds, reads and copies the offsets of storm-kafka's spouts.
+//
+// A spout is no group. It registers nowhere, and keeps JSON with the next offset to read at
+// <zkRoot>/<id>/partition_N, or at <zkRoot>/<id>/<topic>partition_N if its topic is a wildcard. It
+// connects without Kafka's chroot, so all paths here begin at ZooKeeper's root.
+package spout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// A Spout is a directory with offsets.
+type Spout struct {
+	Path  string // <zkRoot>/<id>
+	Nodes []Node // sorted by name
+	// Bad has an error for each node with a partition's name but without an offset.
+	Bad []error
+	// LastCommit is known only in the old ZooKeeper.
+	LastCommit time.Time
+}
+
+// A Node is the offset of one partition.
+type Node struct {
+	Name      string
+	Topology  string
+	Topic     string
+	Partition int32
+	Offset    int64
+
+	value    []byte
+	revision int64 // of its key at Muster
+}
+
+var nodeName = regexp.MustCompile(`^[\w.-]*partition_\d+$`)
+
+func (s *Spout) add(name string, value []byte, revision int64) {
+	var record struct {
+		Topology  struct{ Name string }
+		Topic     string
+		Partition *int32
+		Offset    *int64
+	}
+	err := json.Unmarshal(value, &record)
+	complete := err == nil && record.Partition != nil && record.Offset != nil && registry.ValidateTopicName(record.Topic) == nil
+	if !complete || *record.Partition < 0 || *record.Offset < 0 {
+		s.Bad = append(s.Bad, fmt.Errorf("%s: %.60q is not a spout's offset", safetext.Name(s.Path+"/"+name), value))
+		return
+	}
+	s.Nodes = append(s.Nodes, Node{
+		Name:      name,
+		Topology:  record.Topology.Name,
+		Topic:     record.Topic,
+		Partition: *record.Partition,
+		Offset:    *record.Offset,
+		value:     value,
+		revision:  revision,
+	})
+}
+
+func (s *Spout) node(name string) (Node, bool) {
+	i, found := slices.BinarySearchFunc(s.Nodes, name, func(n Node, name string) int { return cmp.Compare(n.Name, name) })
+	if !found {
+		return Node{}, false
+	}
+	return s.Nodes[i], true
+}
+
+// Topics returns the spout's topics, sorted.
+func (s *Spout) Topics() (topics []string) {
+	for _, n := range s.Nodes {
+		topics = append(topics, n.Topic)
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+// Covers reports whether s is at least as far as old in each of old's partitions.
+func (s *Spout) Covers(old *Spout) bool {
+	return len(old.Bad) == 0 && !slices.ContainsFunc(old.Nodes, func(o Node) bool {
+		n, found := s.node(o.Name)
+		return !found || n.Topic != o.Topic || n.Offset < o.Offset
+	})
+}
+
+// ParsePath checks a path that a user has typed, and drops a slash at its end.
+func ParsePath(text string) (string, error) {
+	path := strings.TrimSuffix(text, "/")
+	rest, absolute := strings.CutPrefix(path, "/")
+	for name := range strings.SplitSeq(rest, "/") {
+		if _, err := oldzk.GroupPath(name); err != nil || !absolute { // any node has the rules of a group's
+			return "", fmt.Errorf("spout %.200q: want its path in ZooKeeper, /ZKROOT/ID", text)
+		}
+	}
+	return path, nil
+}
+
+// ReadOld reads a spout from the old ZooKeeper. It has no nodes if there is none.
+func ReadOld(conn *oldzk.Conn, path string) (*Spout, error) {
+	names, err := conn.Unrooted().Children(path)
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		return nil, err
+	}
+	return readNodes(conn.Unrooted(), path, names)
+}
+
+func readNodes(r oldzk.Reader, path string, names []string) (*Spout, error) {
+	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !nodeName.MatchString(name) })
+	values, stats := make([][]byte, len(names)), make([]*zk.Stat, len(names))
+	if err := oldzk.Each(len(names), func(i int) (err error) {
+		if values[i], stats[i], err = r.Get(path + "/" + names[i]); errors.Is(err, zk.ErrNoNode) {
+			stats[i], err = nil, nil
+		}
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	s := &Spout{Path: path}
+	for i, stat := range stats {
+		if stat == nil {
+			continue
+		}
+		s.add(names[i], values[i], 0)
+		if at := time.UnixMilli(stat.Mtime); at.After(s.LastCommit) {
+			s.LastCommit = at
+		}
+	}
+	return s, nil
+}
+
+// PathAtMuster returns where a spout's nodes belong at Muster's ZooKeeper port. That is their old
+// path, unless it is outside the registry's root or among Muster's own keys.
+func PathAtMuster(root registry.Root, path string) string {
+	inRoot := strings.TrimPrefix(path+"/", root.Prefix())
+	inRoot = strings.Trim(inRoot, "/")
+	parts := strings.Split(inRoot, "/")
+	isController := parts[0] == "controller" || parts[0] == "controller_epoch"
+	isOfGroups := parts[0] == "consumers" && (len(parts) == 1 || len(parts) > 2 && slices.Contains(groupDirs(), parts[2]))
+	if inRoot == "" || isController || isOfGroups || keys.ReservedPart(root, root.Prefix()+inRoot) != "" {
+		return strings.TrimSuffix(root.Prefix()+"spouts/"+inRoot, "/")
+	}
+	return root.Prefix() + inRoot
+}
+
+// groupDirs returns the directories that a group has at Muster.
+func groupDirs() []string {
+	return []string{"ids", "owners", "offsets", "history", "storage", "failing", "joining"}
+}
+
+// keyPrefix returns what the keys of the nodes at a path of the port begin with.
+func keyPrefix(root registry.Root, path string) string {
+	rest, inGroups := strings.CutPrefix(path, root.Groups())
+	if !inGroups {
+		return path + "/"
+	}
+	key := root.Groups()
+	for name := range strings.SplitSeq(rest, "/") {
+		element, _ := registry.EscapeName(name) // no name in ZooKeeper has a NUL
+		key += element + "/"
+	}
+	return keys.ZooKeeperNode(root, key)
+}
+
+// ReadMuster reads what Muster has of the spout that was at path. It has no nodes if that is nothing.
+func ReadMuster(ctx context.Context, st registry.Store, root registry.Root, path string) (*Spout, error) {
+	s := &Spout{Path: PathAtMuster(root, path)}
+	prefix := keyPrefix(root, s.Path)
+	kvs, _, err := registry.List(ctx, st, prefix, 0)
+	if err != nil {
+		return nil, fmt.Errorf("read spout %s: %w", safetext.Name(s.Path), err)
+	}
+	for _, kv := range kvs {
+		if name := kv.Key[len(prefix):]; nodeName.MatchString(name) {
+			s.add(name, kv.Value, kv.ModRevision)
+		}
+	}
+	return s, nil
+}
+
+// Copied is the result of Copy, in nodes.
+type Copied struct {
+	Spout     string `json:"spout"`
+	To        string `json:"to"` // its path at Muster
+	Written   int    `json:"written"`
+	Unchanged int    `json:"unchanged"`
+	// Kept counts the nodes at Muster that are ahead, by Ahead records in all.
+	Kept  int   `json:"kept"`
+	Ahead int64 `json:"ahead"`
+}
+
+// CopyOptions say how to copy.
+type CopyOptions struct {
+	Backwards bool // also replace a node that is ahead, or is of another topic
+	DryRun    bool
+}
+
+// Copy writes the nodes of old to Muster as they are. It can be repeated after any failure.
+func Copy(ctx context.Context, st registry.Store, root registry.Root, old *Spout, o CopyOptions) (Copied, error) {
+	here, err := ReadMuster(ctx, st, root, old.Path)
+	if err != nil {
+		return Copied{}, err
+	}
+	// A partition without its node would be read from the start, or from the end.
+	if bad := slices.Concat(old.Bad, here.Bad); len(bad) > 0 {
+		return Copied{}, fmt.Errorf("%w; correct or delete that node", bad[0])
+	}
+	result := Copied{Spout: old.Path, To: here.Path}
+	var writes []Node
+	for _, n := range old.Nodes {
+		before, exists := here.node(n.Name)
+		switch {
+		case exists && before.Topic != n.Topic && !o.Backwards:
+			return Copied{}, fmt.Errorf("at Muster, %s reads topic %s, and not %s; --backwards replaces its offsets", safetext.Name(here.Path), before.Topic, n.Topic)
+		case exists && before.Topic == n.Topic && before.Offset == n.Offset:
+			result.Unchanged++
+		case exists && before.Offset > n.Offset && !o.Backwards:
+			result.Kept++
+			result.Ahead += before.Offset - n.Offset
+		default:
+			n.revision = before.revision
+			writes = append(writes, n)
+		}
+	}
+	result.Written = len(writes)
+	if o.DryRun {
+		return result, nil
+	}
+	prefix := keyPrefix(root, here.Path)
+	for part := range slices.Chunk(writes, registry.MaxTxnOps/2) {
+		var txn registry.Txn
+		for _, n := range part {
+			txn.If = append(txn.If, registry.ModifiedAt(prefix+n.Name, n.revision))
+			txn.Then = append(txn.Then, registry.Put(prefix+n.Name, n.value, 0))
+		}
+		res, err := st.Txn(ctx, txn)
+		if err == nil && !res.Succeeded {
+			err = errors.New("it commits at Muster; stop it, and repeat the copy")
+		}
+		if err != nil {
+			return Copied{}, fmt.Errorf("write spout %s: %w", safetext.Name(here.Path), err)
+		}
+	}
+	return result, nil
+}

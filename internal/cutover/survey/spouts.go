@@ -1,0 +1,74 @@
+package survey
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover/spout"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// A Spout is one of Storm whose offsets are in ZooKeeper.
+type Spout struct {
+	Path string `json:"spout"`
+	// At is AtMuster if Muster has offsets that are at least as large, and else AtZooKeeper.
+	At             Place     `json:"at"`
+	NeedsZooKeeper bool      `json:"needs_zookeeper"`
+	Topology       string    `json:"topology"`
+	Topics         []string  `json:"topics"`
+	Partitions     int       `json:"partitions"`  // that have an offset
+	LastCommit     time.Time `json:"last_commit"` // to ZooKeeper
+	Next           *string   `json:"next"`
+}
+
+func (f *facts) readSpoutCopies(ctx context.Context, o Options) (err error) {
+	if f.old == nil {
+		return nil
+	}
+	f.copies = map[string]*spout.Spout{}
+	for _, s := range f.old.besides.Spouts {
+		if f.copies[s.Path], err = spout.ReadMuster(ctx, o.Store, o.Root, s.Path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *facts) judgeSpouts(o Options) []Spout {
+	address := o.ZooKeeper
+	if address == SourceOf(f.estate) {
+		address = ""
+	}
+	spouts := []Spout{}
+	for _, old := range f.old.besides.Spouts {
+		s := Spout{Path: old.Path, At: AtMuster, Topology: old.Nodes[0].Topology, Topics: old.Topics(), Partitions: len(old.Nodes), LastCommit: old.LastCommit}
+		if copied := f.copies[old.Path]; copied == nil || !copied.Covers(old) {
+			s.At, s.NeedsZooKeeper = AtZooKeeper, true
+			s.Next = new("stop it, then " + spout.CopyCommand(old.Path, address))
+		}
+		spouts = append(spouts, s)
+	}
+	return spouts
+}
+
+func (r *Result) spoutsInZooKeeper() (n int) {
+	for _, s := range r.Spouts {
+		if s.NeedsZooKeeper {
+			n++
+		}
+	}
+	return n
+}
+
+func (r *Result) neededByText() string {
+	var parts []string
+	spouts := r.spoutsInZooKeeper()
+	if groups := *r.NeededBy - spouts; groups > 0 {
+		parts = append(parts, safetext.Count(groups, "group"))
+	}
+	if spouts > 0 {
+		parts = append(parts, safetext.Count(spouts, "spout")+" of Storm")
+	}
+	return strings.Join(parts, " and ")
+}
