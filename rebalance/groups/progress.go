@@ -38,6 +38,7 @@ type progress struct {
 	consumed     int64         // records, since the first step
 	points       []point       // the first step and those with a commit
 	silence      silence
+	habit        habit
 }
 
 type point struct {
@@ -55,6 +56,7 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 	committed, known, rows := false, false, f.Description.Partitions
 	var shift, backlog int64
 	g.lag = 0
+	trailing := g.habit.step(f, g.partitions)
 	for i := range rows {
 		r := &rows[i]
 		p := g.partitions[r.partition()]
@@ -66,6 +68,7 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 			g.partitions[r.partition()] = p
 		}
 		before := p.offset
+		p.trailing = trailing
 		moved := p.step(now, now.Sub(g.at), r) || fresh && r.Offset != nil
 		if f.Members > 0 || moved {
 			p.unread, p.dropped = r.Unsubscribed, false

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // pace is the progress of one partition.
@@ -14,6 +16,7 @@ type pace struct {
 	dropped         bool // it is unread because a job commits only other topics
 	expired         bool // it has lag, and its log has no records left
 	vacated         bool // it is uncommitted, and all members have left since
+	trailing        bool // its offset may be that of the last record read, and not of the next
 	seenAt, movedAt time.Time
 	counts          bool // its lag is known, and it is read
 	// backlog is its lag right after its last commit. Members commit at different times, so the
@@ -31,6 +34,35 @@ type pace struct {
 
 	stall     *Stall    // as it was last seen; it outlasts its owner
 	idleSince time.Time // when it last ceased to wait, or was taken after it was vacated
+}
+
+// habit tells whether a group's clients commit the offset of the last record that they have read, as
+// Spark's receiver and old clients of Ruby, C# and Rust do. Their lag is never below 1. Other clients
+// that hang on a log's last record look the same only if none of their partitions has been seen without
+// lag, and only until another record arrives.
+type habit struct {
+	sawEnd   bool // an owned partition has had no lag
+	oneShort int  // the commits that have left a lag of 1, since the last that has left none
+}
+
+// step reports whether the group may have such clients. It precedes the steps of the partitions.
+func (h *habit) step(f *Facts, partitions map[registry.Partition]*pace) bool {
+	for i := range f.Description.Partitions {
+		r := &f.Description.Partitions[i]
+		if r.Owner == nil || r.Offset == nil || r.Lag == nil {
+			continue
+		}
+		p := partitions[r.partition()]
+		moved := p != nil && (p.uncommitted || p.offset != r.reached())
+		h.sawEnd = h.sawEnd || *r.Lag <= 0 && *r.Offset > 0
+		if moved && *r.Lag <= 0 {
+			h.oneShort = 0
+		} else if moved && *r.Lag == 1 {
+			h.oneShort++
+		}
+	}
+	// An offset at the end may be from a reset, or from other clients.
+	return f.Kind != KindShare && (!h.sawEnd || h.oneShort >= 3)
 }
 
 // newPace returns nil for a partition that has no offset and needs none.
@@ -62,6 +94,9 @@ func (p *pace) lag(r *Row) *int64 {
 	}
 	if p.uncommitted && r.lacksOffset() && !r.commitless {
 		return new(r.recordsEnd() - p.offset)
+	}
+	if p.trailing && r.Owner != nil && r.Lag != nil && *r.Lag == 1 {
+		return new(int64)
 	}
 	return r.Lag
 }

@@ -124,6 +124,39 @@ func TestTrendsFollowAConsumerThatSlowsDownAndRecovers(t *testing.T) {
 	g.expect(t, 100, "caught up")
 }
 
+func TestCommitsOfTheLastRecordAreNoStall(t *testing.T) {
+	stalled := func(g *flows, seconds int) bool { return len(g.run(seconds).Troubles) > 0 }
+	oneBehind := func(end int64) *flow { return &flow{end: end, read: end - 1, committed: end - 1} }
+
+	f := oneBehind(10)
+	g := newFlows(1, f, oneBehind(1), &flow{})
+	if stalled(g, 600) {
+		t.Errorf("a quiet topic: %+v", g.facts.Troubles)
+	}
+	if f.end++; !stalled(g, 100) {
+		t.Error("a record that it does not read is no stall")
+	}
+
+	f = oneBehind(10)
+	g = newFlows(1, f, &flow{end: 5, read: 5, committed: 5})
+	if !stalled(g, 100) {
+		t.Error("a client that commits the end of another partition does not stall on the last record")
+	}
+	f.produce, f.consume = 3, 3 // that other offset is from a reset
+	g.run(3)
+	if f.produce, f.consume = 0, 0; stalled(g, 600) {
+		t.Errorf("after three commits of the last record: %+v", g.facts.Troubles)
+	}
+
+	f = &flow{produce: 1, consume: 1}
+	g = newFlows(1, f)
+	g.run(5)
+	f.produce, f.consume, f.end = 0, 0, f.end+1
+	if !stalled(g, 100) {
+		t.Error("a client that has committed the end does not stall on the last record")
+	}
+}
+
 func TestABacklogIsCaughtUpFromTheSecondCommit(t *testing.T) {
 	g := newFlows(1, &flow{consume: 1000, end: 1e9})
 	g.expect(t, 0, "")
