@@ -38,7 +38,7 @@ func TestReplacementRefusals(t *testing.T) {
 		try          func(*replacement)
 	}{
 		{"protocol", "connect", tryOtherProtocol}, {"user-data", "user data", tryUserData},
-		{"streams", "user data", tryStreams}, {"kafka-go", "cannot be read", tryKafkaGo},
+		{"streams", "user data", tryStreams},
 	}
 	for _, c := range misfits {
 		t.Run(c.name, func(t *testing.T) {
@@ -78,12 +78,6 @@ func tryUserData(l *replacement) {
 	}
 }
 
-func tryKafkaGo(l *replacement) {
-	m := l.join(replacementKind{client: clientNamed("kafka-go"), assignor: "range"})
-	l.awaitLog(m, "Inconsistent Group Protocol")
-	m.kill()
-}
-
 func tryStreams(l *replacement) {
 	streams := newWordCountPeer(l.outside)
 	streams.options = append(streams.options, "-Dgroup="+scriptGroup)
@@ -116,12 +110,12 @@ func TestReplacementRefusesRegistryMembers(t *testing.T) {
 	}
 }
 
-// Each classic client but kafka-go shares a group with an old consumer. It joins with each of its assignors,
+// Each classic client shares a group with an old consumer. It joins with each of its assignors,
 // and the old consumer then leaves and returns.
 func TestReplacementWithClassicClients(t *testing.T) {
 	soakOnly(t, "runs every client")
 	t.Parallel()
-	for _, c := range clientsWith("roundrobin") {
+	for _, c := range append(clientsWith("roundrobin"), clientNamed("kafka-go")) {
 		t.Run(c.String(), func(t *testing.T) {
 			l := startDual(t, oldHasty)
 			for _, assignor := range c.assignors {

@@ -38,10 +38,24 @@ func (p Partition) Compare(o Partition) int {
 	return cmp.Or(cmp.Compare(p.Topic, o.Topic), cmp.Compare(p.Number, o.Number))
 }
 
-// ParseSubscription reads a whole subscription.
+// ParseSubscription reads a whole subscription, or a short one, which owns nothing.
 func ParseSubscription(b []byte) (s Subscription, err error) {
-	err = s.ReadFrom(b)
+	if !IsShort(b) {
+		err = s.ReadFrom(b)
+		return s, err
+	}
+	err = s.ReadFrom(append([]byte{0, 0}, b[2:]...))
 	return s, err
+}
+
+// IsShort reports whether a subscription states a later version than 0, and has only the fields of
+// that. Kafka cannot read it.
+func IsShort(subscription []byte) bool {
+	r := open(subscription)
+	for range r.names {
+	}
+	r.NullableBytes()
+	return r.version > 0 && r.Ok() && len(r.Src) == 0
 }
 
 // ParseAssignment reads a whole assignment.

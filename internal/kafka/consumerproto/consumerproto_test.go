@@ -47,6 +47,7 @@ func TestSubscriptions(t *testing.T) {
 		"future version":     {append(subscription(9), "more"...), "[b a b]; [a b]; [a b] true; [{b 0} {b 1}]; 15; 3"},
 		"negative version":   {subscription(-1), "[b a b]; malformed; [a b] true; []; 15; 0"},
 		"no rack":            {without(subscription(3), 6), "malformed; [a b]; [a b] true; [{b 0} {b 1}]; 15; 3"},
+		"short":              {append([]byte{0, 1}, subscription(0)[2:]...), "[b a b]; [a b]; [a b] true; []; 15; 1"},
 		"owned are cut off":  {without(subscription(1), 1), "malformed; [a b]; [a b] true; malformed; 15; 1"},
 		"no user data":       {without(subscription(0), 8), "malformed; [a b]; [a b] false; []; 15; 0"},
 		"topics are cut off": {subscription(1)[:10], "malformed; malformed; [b] false; malformed; 0; 1"},

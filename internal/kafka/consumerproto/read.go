@@ -101,10 +101,10 @@ func AddTopics(set map[string]bool, subscription []byte, limit int) bool {
 }
 
 // Owned returns the partitions that a subscription says its member owns, sorted and each once.
-// Version 0 names none. More than limit are ErrExcessive.
+// Version 0 and a short one name none. More than limit are ErrExcessive.
 func Owned(subscription []byte, limit int) ([]Partition, error) {
 	r := open(subscription)
-	if r.version < 1 {
+	if r.version < 1 || IsShort(subscription) {
 		return nil, nil
 	}
 	for range r.names {

@@ -21,7 +21,7 @@ import (
 // classicProfile returns the profile of a classic member, and its subscription.
 func classicProfile(in *member, protocol string) (p profile, meta consumerproto.Subscription, err error) {
 	if meta, err = consumerproto.ParseSubscription(in.metadata(protocol)); err != nil || meta.Version < 0 {
-		return p, meta, refusal(kerr.InconsistentGroupProtocol, "the subscription of classic member %q cannot be read", in.id)
+		return p, meta, errUnreadable(in)
 	}
 	p = profile{clientID: in.clientID, host: in.host, rebalanceMs: in.rebalanceMs, names: sortedNames(meta.Topics),
 		classic: &grouprecord.Classic{SessionTimeoutMs: in.sessionMs}}
@@ -32,6 +32,10 @@ func classicProfile(in *member, protocol string) (p profile, meta consumerproto.
 		p.classic.Protocols = append(p.classic.Protocols, grouprecord.Protocol{Name: offer.name, Metadata: offer.metadata})
 	}
 	return p, meta, nil
+}
+
+func errUnreadable(in *member) error {
+	return refusal(kerr.InconsistentGroupProtocol, "the subscription of classic member %q cannot be read", in.id)
 }
 
 // ownedPartitions returns the partitions that a classic member's subscription claims. It is
@@ -126,6 +130,9 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 		return nil
 	}
 	p, meta, err := classicProfile(in, in.protocols[0].name)
+	if mb == nil && !s.isMixed() && consumerproto.IsShort(in.protocols[0].metadata) { // as in Kafka
+		err = errUnreadable(in)
+	}
 	if err == nil {
 		err = s.checkProfile(mb, p, nil)
 	}

@@ -38,7 +38,7 @@ func (g *group) currentProtocol(mb *member) string {
 const cooperativeSticky = "cooperative-sticky"
 
 // checkConvertible returns an error unless a classic group with members can become a consumer group.
-func (s *step) checkConvertible() error {
+func (s *step) checkConvertible(toMixed bool) error {
 	g := s.g
 	refuse := func(format string, args ...any) error {
 		return refusal(kerr.GroupIDNotFound, "the classic group has members and cannot be converted: "+format, args...)
@@ -53,6 +53,9 @@ func (s *step) checkConvertible() error {
 	}
 	for _, mb := range g.members {
 		p, _, err := classicProfile(mb, g.currentProtocol(mb))
+		if !toMixed && consumerproto.IsShort(mb.metadata(g.currentProtocol(mb))) { // as in Kafka
+			err = errUnreadable(mb)
+		}
 		if err == nil {
 			err = s.checkRecord("a member's subscription", mb.size()+stringsBytes(p.names)+len(mb.assignment))
 		}
@@ -71,7 +74,7 @@ func (s *step) checkConvertible() error {
 
 // checkUpgrade is checkConvertible for the client that sent h.
 func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
-	if err := s.checkConvertible(); err != nil {
+	if err := s.checkConvertible(false); err != nil {
 		return err
 	}
 	g := s.g

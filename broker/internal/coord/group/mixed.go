@@ -136,7 +136,7 @@ func (s *step) checkMembersMix() error {
 			return err
 		}
 	}
-	if err := s.checkConvertible(); err != nil {
+	if err := s.checkConvertible(true); err != nil {
 		return cannotMix("%v", err)
 	}
 	return nil
