@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -153,6 +154,40 @@ func TestClientsThatCannotMixAreRefused(t *testing.T) {
 	g.connectTo(g.attached).want(zk.Create("/consumers/g/ids/old", oldRegistration, zk.Ephemeral), zk.NoAuth)
 	g.awaitKeys("0@5 protocol")
 	g.kafka().wantCode(member.heartbeat(), nil)
+}
+
+func TestClientWaitsForHalfARebalance(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 4)
+	a, b := g.join("a"), g.join("b")
+	claim := func(m *oldClient, thread string, partitions ...int) {
+		for _, p := range partitions {
+			m.want(zk.Create(ownerNode(p), thread, zk.Ephemeral), zk.OK, zk.NodeExists)
+		}
+	}
+	claim(a, "a-0", 0, 2)
+	g.move(migrate.Migrate, registry.StorageDual)
+	client := g.kafkaMember("new")
+	client.wantCode(client.req, kerr.CoordinatorNotAvailable)
+	claim(b, "b-0", 1, 3)
+	wait.Until(t, "the client is refused", func() bool {
+		resp := client.ask(client.req).(*kmsg.ConsumerGroupHeartbeatResponse)
+		return resp.ErrorCode == kerr.GroupIDNotFound.Code && strings.Contains(*resp.ErrorMessage, "strategy roundrobin")
+	})
+}
+
+// Some clients state version 1 of the subscription, and write the fields of version 0.
+func TestShortSubscriptionJoinsAMixedGroup(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	g.join("old", 0)
+	g.move(migrate.Migrate, registry.StorageDual)
+	for range 2 { // the first makes it a mixed group
+		join := newJoin(3, "g")
+		join.Protocols[0].Metadata = consumerproto.EncodeSubscription([]string{"t"})
+		join.Protocols[0].Metadata[1] = 1
+		g.kafka().wantCode(join, nil)
+	}
 }
 
 func TestClassicMembersOfAMixedGroupNeedNoCommonAssignor(t *testing.T) {

@@ -54,6 +54,7 @@ func TestToolsJudgeZooKeeperMembers(t *testing.T) {
 	for name, c := range map[string]struct{ a, b, owners, described, codes, what string }{
 		"JVM beside Muster":        {ofJVM, ofMuster, "a-0 a-0 b-0 b-0", "kafka-0.8 range-numeric stable", "", ""},
 		"JVM with roundrobin":      {ofJVM, ofJVMFilter, "a-0 b-0 a-0 b-0", "kafka-0.8 roundrobin stable", "", ""},
+		"JVM with its own rule":    {ofJVM, ofJVM, "b-0 a-0 a-0 a-0", "kafka-0.8 client-defined stable", "", ""},
 		"kafka-node":               {ofNode, ofNode, "b b a a", "kafka-node client-defined stable", "", ""},
 		"kafka-node, two topics":   {ofNodeTwo, ofNodeTwo, "b b a a", "kafka-node client-defined stable", "topic-awaited", "later"},
 		"kafka-node joins":         {ofNode, "", "a a a a", "kafka-node client-defined stable", "", ""},

@@ -114,7 +114,8 @@
 // # ZooKeeper members
 //
 // Libraries other than the JVM consumer have the strategy "client-defined", because Muster does not
-// know their rule. The group is "stable" when every subscribed partition has a registered owner,
+// know their rule. So do JVM consumers whose owners fit neither range nor the roundrobin of any release.
+// The group is "stable" when every subscribed partition has a registered owner,
 // DUE is "-", and "plan" needs --strategy. If a member states no subscription, the topics in which
 // it owns a partition count.
 //

@@ -29,6 +29,7 @@ type Picture struct {
 
 	clients  map[string]string // of ZooKeeper members
 	inferred string            // their strategy, unless it is what the registrations say
+	rule     jvmRule
 }
 
 // Registration is a member's key.
@@ -54,8 +55,8 @@ type Painter struct {
 	reader *rebalance.Reader
 	topics *keys.Selection // nil in a plain Painter
 
-	painted    bool
-	roundRobin bool // JVM consumers last divided the group by roundrobin
+	painted bool
+	rule    jvmRule // by which JVM consumers last divided the group
 }
 
 // NewPainter returns the Painter of a group.

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/jvm"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -103,7 +104,7 @@ func (p *Picture) Plan(c Change) (*Plan, error) {
 	if len(s.Members) > 0 {
 		strategy := rebalance.Agree(s.Members)
 		plan.Strategy = &strategy
-		if after, err = rebalance.AssignWithinLimits(s); errors.Is(err, rebalance.ErrTooCostly) {
+		if after, err = p.assign(s); errors.Is(err, rebalance.ErrTooCostly) {
 			return nil, err
 		} else if err != nil {
 			text := err.Error()
@@ -132,6 +133,21 @@ func (p *Picture) Plan(c Change) (*Plan, error) {
 	}
 	slices.SortFunc(plan.Members, func(a, b PlanMember) int { return strings.Compare(a.ID, b.ID) })
 	return plan, nil
+}
+
+// assign divides a changed group. JVM consumers keep their kind of roundrobin.
+func (p *Picture) assign(s rebalance.Snapshot) (*rebalance.Assignment, error) {
+	if p.rule.naming == "" || rebalance.Agree(s.Members) != rebalance.StrategyRoundRobin {
+		return rebalance.AssignWithinLimits(s)
+	}
+	a, err := rebalance.AssignWithinLimits(withStrategy(s, rebalance.StrategyRangeNumeric))
+	if err != nil {
+		return nil, err
+	}
+	if a = jvm.RoundRobin(a, s.Members, p.rule.naming); a == nil {
+		return nil, fmt.Errorf("%w: it has too many streams", rebalance.ErrTooCostly)
+	}
+	return a, nil
 }
 
 // supposed is the snapshot after the change, and who is not in it any more.

@@ -9,12 +9,13 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/jvm"
 	"github.com/muster-io/muster/registry"
 )
 
 // ZooKeeper members do not register how they divide partitions. The JVM consumer uses
 // range-numeric or roundrobin, which its owner keys reveal. Other clients have rules of their
-// own, so any registered owner is right.
+// own, so any registered owner is right. So it is if the JVM's owners fit no known rule.
 
 // strategyOfClient is the strategy of a group whose rule Muster does not know.
 const strategyOfClient = "client-defined"
@@ -111,32 +112,74 @@ func (pr *Painter) inferStrategy(p *Picture, g *keys.Group, topics []registry.KV
 	if !allJVM {
 		return
 	}
-	dealt, err := rebalance.Assign(withStrategy(p.Snapshot, rebalance.StrategyRoundRobin))
-	if err != nil {
-		return
-	}
 	// The JVM claims everything anew after a join, so older keys say nothing.
 	var joined int64
 	for _, kv := range g.IDs {
 		joined = max(joined, kv.CreateRevision)
 	}
-	byRange, total := p.matches(p.Due, joined)
-	byTurns, _ := p.matches(dealt, joined)
-	// Half a rebalance may fit the wrong strategy, so only a whole one changes an earlier answer.
-	if byRange != byTurns && (!pr.painted || max(byRange, byTurns) == total) {
-		pr.roundRobin = byTurns > byRange
+	earlier := p.divide(pr.rule)
+	best, total := p.matches(earlier, joined)
+	rule, due := pr.rule, earlier
+	for _, other := range []jvmRule{{}, {naming: jvm.Before1}, {naming: jvm.Since1}} {
+		if best == total {
+			break
+		}
+		a := p.divide(other)
+		if n, _ := p.matches(a, joined); n > best {
+			best, rule, due = n, other, a
+		}
 	}
-	if pr.roundRobin {
-		p.inferred, p.Due = rebalance.StrategyRoundRobin, dealt
+	switch {
+	case best == total:
+	case p.claimedSince(joined) == total:
+		rule = jvmRule{unknown: true}
+	case pr.painted: // half a rebalance may fit the wrong rule, so only a whole one changes an earlier answer
+		rule, due = pr.rule, earlier
+	}
+	pr.rule, p.rule = rule, rule
+	switch {
+	case rule.unknown || due == nil:
+		p.inferred, p.Due = strategyOfClient, nil
+	case rule.naming != "":
+		p.inferred, p.Due = rebalance.StrategyRoundRobin, due
 	}
 }
 
-// matches counts the partitions of a, and those claimed as it says after a revision.
-func (p *Picture) matches(a *rebalance.Assignment, after int64) (n, total int) {
-	for partition, thread := range a.All() {
-		total++
-		if o := p.Owners[partition]; o.Token > after && o.Value == thread {
+// A jvmRule is how JVM consumers divide a group. The zero value is range-numeric.
+type jvmRule struct {
+	naming  jvm.Naming // of roundrobin
+	unknown bool       // such as that of a patched consumer
+}
+
+// divide returns the assignment by a rule, or nil. Due must still be that of range-numeric.
+func (p *Picture) divide(rule jvmRule) *rebalance.Assignment {
+	switch {
+	case rule.unknown:
+		return nil
+	case rule.naming == "":
+		return p.Due
+	}
+	return jvm.RoundRobin(p.Due, p.Snapshot.Members, rule.naming)
+}
+
+// claimedSince counts the subscribed partitions that members have claimed after a revision.
+func (p *Picture) claimedSince(revision int64) (n int) {
+	for partition := range p.Due.All() {
+		if o := p.Owners[partition]; o.Token > revision && o.Member != "" {
 			n++
+		}
+	}
+	return n
+}
+
+// matches counts the partitions that were claimed after a revision as a says, and all that are subscribed.
+func (p *Picture) matches(a *rebalance.Assignment, after int64) (n, total int) {
+	for partition := range p.Due.All() {
+		total++
+		if o := p.Owners[partition]; a != nil && o.Token > after {
+			if thread, _ := a.Owner(partition); o.Value == thread {
+				n++
+			}
 		}
 	}
 	return n, total

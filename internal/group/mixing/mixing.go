@@ -16,12 +16,18 @@ import (
 func Obstacle(p *groups.Picture) string {
 	switch strategy := p.Strategy(); {
 	case strategy == "" || strategy == rebalance.Agree(p.Snapshot.Members):
-	case strategy == rebalance.StrategyRoundRobin && p.State(p.Places()) != groups.StateStable: // half a rebalance proves nothing
+	case Undecided(p):
 	default:
 		return fmt.Sprintf("the group's ZooKeeper members use the strategy %s; "+
-			"Kafka clients can join only the JVM consumer of Kafka 0.8 with partition.assignment.strategy=range", strategy)
+			"Kafka clients can join only JVM consumers with partition.assignment.strategy=range", strategy)
 	}
 	return ""
+}
+
+// Undecided reports whether the owners suggest another rule, but are half a rebalance, which proves nothing.
+func Undecided(p *groups.Picture) bool {
+	other := p.Strategy() != rebalance.Agree(p.Snapshot.Members)
+	return other && p.Due != nil && p.State(p.Places()) != groups.StateStable
 }
 
 // ReadObstacle is Obstacle for a group in a store.

@@ -2,6 +2,7 @@ package standin
 
 import (
 	"context"
+	"errors"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -20,6 +21,9 @@ func (k *Keeper) CheckMembers(ctx context.Context, name string) error {
 	p, _ := watch.Paint(k.opts.Root, name, all)
 	if why := mixing.Obstacle(p); why != "" {
 		return &group.Refusal{Code: kerr.InconsistentGroupProtocol, Message: why}
+	}
+	if mixing.Undecided(p) { // the client tries again
+		return errors.New("the group's ZooKeeper members are rebalancing, perhaps by roundrobin")
 	}
 	return nil
 }
