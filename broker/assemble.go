@@ -154,13 +154,15 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.host, Groups: d.groupSettings,
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
-	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
+	options := d.kafkaOptions(api.Options{
 		Self: d.self(), AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, ConnectedMembers: d.coordinator, ShareGroups: d.coordinator.ShareGroups(),
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
-	}))
+	})
+	d.zk.admin = options.Admin
+	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, options)
 	return srv
 }
 

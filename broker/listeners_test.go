@@ -228,6 +228,14 @@ func TestZooKeeperWritesNeedTheGroupsReadRight(t *testing.T) {
 	zk.Must(zktest.Create(offset, "5", 0))
 	zk.Want(noAuth, zktest.Create(group, "", 2)) // a sequential node names another group
 
+	settings := zktest.SetData("/config/topics/new", `{"version":1,"config":{}}`, -1)
+	topic := zktest.Create("/brokers/topics/new", `{"version":1,"partitions":{"0":[1]}}`, 0)
+	zk.Want(noAuth, settings)
+	d.allow("old", access.Create, access.Topic("new"))
+	zk.Must(settings)
+	zk.Must(topic)
+	zk.Must(zktest.GetData("/brokers/topics/new", false))
+
 	must(t, d.editor.DeleteACLs(t.Context(), d.editor.Table.ACLs(nil)))
 	const setACL = 7
 	for _, r := range []zktest.Request{zktest.SetData(offset, "9", -1), zktest.Delete(offset, -1), zktest.Create(group+"/ids/m", "{}", 1), zktest.Mkdir(group + "/owners"),

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
@@ -22,7 +24,9 @@ type zooKeeperWire struct {
 	stopRefusing func()
 	server       *zookeeper.Server
 
-	maxTreeBytes int64 // set before the server serves
+	// These are set before the server serves.
+	maxTreeBytes int64
+	admin        api.Admin
 
 	// connectZooKeeper sets these.
 	store connectedStore
@@ -92,8 +96,23 @@ func (d *Daemon) assembleZooKeeper() {
 		Access:         d.guard.Authorizer(),
 		MaxOtherBytes:  otherBytes,
 		Memory:         memoryLimit(),
+		CreateTopic:    d.zk.createTopic,
+		KafkaSettings:  d.kafkaTopicSettings,
 		Offsets:        d.offsets, Cutover: d.gate, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
+}
+
+func (w *zooKeeperWire) createTopic(ctx context.Context, t zookeeper.NewTopic) error {
+	_, err := w.admin.CreateTopic(ctx, api.NewTopic{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.ReplicationFactor, Config: t.Settings})
+	return err
+}
+
+func (d *Daemon) kafkaTopicSettings(ctx context.Context, topic string) (map[string]string, error) {
+	if d.kafka == nil {
+		return nil, errors.New("the topic is in Kafka, but the daemon has no --kafka")
+	}
+	s := d.kafka.Settings(ctx, topic)[topic]
+	return s.Overrides, s.Err
 }
 
 func (w *zooKeeperWire) connections() int {

@@ -117,6 +117,11 @@ func (o *oldTools) topicCommand() {
 		"Topic: orders Partition: 2 Leader: 7 Replicas: 7 Isr: 7",
 		"Topic:shards PartitionCount:1 ReplicationFactor:0 Configs:",
 		"Topic: shards Partition: 0 Leader: none Replicas: Isr:")
+	o.jars.tool(class, "--zookeeper", o.address, "--create", "--topic", "state", "--partitions", "1", "--replication-factor", "1", "--config", "cleanup.policy=compact")
+	o.expect(o.jars.tool(class, "--zookeeper", o.address, "--describe", "--topic", "state"),
+		"Topic:state PartitionCount:1 ReplicationFactor:1 Configs:cleanup.policy=compact",
+		"Topic: state Partition: 0 Leader: 7 Replicas: 7 Isr: 7")
+	o.tool("topics", "delete", "state")
 }
 
 func (o *oldTools) importAndExport() {

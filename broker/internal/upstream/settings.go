@@ -14,8 +14,9 @@ import (
 
 // Settings are those of a topic in Kafka.
 type Settings struct {
-	Values map[string]string // by Kafka's names
-	Err    error             // why they are not known
+	Values    map[string]string // by Kafka's names
+	Overrides map[string]string // those that are set on the topic
+	Err       error             // why they are not known
 }
 
 // Limit returns the least of some numeric settings. Those that Kafka lacks set no limit.
@@ -49,10 +50,13 @@ func (c *Cluster) Settings(ctx context.Context, topics ...string) map[string]Set
 		return all
 	}
 	for _, r := range resp.(*kmsg.DescribeConfigsResponse).Resources {
-		s := Settings{Values: map[string]string{}, Err: kerr.ErrorForCode(r.ErrorCode)}
+		s := Settings{Values: map[string]string{}, Overrides: map[string]string{}, Err: kerr.ErrorForCode(r.ErrorCode)}
 		for _, setting := range r.Configs {
 			if setting.Value != nil {
 				s.Values[setting.Name] = *setting.Value
+			}
+			if setting.Value != nil && setting.Source == kmsg.ConfigSourceDynamicTopicConfig {
+				s.Overrides[setting.Name] = *setting.Value
 			}
 		}
 		if s.Err == kerr.TopicAuthorizationFailed {

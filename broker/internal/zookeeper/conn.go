@@ -28,8 +28,9 @@ type conn struct {
 	frameBytes   int           // charged to the server for the current request
 	renewed      time.Duration // on the store's clock
 	claims       int
-	offsetsRead  map[string]int64 // before a claim, by owner key
-	inherited    map[string]int64 // the revision of the topic at the last InheritOffsets, by directory of offsets
+	offsetsRead  map[string]int64             // before a claim, by owner key
+	inherited    map[string]int64             // the revision of the topic at the last InheritOffsets, by directory of offsets
+	newTopics    map[string]map[string]string // the settings of topics that the client is about to create
 	startup      startup
 	try          try
 	chrootNamed  bool   // warnOfChroot has warned

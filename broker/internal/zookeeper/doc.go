@@ -17,8 +17,8 @@
 //
 //   - /consumers: The rules of groups apply. A group's "history" is hidden, and is deleted with the
 //     group.
-//   - /brokers, /config, /admin, /cluster, /producer_ids: Read-only (error -102). Change topics
-//     with "muster topics". A broker of Kafka 0.8 cannot join.
+//   - /brokers, /config, /admin, /cluster, /producer_ids: Read-only (error -102). A client can create a
+//     topic as AdminUtils does; see topics.go. Change topics with "muster topics". A broker of Kafka 0.8 cannot join.
 //   - /controller, /controller_epoch: Read-only, and not in the registry. The first names the live
 //     broker with the lowest id, as Metadata does. The second is always 1.
 //   - /zookeeper, /coordination: Reserved. Their keys are hidden. The port does not watch the
@@ -29,8 +29,8 @@
 //   - outside the root: No node (error -101).
 //
 // For a topic in Kafka, the port names its own daemon as the only replica and the leader of each
-// partition. A topic that is gone is hidden, but its owners can still commit and release. Its
-// settings are in Kafka, so it has no node below /config/topics.
+// partition. A topic that is gone is hidden, but its owners can still commit and release. Each
+// read of its node below /config/topics asks Kafka for the settings, and no watch on that node fires.
 //
 // Names below /consumers are translated:
 //

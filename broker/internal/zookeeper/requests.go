@@ -43,6 +43,9 @@ func (c *conn) handle(frame []byte) error {
 	case opMulti:
 		return c.multi(&req)
 	}
+	if handled, err := c.writeTopic(req.operation); handled {
+		return c.reply(&req, err, func(e *encoder) { e.result(result{op: req.op, wirePath: req.wirePath}) })
+	}
 	results, handled, err := c.commitInOne(req.operation)
 	if !handled {
 		results, err = c.write(req.operation)
@@ -178,6 +181,14 @@ func (c *conn) read(req *request) error {
 		c.noteTry(g.group)
 	} else if z.exists && t.isTopic(z.path) && t.isParked(c.id) {
 		z.data = []byte(noPartitions)
+	} else if err := c.readSettings(&z); err != nil {
+		answer, ok := codeOf(err)
+		if !ok {
+			return err
+		}
+		c.logRefusal(req.wirePath, err)
+		c.send(req.xid, t.revision, answer, nil)
+		return nil
 	}
 	if !z.exists && req.op == opGetChildren && !req.watch {
 		if names, ok := t.listMissing(z.path); ok {
@@ -199,6 +210,8 @@ func (c *conn) read(req *request) error {
 	}
 	c.send(req.xid, t.revision, answer, func(e *encoder) {
 		switch {
+		case children && z.path+"/" == t.root.TopicConfigs():
+			e.strings(t.listSettings(t.list(z.path)))
 		case children:
 			e.strings(t.list(z.path))
 		case req.op == opGetData:

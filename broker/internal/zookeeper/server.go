@@ -45,11 +45,15 @@ type Options struct {
 	// MaxOtherBytes, if not zero, lowers the share of the nodes that do not belong to groups.
 	MaxOtherBytes int64
 	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
-	Mode    func() string
-	Offsets Offsets
-	Cutover Cutover
-	Metrics prometheus.Registerer
-	Logger  *slog.Logger
+	Mode func() string
+	// CreateTopic, if set, lets clients create topics. It returns when the registry has the topic.
+	CreateTopic func(context.Context, NewTopic) error
+	// KafkaSettings returns those that are set on a topic in Kafka. The map is not nil.
+	KafkaSettings func(ctx context.Context, topic string) (map[string]string, error)
+	Offsets       Offsets
+	Cutover       Cutover
+	Metrics       prometheus.Registerer
+	Logger        *slog.Logger
 }
 
 // A Server serves ZooKeeper clients.
