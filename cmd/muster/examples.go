@@ -75,7 +75,9 @@ muster topics alter orders --config retention.ms=3600000`,
 # One record for each line
 muster produce orders < orders.txt
 # Lines of the form KEY:VALUE
-muster produce orders -K : < orders.txt`,
+muster produce orders -K : < orders.txt
+# To one partition, with a header
+echo hello | muster produce orders -p 2 -H source=test`,
 
 	"muster consume": `
 # Print the last 10 records of each partition, and exit

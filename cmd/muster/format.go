@@ -9,7 +9,7 @@ import (
 )
 
 // format prints records by a template with kcat's tokens: %t topic, %p partition,
-// %o offset, %k key, %s value, %T timestamp in milliseconds, %% a percent sign,
+// %o offset, %k key, %s value, %h headers, %T timestamp in milliseconds, %% a percent sign,
 // and the escapes \n, \t, \r, \0 and \\; and two of our own: %f the fencing token of
 // the partition, %N the time in nanoseconds, taken before it is seen that the
 // partition is owned.
@@ -62,6 +62,8 @@ func field(token byte) func([]byte, *consumer.Record) []byte {
 		return func(b []byte, r *consumer.Record) []byte { return append(b, r.Key...) }
 	case 's':
 		return func(b []byte, r *consumer.Record) []byte { return append(b, r.Value...) }
+	case 'h':
+		return appendHeaders
 	case 'T':
 		return func(b []byte, r *consumer.Record) []byte {
 			return strconv.AppendInt(b, r.Timestamp.UnixMilli(), 10)
@@ -72,6 +74,21 @@ func field(token byte) func([]byte, *consumer.Record) []byte {
 		return func(b []byte, _ *consumer.Record) []byte { return strconv.AppendInt(b, time.Now().UnixNano(), 10) }
 	}
 	return nil
+}
+
+// appendHeaders prints them as kcat does: a=1,b=NULL.
+func appendHeaders(b []byte, r *consumer.Record) []byte {
+	for i, h := range r.Headers {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = append(append(b, h.Key...), '=')
+		if h.Value == nil {
+			b = append(b, "NULL"...)
+		}
+		b = append(b, h.Value...)
+	}
+	return b
 }
 
 // print appends one record.

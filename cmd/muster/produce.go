@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -12,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -19,6 +21,8 @@ func produceCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "topic", Aliases: []string{"t"}, Usage: "same as the argument `TOPIC`"},
 		&cli.StringFlag{Name: "key-separator", Aliases: []string{"K"}, Usage: "`TEXT` between key and value in a line, with the escapes \\t, \\r and \\xNN; without it records have no key"},
+		&cli.IntFlag{Name: "partition", Aliases: []string{"p"}, Value: -1, DefaultText: "by the key", Usage: "write all records to partition `N`"},
+		&cli.StringSliceFlag{Name: "header", Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
 		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
 		&cli.DurationFlag{Name: "timeout", Value: defaultWaitLimit, Usage: "give up with status 1 when a record has waited this long; 0 means never"},
 	}
@@ -46,6 +50,26 @@ func produce(c *cli.Context) error {
 	if c.IsSet("key-separator") && len(s.separator) == 0 {
 		notice(c, "the key separator is empty, so records have no key")
 	}
+	partition := c.Int("partition")
+	if partition < -1 || partition >= registry.MaxPartitions {
+		return wrongUse("--partition %d: want 0 to %d", partition, registry.MaxPartitions-1)
+	}
+	options := []kgo.Opt{kgo.DefaultProduceTopic(topics[0]), kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(metadataMinAge)}
+	if partition >= 0 {
+		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	}
+	template := kgo.Record{Partition: int32(max(partition, 0))}
+	for _, text := range c.StringSlice("header") {
+		name, value, hasValue := strings.Cut(text, "=")
+		if name == "" || !hasValue && strings.Contains(name, ":") { // rpk's form
+			return wrongUse("--header %q: want NAME=VALUE, or NAME for a null value", text)
+		}
+		h := kgo.RecordHeader{Key: name}
+		if hasValue {
+			h.Value = []byte(value)
+		}
+		template.Headers = append(template.Headers, h)
+	}
 	return withWatch(c, topics, "Write", func(ctx context.Context, cl *client, w *waitWatch) error {
 		seeds, err := cl.seeds(ctx)
 		if err != nil {
@@ -54,16 +78,43 @@ func produce(c *cli.Context) error {
 		if len(seeds) == 0 {
 			return fmt.Errorf("%w: start this cluster's daemons", registry.ErrNoBroker)
 		}
+		before := cl.countPartitions(ctx, topics[0])
+		if before > 0 && partition >= before {
+			return fmt.Errorf("--partition %d: topic %s has %s", partition, topics[0], safetext.Count(before, "partition"))
+		}
 		sent := newSentLines(topics[0])
-		k, err := cl.dialer.NewClient(seeds, kgo.DefaultProduceTopic(topics[0]), kgo.WithHooks(sent),
-			kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(metadataMinAge))
+		k, err := cl.dialer.NewClient(seeds, append(options, kgo.WithHooks(sent))...)
 		if err != nil {
 			return err
 		}
 		defer k.Close()
 		w.follow(sent.awaited())
-		return produceLines(ctx, c, k, s, sent)
+		err = produceLines(ctx, c, k, s, template, sent)
+		if before == 0 { // its name may be a typo
+			if now := cl.countPartitions(context.WithoutCancel(ctx), topics[0]); now > 0 {
+				notice(c, "created topic %s with %s", topics[0], safetext.Count(now, "partition"))
+			}
+		}
+		return err
 	})
+}
+
+// countPartitions returns 0 for a topic that does not exist, and -1 if that is unknown.
+func (cl *client) countPartitions(ctx context.Context, topic string) int {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	kv, _, err := registry.GetKey(ctx, cl.store, cl.root.Topic(topic))
+	if err != nil {
+		return -1
+	}
+	if kv == nil {
+		return 0
+	}
+	_, rec, _, err := cl.root.ParseTopic(*kv)
+	if err != nil || rec.Gone != "" {
+		return -1
+	}
+	return len(rec.Partitions)
 }
 
 // metadataMinAge: a topic just created is looked for this often. The client's own
@@ -71,7 +122,7 @@ func produce(c *cli.Context) error {
 const metadataMinAge = 250 * time.Millisecond
 
 // produceLines returns when every line is acknowledged, or at the first that is not.
-func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *lineSplitter, sent *sentLines) error {
+func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *lineSplitter, template kgo.Record, sent *sentLines) error {
 	sending, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var unread error
@@ -97,6 +148,7 @@ func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *lineSpl
 			break
 		}
 		r := s.record(line.data)
+		r.Partition, r.Headers = template.Partition, template.Headers
 		sent.add(r, n)
 		k.Produce(sending, r, func(_ *kgo.Record, err error) {
 			switch {

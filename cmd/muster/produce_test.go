@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
 func TestProduceInput(t *testing.T) {
@@ -66,5 +68,36 @@ func TestProduceInput(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("records\n%.30q, want\n%.30q", got, want)
+	}
+}
+
+func TestProduceToAPartitionWithHeaders(t *testing.T) {
+	takeLive(t)
+	const topic = "produce-headers"
+	want := func(in, args string, status int, text string) {
+		t.Helper()
+		got, stdout, stderr := ask(t, in, strings.Fields(args)...)
+		if out := strings.Join(strings.Fields(stdout+stderr), " "); got != status || !strings.Contains(out, text) {
+			t.Errorf("%s: status %d and %q, want %d and %q", args, got, out, status, text)
+		}
+	}
+	want("", "topics create --partitions 3 "+topic, 0, "")
+	defer ask(t, "", "topics", "delete", topic)
+	want("a\nb\n", "produce -p 2 -H id=7,8 -H empty= -H none "+topic, 0, "")
+	want("c\n", "produce -p 3 "+topic, 1, "has 3 partitions")
+	want("c\n", "produce -H id:7 "+topic, 2, "want NAME=VALUE")
+	want("", "consume --from-beginning -e -f %p/%h/%s; "+topic, 0, "2/id=7,8,empty=,none=NULL/a;2/id=7,8,empty=,none=NULL/b;")
+	want("", "topics describe "+topic, 0, "LOG-START LOG-END 0 1 1 0 1 1 - 0 0 1 1 1 0 1 1 - 0 0 2 1 1 0 1 1 - 0 2")
+}
+
+func TestProduceNamesTheTopicThatItCreates(t *testing.T) {
+	parallel(t)
+	cfg := daemontest.Config(t)
+	cfg.AutoCreateTopics = true
+	f := &front{t: t, etcd: daemontest.Start(t, cfg).EtcdEndpoints()[0]}
+	for _, created := range []bool{true, false} {
+		if status, out := f.call("x\n", "produce ordres"); status != 0 || strings.Contains(out, "created topic ordres with 1 partition") != created {
+			t.Errorf("status %d and %q, want created %v", status, out, created)
+		}
 	}
 }

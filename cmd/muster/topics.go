@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -193,6 +194,9 @@ type partitionRow struct {
 	ISR         []int32 `json:"isr"`
 	Offline     []int32 `json:"offline"` // replicas on brokers that are not registered
 	Store       *string `json:"store"`   // disk, etcd or kafka; null without a log
+	// These are null if no daemon has told them.
+	LogStart *int64 `json:"log_start"`
+	LogEnd   *int64 `json:"log_end"`
 }
 
 type topicDescription struct {
@@ -220,6 +224,7 @@ func describeTopic(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		cl.addOffsets(ctx, d)
 		if d.Kafka {
 			if d.Gone == "" {
 				cl.addKafkaState(ctx, d)
@@ -243,6 +248,27 @@ func describeTopic(c *cli.Context) error {
 	})
 }
 
+// addOffsets asks the daemons where the logs start and end.
+func (cl *client) addOffsets(ctx context.Context, d *topicDescription) {
+	brokers, _, err := registry.LiveBrokers(ctx, cl.store, cl.root)
+	if err != nil || d.NoLog || d.Gone != "" {
+		return
+	}
+	partitions := make([]registry.Partition, len(d.Partitions))
+	for i, r := range d.Partitions {
+		partitions[i] = registry.Partition{Topic: d.Topic, Home: r.Broker, Number: r.Partition}
+	}
+	starts, ends := groups.AskLogsWith(ctx, cl.dialer, brokers, partitions)
+	for i, p := range partitions {
+		if offset, known := starts[p]; known {
+			d.Partitions[i].LogStart = &offset
+		}
+		if offset, known := ends[p]; known {
+			d.Partitions[i].LogEnd = &offset
+		}
+	}
+}
+
 // inEtcd counts the partitions whose records are in etcd.
 func (d *topicDescription) inEtcd() (n int) {
 	for _, p := range d.Partitions {
@@ -260,16 +286,16 @@ func printPartitions(w io.Writer, d *topicDescription) {
 		fmt.Fprintf(w, "%s in etcd, %d on disk\n", safetext.Count(n, "partition"), len(d.Partitions)-n)
 		header = append(header, "STORE")
 	}
-	row(w, header...)
+	row(w, append(header, "LOG-START", "LOG-END")...)
 	for _, p := range d.Partitions {
 		cells := []any{p.Partition, p.Broker, or(p.Leader, "-"), or(p.LeaderEpoch, "-"), ints(p.Replicas), ints(p.ISR), ints(p.Offline), or(p.Store, "-")}
-		row(w, cells[:len(header)]...)
+		row(w, append(cells[:len(header)], or(p.LogStart, "-"), or(p.LogEnd, "-"))...)
 	}
 }
 
 // newPartitionRow gives a partition in etcd its leader as the only replica, as Kafka's metadata does.
 func newPartitionRow(p registry.Partition, state registry.PartitionState, replicas []int32, live map[int32]registry.BrokerRecord) partitionRow {
-	r := partitionRow{p.Number, p.Home, &state.Leader, &state.LeaderEpoch, replicas, state.ISR, []int32{}, new(cmp.Or(state.Store, registry.StoreDisk))}
+	r := partitionRow{p.Number, p.Home, &state.Leader, &state.LeaderEpoch, replicas, state.ISR, []int32{}, new(cmp.Or(state.Store, registry.StoreDisk)), nil, nil}
 	if state.InEtcd() {
 		r.Replicas = slices.DeleteFunc([]int32{state.Leader}, func(id int32) bool { return id < 0 })
 		r.ISR = r.Replicas

@@ -52,12 +52,12 @@ func TestOperatorFollowsAMove(t *testing.T) {
 			t.Errorf("%s: status %d\ngot  %s\nwant …%s", args, status, got, text)
 		}
 	}
-	want("describe", "daemon 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE 0 7 7 0 7 7 7 1 7 7 0 7 7 7 2 1 1 0 1 1 -")
+	want("describe", "daemon 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE LOG-START LOG-END 0 7 7 0 7 7 7 - - 1 7 7 0 7 7 7 - - 2 1 1 0 1 1 - - -")
 	want("alter --config muster.store=disk", "no partition has to move")
 	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
 	plant(t, st, root.PartitionState(offsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)
 	plant(t, st, root.PartitionState(offsetsTopic, 1), `{"version":1,"leader":-1,"leader_epoch":5,"isr":[7],"store":"etcd"}`, 0)
-	want("describe", "muster.store=etcd 2 partitions in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE 0 7 1 4 1 1 - etcd 1 7 -1 5 - - - etcd 2 1 1 0 1 1 - disk")
+	want("describe", "muster.store=etcd 2 partitions in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE LOG-START LOG-END 0 7 1 4 1 1 - etcd - - 1 7 -1 5 - - - etcd - - 2 1 1 0 1 1 - disk - -")
 	want("alter --config muster.store=disk", "move 2 partitions to disk, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
 	want("alter --delete-config muster.store", "partitions stay where they are: 2 in etcd, 1 on disk")
 }

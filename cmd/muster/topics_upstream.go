@@ -314,8 +314,8 @@ func printKafkaTopic(w io.Writer, d *topicDescription) {
 	for _, id := range d.BrokersDown {
 		fmt.Fprintf(w, "Kafka's broker %d is down\n", id)
 	}
-	row(w, "PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "OFFLINE")
+	row(w, "PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "OFFLINE", "LOG-START", "LOG-END")
 	for _, p := range d.Partitions {
-		row(w, p.Partition, or(p.Leader, "-"), or(p.LeaderEpoch, "-"), ints(p.Replicas), ints(p.ISR), ints(p.Offline))
+		row(w, p.Partition, or(p.Leader, "-"), or(p.LeaderEpoch, "-"), ints(p.Replicas), ints(p.ISR), ints(p.Offline), or(p.LogStart, "-"), or(p.LogEnd, "-"))
 	}
 }
