@@ -14,8 +14,8 @@ func TestOldAssignors(t *testing.T) {
 	c.startDaemon()
 	c.tool("topics", "create", "events", "--partitions", "12")
 	c.tool("topics", "create", "clicks", "--partitions", "25")
-	alike := []string{"a/events=2,clicks=2", "a-1/events=11,clicks=11", "b/events=1,clicks=1"}
-	uneven := []string{"a/events=2,clicks=1", "a-1/clicks=3", "b/events=1"}
+	alike := []string{"a/events=2,clicks=2", "b/events=11,clicks=11", "c/events=1,clicks=1"}
+	uneven := []string{"a/events=2,clicks=1", "b/clicks=3", "c/events=1"}
 	for _, release := range []struct {
 		version, scala string
 		roundRobin     [][]string // the subscriptions that it can divide
@@ -42,7 +42,7 @@ func TestOldAssignors(t *testing.T) {
 		for _, members := range release.roundRobin {
 			add("roundrobin", "roundrobin", members)
 		}
-		jars := newPeer(c.sandbox, "scala", "-Dscala="+release.scala, "-Dkafka="+release.version)
+		jars := newPeer(c.sandbox, "apps", "-Pscala", "-Dscala="+release.scala, "-Dkafka="+release.version)
 		jars.compile("peers/kafka-0.8.2/Idlers.java")
 		idlers := c.start("idlers-"+release.version, nil, nil, jars.java("Idlers", args...)...)
 		idlers.awaitLine("started")

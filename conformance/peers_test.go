@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,11 +46,13 @@ func newPeer(b *sandbox, name string, options ...string) *peer {
 }
 
 // compile adds the classes of source files to those of the jars.
-func (p *peer) compile(sources ...string) {
+func (p *peer) compile(sources ...string) { p.compileWith([]string{"javac"}, sources...) }
+
+func (p *peer) compileWith(javac []string, sources ...string) {
 	p.t.Helper()
 	classes := cached(p.t, "classes", append([]string{p.classes}, sources...), func(part string) {
-		argv := append([]string{"-cp", p.classes, "-d", part}, sources...)
-		if out, err := exec.CommandContext(p.t.Context(), "javac", argv...).CombinedOutput(); err != nil {
+		argv := slices.Concat(javac[1:], []string{"-cp", p.classes, "-d", part}, sources)
+		if out, err := exec.CommandContext(p.t.Context(), javac[0], argv...).CombinedOutput(); err != nil {
 			p.t.Fatalf("javac: %v\n%s", err, out)
 		}
 	})
