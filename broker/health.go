@@ -165,6 +165,9 @@ type selfCheck struct{ *Daemon }
 
 func (d selfCheck) Report() checkup.Report {
 	r := checkup.Report{NoLeader: d.alarms.NoLeader()}
+	if d.server != nil {
+		r.SilentVoters = strings.Join(d.server.SilentVoters(), " ")
+	}
 	if err := d.alarms.Err(); err != nil {
 		r.Alarm = err.Error()
 	}

@@ -78,7 +78,7 @@ func (c *Config) etcdSettings() []Setting {
 		{Flag: "etcd-initial-cluster", field: &c.EtcdInitialCluster, Default: "", DefaultText: "this etcd alone",
 			Help: "`NAME=URL,…` with the peer URL of every etcd member, including this one"},
 		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
-			Help: `"new" forms an etcd cluster; "existing" joins one after etcdctl member add`},
+			Help: `"new" forms an etcd cluster; "existing" joins a running one`},
 		{Flag: "insecure", field: &c.Insecure, Default: false,
 			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow SASL with a plain password or a token without TLS"},
 	}

@@ -24,7 +24,7 @@ import (
 const addVoterMax = 1
 
 var (
-	errFixedVoters  = refuse(kerr.UnsupportedVersion, "Muster's quorum is etcd: change it with etcdctl member add and etcdctl member remove")
+	errFixedVoters  = refuse(kerr.UnsupportedVersion, "Muster's quorum is etcd: start a daemon with --etcd-initial-cluster-state existing, or run muster cluster remove")
 	errNoController = refuse(kerr.ControllerIDNotRegistered, "Muster has no controllers: etcd takes their place")
 )
 

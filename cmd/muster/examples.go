@@ -193,6 +193,9 @@ muster brokers clients --old`,
 
 	"muster brokers forget": `muster brokers forget 3`,
 
+	"muster cluster members": `muster cluster members`,
+	"muster cluster remove":  `muster cluster remove node3`,
+
 	"muster users create": `
 # Ask for the password
 muster users create alice --password-file -

@@ -141,6 +141,7 @@ func rootCommand() *cli.Command {
 			offsetsCommand(),
 			cutoverCommand(),
 			brokersCommand(),
+			clusterCommand(),
 			usersCommand(),
 			aclsCommand(),
 			registryCommand(),

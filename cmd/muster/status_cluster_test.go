@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -16,6 +17,8 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/registry/etcd"
 )
 
 // daemonProcess is a daemon with an embedded etcd, in a process of its own.
@@ -104,6 +107,32 @@ func TestSituationsOfACluster(t *testing.T) {
 	nodes[2].start()
 	eyes.await()
 	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
+
+	// A member is added, and never started.
+	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{nodes[0].etcd}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer st.Close()
+	var id string
+	wait.Until(t, "etcd adds a member", func() bool {
+		added, err := st.Client().MemberAdd(t.Context(), []string{"http://" + daemontest.Address(t)})
+		if err == nil {
+			id = strconv.FormatUint(added.Member.ID, 16)
+		}
+		return err == nil
+	})
+	matches(t, eyes.await("etcd etcd_voter_silent"), `\Aetcd has a voter that does not answer, .* muster cluster remove `+id)
+	matches(t, f.want(0, "cluster members"), `- `+id+` voter \S+ no`, `n3 \S+ \w+ `+nodes[2].peer+` yes`)
+	f.want(1, "cluster remove n4", "etcd has 0 members with the name or id")
+	f.want(0, "cluster remove "+id, "removed member")
+	eyes.await()
+
+	nodes[2].stop(syscall.SIGTERM)
+	eyes.await("daemon 3 daemon_down")
+	f.want(1, "cluster remove n2", "would have no quorum; first start or remove n3")
+	nodes[2].start()
+	eyes.await()
 }
 
 // In front of Kafka a daemon has no partitions by which to miss it.

@@ -53,6 +53,7 @@ const (
 	TroubleEtcdAlarm    TroubleKind = "etcd_alarm"
 	TroubleDaemonDown   TroubleKind = "daemon_down"
 	TroubleDaemonSilent TroubleKind = "daemon_silent"
+	TroubleVoterSilent  TroubleKind = "etcd_voter_silent"
 	TroubleKafkaDown    TroubleKind = "kafka_down"
 	TroubleOldZooKeeper TroubleKind = "old_zookeeper_unreachable"
 	TroubleDisk         TroubleKind = "disk"
@@ -63,8 +64,8 @@ const (
 
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
-	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleOldZooKeeper,
-		TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleBehind}
+	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleVoterSilent, TroubleKafkaDown,
+		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleBehind}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/daemons"
@@ -23,6 +24,8 @@ const (
 	// kafkaDownAfter lets all daemons notice, so that Kafka's outage is not reported as that of one.
 	kafkaDownAfter = 5 * time.Second
 
+	// voterAfter lets a new member start.
+	voterAfter = 15 * time.Second
 	// zooKeeperAfter lets another daemon become the coordinator, and ZooKeeper elect a leader.
 	zooKeeperAfter = 15 * time.Second
 
@@ -219,6 +222,11 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 	if o.behind.groups > 0 && !o.Outdated() {
 		list = append(list, suspicion{o.behind.report(), 0})
 	}
+	if voters := h.silentVoters(); len(voters) > len(h.outage().away) { // a daemon that is away has its own trouble
+		t := Trouble{Kind: TroubleVoterSilent, What: "has a voter that does not answer", Why: "it survives fewer failures without " + safetext.List(voters, 5) +
+			"; start that member, or remove it with: muster cluster remove " + safetext.ShellWord(voters[0])}
+		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: t}, voterAfter})
+	}
 	if alarm != "" {
 		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "rejects writes", Why: alarm}}, 0})
 	}
@@ -230,6 +238,17 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		list = append(list, suspicion{Report{Subject: subjectZooKeeper, Trouble: t}, zooKeeperAfter})
 	}
 	return list
+}
+
+// silentVoters returns the members of etcd that some daemon's member cannot reach, sorted.
+func (h *health) silentVoters() (names []string) {
+	for id := range h.answers {
+		if a, known := h.answer(id); known && a.err == nil && !a.NoLeader {
+			names = append(names, strings.Fields(a.SilentVoters)...)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func partitionsWait(n int) string {

@@ -34,6 +34,7 @@ type Server struct {
 	work   sync.WaitGroup
 
 	lags, behind atomic.Bool // see WatchBacklog
+	connections  connections
 
 	mu   sync.Mutex
 	apis []*grpc.Server // what clients speak to, one a listener
@@ -55,8 +56,8 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	room := room{dir: o.Dir, reserve: o.Reserve}
 	room.prepare()
 	var raftLog raftLog
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook()), zap.WithFatalHook(core)))
-	s := &Server{log: core, Endpoint: ownEndpoint(cfg)}
+	s := &Server{log: core, Endpoint: ownEndpoint(cfg), connections: connections{Core: zapcore.NewNopCore()}}
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections), zap.WithFatalHook(core)))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
 	cfg.ServiceRegister = func(api *grpc.Server) {
@@ -76,17 +77,18 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
-	differs, err := checkMembers(o, e)
+	differs, err := checkMembers(o, e, ownPeerURL(cfg))
 	if err == nil {
 		core.starting.Store(false)
 		if differs != "" {
-			core.log.Warn("--etcd-initial-cluster differs from the stored members and is ignored; change members with etcdctl member",
+			core.log.Warn("--etcd-initial-cluster differs from the stored members in other entries than this node's, which are ignored; see muster cluster members",
 				"initial_cluster", o.InitialCluster, "members", differs)
 		}
 		err = s.awaitReady(ctx, o)
 	}
 	if err == nil {
-		err = saveMember(o)
+		s.announceAddress(ctx, o, cfg)
+		err = saveMember(o, e.Server.MemberID().String())
 	}
 	if err != nil {
 		e.Server.Stop() // closing waits for it to be ready, or stopped

@@ -185,8 +185,14 @@ func (a *admission) checkData(ctx context.Context) error {
 	_, err = os.Stat(memberFile(a.o.Dir))
 	ran := !errors.Is(err, os.ErrNotExist)
 	var strangers []string
+	var former *membership.Member // this member, at another address
 	for _, p := range peers {
 		self := p.member(ownPeerURL(a.cfg))
+		if self == nil && ran {
+			if self = a.findMoved(p); self != nil {
+				former = self
+			}
+		}
 		if !started(p.member(p.url)) || started(self) || !ran && (self != nil || p.cluster != a.founded) {
 			continue
 		}
@@ -201,6 +207,29 @@ func (a *admission) checkData(ctx context.Context) error {
 				return err
 			}
 			return os.Rename(datadir.ToMemberDir(a.o.Dir), fmt.Sprintf("%s.unused-%d", datadir.ToMemberDir(a.o.Dir), time.Now().UnixMilli()))
+		}
+	}
+	if former == nil {
+		return nil
+	}
+	// A copy of the data must not take the place of a member that runs.
+	if peers, err = askPeers(ctx, a.cfg, former.PeerURLs, peerLimit); err != nil {
+		return err
+	}
+	for _, p := range peers {
+		if m := p.member(p.url); m != nil && m.ID == former.ID && !slices.Contains(a.others, p.url) {
+			return fmt.Errorf("the etcd data in %s are those of member %s, which still runs at %s: stop that node, or give this one an empty --data-dir and another --etcd-name", a.o.Dir, former.Name, p.url)
+		}
+	}
+	return nil
+}
+
+// findMoved returns the entry of this member in a list that lacks its peer URL, or nil.
+func (a *admission) findMoved(p peer) *membership.Member {
+	id := savedID(a.o.Dir)
+	for _, m := range p.members {
+		if m.ID.String() == id || id == "" && m.Name == a.o.Name {
+			return m
 		}
 	}
 	return nil
@@ -242,7 +271,7 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 // nodes from founding a cluster while the survivor is stopped for its recovery.
 func (a *admission) refuse(p peer, self *membership.Member) error {
 	return errors.Join(fmt.Errorf("the data directory is empty (no etcd data in %s), but %s knows this node as member %s, which had data. If its disk is not mounted, mount it. "+
-		"If the data is lost and most nodes still have theirs, run etcdctl member remove %[3]s on one of those. If most have lost theirs, stop a node that has its data, run muster recover there and start it. "+
+		"If the data is lost and most nodes still have theirs, run muster cluster remove %[3]s on one of those. If most have lost theirs, stop a node that has its data, run muster recover there and start it. "+
 		"Then start this node again, and it joins (docs/troubleshoot.md)", a.o.Dir, p.url, self.ID), setMark(a.o.Dir, markJoins))
 }
 

@@ -26,6 +26,7 @@ type memberRecord struct {
 	Version int    `json:"version"`
 	Etcd    string `json:"etcd"` // version that last ran on the data
 	Name    string `json:"name"`
+	ID      string `json:"id,omitempty"` // earlier releases and a recovery leave it out
 }
 
 const memberVersion = 1
@@ -80,14 +81,23 @@ func checkMemberDir(o ServerOptions) error {
 	return nil
 }
 
+// savedID returns the id of the member whose data are in dir, or "".
+func savedID(dir string) string {
+	var r memberRecord
+	data, _ := os.ReadFile(memberFile(dir))
+	_ = json.Unmarshal(data, &r) // checkMemberDir reports a damaged file
+	return r.ID
+}
+
 // saveMember remembers whose the data are, once the server runs on them.
-func saveMember(o ServerOptions) error {
-	data, err := json.Marshal(memberRecord{Version: memberVersion, Etcd: version.Version, Name: o.Name})
+func saveMember(o ServerOptions, id string) error {
+	data, err := json.Marshal(memberRecord{Version: memberVersion, Etcd: version.Version, Name: o.Name, ID: id})
 	if err != nil {
 		return err
 	}
 	data = append(data, '\n')
-	if old, err := os.ReadFile(memberFile(o.Dir)); err == nil && bytes.Equal(old, data) {
+	old, err := os.ReadFile(memberFile(o.Dir))
+	if err == nil && bytes.Equal(old, data) {
 		return nil // a restart must work on a full disk
 	}
 	// etcd syncs its files, but not the directories that it creates above them.
@@ -95,7 +105,8 @@ func saveMember(o ServerOptions) error {
 	if err == nil {
 		err = atomicfile.WriteFile(memberFile(o.Dir), data, 0o600)
 	}
-	if err != nil {
+	onlyID := bytes.HasPrefix(data, bytes.TrimSuffix(old, []byte("}\n"))) && len(old) > 0
+	if err != nil && !onlyID { // the name serves until there is room
 		return fmt.Errorf("record the etcd member: %w", err)
 	}
 	return nil
@@ -117,14 +128,18 @@ func (s *Server) watchGrowth() {
 // is alone by its data and one of several by its flags would hold a registry of its
 // own beside that of the others. Other differences are normal after members were added
 // or replaced; then the data count, and differs says so.
-func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
+func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, err error) {
 	var actual, urls []string
 	for _, m := range e.Server.Cluster().Members() {
 		name := m.Name
 		if name == "" {
 			name = "?" // it has not started yet
 		}
-		urls = append(urls, m.PeerURLs...)
+		if m.ID == e.Server.MemberID() { // announceAddress stores it
+			urls = append(urls, own)
+		} else {
+			urls = append(urls, m.PeerURLs...)
+		}
 		actual = append(actual, name+"="+strings.Join(m.PeerURLs, "+"))
 	}
 	slices.Sort(actual)
@@ -137,7 +152,7 @@ func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
 	}
 	switch {
 	case len(said) > 1 && len(actual) == 1 && !marked(o.Dir, markRecovered):
-		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: leave the flag out, or choose an empty --data-dir, or make the cluster grow with etcdctl member add",
+		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; or else choose an empty --data-dir",
 			o.Dir, len(said))
 	case len(said) == 0 && len(actual) > 1:
 		return "", fmt.Errorf("the etcd data in %s are those of one of the members %s: start with --etcd-initial-cluster", o.Dir, strings.Join(actual, ","))

@@ -81,7 +81,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (_ Recovered, err
 		return err
 	})
 	if err == nil {
-		err = errors.Join(saveMember(draft), setMark(draft.Dir, markRecovered), ctx.Err())
+		err = errors.Join(saveMember(draft, ""), setMark(draft.Dir, markRecovered), ctx.Err())
 	}
 	if err != nil {
 		return Recovered{}, fmt.Errorf("recover %s: %w", o.Dir, err)

@@ -139,7 +139,7 @@ func TestRecoverFromALaggingSurvivor(t *testing.T) {
 
 	c.lose(0)
 	for _, state := range []string{"new", "existing"} { // with the second, raft would panic
-		c.refused(c.admit(0, state), "the data directory is empty", "etcdctl member remove", "muster recover")
+		c.refused(c.admit(0, state), "the data directory is empty", "muster cluster remove", "muster recover")
 	}
 	c.lose(1)
 	c.refused(c.recover(1), "has no etcd data")

@@ -173,13 +173,13 @@ func TestServerRefusesOtherData(t *testing.T) {
 	refuses("another name", other, o.Dir, "belong to member test", "--etcd-name test")
 	grown := o
 	grown.InitialCluster = "test=" + o.ListenPeer + ",b=http://127.0.0.1:1"
-	refuses("one of several", grown, "cluster of one member", "member add")
+	refuses("one of several", grown, "cluster of one member", "name only this node")
 
-	// Of one member by either, but at another address: said, and the data count.
+	// Of one member by either, but at another address, which it stores.
 	var log locked.Buffer
 	moved := o
 	moved.InitialCluster, moved.Logger = "test=http://127.0.0.1:1", slog.New(slog.NewTextHandler(&log, nil))
-	if err := start(moved); err != nil || !strings.Contains(log.String(), "--etcd-initial-cluster differs from the stored members") || !strings.Contains(log.String(), o.ListenPeer) {
+	if err := start(moved); err != nil || !strings.Contains(log.String(), "etcd member has a new peer address") || !strings.Contains(log.String(), o.ListenPeer) {
 		t.Errorf("another address: error %v, log %s", err, log.String())
 	}
 

@@ -70,6 +70,8 @@ func (c Commands) For(r groups.Report) string {
 	switch {
 	case r.Kind == groups.TroubleNoQuorum, r.Kind == groups.TroubleEtcdSlow, r.Kind == groups.TroubleBehind: // every command needs etcd
 		return ""
+	case r.Kind == groups.TroubleVoterSilent:
+		return c.Plain("cluster members")
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)
 	case r.Stall != nil:
