@@ -74,6 +74,7 @@ type Daemon struct {
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS
+	expiries      *expiries
 	disk          *disk.Budget
 	alarms        *alarms.Monitor
 	registration  *registration.Registration

@@ -127,6 +127,7 @@ func (d *Daemon) self() api.Broker {
 func (d *Daemon) assembleGuard() {
 	cfg := &d.cfg
 	d.guard = guard.New(guard.Options{Mode: cfg.ACLs, Store: d.store, Root: cfg.Root, Stall: cfg.SessionTimeout / 2, Metrics: d.metrics, Logger: d.log})
+	d.watchExpiries()
 	if d.certificates != nil {
 		metric.GaugeFunc(d.metrics, "tls_certificate_expiry_timestamp_seconds", "When the certificate of the TLS listeners expires, in Unix time.", d.certificates.Expiry)
 	}

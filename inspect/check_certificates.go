@@ -11,16 +11,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-)
-
-// A certificate is expiring in the last quarter of its life, but for a month at most. Automatic
-// issuers renew when a third is left, so a short-lived certificate is no finding while they work.
-const (
-	expiringShare = 4
-	maxExpiring   = 30 * 24 * time.Hour
 )
 
 // askCertificates describes the expiring certificate of each broker that has one.
@@ -33,7 +30,10 @@ func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]reg
 		slots <- struct{}{}
 		work.Go(func() {
 			defer func() { <-slots }()
-			what := describeExpiry(fetchChain(ctx, d, rec.Listeners.All()), time.Now())
+			what := askExpiring(ctx, d, id, rec)
+			if what == "" { // earlier releases do not tell
+				what = pemfile.DescribeExpiry(fetchChain(ctx, d, rec.Listeners.All()), time.Now())
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			expiring[id] = what
@@ -41,6 +41,19 @@ func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]reg
 	}
 	work.Wait()
 	return expiring
+}
+
+// askExpiring returns what a daemon says of its certificates. Other checks report one that does not answer.
+func askExpiring(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) string {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
+	c, err := d.NewCluster([]string{rec.Address()}, private.ClientOffsets, false)
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	report, _ := checkup.Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
+	return report.Certificates
 }
 
 // fetchChain returns the certificates of the first TLS listener that answers; they all share them.
@@ -71,20 +84,6 @@ func beginHandshake(ctx context.Context, d groupapi.Dialer, l registry.Listener)
 		return net.ErrClosed
 	}}).HandshakeContext(ctx)
 	return chain
-}
-
-// describeExpiry describes the expiring certificate that ends first, or returns "".
-func describeExpiry(chain []*x509.Certificate, now time.Time) string {
-	for _, cert := range slices.SortedFunc(slices.Values(chain), func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }) {
-		end := cert.NotAfter.UTC().Format(time.RFC3339)
-		switch left := cert.NotAfter.Sub(now); {
-		case left < 0:
-			return fmt.Sprintf("certificate %.100q expired at %s", cert.Subject, end)
-		case left < min(maxExpiring, cert.NotAfter.Sub(cert.NotBefore)/expiringShare):
-			return fmt.Sprintf("certificate %.100q expires at %s", cert.Subject, end)
-		}
-	}
-	return ""
 }
 
 func (c *checker) checkCertificates() {

@@ -21,11 +21,18 @@ groups:
           summary: daemon {{ $labels.broker }} is down, or does not answer
           action: muster status
       - alert: MusterClusterTrouble
-        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind"}) > 0
+        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind|certificate_expiring"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: '{{ if $labels.broker }}daemon {{ $labels.broker }}{{ else }}the cluster{{ end }} has the problem {{ $labels.kind }}'
+          action: muster status
+      - alert: MusterCertificateExpiring
+        expr: max by (cluster, broker) (muster_cluster_trouble{kind="certificate_expiring"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: a certificate or CA of daemon {{ $labels.broker }} expires within 30 days, or has expired
           action: muster status
       - alert: MusterGroupNeedsYou
         expr: max by (cluster, group, kind) (muster_group_trouble) > 0
@@ -54,7 +61,7 @@ groups:
     rules:
       # The rules above report a daemon that is down, and the problems that make others unready.
       - alert: MusterNotReady
-        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble
+        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble{kind!="certificate_expiring"}
         for: 2m
         labels: {severity: warning}
         annotations:

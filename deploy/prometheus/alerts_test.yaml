@@ -216,3 +216,14 @@ tests:
       - expr: count by (alertname, broker, group, kind) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: []
+  - name: a certificate that expires alerts once
+    interval: 30s
+    input_series:
+      - {series: 'up{job="muster",instance="n1"}', values: 1x20}
+      - {series: 'muster_cluster_trouble{instance="n1",kind="certificate_expiring",broker="2"}', values: 1x20}
+      - {series: 'muster_cluster_trouble{instance="n2",kind="certificate_expiring",broker="2"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, broker, group, kind) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterCertificateExpiring",broker="2"}', value: 1}

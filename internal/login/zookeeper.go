@@ -20,9 +20,7 @@ type ZooKeeper struct {
 // Login checks the flags and their files.
 func (z ZooKeeper) Login() (l oldzk.Login, err error) {
 	var all problems
-	if flags := (tlsFlags{prefix: "--zookeeper", on: z.TLS, caCert: z.CACert, cert: z.Cert, key: z.Key, verify: z.TLSVerify}); flags.given() {
-		var s tlsSettings
-		s.override(flags)
+	if s := z.tlsSettings(); s.flags.given() {
 		l.TLS, err = s.open(func() (tlsSettings, error) { return s, nil })
 		all.add(err)
 	}

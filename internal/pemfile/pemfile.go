@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/muster-io/muster/internal/textfile"
@@ -27,11 +28,27 @@ func Pair(prefix, certFile, keyFile string) (*tls.Certificate, error) {
 	if strings.Contains(string(key), "ENCRYPTED") {
 		return nil, fmt.Errorf("%s-key: %s is encrypted; decrypt it with: openssl pkey -in %[2]s", prefix, keyFile)
 	}
+	if countBlocks(cert) < strings.Count(string(cert), "-----BEGIN ") {
+		return nil, fmt.Errorf("%s-cert: a block of %s is cut off or damaged", prefix, certFile)
+	}
 	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil && hasLeafLater(cert, key) {
+		return nil, fmt.Errorf("%s-cert: %s must begin with the certificate of %[1]s-key, followed by its issuers", prefix, certFile)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%[1]s-cert %[2]s and %[1]s-key %[3]s: %[4]w", prefix, certFile, keyFile, err)
 	}
 	return &pair, nil
+}
+
+// hasLeafLater reports whether the key belongs to another certificate of a chain than the first.
+func hasLeafLater(chain, key []byte) bool {
+	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {
+		if _, err := tls.X509KeyPair(rest, key); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // Authorities reads at least one certificate. It skips those that it cannot parse, as package x509
@@ -52,6 +69,25 @@ func Authorities(flag, name string) (pool *x509.CertPool, list []*x509.Certifica
 		return nil, nil, fmt.Errorf("%s: %s has no certificate", flag, name)
 	}
 	return pool, list, nil
+}
+
+// Plain returns the content of a file, and whether package pem would miss a block of the file itself.
+func Plain(flag, name string) (data []byte, differs bool, err error) {
+	if data, err = read(flag, name); err != nil {
+		return nil, false, err
+	}
+	raw, err := os.ReadFile(name)
+	if err != nil {
+		return nil, false, fmt.Errorf("%s: %w", flag, err)
+	}
+	return data, countBlocks(raw) != countBlocks(data), nil
+}
+
+func countBlocks(data []byte) (n int) {
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+		n++
+	}
+	return n
 }
 
 func read(flag, name string) ([]byte, error) {

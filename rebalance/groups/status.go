@@ -59,13 +59,14 @@ const (
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
+	TroubleCertificate  TroubleKind = "certificate_expiring"
 	TroubleBehind       TroubleKind = "observer_behind"
 )
 
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
 	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleVoterSilent, TroubleKafkaDown,
-		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleBehind}
+		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleCertificate, TroubleBehind}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.

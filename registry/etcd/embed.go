@@ -57,7 +57,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	room.prepare()
 	var raftLog raftLog
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg), connections: connections{Core: zapcore.NewNopCore()}}
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections), zap.WithFatalHook(core)))
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core)))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
 	cfg.ServiceRegister = func(api *grpc.Server) {
@@ -77,6 +77,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
+	s.work.Go(func() { s.renewCopies(o, cfg) })
 	differs, err := checkMembers(o, e, ownPeerURL(cfg))
 	if err == nil {
 		core.starting.Store(false)

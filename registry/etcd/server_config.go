@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
@@ -122,24 +121,6 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	}
 	cfg.LogLevel = "error"
 	return cfg, nil
-}
-
-// setTLS reads the files once, since etcd itself would start without them and fail on
-// the first connection.
-func (o *ServerOptions) setTLS(cfg *embed.Config, client, peer bool) error {
-	secrets := transport.TLSInfo{CertFile: o.Cert, KeyFile: o.Key, TrustedCAFile: o.CACert, ClientCertAuth: true}
-	if client || peer {
-		if _, err := secrets.ServerConfig(); err != nil {
-			return fmt.Errorf("--etcd-cacert %s, --etcd-cert %s, --etcd-key %s: %w", o.CACert, o.Cert, o.Key, err)
-		}
-	}
-	if client {
-		cfg.ClientTLSInfo = secrets
-	}
-	if peer {
-		cfg.PeerTLSInfo = secrets
-	}
-	return nil
 }
 
 func (o *ServerOptions) setState(cfg *embed.Config, members int) error {

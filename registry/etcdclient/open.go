@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -19,6 +18,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -113,10 +113,25 @@ func clientTLS(o Options) (*tls.Config, error) {
 	if o.CACert == "" && o.Cert == "" && o.Key == "" {
 		return nil, nil
 	}
-	info := transport.TLSInfo{TrustedCAFile: o.CACert, CertFile: o.Cert, KeyFile: o.Key}
-	secrets, err := info.ClientConfig()
-	if err != nil {
-		return nil, fmt.Errorf("etcd TLS files (--etcd-cacert, --etcd-cert, --etcd-key): %w", err)
+	secrets := &tls.Config{MinVersion: tls.VersionTLS12}
+	var err error
+	if o.CACert != "" {
+		if secrets.RootCAs, _, err = pemfile.Authorities("--etcd-cacert", o.CACert); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case o.Cert == "" && o.Key == "":
+		return secrets, nil
+	case o.Cert == "" || o.Key == "":
+		return nil, errors.New("--etcd-cert and --etcd-key go together: set both or neither")
+	}
+	// Each connection reads the files, so that they can be renewed.
+	secrets.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return pemfile.Pair("--etcd", o.Cert, o.Key)
+	}
+	if _, err := secrets.GetClientCertificate(nil); err != nil {
+		return nil, err
 	}
 	return secrets, nil
 }

@@ -25,8 +25,9 @@ type Certificates struct {
 	EtcdCACert string // may be empty
 	Logger     *slog.Logger
 
-	pair        atomic.Pointer[tls.Certificate]
-	authorities atomic.Pointer[x509.CertPool]
+	pair          atomic.Pointer[tls.Certificate]
+	authorities   atomic.Pointer[x509.CertPool]
+	authorityList atomic.Pointer[[]*x509.Certificate]
 }
 
 // Server returns the current settings of a listener that asks for no certificate.
@@ -46,8 +47,19 @@ func (c *Certificates) Mutual() *tls.Config {
 	return config
 }
 
-// Expiry returns when the certificate in use expires, in Unix seconds.
-func (c *Certificates) Expiry() int64 { return c.pair.Load().Leaf.NotAfter.Unix() }
+// Chain returns the certificates in use.
+func (c *Certificates) Chain() []*x509.Certificate { return pemfile.Chain(c.pair.Load()) }
+
+// Authorities returns the CAs in use, if any.
+func (c *Certificates) Authorities() []*x509.Certificate {
+	if list := c.authorityList.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// Expiry returns when the first of Chain expires, in Unix seconds.
+func (c *Certificates) Expiry() int64 { return pemfile.End(c.Chain()).Unix() }
 
 // Load reads the files. What it cannot read stays as it was.
 func (c *Certificates) Load() error { return errors.Join(c.loadPair(), c.loadAuthorities()) }
@@ -92,6 +104,7 @@ func (c *Certificates) loadAuthorities() error {
 		return err
 	}
 	old := c.authorities.Swap(pool)
+	c.authorityList.Store(&list)
 	if !pool.Equal(old) {
 		c.Logger.Info("CAs of client certificates loaded", "count", len(list))
 	}

@@ -77,7 +77,7 @@ func (c Commands) For(r groups.Report) string {
 	case r.Stall != nil:
 		return c.Record(*r.Stall)
 	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
-		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper:
+		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper, r.Kind == groups.TroubleCertificate:
 		return c.Plain("registry doctor")
 	case r.Broker != nil:
 		return c.On("brokers describe", fmt.Sprint(*r.Broker))

@@ -23,6 +23,8 @@ type Report struct {
 	Delays   string `json:"delays,omitempty"`    // why its clients wait for a Kafka that answers
 	Disk     string `json:"disk,omitempty"`      // why its disk takes no records
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
+	// Certificates names those that have expired, or soon will.
+	Certificates string `json:"certificates,omitempty"`
 	// SilentVoters are the members of the embedded etcd that its own cannot reach, separated by spaces.
 	SilentVoters string `json:"silent_voters,omitempty"`
 }

@@ -1,0 +1,104 @@
+package broker
+
+import (
+	"crypto/x509"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/login"
+	"github.com/muster-io/muster/internal/pemfile"
+)
+
+// expiryMaxAge is for how long the certificates that were read for a report serve further ones.
+const expiryMaxAge = 5 * time.Second
+
+// expiries watches all certificates that a daemon has loaded. It is a prometheus.Collector.
+type expiries struct {
+	d    *Daemon
+	desc *prometheus.Desc
+	// The authorities of connections that the daemon makes are loaded only at its start.
+	etcdCAs, kafkaCAs, zooKeeperCAs []*x509.Certificate
+
+	mu      sync.Mutex
+	at      time.Time
+	byFlag  map[string][]*x509.Certificate
+	trouble string
+}
+
+// watchExpiries ignores files that it cannot read, here and later. Their users report that.
+func (d *Daemon) watchExpiries() {
+	e := &expiries{d: d, byFlag: map[string][]*x509.Certificate{},
+		desc: metric.Desc("tls_file_expiry_timestamp_seconds", "When the first of the certificates that a flag names expires, in Unix time.", "flag")}
+	if d.cfg.Etcd.CACert != "" {
+		_, e.etcdCAs, _ = pemfile.Authorities("--etcd-cacert", d.cfg.Etcd.CACert)
+	}
+	e.kafkaCAs = login.Kafka(d.cfg.KafkaCredentials).Authorities()
+	e.zooKeeperCAs = login.ZooKeeper(d.cfg.ZooKeeperCredentials).Authorities()
+	d.expiries = e
+	d.metrics.MustRegister(e)
+}
+
+// refresh needs the lock.
+func (e *expiries) refresh() {
+	if time.Since(e.at) < expiryMaxAge {
+		return
+	}
+	cfg := &e.d.cfg
+	note := func(prefix string, authorities, chain []*x509.Certificate) {
+		if len(chain) > 0 {
+			e.byFlag[prefix+"-cert"] = chain
+		}
+		if len(authorities) > 0 {
+			e.byFlag[prefix+"-cacert"] = pemfile.InUse(authorities, chain)
+		}
+	}
+	var etcdChain []*x509.Certificate
+	if cfg.Etcd.Cert != "" {
+		if pair, err := pemfile.Pair("--etcd", cfg.Etcd.Cert, cfg.Etcd.Key); err == nil {
+			etcdChain = pemfile.Chain(pair)
+		}
+	}
+	note("--etcd", e.etcdCAs, etcdChain)
+	note("--kafka", e.kafkaCAs, login.Kafka(cfg.KafkaCredentials).Chain())
+	note("--zookeeper", e.zooKeeperCAs, login.ZooKeeper(cfg.ZooKeeperCredentials).Chain())
+	if c := e.d.certificates; c != nil {
+		note("--tls", c.Authorities(), c.Chain())
+	}
+
+	e.at = time.Now()
+	var troubles []string
+	for _, flag := range slices.Sorted(maps.Keys(e.byFlag)) {
+		if what := pemfile.DescribeExpiry(e.byFlag[flag], e.at); what != "" {
+			troubles = append(troubles, flag+": "+what)
+		}
+	}
+	before := e.trouble
+	if e.trouble = strings.Join(troubles, "; "); e.trouble != "" && e.trouble != before {
+		e.d.log.Warn("certificates need renewal", "which", e.trouble)
+	}
+}
+
+// describe names the certificates that have expired or soon will, or returns "".
+func (e *expiries) describe() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.refresh()
+	return e.trouble
+}
+
+func (e *expiries) Describe(out chan<- *prometheus.Desc) { out <- e.desc }
+
+func (e *expiries) Collect(out chan<- prometheus.Metric) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.refresh()
+	for flag, list := range e.byFlag {
+		out <- prometheus.MustNewConstMetric(e.desc, prometheus.GaugeValue, float64(pemfile.End(list).Unix()), flag)
+	}
+}
