@@ -58,7 +58,7 @@ func allApps() []*app {
 // Each application moves from Kafka 3.9 on ZooKeeper to three daemons by a change of its addresses, goes on
 // where it has stopped, and outlasts a killed daemon.
 func TestApps(t *testing.T) {
-	soakOnly(t, "runs Spark, Flink, Storm and others")
+	soakOnly(t, "runs Spark, Flink and others")
 	b := newSandbox(t)
 	r := &appRun{sandbox: b, jdk: java8(b), apps: allApps()}
 	if only := os.Getenv("APPS"); only != "" {

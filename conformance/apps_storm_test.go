@@ -1,0 +1,109 @@
+package conformance
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Storm's spout moves from ZooKeeper to three daemons, outlasts a killed one, and hands over to a
+// consumer of Kafka, as the guide says. Neither move skips or repeats a record.
+func TestAppsStorm(t *testing.T) {
+	soakOnly(t, "runs Storm")
+	const path = "/kafkastorm/clicks"
+	b := newSandbox(t)
+	r := &appRun{sandbox: b, jdk: java8(b)}
+	storm := &app{name: "clicks", class: "StormApp", jars: newPeer(b, "apps", "-Pstorm")}
+	storm.jars.compileWith([]string{filepath.Join(r.jdk, "bin/javac"), "-nowarn", "-proc:none"}, "peers/apps/StormApp.java")
+	if os.Getenv(inNamespace) == "" {
+		r.repeatInNamespace()
+		return
+	}
+	r.kafka = startKafka39(b)
+	r.kafka.createTopic(appTopic, appPartitions)
+	_, oldPort, _ := strings.Cut(strings.TrimSuffix(r.kafka.zookeeper, "/kafka"), ":")
+	sessions := &estate{cluster: newCluster(b)}
+	stopWhenCommitted := func(conn *zk.Conn) {
+		storm.committed = func(*appRun, *app) bool { return spoutTotal(conn, path) == r.produced }
+		r.awaitCommit(storm)
+		storm.runs[len(storm.runs)-1].kill()
+	}
+
+	r.produce()
+	storm.args = []string{oldPort, oldPort}
+	r.launch(storm, r.kafka.zookeeper, r.kafka.direct)
+	stopWhenCommitted(sessions.connectZooKeeper(r.kafka.zookeeper))
+
+	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper).withZooKeeper()
+	r.daemons.startAll()
+	first, last := r.daemons.nodes[0], r.daemons.nodes[2]
+	status := b.start("status", nil, nil, first.muster, "cutover", "status", "--etcd-endpoints", first.etcd)
+	status.exits(1, patience)
+	if out := readText(t, status.stdout); !strings.Contains(out, "muster cutover copy-spout "+path) {
+		t.Errorf("the status does not name the spout's next step:\n%s", out)
+	}
+	t.Logf("%s%s%s%s", readText(t, status.stdout), readText(t, status.stderr), asInGuide(first, "cutover copy-spout "+path), first.tool("cutover", "status"))
+
+	r.produce()
+	_, port, _ := strings.Cut(first.zookeeper, ":")
+	storm.args = []string{port, oldPort}
+	r.launch(storm, r.daemons.zookeeper, r.daemons.kafka)
+	atMuster := sessions.connectZooKeeper(last.zookeeper)
+	first.daemon.kill() // the spout has only this one in zkServers
+	r.daemons.launch(first)
+	first.ready(first.daemon)
+	r.produce()
+	r.awaitAllRead(storm, "after a daemon was killed")
+	stopWhenCommitted(atMuster)
+	for value, times := range storm.read() {
+		if times > 1 && value < 20 {
+			t.Errorf("the spout has read record %d again after its move", value)
+		}
+	}
+
+	handedOverAt := int(r.produced)
+	r.produce()
+	asInGuide(last, "offsets import --spout "+path+" --group clicks")
+	consumer := r.kafka.connect(kgo.ConsumerGroup("clicks"), kgo.ConsumeTopics(appTopic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	got, want := map[int]int{}, map[int]int{}
+	for value := handedOverAt; value < int(r.produced); value++ {
+		want[value] = 1
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for len(got) < len(want) && ctx.Err() == nil {
+		consumer.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got[numberOrMinusOne(string(r.Value))]++ })
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("Kafka's consumer has read %v, want each record from %d on once", got, handedOverAt)
+	}
+}
+
+// asInGuide runs a command that the migration guide has.
+func asInGuide(c *cluster, command string) []byte {
+	c.t.Helper()
+	if !strings.Contains(readText(c.t, "../docs/migrate.md"), "\nmuster "+command+"\n") {
+		c.t.Errorf("the guide lacks the command %s", command)
+	}
+	return c.tool(strings.Fields(command)...)
+}
+
+// spoutTotal returns the sum of a spout's offsets.
+func spoutTotal(conn *zk.Conn, path string) (sum int64) {
+	for p := range appPartitions {
+		var node struct{ Offset int64 }
+		value, _, _ := conn.Get(fmt.Sprint(path, "/partition_", p))
+		if json.Unmarshal(value, &node) == nil {
+			sum += node.Offset
+		}
+	}
+	return sum
+}
