@@ -171,7 +171,7 @@ func (d *Doctor) wait(ctx context.Context, settle time.Duration, list []Finding)
 }
 
 // ErrSilent ends an examination during which the store said nothing.
-var ErrSilent = errors.New("the registry does not answer")
+var ErrSilent = errors.New("the registry does not answer in time: etcd is slow or cut off; check the processors and the disks of its members, and the network to them")
 
 func quietFor(ctx context.Context, view *registry.View, wait time.Duration) error {
 	t := time.NewTimer(wait)

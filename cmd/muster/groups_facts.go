@@ -103,7 +103,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 			continue
 		}
 		switch t.Kind { // other lines explain the others
-		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroublePastEnd, groups.TroubleFallingBehind,
+		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroubleMembersLost, groups.TroublePastEnd, groups.TroubleFallingBehind,
 			groups.TroubleChildrenFailing, groups.TroubleRebalancing:
 			say(w, "%s", troubleText(f.Group, t, now))
 		}

@@ -77,7 +77,7 @@ func (d *Description) readInZooKeeper() bool {
 
 // judgesProgress reports whether a kind of trouble presumes that the group is read at Muster.
 func judgesProgress(kind TroubleKind) bool {
-	return slices.Contains([]TroubleKind{TroubleStalled, TroubleRebalancing, TroubleNoMembers, TroublePastEnd, TroubleFallingBehind}, kind)
+	return slices.Contains([]TroubleKind{TroubleStalled, TroubleRebalancing, TroubleNoMembers, TroubleMembersLost, TroublePastEnd, TroubleFallingBehind}, kind)
 }
 
 // cutoverProblem returns the group's problem of a kind of trouble, or the zero Problem.

@@ -232,6 +232,7 @@ const (
 	TroubleRecordFailing    TroubleKind = "record_failing"
 	TroubleDeadLetters      TroubleKind = "dead_letters"
 	TroubleNoMembers        TroubleKind = "no_members"
+	TroubleMembersLost      TroubleKind = "members_lost"
 	TroublePastEnd          TroubleKind = "past_end"
 	TroubleMissingTopic     TroubleKind = "missing_topic"
 	TroubleFallingBehind    TroubleKind = "falling_behind"

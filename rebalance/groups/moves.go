@@ -11,6 +11,7 @@ type GroupMove struct {
 	Partial   bool       `json:"partial,omitempty"` // the history lacks some of its handovers, or their times
 
 	member string // whose event began it, if any
+	death  bool   // of a member in the registry began it
 	size   int    // the number of members after it; 0 unless a coordinator has recorded it
 }
 

@@ -40,7 +40,6 @@ type step struct {
 
 type draft struct {
 	GroupMove
-	death bool
 	steps []*step
 }
 
@@ -121,7 +120,7 @@ func (m *mover) moveOf(e Entry) int {
 		move = m.moveOfText(e, text)
 	}
 	if move == next {
-		d := draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(causes, history.IsDeath)}
+		d := draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text, death: slices.ContainsFunc(causes, history.IsDeath)}}
 		for _, c := range causes {
 			d.member = cmp.Or(d.member, c.Member)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -94,6 +95,44 @@ func TestObserverThatIsBehindSaysSo(t *testing.T) {
 					t.Errorf("after it has caught up: %v", kinds())
 				}
 			})
+		})
+	}
+}
+
+// Such a group has neither offsets nor lag.
+func TestCollapseIsNotHealthy(t *testing.T) {
+	for _, action := range []string{registry.ActionClaimed, registry.ActionReleased} {
+		bubble.Test(t, func(t *testing.T) {
+			st := memory.New()
+			put(t, st, root.Topic("t"), `{"version":1,"partitions":{"0":[1]},"no_log":true}`)
+			s := &stage{t, st, root.Group("g"), map[string]registry.LeaseID{}}
+			s.member("a", byRange, map[string]int32{"t": 1})
+			s.put(s.paths.Owners()+"t/1-0", "a-0", s.leases["a"])
+			record := func(action, event string, n uint64) {
+				entry := registry.HistoryRecord{Member: "a", Action: action, Partitions: map[string][]string{"t": {"1-0"}}, Causes: history.Of("a", event)}
+				if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{history.Put(s.paths, entry, time.Now().UnixMilli(), n)}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			record(registry.ActionClaimed, history.Joined, 1)
+			o := observe(t, st)
+			time.Sleep(10 * time.Second)
+			want := 1
+			if action == registry.ActionReleased {
+				record(action, history.Left, 2)
+				want = 0
+			}
+			if err := st.Revoke(t.Context(), s.leases["a"]); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+			if status := o.Latest().Status(); len(status.Unknown) != want {
+				t.Errorf("%s: at first, unknown is %q", action, status.Unknown)
+			}
+			time.Sleep(35 * time.Second)
+			if found := o.Latest().Status().Troubles; len(found) != want || want > 0 && found[0].Kind != groups.TroubleMembersLost {
+				t.Errorf("%s: troubles %+v", action, found)
+			}
 		})
 	}
 }

@@ -27,6 +27,7 @@ const (
 	doubtLeftEarly
 	doubtDroppedTopic
 	doubtExpired
+	doubtCollapsed
 )
 
 // forget drops the partitions that the latest step has not seen. One without an offset has no row

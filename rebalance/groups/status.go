@@ -134,6 +134,8 @@ func (f *Facts) doubt() doubt {
 	switch {
 	case len(f.Troubles) > 0, f.Description != nil && f.Description.readInZooKeeper():
 		return noDoubt
+	case f.collapsed() && time.Since(f.LastMove.Time) < abandonedAfter:
+		return doubtCollapsed
 	case f.NeverCommitted > 0:
 		return doubtNeverCommitted
 	case f.silence.doubt == noDoubt && f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > 0 && !f.LagPartial:
@@ -148,6 +150,8 @@ func (d doubt) text(groups string) string {
 		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, longestPatience.Seconds())
 	case doubtLeftEarly:
 		return "the members of " + groups + " left without a commit while records arrived; they may have crashed"
+	case doubtCollapsed:
+		return fmt.Sprintf("%s lost the last member just now; that is a problem unless one returns within %.0f s", groups, noMembersAfter.Seconds())
 	case doubtDroppedTopic:
 		return "a job of " + groups + " no longer commits some of its topics; it may have given them up, or a task may have died"
 	case doubtExpired:

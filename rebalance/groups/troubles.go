@@ -46,6 +46,7 @@ func symptoms() []symptom {
 		shareSymptom(TroubleRecordFailing, 0),
 		shareSymptom(TroubleDeadLetters, 0),
 		{TroubleNoMembers, noMembersAfter, findNoMembers},
+		{TroubleMembersLost, noMembersAfter, findCollapse},
 		{TroublePastEnd, 10 * time.Second, findPastEnd},
 		{TroubleMissingTopic, 0, findMissingTopic},
 		{TroubleFallingBehind, time.Minute, findFallingBehind},
@@ -61,11 +62,13 @@ func explains(cause, effect TroubleKind) bool {
 	case TroubleChildrenFailing, TroubleWindowFull:
 		return effect == TroubleStalled || effect == TroubleFallingBehind
 	case TroubleStalled:
-		return effect == TroubleNoMembers || effect == TroubleFallingBehind
+		return effect == TroubleNoMembers || effect == TroubleMembersLost || effect == TroubleFallingBehind
+	case TroubleNoMembers:
+		return effect == TroubleMembersLost
 	case TroubleTransaction:
 		return effect == TroubleFallingBehind
 	case TroubleRebalancing:
-		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleFallingBehind}, effect)
+		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleMembersLost, TroubleFallingBehind}, effect)
 	}
 	return false
 }
@@ -131,7 +134,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	found := []Trouble{}
 	for _, s := range symptoms {
 		what, why := s.find(f)
-		abandoned := (s.kind == TroubleNoMembers || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter
+		abandoned := (s.kind == TroubleNoMembers || s.kind == TroubleMembersLost || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter
 		if what == "" || abandoned || f.Description.readInZooKeeper() && judgesProgress(s.kind) {
 			delete(t.since, s.kind)
 			continue
@@ -149,7 +152,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 			since = slices.MinFunc(f.latestStalls(), func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
 		case TroubleTransaction:
 			since = f.longestWait().Since
-		case TroubleNoMembers:
+		case TroubleNoMembers, TroubleMembersLost:
 			since = active
 		case TroubleCutoverBlocked, TroubleCutoverSplit, TroubleCutoverStray:
 			p := f.cutoverProblem(s.kind)
@@ -287,6 +290,20 @@ func findNoMembers(f *Facts) (what, why string) {
 		why += "; last move: " + f.LastMove.Cause
 	}
 	return what, why
+}
+
+// collapsed reports whether the group's last member has lost its session instead of leaving. Its
+// members may be alive, and kept out by an overloaded etcd.
+func (f *Facts) collapsed() bool {
+	return f.State == StateEmpty && !f.byJob && f.LastMove != nil && f.LastMove.death
+}
+
+// findCollapse does not wait for lag, which a group without offsets never has.
+func findCollapse(f *Facts) (what, why string) {
+	if !f.collapsed() {
+		return "", ""
+	}
+	return "has lost all its members", "last move: " + f.LastMove.Cause
 }
 
 func findPastEnd(f *Facts) (what, why string) {

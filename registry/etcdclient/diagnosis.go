@@ -44,10 +44,18 @@ func (c *conn) examine(ctx context.Context) error {
 	switch {
 	case errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader):
 		return errNoQuorum
-	case transportFailed(err):
+	case transportFailed(err) && !greetedLate(err):
 		return err
 	}
 	return nil
+}
+
+// greetedLate reports whether a member has taken a connection, and gRPC has given up waiting for its
+// first bytes. The kernel takes connections for a process that is busy or stands still.
+func greetedLate(err error) bool {
+	text := err.Error()
+	return transportFailed(err) && !strings.Contains(text, "while dialing") && slices.ContainsFunc(
+		[]string{"use of closed network connection", "context deadline exceeded", "i/o timeout"}, func(s string) bool { return strings.Contains(text, s) })
 }
 
 // askAndExamine is ask. While the answer is late, it passes the results of examine to found.

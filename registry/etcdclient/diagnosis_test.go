@@ -106,3 +106,11 @@ func TestTLSToAPlainPort(t *testing.T) {
 		return errors.Is(err, registry.ErrUnreachable) && strings.Contains(err.Error(), "does not use TLS")
 	})
 }
+
+func TestPortThatSaysNothingIsSlow(t *testing.T) {
+	t.Parallel()
+	_, err := Open(t.Context(), Options{Endpoints: []string{silentEndpoint(t)}, DialTimeout: connectTimeout + time.Second})
+	if !errors.Is(err, registry.ErrSlow) || !strings.Contains(err.Error(), "slow") {
+		t.Error(err)
+	}
+}

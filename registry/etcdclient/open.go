@@ -264,6 +264,9 @@ func (o *Options) firstAnswer(ctx context.Context, endpoint string, secrets *tls
 		if err == nil {
 			return askFirst(ctx, c, patience)
 		}
+		if greetedLate(err) {
+			err = errSilent
+		}
 		wrong := wrongPort(ctx, endpoint, err)
 		if wrong == nil {
 			wrong = tlsMismatch(ctx, endpoint, secrets, err)

@@ -91,7 +91,7 @@ func (c Commands) For(r groups.Report) string {
 		return c.Plain("topics list")
 	case groups.TroublePastEnd:
 		return c.On("offsets show", *r.Group)
-	case groups.TroubleNoMembers, groups.TroubleRebalancing:
+	case groups.TroubleNoMembers, groups.TroubleMembersLost, groups.TroubleRebalancing:
 		return c.On("groups history", *r.Group)
 	case groups.TroubleShared, groups.TroubleRefused, groups.TroubleOwnerless, groups.TroubleMoving:
 		return c.On("groups verify", *r.Group)
