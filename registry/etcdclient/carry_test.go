@@ -219,6 +219,7 @@ func TestTokenRefusedForEver(t *testing.T) {
 type breaker struct {
 	endpoint string
 	mu       sync.Mutex
+	to       string
 	open     []net.Conn
 }
 
@@ -228,7 +229,7 @@ func newBreaker(t *testing.T, to string) *breaker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &breaker{endpoint: "http://" + l.Addr().String()}
+	b := &breaker{endpoint: "http://" + l.Addr().String(), to: to}
 	t.Cleanup(func() { l.Close(); b.breakAll() })
 	go func() {
 		for {
@@ -236,6 +237,9 @@ func newBreaker(t *testing.T, to string) *breaker {
 			if err != nil {
 				return
 			}
+			b.mu.Lock()
+			to := b.to
+			b.mu.Unlock()
 			out, err := net.Dial("tcp", to)
 			if err != nil {
 				in.Close()
