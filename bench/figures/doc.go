@@ -148,6 +148,17 @@
 // ms and no assignment interval. Otherwise Kafka's rates would include its wait of 5 s for the
 // first assignment.
 //
+// # Members at scale
+//
+//   - The members are goroutines of one process, internal/testkit/crowd, which shares the
+//     processors with the daemon. They do nothing with their partitions. Each has its own
+//     connection and view and a session of 6 s, except the 500 of one group, which share theirs
+//     and have sessions of 30 s. Bytes are all that the process reads, divided by its members.
+//   - The baseline of the 500 has its own daemon and its own members, built in -baseline-source.
+//   - A restart lasts from SIGTERM until the daemon would be ready if it had no clients.
+//   - Twenty groups run before the others start. Lost partitions are counted in all groups.
+//   - A quarter of a core is enforced with SIGSTOP and SIGCONT, in steps of 10 ms.
+//
 // # ACLs
 //
 //   - ACLs. The client is a network user and no super user, so each request looks up both its

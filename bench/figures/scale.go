@@ -4,6 +4,7 @@ import "context"
 
 // scaleParts measure a registry that is large, busy or both.
 var scaleParts = []part{
+	{"traffic", (*bench).weighStarts},
 	{"large", (*bench).startLargeGroup},
 	{"interruptions", (*bench).interruptDaemon},
 	{"overload", (*bench).startManyGroups},

@@ -101,6 +101,43 @@ func (b *bench) startWithTopic(ctx context.Context, partitions int) (*daemon, er
 	return d, nil
 }
 
+// weighStarts compares what a member of one topic receives at its start beside 300 and 3,000 topics.
+func (b *bench) weighStarts(ctx context.Context) error {
+	program, err := b.buildCrowd(ctx, "")
+	if err != nil {
+		return err
+	}
+	few, err1 := b.weighStart(ctx, program, 300)
+	many, err2 := b.weighStart(ctx, program, 3000)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	b.figure("scale", "a member's start, 3,000 : 300 topics", "ratio").target(1.2).add(many / few)
+	return nil
+}
+
+func (b *bench) weighStart(ctx context.Context, program string, topics int) (bytes float64, _ error) {
+	d, err := b.startWithTopic(ctx, 4)
+	if err != nil {
+		return 0, err
+	}
+	defer d.kill()
+	if err := createMany(ctx, d.kafka, companyPartitions(topics-1)); err != nil {
+		return 0, err
+	}
+	f, err := d.startFleet(program, 50, 1)
+	if err != nil {
+		return 0, err
+	}
+	defer f.kill()
+	if err := f.await(ctx); err != nil {
+		return 0, err
+	}
+	bytes = f.received()
+	b.figure("scale", fmt.Sprintf("a member's start beside %d topics: it receives", topics), "B").add(bytes)
+	return bytes, nil
+}
+
 // startLargeGroup measures the daemon's CPU while 500 members of one group start within 20 s.
 func (b *bench) startLargeGroup(ctx context.Context) error {
 	ours, err := b.timeLargeGroup(ctx, "this build", "")
