@@ -299,7 +299,7 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 // again retries the registration until it succeeds, or returns false after Close. In both
 // cases it returns the session that is still open, if any.
 func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
-	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause}
+	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause, Jitter: true}
 	for {
 		ctx, cancel := context.WithTimeout(a.ctx, announceCallLimit)
 		var reg Registration
@@ -316,8 +316,9 @@ func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
 			a.tell(AnnounceEvent{Kind: AnnounceHeld, Held: held})
 			a.waitHeld(s, held)
 		default:
-			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: backoff.Next()})
-			pause.Sleep(a.ctx, backoff.Last())
+			delay := backoff.Next()
+			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: delay})
+			pause.Sleep(a.ctx, delay)
 		}
 	}
 }

@@ -15,3 +15,17 @@ func TestBackoffDoublesUpToMax(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestJitterShortensADelayByUpToHalf(t *testing.T) {
+	b, seen := Backoff{Min: time.Second, Max: time.Second, Jitter: true}, map[time.Duration]bool{}
+	for range 100 {
+		delay := b.Next()
+		if delay < time.Second/2 || delay > time.Second {
+			t.Fatalf("delay %s", delay)
+		}
+		seen[delay] = true
+	}
+	if len(seen) < 50 {
+		t.Errorf("only %d different delays", len(seen))
+	}
+}

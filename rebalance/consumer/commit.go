@@ -23,12 +23,19 @@ type committer struct {
 	orders chan *order
 }
 
-// commitPause is the pause before a failed commit to the registry is retried.
-const commitPause = 100 * time.Millisecond
+// A failed commit to the registry is retried after a pause that doubles between these bounds.
+const (
+	minCommitPause = 100 * time.Millisecond
+	maxCommitPause = time.Second
+)
 
 type lastCommit struct {
 	o    *delivery
 	done chan bool
+}
+
+func commitBackoff() pause.Backoff {
+	return pause.Backoff{Min: minCommitPause, Max: maxCommitPause, Jitter: true}
 }
 
 func newCommitter(d *driver) *committer {
@@ -40,10 +47,13 @@ func (c *committer) run() {
 	defer tick.Stop()
 	var waiting []lastCommit // final commits that have not succeeded yet
 	arrived, obeyed := true, true
+	backoff := commitBackoff()
 	for {
 		var retry <-chan time.Time
 		if len(waiting) > 0 || !arrived || !obeyed {
-			retry = time.After(c.d.storage.pause())
+			retry = time.After(c.d.storage.pause(&backoff))
+		} else {
+			backoff.Reset()
 		}
 		select {
 		case <-c.d.ctx.Done():
@@ -247,9 +257,9 @@ func (c *committer) carryOut(ord *order) {
 	for i := range ord.list {
 		left[i] = &ord.list[i]
 	}
-	for len(left) > 0 {
+	for backoff := commitBackoff(); len(left) > 0; {
 		left = c.orderOnce(left)
-		if slices.ContainsFunc(left, func(l *orderedOffset) bool { return l.err != nil }) && !pause.Sleep(ctx, c.d.storage.pause()) {
+		if slices.ContainsFunc(left, func(l *orderedOffset) bool { return l.err != nil }) && !pause.Sleep(ctx, c.d.storage.pause(&backoff)) {
 			for _, l := range left {
 				l.err = cmp.Or(l.err, offsets.ErrOverwritten) // no error yet means that another writer came first
 			}

@@ -170,8 +170,8 @@ func TestLastCommitIsTriedAgain(t *testing.T) {
 		b.st.SetHooks(memory.Hooks{Before: failFirst(3)})
 		began := time.Now()
 		b.answered(b.last(o), true, time.Second)
-		if took := time.Since(began); took != 3*commitPause {
-			t.Errorf("answered after %s, want three pauses", took)
+		if took := time.Since(began); took < 7*minCommitPause/2 || took > 7*minCommitPause {
+			t.Errorf("answered after %s, want three pauses that double", took)
 		}
 		if got := b.committed(0); got != "7" || o.dirty() {
 			t.Errorf("committed %s, dirty %v", got, o.dirty())
@@ -343,10 +343,10 @@ func TestLastCommitEndsWithTheSession(t *testing.T) {
 		o, p := b.finished(0, 7), b.finished(1, 8)
 		b.st.SetHooks(memory.Hooks{Before: func(_ context.Context, op string) error { return errors.New("unreachable") }})
 		first, second := b.last(o), b.last(p)
-		time.Sleep(commitPause * 5 / 2)
+		time.Sleep(minCommitPause * 5 / 2)
 		b.s.Abandon(registry.ErrLeaseGone)
-		b.answered(first, false, commitPause)
-		b.answered(second, false, commitPause)
+		b.answered(first, false, 4*minCommitPause)
+		b.answered(second, false, 4*minCommitPause)
 	})
 }
 
@@ -371,7 +371,7 @@ func TestLastCommitEndsWithTheDriver(t *testing.T) {
 // the retry from coming.
 func TestShortIntervalDoesNotStarveLastCommits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b := newBench(t, commitPause/5, quiet, nil)
+		b := newBench(t, minCommitPause/5, quiet, nil)
 		defer b.close()
 		b.d.work.Go(b.d.commits.run)
 		o := b.finished(0, 7)

@@ -134,15 +134,15 @@ func (s *storage) limit() time.Duration {
 	if s.remote() {
 		return s.d.c.cfg.ChannelTimeout + callLimit
 	}
-	return callLimit
+	return max(callLimit, s.d.c.cfg.SessionTimeout) // a repetition would only queue behind the first try
 }
 
 // pause returns the time to wait before a failed commit is retried.
-func (s *storage) pause() time.Duration {
+func (s *storage) pause(backoff *pause.Backoff) time.Duration {
 	if s.remote() {
 		return s.d.c.cfg.ChannelBackoff
 	}
-	return commitPause
+	return backoff.Next()
 }
 
 // prepare writes the StorageRecord before the consumer registers under lease. Unless the
