@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -65,8 +66,13 @@ func (s *Store) readWithOthers(ctx context.Context, key string) (*registry.KV, i
 	}
 }
 
+// etcd's client creates watches one after the other, so their reads would hardly meet. The pause
+// between two reads therefore grows with the keys that have been read in a row.
+const pausePerKey, maxReadPause = 200 * time.Microsecond, 10 * time.Millisecond
+
 // readWaiting reads until no key waits.
 func (s *Store) readWaiting() {
+	var gather time.Duration
 	for batch := s.reads.next(); len(batch) > 0; batch = s.reads.next() {
 		var t registry.Txn
 		for _, r := range batch {
@@ -84,6 +90,8 @@ func (s *Store) readWaiting() {
 			}
 			close(r.done)
 		}
+		gather = min(gather+time.Duration(len(batch))*pausePerKey, maxReadPause)
+		pause.Sleep(s.conns.ctx, gather)
 	}
 }
 
