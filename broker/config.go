@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -60,6 +61,8 @@ type Config struct {
 	// HTTPPage is --http-page: serve Page beyond loopback too. It has no authentication, and
 	// shows the names of groups, topics and hosts.
 	HTTPPage bool
+	// IgnoreGroups is --ignore-groups, a regular expression for whole names.
+	IgnoreGroups string
 	// PprofListen is --pprof-listen, where the process's profiles are served: host:port. Empty means nowhere.
 	PprofListen string
 
@@ -237,7 +240,8 @@ func (c *Config) checkSettings() error {
 			return err
 		}
 	}
-	return cmp.Or(c.checkSecurity(), c.checkHTTP(), c.checkPprof(), c.checkZooKeeper(), c.checkGroupBounds())
+	_, err := wholeNames("--ignore-groups", c.IgnoreGroups)
+	return cmp.Or(err, c.checkSecurity(), c.checkHTTP(), c.checkPprof(), c.checkZooKeeper(), c.checkGroupBounds())
 }
 
 // parseAddresses parses an address to listen on, and the one to advertise for it, which may be empty.
@@ -276,6 +280,20 @@ func (c *Config) checkEtcdName() error {
 		return fmt.Errorf("--etcd-name %.80q: want the name of this member alone, without a comma or =; --etcd-initial-cluster lists all members", c.EtcdName)
 	}
 	return nil
+}
+
+// wholeNames compiles the expression of a flag so that it matches only whole names. It returns nil for "".
+func wholeNames(flag, expression string) (re *regexp.Regexp, err error) {
+	if expression == "" {
+		return nil, nil
+	}
+	if _, err = regexp.Compile(expression); err == nil { // alone, so that the error quotes what was typed
+		re, err = regexp.Compile(`^(?:` + expression + `)$`)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	return re, nil
 }
 
 func (c *Config) checkPprof() error {

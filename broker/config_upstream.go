@@ -88,13 +88,8 @@ func (c *Config) kafkaAccess() (dialer client.Dialer, topics *regexp.Regexp, err
 	if len(c.Kafka) == 0 && (c.KafkaTopics != "" || c.KafkaCredentials != KafkaCredentials{}) {
 		return dialer, nil, errors.New("the --kafka-… flags need --kafka HOST:PORT")
 	}
-	if c.KafkaTopics != "" {
-		if _, err = regexp.Compile(c.KafkaTopics); err == nil { // alone, so that the error quotes what was typed
-			topics, err = regexp.Compile(`^(?:` + c.KafkaTopics + `)$`)
-		}
-		if err != nil {
-			return dialer, nil, fmt.Errorf("--kafka-topics: %w", err)
-		}
+	if topics, err = wholeNames("--kafka-topics", c.KafkaTopics); err != nil {
+		return dialer, nil, err
 	}
 	dialer, err = login.Kafka(c.KafkaCredentials).Dialer(c.Insecure)
 	return dialer, topics, err

@@ -27,6 +27,7 @@ func (d *Daemon) observe() {
 	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log,
 		AllOrNothing: d.cfg.HTTP == "", // nobody has asked for it, so it must cost little
 		Dialer:       d.Dialer()}
+	o.Ignore, _ = wholeNames("--ignore-groups", d.cfg.IgnoreGroups) // checked before
 	if d.direct != nil {
 		o.Store = d.direct
 	}

@@ -47,6 +47,8 @@ func (c *Config) nodeSettings() []Setting {
 			Help: "`HOST:PORT` of the web page, /metrics, /healthz and /readyz"},
 		{Flag: "http-page", field: &c.HTTPPage, Default: false,
 			Help: "serve the web page even if --http is not a loopback address; the page is read-only and has no authentication"},
+		{Flag: "ignore-groups", field: &c.IgnoreGroups, Default: "",
+			Help: "report no problems of the groups whose whole name matches `REGEX`, such as nightly-.*|try; give all daemons the same"},
 		{Flag: "pprof-listen", field: &c.PprofListen, Default: "", DefaultText: "not served",
 			Help: "`HOST:PORT` of the daemon's profiles for go tool pprof; they have no authentication"},
 		{Flag: "zookeeper-listen", field: &c.ZooKeeperListen, Default: "", DefaultText: "not served",

@@ -23,6 +23,9 @@ func TestWrongRegistryRoot(t *testing.T) {
 			t.Errorf("%s: stderr %q", command, stderr)
 		}
 	}
+	if status, stdout, _ := ask(t, "", "status", "--registry-root", "/nothing"); status != 1 || !strings.Contains(stdout, "has no cluster") {
+		t.Errorf("status %d: %s", status, stdout)
+	}
 	if _, _, stderr := ask(t, "", "brokers", "list"); strings.Contains(stderr, "--registry-root") {
 		t.Errorf("with the right root: %q", stderr)
 	}

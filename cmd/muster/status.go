@@ -64,6 +64,10 @@ func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect
 	if err != nil {
 		return err
 	}
+	if empty, _ := cl.rootIsEmpty(ctx); empty { // or a monitor with a typo would be green for ever
+		status.Troubles = append(status.Troubles, groups.Report{Subject: "the registry root " + cl.root.Key("/"), Affects: []string{},
+			Trouble: groups.Trouble{Kind: "no_cluster", What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
+	}
 	// The doctor may take a while, and an operator should not wait for it.
 	early := len(status.Troubles) > 0 && !wantsData(c)
 	if early {

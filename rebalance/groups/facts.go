@@ -46,6 +46,7 @@ type Facts struct {
 	Moves []GroupMove `json:"-"`
 
 	restless string // why the group counts as rebalancing all the time
+	ignored  bool   // by ObserverOptions.Ignore
 }
 
 // Facts returns the facts that one look can tell. An Observer knows the rest.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,7 +34,9 @@ type ObserverOptions struct {
 	Dialer groupapi.Dialer
 	// AllOrNothing makes the Observer rest, and free its memory, while the groups exceed its limits.
 	AllOrNothing bool
-	Logger       *slog.Logger // nil discards
+	// Ignore, if not nil, matches the groups that never have Troubles.
+	Ignore *regexp.Regexp
+	Logger *slog.Logger // nil discards
 }
 
 func (o ObserverOptions) daemonDialer() client.Dialer {

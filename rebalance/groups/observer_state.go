@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"time"
 
@@ -51,6 +52,7 @@ type observerState struct {
 	changed    map[string]*observed // whose keys have to be read
 	partitions int                  // of the groups
 	omitted    map[string]bool      // true for groups with members
+	ignore     *regexp.Regexp       // see ObserverOptions
 	lateEvent  lateEvent            // the latest
 
 	polling             bool
@@ -440,7 +442,8 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	}
 	f.Progress = g.progress.report(f)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
-	if _, behind := s.unreadSince(now, g); behind { // the Status says so
+	f.ignored = s.ignore != nil && s.ignore.MatchString(g.name)
+	if _, behind := s.unreadSince(now, g); behind || f.ignored { // the Status says so
 		f.Troubles = []Trouble{}
 	}
 	f.Moves = g.layout.moves

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -257,6 +258,35 @@ func TestObserverDatesADeathThatNobodyRecords(t *testing.T) {
 			if m := f.LastMove; f.Moves[len(f.Moves)-1].Time != m.Time || m.Cause != "a died (its session ended)" || m.Time.Sub(died).Abs() > time.Second {
 				t.Fatalf("%+v, want the death at %v", m, died)
 			}
+		}
+	})
+}
+
+func TestIgnoredGroupHasNoTroubles(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := memory.New()
+		put(t, st, root.Topic("t"), `{"version":1,"partitions":{"0":[1]}}`)
+		o := observeWith(t, groups.ObserverOptions{Store: st, Root: root, Ignore: regexp.MustCompile(`^nightly-`)})
+		session, err := registry.OpenSession(t.Context(), st, registry.SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer session.Close(t.Context())
+		for _, name := range []string{"shop", "nightly-1"} { // their members claim nothing
+			if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Group(name).ID("a"), []byte(registration), session.Lease())}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		s := o.Latest().Status()
+		var troubled []string
+		for _, r := range s.Troubles {
+			if r.Group != nil {
+				troubled = append(troubled, *r.Group)
+			}
+		}
+		if !slices.Equal(slices.Compact(troubled), []string{"shop"}) || !slices.Contains(s.Unknown, "--ignore-groups hides any problems of group nightly-1") {
+			t.Errorf("troubles %+v and unknown %q", s.Troubles, s.Unknown)
 		}
 	})
 }

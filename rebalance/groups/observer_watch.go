@@ -72,6 +72,7 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 			w.muted.Store(name, nil)
 		}
 	})
+	w.state.ignore = opts.Ignore
 	if opts.Filter != nil {
 		w.filtered = opts.Filter(w.keeper())
 	}

@@ -28,6 +28,7 @@ const (
 	doubtDroppedTopic
 	doubtExpired
 	doubtCollapsed
+	doubtIgnored
 )
 
 // forget drops the partitions that the latest step has not seen. One without an offset has no row

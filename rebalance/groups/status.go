@@ -132,6 +132,8 @@ func (o *Observation) Status() Status {
 
 func (f *Facts) doubt() doubt {
 	switch {
+	case f.ignored:
+		return doubtIgnored
 	case len(f.Troubles) > 0, f.Description != nil && f.Description.readInZooKeeper():
 		return noDoubt
 	case f.collapsed() && time.Since(f.LastMove.Time) < abandonedAfter:
@@ -154,6 +156,8 @@ func (d doubt) text(groups string) string {
 		return fmt.Sprintf("%s lost the last member just now; that is a problem unless one returns within %.0f s", groups, noMembersAfter.Seconds())
 	case doubtDroppedTopic:
 		return "a job of " + groups + " no longer commits some of its topics; it may have given them up, or a task may have died"
+	case doubtIgnored:
+		return "--ignore-groups hides any problems of " + groups
 	case doubtExpired:
 		return "the progress of " + groups + " is unknown: all records after some committed offsets have been deleted"
 	}
