@@ -11,13 +11,13 @@ import (
 )
 
 func TestEachFieldHasOneRow(t *testing.T) {
-	withoutRow := strings.Fields("Page KafkaCredentials Etcd Root Waiting AwaitRestore FS Logger")
+	withoutRow := strings.Fields("Page KafkaCredentials ZooKeeperCredentials Etcd Root Waiting AwaitRestore FS Logger")
 	var c Config
 	rows := map[any]int{}
 	for _, s := range c.Settings() {
 		rows[s.field]++
 	}
-	for _, v := range []reflect.Value{reflect.ValueOf(&c).Elem(), reflect.ValueOf(&c.KafkaCredentials).Elem()} {
+	for _, v := range []reflect.Value{reflect.ValueOf(&c).Elem(), reflect.ValueOf(&c.KafkaCredentials).Elem(), reflect.ValueOf(&c.ZooKeeperCredentials).Elem()} {
 		for i := range v.NumField() {
 			name, n := v.Type().Field(i).Name, rows[v.Field(i).Addr().Interface()]
 			if n != 1 && !slices.Contains(withoutRow, name) {

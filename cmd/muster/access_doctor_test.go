@@ -44,10 +44,11 @@ func TestAccessFindings(t *testing.T) {
 	start(3, "SASL_SSL", "log", day, -time.Hour)
 	start(4, "MTLS", "enforce", 2*day, day)
 	start(5, "MTLS", "enforce", 300*day, 31*day)
-	r.expect(1, "status", "registry-open", "daemon 2 has --acls enforce, listener "+listener, "muster: 7 findings",
+	r.expect(1, "status", "registry-open", "daemon 2 has --acls enforce, listener "+listener, "expires at", "expired at")
+	r.expect(1, "doctor", "registry-open", "muster: 7 findings",
 		"acls-differ", "daemon 1 has --acls off, but daemon 2 has enforce", "daemon 3 has --acls log, but",
 		"listener-missing", "daemon 1 lacks listener CLIENTS", "CLIENTS is SASL_SSL on daemon 3, but MTLS on daemon 2",
-		"certificate-expiring", "daemon 2: certificate", "expires at", "daemon 3: certificate", "expired at")
+		"certificate-expiring", "daemon 2: --tls-cert: certificate", "expires at", "daemon 3: --tls-cert: certificate", "expired at")
 	r.expect(0, "brokers list", "ACLS     LISTENERS", "yes      off      -", "yes      enforce  "+listener)
 	r.expect(0, "brokers describe 2", "--acls enforce, listener "+listener)
 	r.expect(0, "brokers describe 2 -o json", `"acls": "enforce"`, `"protocol": "MTLS"`)

@@ -108,6 +108,13 @@ func TestReleasedOutput(t *testing.T) {
 	r.registryGroup("registry-stranger", "a", "x")
 	r.zooKeeperGroup("zookeeper-ownerless", "a", "")
 	r.zooKeeperGroup("zookeeper-moving", "b", "a")
+	// Owners that are younger than every registration, and fit no known rule, count as right.
+	id := registry.Root("").Group("zookeeper-moving").ID("b")
+	kv, _, err := registry.GetKey(t.Context(), r.st, id)
+	r.must(err)
+	_, err = r.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(id)}})
+	r.must(err)
+	plant(t, r.st, id, string(kv.Value), kv.Lease)
 	r.showDoctorWithoutWait()
 
 	// The doctor would report this group only after its member has been silent for a while.
