@@ -64,9 +64,9 @@ const (
 	minBatchPeriod  = 500 * time.Millisecond
 	maxBatchPeriod  = 8 * time.Second
 	periodPerMember = 50 * time.Millisecond
-	// A group grows fast if an eighth of its members, and at least eight, have joined within two
-	// periods.
-	recentShare = 8
+	// A group grows fast if a quarter of its members, and at least eight, have joined within two
+	// periods. A rolling restart is slower than that.
+	recentShare, minRecent = 4, 8
 )
 
 // awaitBatch waits for the next batch of joins, if the group grows fast.
@@ -87,7 +87,7 @@ func untilBatch(now time.Time, ids []registry.KV) time.Duration {
 		period *= 2
 	}
 	slices.SortFunc(ids, func(a, b registry.KV) int { return cmp.Compare(b.CreateRevision, a.CreateRevision) })
-	rec, _ := registry.ParseConsumer(ids[max(len(ids)/recentShare, recentShare)-1])
+	rec, _ := registry.ParseConsumer(ids[max(len(ids)/recentShare, minRecent)-1])
 	joined, err := strconv.ParseInt(rec.Timestamp, 10, 64)
 	if err != nil || now.Sub(time.UnixMilli(joined)).Abs() > 2*period {
 		return 0
