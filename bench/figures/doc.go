@@ -50,6 +50,13 @@
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
 //
+// # A large company
+//
+// In scale_daemon.go each group is one session that sends the requests of Kafka 0.8.2's consumer, and
+// then pings. Sessions are opened 32 at a time, and start at once. A group's heap is what 500 of them
+// add to the live heap of a daemon with --http, so it includes the connection and the embedded etcd. The
+// part cap needs root, for a control group.
+//
 // # Takeover
 //
 // The time runs from the signal, or from the registration for a join, until an etcdctl watch sees

@@ -32,6 +32,9 @@ const (
 	readRatio    = 10
 	minReadPause = 50 * time.Millisecond
 	maxReadPause = time.Second
+	// maxSlowRest bounds the pause after the read of a slow group. It leaves time for the next read
+	// before the Observer counts as behind.
+	maxSlowRest = maxUnread / 2
 
 	namesPage = 5000
 )
@@ -100,7 +103,7 @@ func (w *watcher) keeper() func(key string) bool {
 func (w *watcher) run(ctx context.Context) error {
 	var work contain.Group
 	defer work.Wait()
-	w.workers = offload.New(maxReadPause)
+	w.workers = offload.New(maxSlowRest)
 	defer w.workers.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
