@@ -171,7 +171,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	wake := now + askEveryAlone
 	for _, e := range asks {
 		if since, waiting := f.asked[e]; waiting {
-			if e == f.current && !f.doubt {
+			if e == f.current && !f.doubt && !f.alone() { // a lone member is never doubted, so that time may be past
 				wake = min(wake, since+allowed)
 			}
 			continue

@@ -237,3 +237,13 @@ func TestFailoverBearsWithSlowMembers(t *testing.T) {
 		t.Errorf("no doubt in only %d of 1000 looks", certain)
 	}
 }
+
+// A wake that is not in the future makes the driver spin until the member answers.
+func TestFailoverSleepsWhileALoneMemberIsSlow(t *testing.T) {
+	f := newFailover(0, []string{"a"}, &answer{endpoint: "a"})
+	for now := askEveryAlone; now < askEveryAlone+questionLimit; now += silence {
+		if act := f.step(now, failoverInput{}); act.wake <= 0 {
+			t.Fatalf("%s after the question it wakes in %s", now-askEveryAlone, act.wake)
+		}
+	}
+}
