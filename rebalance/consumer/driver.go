@@ -139,6 +139,9 @@ func (d *driver) fail(err error) {
 	d.stop()
 }
 
+// Narrow implements membership.NarrowWork.
+func (*driver) Narrow() {}
+
 // Snapshot tells the fetcher where the brokers are and what the topics are.
 func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
 	d.view.Store(&view)

@@ -21,6 +21,7 @@ type crawler struct {
 	began   chan struct{}
 }
 
+func (c *crawler) Narrow()                                        {} // it needs no other topics
 func (c *crawler) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 
 func (c *crawler) Begin(list []*membership.Ownership) {

@@ -189,6 +189,8 @@ func (m *member) story() string {
 	return strings.Join(list, ", ")
 }
 
+func (*member) Narrow() {}
+
 func (m *member) Snapshot(s rebalance.Snapshot, _ registry.Snapshot) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

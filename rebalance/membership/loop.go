@@ -43,6 +43,9 @@ func (m *Membership) run(ctx context.Context) error {
 	// disappear. The watches start before the member registers, so that it sees what its
 	// registration causes.
 	view, topics := m.cfg.View, topicsOf(m.cfg.Root, m.cfg.Subscription.record())
+	if _, narrow := m.work.(NarrowWork); !narrow {
+		topics = registry.Selection{Filters: map[string]func(string) bool{everyTopic: func(string) bool { return true }}}
+	}
 	var err error
 	if view == nil {
 		view, err = openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Logger: m.log}, topics)

@@ -95,7 +95,7 @@ type Listener struct {
 // one goroutine, and must not block.
 type Work interface {
 	// Snapshot reports a new state of the group and its topics, before the calls that result
-	// from it. keys has the prefixes of a [View]. Both have only the topics of that View.
+	// from it. keys has the prefixes of a [View], with all topics unless this is a [NarrowWork].
 	Snapshot(s rebalance.Snapshot, keys registry.Snapshot)
 	// Begin reports that the member now owns the partitions. Partitions that were claimed
 	// together arrive in one call.
@@ -110,6 +110,14 @@ type Work interface {
 	// Lost reports that the ownership has already ended. A Drain of the partition may still
 	// be running, or may even start after this call.
 	Lost(o *Ownership, reason string)
+}
+
+// A NarrowWork is a Work that needs only the topics that decide its member's share. The member
+// then reads no others, which matters in a cluster of thousands of topics. [Run] works this way.
+type NarrowWork interface {
+	Work
+	// Narrow only marks the type. It is never called.
+	Narrow()
 }
 
 // Defaults of Config.

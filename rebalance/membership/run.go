@@ -106,6 +106,8 @@ func (w *workers) Drain(o *Ownership) bool {
 	return o.Alive()
 }
 
+func (*workers) Narrow() {}
+
 func (*workers) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 func (*workers) Revoked(*Ownership)                             {}
 func (*workers) Lost(*Ownership, string)                        {}

@@ -80,6 +80,49 @@ func TestMemberReadsOnlyItsTopics(t *testing.T) {
 	}
 }
 
+// allTopics is a Work that is not narrow. It keeps the keys of the topics in its latest snapshot.
+type allTopics struct {
+	membership.Work
+	keys []string
+}
+
+func (w *allTopics) Snapshot(_ rebalance.Snapshot, keys registry.Snapshot) {
+	w.keys = nil
+	for kv := range keys.All(membership.ViewTopics) {
+		w.keys = append(w.keys, kv.Key)
+	}
+}
+
+func TestPlainWorkSeesAllTopics(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			a.topic("u", 1)
+			cfg := membership.Config{Store: a.st, Root: a.root, Group: "g", Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}
+			if shared {
+				view, err := membership.OpenView(t.Context(), a.st, a.root, "g", registry.ViewOptions{})
+				a.must(err)
+				defer view.Close()
+				cfg.View = view
+			}
+			m, err := membership.New(cfg)
+			a.must(err)
+			ctx, cancel := context.WithCancel(t.Context())
+			w, done := &allTopics{}, make(chan error)
+			go func() { done <- m.Run(ctx, w) }()
+			time.Sleep(time.Second)
+			a.topic("v", 1)
+			time.Sleep(time.Second)
+			cancel()
+			a.must(<-done)
+			u, v, state := a.root.Topic("u"), a.root.Topic("v"), "/partitions/0/state"
+			if want := []string{u, u + state, v, v + state}; !slices.Equal(w.keys, want) {
+				t.Errorf("shared view %t: got the topics %q, want %q", shared, w.keys, want)
+			}
+		})
+	}
+}
+
 func TestStickyMembersLearnEachOthersTopics(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)

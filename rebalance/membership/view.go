@@ -26,8 +26,9 @@ const (
 // in the same process can share a View, so that the process watches and parses the keys only
 // once.
 //
-// A View has only the topics that its own members subscribe to. It adds those of every other
-// member that supports sticky or roundrobin, because these strategies divide all topics together.
+// If all its members have a [NarrowWork], a View has only the topics that they subscribe to. It
+// adds those of every other member that supports sticky or roundrobin, because these strategies
+// divide all topics together.
 type View struct {
 	view  *registry.View
 	root  registry.Root
@@ -60,6 +61,9 @@ func OpenView(ctx context.Context, st registry.Store, root registry.Root, group 
 	return openView(ctx, st, root, group, o, registry.Selection{})
 }
 
+// everyTopic is the name of the filter that selects all topics.
+const everyTopic = "all"
+
 // openView is OpenView for a member that is yet to register for the given topics.
 func openView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions, topics registry.Selection) (*View, error) {
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
@@ -79,6 +83,9 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 		}
 		return topicsOf(root, rec)
 	}}
+	if topics.Filters[everyTopic] != nil {
+		o.Narrow = nil // one list is cheaper
+	}
 	prefixes := []string{ViewIDs: v.group.IDs(), ViewBrokers: root.Brokers(), ViewTopics: root.Topics(), ViewTarget: v.group.Target()}
 	var err error
 	v.view, err = registry.OpenView(ctx, st, prefixes, o, func(registry.Snapshot, []registry.Event) {

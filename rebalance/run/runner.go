@@ -274,6 +274,9 @@ func (r *Runner) fail(err error) {
 	}
 }
 
+// Narrow implements membership.NarrowWork.
+func (r *Runner) Narrow() {}
+
 // Snapshot implements membership.Work.
 func (r *Runner) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 

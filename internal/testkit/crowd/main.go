@@ -118,6 +118,7 @@ func (w *work) add(n int64) {
 	w.mine += n
 }
 
+func (w *work) Narrow()                                        {}
 func (w *work) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 func (w *work) Begin(list []*membership.Ownership)             { w.add(int64(len(list))) }
 func (w *work) Drain(o *membership.Ownership) bool             { return o.Alive() }

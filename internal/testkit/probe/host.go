@@ -99,6 +99,7 @@ type nothing struct {
 	id string
 }
 
+func (nothing) Narrow()                                        {}
 func (nothing) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 func (nothing) Begin([]*membership.Ownership)                  {}
 func (nothing) Drain(*membership.Ownership) bool               { return true }

@@ -190,6 +190,7 @@ type owner struct {
 	all  sync.WaitGroup
 }
 
+func (w *owner) Narrow()                                        {}
 func (w *owner) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 
 func (w *owner) Begin(list []*membership.Ownership) {
