@@ -71,7 +71,11 @@ func (s brittleWatch) Watch(ctx context.Context, prefix string, from int64) <-ch
 				if !ok {
 					return
 				}
-				out <- res
+				select {
+				case out <- res:
+				case <-ctx.Done():
+					return
+				}
 			case <-s.fail:
 				out <- registry.WatchResponse{Err: errors.New("no leader")}
 				return
@@ -89,6 +93,41 @@ func TestFailedWatchGoesOnWhereItWas(t *testing.T) {
 		st.fail <- struct{}{}
 		s.put("/n", "")
 		wantEvents(t, c, "created /n")
+	})
+}
+
+// replacedWatch serves its watches from another store once that is set.
+type replacedWatch struct {
+	registry.Store
+	other atomic.Pointer[memory.Store]
+}
+
+func (s *replacedWatch) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	if other := s.other.Swap(nil); other != nil {
+		return other.Watch(ctx, prefix, from)
+	}
+	return s.Store.Watch(ctx, prefix, from)
+}
+
+// The restored registry has already passed the old revision, so no probe sees it go back.
+func TestFailedWatchDoesNotGoOnInAnotherHistory(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		replaced := &replacedWatch{Store: s.store}
+		st := brittleWatch{replaced, make(chan struct{})}
+		c := startServer(t, zookeeper.Options{Store: st}).client()
+		c.Must(zk.Mkdir("/n"))
+		restored := memory.New()
+		for restored.Revision() <= s.store.Revision() {
+			if _, err := restored.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/other", nil, 0)}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		replaced.other.Store(restored)
+		st.fail <- struct{}{}
+		time.Sleep(200 * time.Millisecond)
+		if !ended(c) {
+			t.Error("the client still reads the old tree")
+		}
 	})
 }
 

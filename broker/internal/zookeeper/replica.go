@@ -1,9 +1,11 @@
 package zookeeper
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,8 +25,8 @@ const (
 )
 
 // A replica keeps a tree up to date, and holds the connections that rely on it. If etcd has
-// compacted what its watch has missed, or is silent for long, it ends, together with them. Clients
-// then learn from setWatches what they have missed, as after the failure of a ZooKeeper server.
+// compacted what its watch has missed, was restored, or is silent for long, it ends, together with them.
+// Clients then learn from setWatches what they have missed, as after the failure of a ZooKeeper server.
 type replica struct {
 	opts   *Options
 	ctx    context.Context
@@ -64,7 +66,7 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	r := &replica{opts: o, queued: linger.New(), visited: make(chan struct{}, 1), door: newDoor(),
 		shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
-	r.ctx, r.cancel = context.WithCancelCause(watchstream.Choose(ctx))
+	r.ctx, r.cancel = context.WithCancelCause(watchstream.ChooseForView(ctx))
 	return r, nil
 }
 
@@ -82,22 +84,46 @@ func (r *replica) run() error {
 
 // follow applies the registry's changes. After a failure it goes on where it was, because loading
 // the tree again would cost a struggling etcd most, and would bring all clients back at once.
+//
+// A registry that was restored from a backup meanwhile uses the same revisions for other writes.
+// So a new watch starts with the last change that the tree has, and must find it and no other.
 func (r *replica) follow() error {
+	var last registry.Event
 	backoff := pause.Backoff{Min: minRewatch, Max: maxRewatch}
-	for {
-		for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), r.revision()+1) {
+	for from := r.revision() + 1; from > 0; from = last.ModRevision {
+		known := r.revision()
+		confirmed := from > known
+		for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), from) {
 			if errors.Is(res.Err, registry.ErrCompacted) || errors.Is(res.Err, registry.ErrPermission) {
 				return fmt.Errorf("watch the registry: %w", res.Err)
 			}
-			if res.Err == nil {
-				r.apply(res)
-				backoff.Reset()
+			if res.Err != nil || res.Revision < from && !confirmed {
+				continue
 			}
+			old := 0
+			for old < len(res.Events) && res.Events[old].ModRevision <= known {
+				old++
+			}
+			found := slices.ContainsFunc(res.Events[:old], func(e registry.Event) bool { return sameChange(e, last) })
+			if !confirmed && !found || old > 0 && res.Events[old-1].ModRevision != from {
+				return fmt.Errorf("the registry has another history up to revision %d, as after a restore", known)
+			}
+			confirmed, res.Events = true, res.Events[old:]
+			if n := len(res.Events); n > 0 {
+				last = res.Events[n-1]
+			}
+			r.apply(res)
+			backoff.Reset()
 		}
 		if !backoff.Wait(r.ctx) {
 			return context.Cause(r.ctx)
 		}
 	}
+	return errors.New("the watch of the registry has ended before its first change")
+}
+
+func sameChange(a, b registry.Event) bool {
+	return a.Key == b.Key && a.ModRevision == b.ModRevision && a.Deleted == b.Deleted && a.Lease == b.Lease && bytes.Equal(a.Value, b.Value)
 }
 
 func (r *replica) apply(res registry.WatchResponse) {
