@@ -74,6 +74,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		return nil, explainStart(o, err)
 	}
 	s.etcd = e
+	if o.compaction == (compaction{}) {
+		o.compaction = usualCompaction()
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
@@ -95,9 +98,6 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		e.Server.Stop() // closing waits for it to be ready, or stopped
 		s.Close()
 		return nil, err
-	}
-	if o.compaction == (compaction{}) {
-		o.compaction = usualCompaction()
 	}
 	s.work.Go(func() { s.compact(o.compaction) })
 	if cfg.ElectionMs == aloneElectionMS {
