@@ -269,6 +269,12 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.phase.enter(stepConnect)
 	store, err := etcd.Open(ctx, o)
+	// To give up on a slow embedded member would stop it, and take its vote from a cluster under load.
+	for d.server != nil && errors.Is(err, registry.ErrSlow) && ctx.Err() == nil {
+		d.log.Warn("start waits for the embedded etcd", "error", err)
+		o.DialTimeout = max(o.DialTimeout, startLimit)
+		store, err = etcd.Open(ctx, o)
+	}
 	if err != nil {
 		return err
 	}

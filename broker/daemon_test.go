@@ -329,3 +329,11 @@ func TestCopiedDataDirectory(t *testing.T) {
 		t.Errorf("the record was %+v and is %+v", before, after)
 	}
 }
+
+func TestStartWaitsForASlowEmbeddedEtcd(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.Etcd.DialTimeout = time.Nanosecond // no answer comes in time
+	_, err := daemontest.TryStart(t, cfg)
+	must(t, err)
+}
