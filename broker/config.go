@@ -12,8 +12,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -56,11 +58,18 @@ type Config struct {
 	// Empty for none. It only reads, so it may be open to the network.
 	HTTP string
 	// Page, if set, gets the GET requests to HTTP for all other paths. On a loopback address
-	// it gets only those whose Host is local. On any other address it needs HTTPPage.
+	// it gets only those whose Host is local. On any other address it needs HTTPPage or HTTPLogin.
 	Page http.Handler
 	// HTTPPage is --http-page: serve Page beyond loopback too. It has no authentication, and
 	// shows the names of groups, topics and hosts.
 	HTTPPage bool
+	// HTTPTLS is --http-tls: HTTP is served with TLSCert and TLSKey.
+	HTTPTLS bool
+	// HTTPLogin is --http-login: Page is served on any address, but only to users who give their
+	// password and may describe the cluster. Beyond loopback it needs HTTPTLS.
+	HTTPLogin bool
+	// ClusterName is --cluster-name, for people to tell clusters apart. It may be empty.
+	ClusterName string
 	// IgnoreGroups is --ignore-groups, a regular expression for whole names.
 	IgnoreGroups string
 	// PprofListen is --pprof-listen, where the process's profiles are served: host:port. Empty means nowhere.
@@ -274,6 +283,15 @@ func (c *Config) checkDataDir() error {
 	return nil
 }
 
+const maxClusterName = 64
+
+func (c *Config) checkClusterName() error {
+	if name := c.ClusterName; utf8.RuneCountInString(name) > maxClusterName || safetext.Escape(name) != name {
+		return fmt.Errorf("--cluster-name %.80q: want at most %d printable characters", name, maxClusterName)
+	}
+	return nil
+}
+
 // checkEtcdName refuses the characters that separate the parts of --etcd-initial-cluster.
 func (c *Config) checkEtcdName() error {
 	if strings.ContainsAny(c.EtcdName, ",=") {
@@ -305,10 +323,18 @@ func (c *Config) checkPprof() error {
 
 func (c *Config) checkHTTP() error {
 	if c.HTTP == "" {
-		if c.HTTPPage {
+		switch {
+		case c.HTTPPage:
 			return errors.New("--http-page needs --http HOST:PORT")
+		case c.HTTPTLS:
+			return errors.New("--http-tls needs --http HOST:PORT")
+		case c.HTTPLogin:
+			return errors.New("--http-login needs --http HOST:PORT")
 		}
 		return nil
+	}
+	if c.HTTPTLS && (c.TLSCert == "" || c.TLSKey == "") {
+		return errors.New("--http-tls needs --tls-cert and --tls-key")
 	}
 	if _, _, err := ParseAddress(c.HTTP); err != nil {
 		return fmt.Errorf("--http: %w", err)

@@ -20,8 +20,17 @@ func (d *Daemon) serveHTTP() error {
 	if err != nil {
 		return err
 	}
+	if d.cfg.HTTPLogin && !d.cfg.HTTPTLS && !monitor.IsLoopback(ln) { // only the socket tells what a name stands for
+		_ = ln.Close()
+		return fmt.Errorf("%w: --http-login needs --http-tls, because passwords would cross the network to %s in the clear", ErrConfig, d.cfg.HTTP)
+	}
 	d.http = ln
-	stop := monitor.Serve(ln, d.metrics.Guard.Handler(d.httpHandler()), d.log)
+	var stop func()
+	if h := d.metrics.Guard.Handler(d.httpHandler()); d.cfg.HTTPTLS {
+		stop = monitor.ServeTLS(ln, monitor.TLS{Config: d.certificates.Server, OnFailure: d.guard.OnHTTPHandshake()}, h, d.log)
+	} else {
+		stop = monitor.Serve(ln, h, d.log)
+	}
 	d.undo = append(d.undo, func() error { stop(); return nil })
 	return nil
 }
@@ -68,13 +77,15 @@ func (d *Daemon) httpHandler() http.Handler {
 	switch {
 	case d.cfg.Page == nil:
 		mux.Handle("GET /{$}", index(""))
+	case d.cfg.HTTPLogin: // under any Host, since a browser gives another site no password
+		mux.Handle("GET /", d.guard.RequireLogin(d.cfg.Page))
 	case monitor.IsLoopback(d.http):
 		mux.Handle("GET /", monitor.LocalOnly(d.cfg.Page))
 	case d.cfg.HTTPPage:
 		d.log.Info("serving the page, read-only and without authentication, to the network", "listen", d.HTTPAddress())
 		mux.Handle("GET /", d.cfg.Page)
 	default:
-		mux.Handle("GET /{$}", index("The page is off because --http is not a loopback address. Start the daemon with --http-page to serve it.\n"))
+		mux.Handle("GET /{$}", index("The page is off because --http is not a loopback address. Start the daemon with --http-page to serve it, or with --http-login.\n"))
 	}
 	return mux
 }

@@ -67,7 +67,7 @@ func (d *Daemon) listen(listen, advertise address) error {
 			return err
 		}
 	}
-	if cfg := &d.cfg; d.listeners.any(protocol.usesTLS) {
+	if cfg := &d.cfg; d.listeners.any(protocol.usesTLS) || cfg.HTTPTLS {
 		d.certificates = &guard.Certificates{Cert: cfg.TLSCert, Key: cfg.TLSKey, CACert: cfg.TLSCACert, EtcdCACert: cfg.Etcd.CACert, Logger: d.log}
 		if err := d.certificates.Load(); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (d *Daemon) assembleGuard() {
 // openGuard loads users and ACLs if the daemon needs them. It runs before the registration, so that
 // the cluster key exists when a record says that it is accepted.
 func (d *Daemon) openGuard(ctx context.Context) error {
-	if !d.cfg.keyed() && !d.listeners.any(protocol.authenticates) {
+	if !d.cfg.keyed() && !d.cfg.HTTPLogin && !d.listeners.any(protocol.authenticates) {
 		return nil
 	}
 	d.undo = append(d.undo, d.guard.Close)
@@ -174,11 +174,11 @@ func (d *Daemon) logListeners() {
 				"listen", l.socket.Addr().String())
 		}
 	}
-	if cfg.ACLs == access.ModeEnforce && d.http != nil && !monitor.IsLoopback(d.http) {
+	if cfg.ACLs == access.ModeEnforce && d.http != nil && !monitor.IsLoopback(d.http) && !cfg.HTTPLogin {
 		d.log.Warn("--http is open beyond loopback, and shows the names of groups and topics regardless of ACLs", "listen", d.HTTPAddress())
 	}
 	if d.certificates == nil && cfg.TLSCert+cfg.TLSKey != "" {
-		d.log.Warn("--tls-cert and --tls-key have no effect without an SSL, MTLS or SASL_SSL listener")
+		d.log.Warn("--tls-cert and --tls-key have no effect without an SSL, MTLS or SASL_SSL listener, or --http-tls")
 	}
 	if cfg.TLSCACert != "" && !d.listeners.any(protocol.isMutual) {
 		d.log.Warn("--tls-cacert has no effect without an MTLS listener")

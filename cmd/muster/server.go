@@ -59,7 +59,7 @@ func server(c *cli.Context) error {
 		}
 		current.Store(d)
 		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Dialer: d.Dialer(), Endpoints: d.EtcdEndpoints(), Broker: cfg.ID,
-			CheckLimits: d.CheckRegistryLimits, ZooKeeperLogin: d.ZooKeeperLogin()})
+			CheckLimits: d.CheckRegistryLimits, ZooKeeperLogin: d.ZooKeeperLogin(), ClusterName: cfg.ClusterName})
 		fmt.Fprintln(c.App.Writer, readyLine(cfg, d))
 		if stopping == nil {
 			stopping = notify(&current, cfg.Logger)

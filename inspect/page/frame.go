@@ -19,6 +19,7 @@ type frame struct {
 	At      int64                 `json:"at"`  // when the facts were read
 	Problem text                  `json:"problem,omitempty"`
 	Broker  int32                 `json:"broker"`
+	Cluster text                  `json:"cluster,omitempty"`
 	Groups  int                   `json:"groups"`
 	Needy   int                   `json:"needy"`
 	Waiting int                   `json:"waiting"`

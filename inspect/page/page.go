@@ -31,6 +31,8 @@ type Sources struct {
 	Endpoints []string
 	// Broker is the id of the daemon that serves the page.
 	Broker int32
+	// ClusterName is shown in the header and the title. It may be empty.
+	ClusterName string
 	// CheckLimits is as in inspect.Doctor, and may be nil.
 	CheckLimits func(context.Context, registry.Root) error
 	// ZooKeeperLogin is for the survey of the old ZooKeeper; see broker.Daemon.ZooKeeperLogin.

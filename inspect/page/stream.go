@@ -146,6 +146,7 @@ func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) e
 	for {
 		o := s.Observer.Latest()
 		f := newFrame(o, s.Broker, sent)
+		f.Cluster = text(s.ClusterName)
 		s.renderStatus(o, f)
 		if !o.At.IsZero() {
 			v.render(o, f)

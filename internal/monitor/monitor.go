@@ -3,6 +3,7 @@ package monitor
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -48,7 +49,45 @@ func Summary(checks []Check) string {
 // Serve serves on ln, which it closes, until stop, which lets answers under way end. Its
 // connections take a thirty-second of the process's open files at most.
 func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
-	return serve(ln, "metrics and health", h, log)
+	return serve(ln, "metrics and health", nil, h, log)
+}
+
+// TLS is how a port is encrypted.
+type TLS struct {
+	// Config returns the settings for a new connection.
+	Config func() *tls.Config
+	// OnFailure hears of each failed handshake, unless the client just hangs up or stays silent.
+	OnFailure func(remote string, err error)
+}
+
+// ServeTLS is like Serve, with TLS.
+func ServeTLS(ln net.Listener, t TLS, h http.Handler, log *slog.Logger) (stop func()) {
+	return serve(ln, "metrics and health", &t, h, log)
+}
+
+// encrypt offers only HTTP/1.1, so that the limit of connections also limits requests.
+func (t *TLS) encrypt(srv *http.Server, ln net.Listener) net.Listener {
+	track := srv.ConnState
+	srv.ConnState = func(conn net.Conn, state http.ConnState) {
+		encrypted := conn.(*tls.Conn)
+		track(encrypted.NetConn(), state) // closing the socket never waits for the client
+		if state != http.StateClosed {
+			return
+		}
+		err := encrypted.Handshake() // repeats the outcome of the server's call
+		if err != nil && !handshakeCut(err) {
+			t.OnFailure(conn.RemoteAddr().String(), fmt.Errorf("TLS handshake: %w", err))
+		}
+	}
+	return tls.NewListener(ln, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return t.Config(), nil }})
+}
+
+// handshakeCut reports whether a TLS handshake failed because its socket did.
+func handshakeCut(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op == "read" || op.Op == "write" // alerts are OpErrors too
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // ServeProfiles is like Serve for the process's profiles.
@@ -57,10 +96,10 @@ func ServeProfiles(ln net.Listener, log *slog.Logger) (stop func()) {
 	if IsLoopback(ln) {
 		h = LocalOnly(h)
 	}
-	return serve(ln, "profiles", h, log)
+	return serve(ln, "profiles", nil, h, log)
 }
 
-func serve(ln net.Listener, what string, h http.Handler, log *slog.Logger) (stop func()) {
+func serve(ln net.Listener, what string, t *TLS, h http.Handler, log *slog.Logger) (stop func()) {
 	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: headerLimit,
@@ -70,6 +109,9 @@ func serve(ln net.Listener, what string, h http.Handler, log *slog.Logger) (stop
 		MaxHeaderBytes:    headerBytes,
 		ConnState:         newConnections(maxConnections(OpenFileLimit()), log).track,
 		ErrorLog:          slog.NewLogLogger(log.With("part", "http").Handler(), slog.LevelDebug),
+	}
+	if t != nil {
+		ln = t.encrypt(srv, ln)
 	}
 	done := make(chan struct{})
 	go func() {

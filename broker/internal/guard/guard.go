@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,6 +37,7 @@ type Guard struct {
 	opts    Options
 	table   *access.Table
 	view    *registry.View
+	loaded  atomic.Bool
 	changed chan struct{} // a user or the key has changed
 	audit
 }
@@ -77,6 +79,7 @@ func (g *Guard) Open(ctx context.Context) error {
 			return fmt.Errorf("load users and ACLs: %w", err)
 		}
 		g.view = view
+		g.loaded.Store(true)
 	}
 	return g.ensureKey(ctx)
 }

@@ -11,6 +11,7 @@ const graceMs = 2000;
 
 let asOf = 0;
 let broker = '';
+let cluster = '';
 let title = document.title;
 let stale = false;
 let timer = 0;
@@ -33,6 +34,8 @@ export function rest() {
 export function heard(frame) {
   asOf = frame.at || asOf;
   broker = `daemon ${frame.broker}`;
+  cluster = frame.cluster ?? '';
+  fill(byId('brand-name'), cluster || 'Muster');
   const left = frame.at + freshMs - frame.now;
   if (frame.causes?.[0].kind === 'no_quorum') {
     paint(false, 'the daemon cannot read the registry', true);
@@ -86,6 +89,6 @@ function paint(live, reason, explained = false) {
 /** @param {string} text the title of the tab while the facts are current */
 export function setTitle(text) {
   title = text;
-  const shown = stale ? `Not live · ${title}` : title;
+  const shown = [stale && 'Not live', cluster, title].filter(Boolean).join(' · ');
   if (shown !== document.title) document.title = shown;
 }

@@ -42,8 +42,11 @@ export async function follow(query, stop, onFrame, onLoss) {
  */
 async function read(query, signal, onFrame) {
   const lost = 'the daemon does not answer';
-  const response = await fetch(`events${query}`, { signal }).catch(() => null);
+  // A relative address would inherit a password from the page's, and fetch refuses that.
+  const address = new URL(`events${query}`, location.origin + location.pathname);
+  const response = await fetch(address, { signal }).catch(() => null);
   if (!response?.body) return lost;
+  if (response.status === 401 && build) location.reload(); // or each new attempt would ask for the password
   const served = response.headers.get('Muster-Build');
   if (!response.ok || !served) {
     const text = response.headers.get('Content-Type')?.startsWith('text/plain') ? await response.text().catch(() => '') : '';

@@ -6,6 +6,7 @@
  * @property {number} now
  * @property {number} at when the facts were read
  * @property {string} [problem]
+ * @property {string} [cluster] its name
  * @property {number} broker
  * @property {number} groups
  * @property {number} needy

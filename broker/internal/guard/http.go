@@ -1,0 +1,137 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"net/http"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+const (
+	// httpListener names the --http port in logs and metrics. No --listener has a name in small letters.
+	httpListener = "http"
+
+	// Clients are spread over loginQueues by their address. A queue checks one password at a time,
+	// and stops for wrongPasswordDelay after a wrong one. So guessing costs the daemon at most 32
+	// checks a second, and one guesser delays only the clients of its own queue.
+	loginQueues        = 8
+	wrongPasswordDelay = 250 * time.Millisecond
+	loginQueueLimit    = 10 * time.Second
+
+	// recheckEvery is how long a stream may outlast its login.
+	recheckEvery = 250 * time.Millisecond
+)
+
+var (
+	errLoginsQueued = errors.New("too many logins are waiting")
+	errNoDescribe   = errors.New("the page needs a user with the right to describe the cluster")
+)
+
+// OnHTTPHandshake returns the function that counts and logs the failed handshakes of the --http port.
+func (g *Guard) OnHTTPHandshake() func(remote string, err error) {
+	report := g.OnLogin(httpListener)
+	return func(remote string, err error) { report(access.ClientAt(remote), err) }
+}
+
+// RequireLogin serves next to users who give their password by HTTP Basic authentication, and
+// who may describe the cluster. That right is needed in every mode of the ACLs. A request's
+// context ends when the password changes or the right is lost.
+func (g *Guard) RequireLogin(next http.Handler) http.Handler {
+	l := &httpLogin{guard: g, next: next, report: g.OnLogin(httpListener), seed: maphash.MakeSeed()}
+	for i := range l.queues {
+		l.queues[i] = make(chan struct{}, 1)
+	}
+	return l
+}
+
+// httpLogin remembers no password, because the speed of a cache would confirm guesses past the queues.
+type httpLogin struct {
+	guard  *Guard
+	next   http.Handler
+	report func(access.Client, error)
+	seed   maphash.Seed
+	queues [loginQueues]chan struct{}
+}
+
+func (l *httpLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !l.guard.loaded.Load() { // a 401 would make browsers forget a right password
+		http.Error(w, "the daemon is starting", http.StatusServiceUnavailable)
+		return
+	}
+	name, password, given := r.BasicAuth()
+	if !given {
+		askForLogin(w, "the page needs the name and password of a Muster user")
+		return
+	}
+	table, client := l.guard.table, access.ClientAt(r.RemoteAddr)
+	mayDescribe := func() bool { return table.Decide(client, access.Describe, access.Cluster()).Allowed }
+	user, _ := table.User(name) // before the check, so that a change during it counts
+	err := l.checkPassword(r.Context(), &client, name, password)
+	if err == nil && !mayDescribe() {
+		err = errNoDescribe
+	}
+	if errors.Is(err, context.Canceled) {
+		http.Error(w, "the client has hung up", http.StatusBadRequest)
+		return
+	}
+	l.report(client, err)
+	switch {
+	case errors.Is(err, errLoginsQueued):
+		http.Error(w, err.Error(), http.StatusTooManyRequests)
+	case errors.Is(err, errNoDescribe):
+		askForLogin(w, err.Error()) // after a 403, a browser would offer no other login
+	case err != nil:
+		askForLogin(w, "wrong user name or password")
+	default:
+		l.serveWhile(w, r, func() bool {
+			now, _ := table.User(name)
+			return len(now.Credentials) > 0 && reflect.DeepEqual(now.Credentials, user.Credentials) && mayDescribe()
+		})
+	}
+}
+
+func askForLogin(w http.ResponseWriter, reason string) {
+	w.Header().Set("WWW-Authenticate", `Basic realm="Muster", charset="UTF-8"`)
+	http.Error(w, reason, http.StatusUnauthorized)
+}
+
+// checkPassword sets the client's principal if the user exists.
+func (l *httpLogin) checkPassword(ctx context.Context, client *access.Client, name, password string) error {
+	queue := l.queues[maphash.Comparable(l.seed, client.Address)%loginQueues]
+	select {
+	case queue <- struct{}{}:
+	case <-time.After(loginQueueLimit):
+		return errLoginsQueued
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-queue }()
+	x := access.Exchange{Table: l.guard.table, Mechanism: access.Plain}
+	_, _, err := x.Step([]byte("\x00" + name + "\x00" + password))
+	client.Principal = x.Principal()
+	if err != nil {
+		pause.Sleep(context.WithoutCancel(ctx), wrongPasswordDelay) // a guesser gains nothing by hanging up
+	}
+	return err
+}
+
+func (l *httpLogin) serveWhile(w http.ResponseWriter, r *http.Request, valid func() bool) {
+	ctx, cancel := context.WithCancel(r.Context())
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		for pause.Sleep(ctx, recheckEvery) {
+			if !valid() {
+				cancel()
+			}
+		}
+	})
+	l.next.ServeHTTP(w, r.WithContext(ctx))
+}
