@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -27,6 +28,8 @@ type kafka struct {
 	self, frozen net.Listener
 	// takeover, if not nil, counts down the lookups until broker 1 takes over from broker 2.
 	takeover *atomic.Int32
+	// learns is the time before which the leader does not know its partition.
+	learns time.Time
 }
 
 func listen(t *testing.T) net.Listener {
@@ -145,6 +148,9 @@ func (k kafka) respond(req kmsg.Request) kmsg.Response {
 		res.Topics = []kmsg.OffsetCommitResponseTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitResponseTopicPartition{{}}}}
 	case *kmsg.ListOffsetsResponse:
 		res.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsResponseTopicPartition{{Offset: 9, OldStyleOffsets: []int64{9}}}}}
+		if time.Now().Before(k.learns) {
+			res.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
+		}
 	case *kmsg.ListGroupsResponse:
 		res.Groups = []kmsg.ListGroupsResponseGroup{{Group: "near", GroupState: "Empty"}, {Group: "streams", GroupState: "Stable"}}
 	case *kmsg.DescribeGroupsResponse:
@@ -203,6 +209,15 @@ func TestReadsFindTheSuccessorOfAKilledCoordinator(t *testing.T) {
 	k.takeover.Store(1)
 	if err := describer.DescribeClassic(t.Context(), "far")["far"].Err; errors.Is(err, client.ErrUnreachable) {
 		t.Error(err)
+	}
+}
+
+func TestListOffsetsWaitsForALeaderThatLearnsLateOfItsTopic(t *testing.T) {
+	t.Parallel()
+	c := kafka{versions: kversion.Stable(), learns: time.Now().Add(700 * time.Millisecond)}.start(t, groupapi.Open)
+	ends, err := c.ListOffsets(t.Context(), []groupapi.Partition{t0, {Topic: "missing"}}, groupapi.Latest)
+	if len(ends) != 1 || ends[t0] != 9 || !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		t.Errorf("%v, %v; want the end of t, and an error for the missing topic", ends, err)
 	}
 }
 

@@ -37,8 +37,8 @@ func (c *Client) Logs(ctx context.Context, partitions []Partition, time int64) m
 	return found
 }
 
-// Bounds of the retries for a log. Brokers learn of a new topic at once, but take longer
-// to open its logs.
+// Bounds of the retries for a log. The first is for a partition that the metadata lacks. Once it is
+// listed there, its leader may still have to learn of it, and to open its log.
 const (
 	unknownTopicLimit = 300 * time.Millisecond
 	openingLimit      = 4 * time.Second
@@ -61,10 +61,12 @@ func (c *Client) listOffsets(ctx context.Context, partitions []Partition, reques
 	client.Repeat(ctx, openingLimit, func() bool {
 		late := time.Since(start) > unknownTopicLimit
 		work, _ := c.leaders(ctx, pending, failed)
+		listed := map[Partition]bool{}
 		askEach(ctx, c, work, func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
 			return request(list).RequestWith(ctx, b)
 		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
 			for _, p := range list {
+				listed[p] = true
 				failed[p] = cmp.Or(err, client.ErrNoAnswer)
 			}
 			if err == nil {
@@ -75,7 +77,8 @@ func (c *Client) listOffsets(ctx context.Context, partitions []Partition, reques
 			}
 		})
 		pending = slices.DeleteFunc(pending, func(p Partition) bool {
-			return !kerr.IsRetriable(failed[p]) || late && failed[p] == kerr.UnknownTopicOrPartition
+			missing := late && !listed[p] && failed[p] == kerr.UnknownTopicOrPartition
+			return missing || !kerr.IsRetriable(failed[p])
 		})
 		return len(pending) > 0
 	})
