@@ -18,7 +18,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -129,6 +128,16 @@ func ParseRecord(kv registry.KV) (Record, error) {
 	return rec, nil
 }
 
+// MustWait reports whether a group's members at Muster get no partitions. active says that a daemon
+// has a Source. record is the key of the group's Record, or zero.
+func MustWait(active bool, record registry.KV) bool {
+	if !active {
+		return false
+	}
+	rec, _ := ParseRecord(record) // an unreadable one has no State
+	return rec.State != Here
+}
+
 // MaxReported bounds the consumers that a Report names.
 const MaxReported = 50
 
@@ -184,9 +193,6 @@ type Estate struct {
 // Active reports whether groups wait for their take.
 func (e Estate) Active() bool { return len(e.Sources) > 0 }
 
-// Waits reports whether a group's members at Muster get no partitions.
-func (e Estate) Waits(group string) bool { return e.Active() && e.Records[group].State != Here }
-
 // Parse returns the Estate that kvs show. It ignores other keys.
 func (p Paths) Parse(kvs []registry.KV) Estate {
 	e := Estate{Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{}}
@@ -231,5 +237,9 @@ func Waits(ctx context.Context, st registry.Store, root registry.Root, group str
 	if err != nil {
 		return false, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
-	return p.Parse(slices.Concat(res.Items[0].KVs, res.Items[1].KVs)).Waits(group), nil
+	var record registry.KV
+	if found := res.Items[1].KVs; len(found) > 0 {
+		record = found[0]
+	}
+	return MustWait(len(res.Items[0].KVs) > 0, record), nil
 }

@@ -75,12 +75,13 @@ func (g *Gate) Open(ctx context.Context, o registry.ViewOptions) (run func(conte
 // check returns the conditions under which a group is here, or ErrWaits. There are none without a
 // cut-over. It needs the lock.
 func (g *Gate) check(group string) ([]registry.Cond, error) {
-	if len(g.snapshot.WithPrefix(g.paths.Sources())) == 0 {
-		return nil, nil
-	}
+	active := len(g.snapshot.WithPrefix(g.paths.Sources())) > 0
 	kv, _ := g.snapshot.Get(0, g.paths.Record(group))
-	if rec, _ := cutover.ParseRecord(kv); rec.State != cutover.Here {
+	switch {
+	case cutover.MustWait(active, kv):
 		return nil, ErrWaits
+	case !active:
+		return nil, nil
 	}
 	return []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}, nil
 }

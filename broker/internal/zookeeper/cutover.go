@@ -27,15 +27,18 @@ func (t *tree) inCutover() bool {
 }
 
 // waits reports whether a group's members get no partitions. It takes an escaped group.
-func (t *tree) waits(group string) bool { return t.inCutover() && !t.isHere(group) }
+func (t *tree) waits(group string) bool {
+	return cutover.MustWait(t.inCutover(), t.cutoverRecord(group))
+}
 
-func (t *tree) isHere(group string) bool {
-	n := t.nodes[t.cutover.Records()+group]
-	if n == nil {
-		return false
+// wouldWait is waits for a cut-over that may have ended.
+func (t *tree) wouldWait(group string) bool { return cutover.MustWait(true, t.cutoverRecord(group)) }
+
+func (t *tree) cutoverRecord(group string) registry.KV {
+	if n := t.nodes[t.cutover.Records()+group]; n != nil {
+		return n.kv
 	}
-	rec, _ := cutover.ParseRecord(n.kv) // an unreadable record has no state
-	return rec.State == cutover.Here
+	return registry.KV{}
 }
 
 // isParked reports whether a session is registered in a group that waits.
@@ -44,7 +47,7 @@ func (t *tree) isParked(id registry.LeaseID) bool {
 		return false
 	}
 	for path := range t.ephemerals[id] {
-		if g := t.inGroup(path); g.dir == "ids" && !t.isHere(g.group) {
+		if g := t.inGroup(path); g.dir == "ids" && t.waits(g.group) {
 			return true
 		}
 	}
@@ -54,14 +57,14 @@ func (t *tree) isParked(id registry.LeaseID) bool {
 // applyCutover takes a change of a key of the cut-over, and wakes the members that it concerns.
 func (t *tree) applyCutover(e registry.Event, nowMs int64) {
 	group, isRecord := strings.CutPrefix(e.Key, t.cutover.Records())
-	wasHere := isRecord && t.isHere(group)
+	waited := isRecord && t.waits(group)
 	t.applyNode(e.Key, e, nowMs)
 	switch {
-	case isRecord && t.isHere(group) != wasHere && t.inCutover():
+	case isRecord && t.waits(group) != waited:
 		t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
 	case e.Key == t.cutover.Ended() && !t.inCutover():
 		for group := range t.nodes[strings.TrimSuffix(t.groups, "/")].children {
-			if !t.isHere(group) {
+			if t.wouldWait(group) {
 				t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
 			}
 		}
@@ -74,7 +77,7 @@ func (t *tree) missedCutover(path string, since int64) bool {
 	if group == "" || path != t.ids(group) {
 		return false
 	}
-	return t.znode(t.cutover.Records()+group).mzxid > since || !t.isHere(group) && t.znode(t.cutover.Ended()).mzxid > since
+	return t.znode(t.cutover.Records()+group).mzxid > since || t.wouldWait(group) && t.znode(t.cutover.Ended()).mzxid > since
 }
 
 // admitCutover lets a claim pass only while Muster has its group.
