@@ -106,6 +106,10 @@ type Record struct {
 	Adopted bool `json:"adopted,omitempty"`
 	// New means that the old ZooKeeper had no offsets of the group at the take.
 	New bool `json:"new,omitempty"`
+	// Joined is the revision at which the first member of an unfinished take registered at Muster. An
+	// offset key that was created later is from a member that has not waited, and may have begun at the
+	// log's end. The take replaces it.
+	Joined int64 `json:"joined,omitempty,string"`
 	// Zxid is the old ZooKeeper's last write to an offset that the take has seen. A node with a
 	// larger mzxid was written behind Muster's back.
 	Zxid int64 `json:"zxid,omitempty,string"`

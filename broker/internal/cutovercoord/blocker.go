@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A subscription is what the members of a group at Muster read.
+// A subscription is what some members of a group read.
 type subscription struct {
 	topics  map[string]int // the number of partitions, by topic
 	pattern string         // of the filter that all members share, or registry.PatternStatic
@@ -71,6 +71,27 @@ func (s subscription) equal(other subscription) bool {
 	return s.pattern == other.pattern && s.filter == other.filter && maps.Equal(s.topics, other.topics)
 }
 
+// readStrays reads the registrations of the consumers in the old ZooKeeper. One of them may subscribe
+// to a topic that the members here do not read yet.
+func (t *turn) readStrays() error {
+	g := t.group
+	if g.strays != nil {
+		return nil
+	}
+	strays := make([]registry.KV, len(g.consumers))
+	err := oldzk.Each(len(strays), func(i int) (err error) {
+		strays[i].Value, _, err = t.old.Get(t.idsPath() + "/" + g.consumers[i])
+		if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) { // the members' topics are blocked all the same
+			return nil
+		}
+		return err
+	})
+	if err == nil {
+		g.strays = strays
+	}
+	return err
+}
+
 // registration returns the blocker's value. A roundrobin consumer fails unless all members name the
 // same topics, and gets nothing only if the blocker has a stream for each partition of all of them.
 // Each stream costs that consumer time, so there are few to spare.
@@ -100,7 +121,7 @@ func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) 
 	create := oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: s.registration()}
 	value, _, err := t.old.Get(create.Path)
 	switch {
-	case err == nil && (t.members == 0 || string(value) == string(create.Value)):
+	case err == nil && (t.members+t.consumers == 0 || string(value) == string(create.Value)):
 		return nil, nil
 	case err == nil: // consumers watch only the list of registrations
 		return []oldzk.Op{{Kind: oldzk.Delete, Path: create.Path}, create}, nil
@@ -188,17 +209,22 @@ func (w *nodeWriter) create(topic, name string, value []byte) bool {
 	return true
 }
 
+// toBlock returns the union of the subscriptions of both sides.
+func (t *turn) toBlock() subscription {
+	return subscriptionOf(slices.Concat(t.registrations, t.group.strays), t.topics)
+}
+
 // block brings the blocker up to date. Its owner nodes also cover the topics that only have offsets,
 // because the members that read those may not have come to Muster yet.
 func (t *turn) block(offsets []oldzk.PartitionNode, force bool) error {
-	s := subscriptionOf(t.registrations, t.topics)
+	s := t.toBlock()
 	owned := maps.Clone(s.topics)
 	for _, n := range offsets {
 		if partitions := len(t.topics.Logs[n.Topic]); partitions > 0 {
 			owned[n.Topic] = partitions
 		}
 	}
-	if t.members == 0 {
+	if t.members+t.consumers == 0 {
 		s.topics = owned
 	}
 	ops, err := t.planRegistration(s, force)

@@ -369,6 +369,68 @@ func TestTakeMovesPositions(t *testing.T) {
 	})
 }
 
+func TestReturnWritesPositions(t *testing.T) {
+	for want, consumers := range map[string]int{"700": 0, "100": 1} {
+		t.Run(want, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				w.wantRefusal(cutover.ActionTake, "")
+				w.txn(nil, registry.Put(groupkeys.ZooKeeperStat(root, keys.Offset(partition(0))), []byte(`{"position":"700"}`), 0))
+				if consumers > 0 {
+					w.do(func() { w.start(oldJVM).register(); w.members[0].busyUntil = time.Now().Add(time.Hour) })
+					w.run(time.Minute, nil)
+				}
+				w.wantRefusal(cutover.ActionReturn, "")
+				w.do(func() {
+					if got := w.old.nodes[offsetPath(0)].value; got != want {
+						t.Errorf("ZooKeeper has %s, want %s", got, want)
+					}
+				})
+			})
+		})
+	}
+}
+
+// A consumer of an earlier release claims at once, finds no offset, and commits the log's end.
+func TestMemberThatDoesNotWaitIsSentBack(t *testing.T) {
+	for when, state := range map[string]cutover.State{"before the take": cutover.There, "during the take": cutover.Taking} {
+		t.Run(when, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				if state == cutover.There {
+					w.roll(oldJVM)
+				}
+				w.txn(nil, registry.Put(keys.ID("early"), []byte(`{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`), 0))
+				w.await("the member claims", func() bool {
+					return w.record().State == state && w.txn(nil, registry.Put(keys.Owner(partition(0)), []byte("early-0"), 0),
+						registry.Put(keys.Owner(partition(1)), []byte("early-0"), 0), registry.Put(keys.Offset(partition(0)), []byte("999999"), 0))
+				})
+				w.await("the group is here", func() bool { return w.record().State == cutover.Here })
+				for p, want := range w.committed {
+					if got, owner := w.get(keys.Offset(partition(p))).Value, w.get(keys.Owner(partition(p))).Value; string(got) != fmt.Sprint(want) || owner != nil {
+						t.Errorf("partition %d has offset %q and owner %q, want %d and a new claim", p, got, owner, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestTopicOfAStrayIsBlockedAndKeepsItsOffset(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() { w.createTopic("refunds", 1, true) })
+		w.roll(newJVM)
+		const owner = groupPath + "/owners/refunds/0"
+		w.do(func() {
+			w.old.put(groupPath+"/ids/billing_stray", `{"version":1,"subscription":{"refunds":1},"pattern":"static","timestamp":"1"}`, 99)
+			w.old.put(owner, "billing_stray-0", 99)
+		})
+		w.await("the blocker is due the topic", func() bool { return strings.Contains(w.old.nodes[blockerPath].value, "refunds") })
+		w.do(func() { w.old.put(groupPath+"/offsets/refunds/0", "12", 0); w.old.delete(owner) })
+		w.await("the offset is here", func() bool {
+			return w.old.has(owner) && string(w.get(keys.Offset(registry.Partition{Topic: "refunds"})).Value) == "12"
+		})
+	})
+}
+
 func TestNothingIsLeftOfAnUnusedGroup(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.do(func() {

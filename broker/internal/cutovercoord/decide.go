@@ -24,6 +24,7 @@ type facts struct {
 	members      int
 	allJVM       bool // all members are JVM consumers, which give up their partitions on request
 	owners       bool
+	latecomers   bool // all members have registered since the cut-over began
 	kafkaClients bool
 	wanted       bool // a client that does not register waits
 	migrating    bool // its migration to the topic has begun
@@ -46,23 +47,26 @@ func (f facts) relevant() bool {
 type step int
 
 const (
-	stepNone    step = iota
-	stepAdopt        // record that a group is here, without a take
-	stepTake         // begin a take
-	stepShut         // create the blocker, copy the offsets, and finish the take
-	stepUndo         // begin a return without offsets
-	stepForget       // stepUndo for a group of which nothing is left
-	stepBlock        // bring the blocker up to date
-	stepRefresh      // copy the offsets that an unregistered reader has committed since the take
-	stepReturn       // begin a return
-	stepOpen         // copy the offsets back, delete the blocker, and finish the return
-	stepCancel       // give up a return that has changed nothing yet
-	stepAnswer       // end the operator's request
+	stepNone     step = iota
+	stepAdopt         // record that a group is here, without a take
+	stepTake          // begin a take
+	stepOvertake      // begin a take for members that have not waited
+	stepShut          // create the blocker, copy the offsets, and finish the take
+	stepUndo          // begin a return without offsets
+	stepForget        // stepUndo for a group of which nothing is left
+	stepBlock         // bring the blocker up to date
+	stepRefresh       // copy the offsets that an unregistered reader has committed since the take
+	stepReturn        // begin a return
+	stepOpen          // copy the offsets back, delete the blocker, and finish the return
+	stepCancel        // give up a return that has changed nothing yet
+	stepAnswer        // end the operator's request
 )
 
 // decide returns the next step. A refusal is for the operator's request, if there is one.
 func decide(f facts) (next step, refusal string) {
 	switch state := f.record.State; {
+	case state == cutover.There && f.owners && f.latecomers && !f.kafkaClients && !f.impossible:
+		return stepOvertake, ""
 	case state == cutover.There && (f.owners || f.kafkaClients || f.impossible):
 		return stepAdopt, ""
 	case f.impossible && f.request == cutover.ActionReturn:

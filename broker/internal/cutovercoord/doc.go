@@ -47,9 +47,11 @@
 //   - A consumer whose session has expired reads on until it learns that, as it does within one
 //     ZooKeeper. Its records come twice.
 //   - Muster's consumers of earlier releases do not wait, and neither do those whose etcd user may not
-//     read /cluster/. A group in which one of them owns a partition counts as here, without a take.
-//   - The blocker follows the subscription of a group that is here, but the members do not wait for
-//     it. For that moment a consumer in the old ZooKeeper can read a new topic or partition.
+//     read /cluster/. They claim in etcd itself. The first claim forces a take, which sends them back to
+//     the old ZooKeeper's offsets. What they have read until then comes twice.
+//   - The blocker follows the subscriptions of both sides, but nobody waits for it: a consumer in the old
+//     ZooKeeper does not ask, and the members here must not depend on that ZooKeeper. For that moment such
+//     a consumer can read a topic that is new to the group. Its offsets are copied if Muster has none.
 //   - A take writes only to the registry. A group that reached phase topic before the flag came goes on
 //     at the topic's offsets, and repeats what it has read in the old ZooKeeper since.
 package cutovercoord

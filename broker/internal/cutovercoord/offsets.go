@@ -98,18 +98,29 @@ func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Co
 	if err := t.storePositions(list, replace, conds); err != nil {
 		return 0, err
 	}
+	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
-		have, err := registry.ParseOffset(stored[t.keys.Offset(o.partition)])
+		key := t.keys.Offset(o.partition)
+		have, err := registry.ParseOffset(stored[key])
+		if premature(key) {
+			return false
+		}
 		if t.migrating { // the group may have been reset in the topic since an older commit
 			return err == nil && (have >= o.offset || o.stat.Mtime <= t.migratedMs)
 		}
 		return err == nil && (have == o.offset || have > o.offset && !replace)
 	})
-	for part := range slices.Chunk(list, registry.MaxNested) {
+	for part := range slices.Chunk(list, registry.MaxNested/2) {
 		txn := registry.Txn{If: slices.Clone(conds)}
 		for _, o := range part {
 			key := t.keys.Offset(o.partition)
-			txn.If = append(txn.If, registry.ModifiedAt(key, stored[key].ModRevision))
+			if !premature(key) {
+				txn.If = append(txn.If, registry.ModifiedAt(key, stored[key].ModRevision))
+			}
+			if t.record.State == cutover.Taking {
+				// An owner has not waited. This fences its commits, and makes it read the offset again.
+				txn.Then = append(txn.Then, registry.Delete(t.keys.Owner(o.partition)))
+			}
 			txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(o.offset), 0))
 		}
 		if _, err := t.commit(txn); err != nil {
@@ -139,9 +150,41 @@ func (t *turn) storePositions(list []oldOffset, replace bool, conds []registry.C
 	return nil
 }
 
+// storeMissingOffsets copies the offsets that a stray has committed for partitions which were not
+// blocked yet. Without them, a member here would begin those at the log's end.
+func (t *turn) storeMissingOffsets() error {
+	if t.kafkaClients || t.migrating { // the topic may have offsets that the registry lacks
+		return nil
+	}
+	nodes, err := t.readOffsetNodes()
+	nodes = slices.DeleteFunc(nodes, func(n oldzk.PartitionNode) bool { return n.Stat.Mzxid <= t.record.Zxid })
+	if err != nil || len(nodes) == 0 {
+		return err
+	}
+	list, err := t.usableOffsets(nodes)
+	if err != nil {
+		return err
+	}
+	for part := range slices.Chunk(list, registry.MaxNested) {
+		txn := registry.Txn{If: t.inRegistry()}
+		for _, o := range part {
+			txn.Then = append(txn.Then, ifUnchanged(registry.Put(t.keys.Offset(o.partition), registry.FormatOffset(o.offset), 0), 0))
+		}
+		if _, err := t.commit(txn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // returnOffsets writes the registry's offsets to the old ZooKeeper. It keeps a larger one that a
-// reader there has committed since the take.
+// reader there has committed since the take. As at the ZooKeeper port, a position replaces the offset
+// unless consumers are registered.
 func (t *turn) returnOffsets() error {
+	unregistered, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
+	if err != nil {
+		return err
+	}
 	stored, err := t.readOffsetKeys()
 	if err != nil {
 		return err
@@ -161,6 +204,9 @@ func (t *turn) returnOffsets() error {
 	for key, kv := range stored {
 		p, errKey := t.keys.ParsePartition(key)
 		offset, errValue := registry.ParseOffset(kv)
+		if position := unregistered.Position(p); position != nil && t.consumers == 0 {
+			offset, errValue = *position, nil
+		}
 		if errKey != nil || errValue != nil || !t.topics.InKafka(p.Topic) {
 			continue
 		}

@@ -53,6 +53,9 @@ func (t *turn) run(next step, refusal string) error {
 		return t.adopt()
 	case stepTake:
 		return t.beginTake()
+	case stepOvertake:
+		t.log.Warn("a member reads before its group has moved, so the group moves now; upgrade that member, and let its etcd user read /cluster/", "group", t.name)
+		return t.setTaking(true)
 	case stepShut:
 		return t.finishTake()
 	case stepUndo:
@@ -137,7 +140,12 @@ func (t *turn) writeOld(ops []oldzk.Op) error {
 
 // unused returns the conditions that nothing reads the group at Muster, and that it has not begun to migrate.
 func (t *turn) unused() []registry.Cond {
-	return []registry.Cond{keys.None(t.keys.IDs()), registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
+	return append([]registry.Cond{keys.None(t.keys.IDs())}, t.inRegistry()...)
+}
+
+// inRegistry returns the conditions that the group has no Kafka clients, and has not begun to migrate.
+func (t *turn) inRegistry() []registry.Cond {
+	return []registry.Cond{registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
 }
 
 // ifUnchanged returns op, on condition that its key was last written at revision.
@@ -195,7 +203,12 @@ func (t *turn) beginTake() error {
 	if err := t.fenceOld(); err != nil { // fails if the daemon may not write there
 		return err
 	}
-	return t.setRecord(cutover.Record{State: cutover.Taking, Forced: t.consumers > 0, Returned: t.record.Returned}, nil)
+	return t.setTaking(t.consumers > 0)
+}
+
+func (t *turn) setTaking(forced bool) error {
+	joined := cmp.Or(t.record.Joined, firstCreation(t.registrations), t.revision)
+	return t.setRecord(cutover.Record{State: cutover.Taking, Forced: forced, Returned: t.record.Returned, Joined: joined}, nil)
 }
 
 func (t *turn) finishTake() error {
@@ -204,6 +217,9 @@ func (t *turn) finishTake() error {
 	}
 	nodes, err := t.readOffsetNodes() // for their topics only
 	if err != nil {
+		return err
+	}
+	if err := t.readStrays(); err != nil {
 		return err
 	}
 	if err := t.block(nodes, t.record.Forced); err != nil {
@@ -233,6 +249,7 @@ func (t *turn) undo(refusal string) error {
 	rec := cutover.Record{State: cutover.Returning, Undo: true}
 	if t.record.State == cutover.Taking {
 		rec.Returned = t.record.Returned
+		rec.Joined = t.record.Joined
 		return t.setRecord(rec, nil, t.refuse(refusal)...)
 	}
 	// The offsets here are given up, so what the watch has shown is not enough.
@@ -247,8 +264,11 @@ func (t *turn) undo(refusal string) error {
 }
 
 func (t *turn) renewBlocker() error {
-	s := subscriptionOf(t.registrations, t.topics)
-	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (t.members == 0 || covered.equal(s)) {
+	if err := t.readStrays(); err != nil {
+		return err
+	}
+	s := t.toBlock()
+	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (t.members+t.consumers == 0 || covered.equal(s)) {
 		return nil
 	}
 	nodes, err := t.readOffsetNodes()
@@ -262,6 +282,9 @@ func (t *turn) renewBlocker() error {
 		if err := t.setRecord(rec, nil); err != nil {
 			return err
 		}
+	}
+	if err == nil {
+		err = t.storeMissingOffsets()
 	}
 	if err == nil {
 		t.group.covered = &s
@@ -335,7 +358,8 @@ func (t *turn) finishReturn() error {
 		return t.deleteRecord(nil)
 	}
 	undo := t.record.Undo
-	if err := t.setRecord(cutover.Record{State: cutover.There, Returned: t.record.Returned || !undo}, nil, t.fulfil(cutover.ActionReturn)...); err != nil || undo {
+	rec := cutover.Record{State: cutover.There, Returned: t.record.Returned || !undo, Joined: t.record.Joined}
+	if err := t.setRecord(rec, nil, t.fulfil(cutover.ActionReturn)...); err != nil || undo {
 		return err
 	}
 	t.moves.WithLabelValues("zookeeper").Inc()

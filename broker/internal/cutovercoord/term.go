@@ -76,6 +76,7 @@ type group struct {
 
 	// Only the running turn uses these.
 	consumers []string
+	strays    []registry.KV // their registrations; nil until they are read
 	blocker   bool
 	covered   *subscription // by the blocker, when it was last found complete
 	written   int64         // the revision of the last write of the record or the report

@@ -48,6 +48,7 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 
 	u.registrations = s.WithPrefix(u.keys.IDs())
 	u.members, u.owners = len(u.registrations), len(s.WithPrefix(u.keys.Owners())) > 0
+	u.latecomers = firstCreation(u.registrations) > firstCreation(s.WithPrefix(t.paths.Sources()))
 	u.allJVM = u.request != cutover.ActionReturn || !slices.ContainsFunc(u.registrations, func(kv registry.KV) bool {
 		rec, client := keys.ParseZooKeeperMember(kv)
 		return client != keys.ClientJVM || len(rec.Strategy) > 0 // only Muster's members name strategies
@@ -72,6 +73,14 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 		return u, fmt.Errorf("%w; delete the key, so that the group is taken again", errRecord)
 	}
 	return u, nil
+}
+
+// firstCreation returns the create revision of the oldest key, or 0.
+func firstCreation(kvs []registry.KV) (revision int64) {
+	for _, kv := range kvs {
+		revision = min(cmp.Or(revision, kv.CreateRevision), kv.CreateRevision)
+	}
+	return revision
 }
 
 // current returns the session and the topics. It indexes these without the term's lock, because
@@ -124,6 +133,7 @@ func (t *turn) readConsumers() error {
 		g.blocker = slices.Contains(names, cutover.BlockerID(g.name))
 		g.consumers = slices.DeleteFunc(names, func(id string) bool { return id == cutover.BlockerID(g.name) })
 		slices.Sort(g.consumers)
+		g.strays = nil
 		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
 	}
 	t.known, t.consumers, t.blocker = true, len(g.consumers), g.blocker
