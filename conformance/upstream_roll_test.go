@@ -180,6 +180,36 @@ func (r *podSet) crashWaitingPod() {
 	r.requireSilence(&turn{members: []*process{crashing, leaving}})
 }
 
+// visitWithNewerProtocol makes Kafka convert the group, and convert it back with any member as its leader.
+func (r *podSet) visitWithNewerProtocol() {
+	r.t.Helper()
+	waiting := &turn{}
+	awaitClients := func(more int) { // one pod waits already
+		until(r.t, javaPatience, "all clients wait", func() bool {
+			time.Sleep(200 * time.Millisecond)
+			return len(r.describe().InKafka.Clients) == 1+more
+		})
+	}
+	for range 6 { // so that Kafka seldom picks the holder
+		waiting.members = append(waiting.members, r.startPod(r.behind.direct))
+	}
+	awaitClients(6)
+	r.awaitState("Stable")
+	visitor := &podSet{handover: r.handover, kind: javaPods("server-uniform")}
+	p := visitor.startPod(r.behind.direct)
+	awaitClients(7)
+	r.awaitCommit()
+	visitor.stopPod(p)
+	r.awaitState("Stable")
+	awaitClients(6)
+	r.awaitCommit()
+	r.requireSilence(waiting)
+	for _, p := range waiting.members {
+		r.awaitState("Stable")
+		r.stopPod(p)
+	}
+}
+
 func (r *podSet) stateInKafka() string {
 	described, _ := r.behind.admin.DescribeGroups(r.t.Context(), handoverGroup) // an error gives no state
 	return described[handoverGroup].State
@@ -236,7 +266,7 @@ func TestHandoverByRollsOfCooperativeClients(t *testing.T) {
 func TestHandoverByRollsOfKcat(t *testing.T) {
 	soakOnly(t, "runs Kafka")
 	r := &podSet{handover: startHandover(t), kind: kcatPods}
-	r.thereAndBack(r.killHolder)
+	r.thereAndBack(r.visitWithNewerProtocol, r.killHolder)
 }
 
 // Kafka 2.8 does not tell a daemon that takes over that it is the leader.

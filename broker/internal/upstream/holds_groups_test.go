@@ -473,6 +473,20 @@ func TestHoldsPassToTheNextCoordinator(t *testing.T) {
 	r.want("commit", r.commit(2, m, "t", 6), int16(0))
 }
 
+func TestHoldsEndAfterTheirLastMemberAndTheirDaemon(t *testing.T) {
+	t.Parallel()
+	r, there := holdsPair(t)
+	m := there.joinHere()
+	there.once(2, there.leaveRequest(m))
+	former := r.holder()
+	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
+	there.daemon.Stop()
+	wait.Until(r, "daemon 1 to take the holder's place", func() bool { return r.holder().MemberID != former.MemberID })
+	_, err := r.joinKafka()
+	r.must(err)
+	wait.Until(r, "the release", func() bool { return leaves.Hits() > 0 })
+}
+
 func TestHoldsOfAnotherClusterCountAsClientsOfKafka(t *testing.T) {
 	t.Parallel()
 	r := startHoldsRig(t)

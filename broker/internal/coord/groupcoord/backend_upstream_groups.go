@@ -101,7 +101,7 @@ func (b upstreamBackend) stopOwners(ctx context.Context, name string) error {
 }
 
 func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
-	s := holds.Survey{Began: time.Now(), Shards: map[int32]bool{}, Groups: map[string]holds.Members{}}
+	s := holds.Survey{Began: time.Now(), Shards: map[int32]bool{}, Groups: map[string]holds.Members{}, Sightings: map[string]holds.Sighting{}}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	keys, err := b.opts.Roster.Keys(ctx, true)
@@ -113,7 +113,7 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 	for i, p := range led {
 		calls[i] = b.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			for g := range t.groups.All() {
-				if g.Members > 0 && g.ProtocolType == group.ConsumerType {
+				if (g.Members > 0 || s.Began.Sub(g.Since) < holds.SightingLasts) && g.ProtocolType == group.ConsumerType {
 					consumers[i] = append(consumers[i], g)
 				}
 			}
@@ -126,7 +126,11 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 		}
 		s.Shards[p] = true
 		for _, g := range consumers[i] {
-			s.Groups[g.Name] = holds.Members{Shard: p, InKafka: true, Assignor: g.Protocol}
+			if g.Members > 0 {
+				s.Groups[g.Name] = holds.Members{Shard: p, InKafka: true, Assignor: g.Protocol}
+			} else {
+				s.Sightings[g.Name] = holds.Sighting{Shard: p, At: g.Since}
+			}
 		}
 	}
 	snap := b.opts.Cluster.Snapshot()
@@ -141,6 +145,8 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 		if p, exists := b.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
 			_, waits := b.opts.Gate.Check(at.Group)
 			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: waits == nil && b.router.MembersUseTopic(ctx, at.Group)}
+		} else if exists {
+			s.Sightings[at.Group] = holds.Sighting{Shard: p, At: s.Began}
 		}
 	}
 	return s, nil

@@ -18,6 +18,10 @@ import (
 // The holder completes each rebalance. Kafka answers its join only when all clients have joined, and
 // one that was killed delays that for its whole session. Kafka takes commits and heartbeats of the old
 // generation meanwhile, so that join is a rejoin: it runs beside the other actions.
+//
+// A client of the newer protocol converts the group, which then has no leader. When the last such client
+// leaves, Kafka picks any member as the leader, and waits for all to join. So the holder evicts the others
+// before it joins. They have nothing to lose, and join again as after an expired session.
 
 // maxAssignors bounds the further assignors that a holder offers.
 const maxAssignors = 8

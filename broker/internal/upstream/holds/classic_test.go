@@ -92,3 +92,16 @@ func TestAssignorsAreOfferedAgainToANewCoordinator(t *testing.T) {
 		w.kafka.offered, d.flight.result = nil, &result{err: kerr.NotCoordinator}
 	}
 }
+
+// Clients of both protocols wait. The newer one leaves, and Kafka makes the classic one the leader.
+func TestHolderLeadsAgainAfterAConversion(t *testing.T) {
+	w, _ := awaitedWorld(t)
+	w.settle(2 * heartbeatInterval)
+	w.kafka.stranger = newerStranger
+	w.settle(2 * heartbeatInterval)
+	w.kafka.strangerLeaves()
+	w.kafka.strangerJoins(classicStranger)
+	w.kafka.strangerLeads, w.kafka.downgraded = true, true
+	w.settle(2 * heartbeatInterval)
+	w.wantServed(Acquire, t0, "in the classic group")
+}

@@ -175,6 +175,7 @@ func (h *Holds) addNewerMembers(v *view, members []kmsg.ConsumerGroupDescribeRes
 func (h *Holds) addMember(v *view, instance *string, m client.KafkaMember) bool {
 	if instance == nil || *instance != h.instance() {
 		v.others = append(v.others, m)
+		v.otherIDs = append(v.otherIDs, m.ID)
 		return false
 	}
 	id, _ := strconv.ParseInt(strings.TrimPrefix(m.ClientID, private.HolderPrefix), 10, 32)

@@ -54,15 +54,17 @@
 //   - While a client with group.protocol=consumer waits, it gets the partitions and topics that are
 //     added. Old consumers that need those wait until one side stops.
 //   - For up to 3 s after the last such client has left, a new one can get partitions and read
-//     beside the old consumers. If classic clients wait too, Kafka may make one of them the leader.
-//     They then have the group, and the old consumers are stopped. So has such a client that comes
-//     just as another daemon takes over a group that rebalances.
+//     beside the old consumers. Kafka has cut the holder's assignment, and tells it only at a heartbeat. Such a
+//     client also gets the group if it comes just as another daemon takes over a group that rebalances.
+//   - Kafka may make a classic client the leader if it joins just before the holder evicts the others, or
+//     if the holder has missed the whole stay of the client with the newer protocol. The classic clients
+//     then have the group, and the old consumers are stopped.
 //   - A classic client that was killed keeps a rebalance open until its session ends. Commits go on,
 //     but further partitions and a take-over by another daemon wait that long.
 //   - For up to 3 s after Kafka has moved the group's coordinator, it refuses classic clients that lack
 //     the group's chosen assignor, which is range while nobody waits.
-//   - If the holder's daemon dies and the last member leaves before another daemon has taken over,
-//     clients of Kafka wait until the holder's session ends.
+//   - If the holder's daemon dies and no other has seen a member of the group, clients of Kafka wait
+//     until the holder's session ends. The hold may serve a consumer that is no member.
 //   - A former coordinator that stands still just before it joins can displace the holder. A client
 //     that waits then gets the group, and reads beside the old consumers for a few seconds, until
 //     they are stopped.

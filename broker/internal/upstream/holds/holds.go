@@ -58,8 +58,9 @@ type Holds struct {
 	cancel  context.CancelFunc
 	actions sync.WaitGroup
 
-	mu     sync.Mutex
-	groups map[string]*group
+	mu        sync.Mutex
+	groups    map[string]*group
+	sightings sightings
 }
 
 // A group is a machine with what its driver needs.
@@ -246,6 +247,47 @@ type Survey struct {
 	Began  time.Time
 	Shards map[int32]bool     // that were searched
 	Groups map[string]Members // those with members
+	// Sightings has the groups of other shards that have members, and the empty ones of these.
+	Sightings map[string]Sighting
+}
+
+// A Sighting is the last time at which a group is known to have had members.
+type Sighting struct {
+	Shard int32
+	At    time.Time
+}
+
+// SightingLasts is how long a hold can outlast its last member, if its holder dies.
+const SightingLasts = memberGrace + sessionTimeout
+
+// sightings remembers which groups other coordinators may be holding.
+type sightings struct {
+	groups   map[string]Sighting
+	searched map[int32]bool // the shards of the last survey
+}
+
+// inherited takes in a survey. It returns the groups of its new shards whose holds may still last.
+func (known *sightings) inherited(s Survey) map[string]Sighting {
+	if known.groups == nil {
+		known.groups = map[string]Sighting{}
+	}
+	for name, seen := range s.Sightings {
+		if seen.At.After(known.groups[name].At) {
+			known.groups[name] = seen
+		}
+	}
+	found := map[string]Sighting{}
+	for name, seen := range known.groups {
+		over := s.Began.Sub(seen.At) >= SightingLasts
+		if !over && s.Shards[seen.Shard] && !known.searched[seen.Shard] {
+			found[name] = seen
+		}
+		if over || s.Shards[seen.Shard] {
+			delete(known.groups, name)
+		}
+	}
+	known.searched = s.Shards
+	return found
 }
 
 // Members describes the members of a group at the daemons.
@@ -267,6 +309,9 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		h.group(name, members.Shard)
 	}
 	now := time.Now()
+	for name, seen := range h.sightings.inherited(s) {
+		h.group(name, seen.Shard).inherit(seen.At, now)
+	}
 	for name, g := range h.groups {
 		switch members, found := s.Groups[name]; {
 		case !s.Shards[g.shard] || s.Began.Before(g.abandoned):

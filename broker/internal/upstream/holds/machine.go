@@ -84,11 +84,12 @@ type machine struct {
 	rejoin    *rejoining
 
 	// What the last look has shown.
-	seen    *view // only until the next action
-	others  []client.KafkaMember
-	classic bool // the group has the classic protocol
-	taken   bool // clients of Kafka have the group, or may have it after the hold has lapsed
-	denied  bool // a consumer has asked for partitions that a waiting client has got
+	seen      *view // only until the next action
+	others    []client.KafkaMember
+	classic   bool // the group has the classic protocol
+	converted bool // it has had the newer one under this member, so its leader may be anybody
+	taken     bool // clients of Kafka have the group, or may have it after the hold has lapsed
+	denied    bool // a consumer has asked for partitions that a waiting client has got
 
 	// The clients here.
 	present   bool      // the group has members
@@ -160,6 +161,15 @@ func (m *machine) survey(found presence, asOf, now time.Time) {
 	if m.held && idle && (len(m.others) > 0 || now.Sub(m.memberAt) >= memberGrace) {
 		m.submit(&Request{Kind: Release, AsOf: asOf, done: make(chan struct{})}, now)
 	}
+}
+
+// inherit tells that the group had members at a time when another daemon coordinated it. If that one
+// has died, only this daemon can release its hold.
+func (m *machine) inherit(memberAt, now time.Time) {
+	if memberAt.After(m.memberAt) {
+		m.memberAt = memberAt
+	}
+	m.lookUntil = now.Add(sessionTimeout)
 }
 
 // yielding reports whether the hold would end for a client of Kafka at the next survey.
@@ -333,6 +343,8 @@ func (m *machine) stay(v *view, now time.Time) action {
 	case !alone && m.newcomer && !m.leader, len(v.lowest) > 0 && len(m.covered) == 0: // the others were faster
 		return m.leave(now)
 	case m.rejoin != nil:
+	case m.converted && m.classic && m.held:
+		return action{step: evict, members: v.otherIDs}
 	case m.stale:
 		return m.join(v, now)
 	case !alone && m.yielding(now) && len(m.queue) == 0: // its leave completes the rebalance, and saves the client a second one
@@ -411,6 +423,7 @@ func (m *machine) lose() {
 	m.member, m.held, m.covered, m.offsets, m.others = "", false, nil, nil, nil
 	m.check, m.claimed, m.rebalance, m.stale, m.keepUntil = false, false, false, false, time.Time{}
 	m.leader, m.outvoted, m.rejoin = false, false, nil
+	m.converted = false
 	clear(m.wanted)
 	m.queue = slices.DeleteFunc(m.queue, func(r *Request) bool {
 		if r.unsure {

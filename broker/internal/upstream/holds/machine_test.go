@@ -184,3 +184,22 @@ func TestRefusalIsKeptBetweenTheAttemptsOfAClient(t *testing.T) {
 		t.Errorf("the trouble is %v", err)
 	}
 }
+
+// The holder dies, and the last member leaves before another daemon has taken over.
+func TestSuccessorReleasesADesertedHold(t *testing.T) {
+	w, former := awaitedWorld(t)
+	w.settle(2 * heartbeatInterval)
+	var known sightings
+	known.inherited(Survey{Began: w.now, Sightings: map[string]Sighting{"g": {7, w.now}, "old": {7, w.now.Add(-time.Hour)}, "far": {8, w.now}}})
+	w.lead, former.stalled = 1, w.now.Add(time.Hour)
+	w.registered, w.reading = false, false
+	w.settle(time.Second)
+	leading := Survey{Began: w.now, Shards: map[int32]bool{7: true}}
+	found := known.inherited(leading)
+	leading.Sightings = found
+	if again := known.inherited(leading); len(found) != 1 || len(again) != 0 {
+		t.Fatalf("the successor inherits %v, and then %v", found, again)
+	}
+	w.daemons[1].inherit(found["g"].At, w.now)
+	w.wantHeld(10*time.Second, false, "while a client waits")
+}

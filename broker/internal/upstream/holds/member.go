@@ -50,6 +50,8 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		res.errs, res.err = h.commit(ctx, g, a)
 	case leave:
 		attempt, res.err = "leave", h.leave(ctx, g.name, a.member)
+	case evict:
+		attempt, res.err = "remove the waiting clients from", h.evict(ctx, g, a.members)
 	case deleteOffsets:
 		attempt = "delete offsets of"
 		res.errs, res.err = h.deleteOffsets(ctx, g.name, a.offsets)
@@ -256,6 +258,19 @@ func (h *Holds) leave(ctx context.Context, name, member string) error {
 		code = cmp.Or(code, m.ErrorCode)
 	}
 	return kerr.ErrorForCode(code)
+}
+
+// evict ignores the errors of single members, who have left by themselves.
+func (h *Holds) evict(ctx context.Context, g *group, members []string) error {
+	req := &kmsg.LeaveGroupRequest{Group: g.name}
+	for _, id := range members {
+		req.Members = append(req.Members, kmsg.LeaveGroupRequestMember{MemberID: id})
+	}
+	resp, err := send[*kmsg.LeaveGroupResponse](ctx, h, h.sender(g.name), g, req)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
 func (h *Holds) deleteOffsets(ctx context.Context, name string, list []Offset) (map[Partition]error, error) {

@@ -40,6 +40,7 @@ type modelGroup struct {
 	syncing       bool // all have, and Kafka waits for the leader's assignment
 	offered       []string
 	strangerLeads bool
+	downgraded    bool      // from the newer protocol, and no rebalance has ended since
 	silentUntil   time.Time // the classic stranger joins no rebalance before
 
 	stranger stranger
@@ -56,12 +57,13 @@ func (k *modelGroup) advance(now time.Time) {
 	}
 	if k.awaiting && !now.Before(k.silentUntil) {
 		k.generation++
+		k.downgraded = false
 		k.rebalancing, k.awaiting, k.syncing = false, false, true
 	}
 	for topic, n := range k.sizes {
 		first, has := k.reads[topic]
 		switch {
-		case k.strangerLeads:
+		case k.strangerLeads && !k.downgraded:
 			k.reads[topic] = 0
 		case k.stranger == newerStranger && k.owned[topic] < n && (!has || k.owned[topic] < first):
 			k.reads[topic] = k.owned[topic]
@@ -147,6 +149,11 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 		a.generation = k.generation
 		if res.err = k.identify(a, now); res.err == nil {
 			k.remove()
+		}
+	case evict:
+		if k.stranger == classicStranger {
+			k.strangerLeaves()
+			k.strangerJoins(classicStranger)
 		}
 	case deleteOffsets:
 		res.errs = map[Partition]error{}

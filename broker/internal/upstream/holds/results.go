@@ -24,6 +24,7 @@ const (
 	heartbeat
 	commit
 	leave
+	evict // remove the other members; see classic.go
 	deleteOffsets
 	deleteGroup
 )
@@ -41,6 +42,7 @@ type action struct {
 	topics    topicSizes // of a join
 	assignors []string   // likewise
 	offsets   []Offset
+	members   []string // to evict
 }
 
 // A result is what has become of an action.
@@ -63,11 +65,12 @@ type result struct {
 // A view says who is in a group in Kafka.
 type view struct {
 	known    bool
-	own      string   // the member id of this cluster's instance, if it is there
-	holder   int32    // the daemon that has joined as that instance
-	topics   []string // of its subscription
-	assignor string   // of a classic group that is stable
-	others   []client.KafkaMember
+	own      string               // the member id of this cluster's instance, if it is there
+	holder   int32                // the daemon that has joined as that instance
+	topics   []string             // of its subscription
+	assignor string               // of a classic group that is stable
+	others   []client.KafkaMember // at most maxOthers
+	otherIDs []string             // of all
 	// lowest has, by topic, the first partition that one of the others has. It is nil for a classic group.
 	lowest map[string]int32
 }
@@ -95,6 +98,8 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	case join:
 		m.beat, m.confirmed = now, now
 		m.joined(a, res, now)
+	case evict:
+		m.converted, m.stale = false, true
 	case read:
 		m.wasRead(res.offsets, now)
 	case heartbeat:
@@ -122,6 +127,7 @@ func (m *machine) looked(v view) {
 	}
 	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
 	m.classic = v.lowest == nil
+	m.converted = m.member != "" && (!m.classic || m.converted && len(v.others) > 0)
 	m.denied = m.denied && !m.mayGrow()
 }
 
@@ -159,7 +165,9 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 		return
 	}
 	m.held, m.newcomer, m.lookUntil = true, false, time.Time{}
-	if !m.present {
+	// A hold that was found after its members had gone serves nobody. Any other may serve an outsider.
+	deserted := now.Sub(m.memberAt) < SightingLasts && m.used.Before(m.memberAt)
+	if !m.present && !deserted {
 		m.keepUntil = now.Add(memberGrace)
 	}
 	// Offsets outside the subscription would expire, and a member that is idle may be reading them.
