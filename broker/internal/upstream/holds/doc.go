@@ -55,7 +55,7 @@
 //     added. Old consumers that need those wait until one side stops.
 //   - For up to 3 s after the last such client has left, a new one can get partitions and read
 //     beside the old consumers. Kafka has cut the holder's assignment, and tells it only at a heartbeat. Such a
-//     client also gets the group if it comes just as another daemon takes over a group that rebalances.
+//     client can also get the group if it comes just as another daemon takes over a group that rebalances.
 //   - Kafka may make a classic client the leader if it joins just before the holder evicts the others, or
 //     if the holder has missed the whole stay of the client with the newer protocol. The classic clients
 //     then have the group, and the old consumers are stopped.

@@ -374,6 +374,10 @@ func (m *machine) join(v *view, now time.Time) action {
 		}
 		m.wantAll(r)
 	}
+	if m.member == "" && v.own != "" && m.classic && len(v.topics) == 0 {
+		// A rebalance hides the former holder's topics. The instance keeps what the join claims of them.
+		m.covered = maps.Clone(m.wanted)
+	}
 	m.lookUntil = now.Add(2 * sessionTimeout) // the response may get lost
 	a := action{step: join, topics: maps.Clone(m.wanted), assignors: slices.Concat(standardAssignors(), m.assignors)}
 	if !m.mayGrow() {

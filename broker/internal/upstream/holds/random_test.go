@@ -363,7 +363,7 @@ func (w *world) settle(d time.Duration) {
 func TestRandomRuns(t *testing.T) {
 	t.Parallel()
 	counts := map[string]int{}
-	seeds := soak.Seeds(t, soak.Rounds(60, 5000))
+	seeds := soak.Seeds(t, soak.Rounds(60, 5000), 227581635409028)
 	for _, seed := range seeds {
 		w := newWorld(t, seed, counts)
 		for range 2000 {
