@@ -41,6 +41,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -353,10 +354,11 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 			d.fail(ErrRestored)
 			return
 		}
+		audit.LogCommands(d.log, d.cfg.Root, events)
 		d.groupSettings.Apply(now, events)
 		d.reconciler.Enqueue(now, events)
 	}
-	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs(), d.cfg.Root.ClusterID()),
+	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs(), d.cfg.Root.ClusterID(), audit.Key(d.cfg.Root)),
 		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, follow)
 	if err != nil {
 		return err

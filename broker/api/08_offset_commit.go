@@ -89,6 +89,7 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	wait := h.storeCommits(r, req, &c)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
+		h.auditReset(r, req, &c, cmp.Or(err, ctx.Err()))
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -100,11 +101,26 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	}
 }
 
-// guardReset checks a commit that names neither a member nor a generation, as the resets of
-// Kafka's tools do. It runs on the connection's reader, so that commits keep their order.
+// mayBeReset reports whether a commit names neither a member nor a generation, as the resets of
+// Kafka's tools do.
+func mayBeReset(req *kmsg.OffsetCommitRequest, c *commitList) bool {
+	joined := req.Version >= offsetCommitGeneration && req.Generation >= 0
+	return !joined && req.MemberID == "" && !c.fenced && !client.HasField(&req.UnknownTags, offsets.TagEcho)
+}
+
+func (h *handlers) auditReset(r *wire.Request, req *kmsg.OffsetCommitRequest, c *commitList, outcome error) {
+	if !mayBeReset(req, c) {
+		return
+	}
+	for i := 0; outcome == nil && i < len(c.list); i++ { // after an abandoned wait, the list is still in use
+		outcome = c.list[i].Err
+	}
+	h.audit.RecordFirst(eventOf(r, "set offsets", req.Group, outcome))
+}
+
+// guardReset checks a commit that may be a reset. It runs on the connection's reader, so that commits keep their order.
 func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList) {
-	bare := req.Version >= offsetCommitGeneration && req.Generation < 0 && req.MemberID == ""
-	if bare && !c.fenced && !client.HasField(&req.UnknownTags, offsets.TagEcho) {
+	if req.Version >= offsetCommitGeneration && mayBeReset(req, c) {
 		h.opts.Offsets.RefuseReset(ctx, req.Group, c.list)
 	}
 }

@@ -51,6 +51,7 @@ func (h *handlers) deleteTopics(_ context.Context, r *wire.Request) wire.Answer 
 			if t.err == nil {
 				name = *t.name
 				t.id, t.err = h.opts.Admin.DeleteTopic(wait, name, t.id)
+				h.audit.Record(eventOf(r, "delete topic", name, t.err))
 			}
 			out.Topic, out.TopicID = t.name, t.id
 			out.ErrorCode, out.ErrorMessage = h.code(t.err, "request", "delete_topics", "topic", name), detail(t.err)

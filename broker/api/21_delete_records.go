@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -58,10 +59,24 @@ func (h *handlers) deleteRecords(_ context.Context, r *wire.Request) wire.Answer
 		if h.opts.Kafka.Topics != nil {
 			h.relayDeleteRecords(ctx, req, resp, denied)
 		}
+		h.auditDeleteRecords(r, resp, denied)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
 		return resp, nil
+	}
+}
+
+// auditDeleteRecords logs no repetitions, because Kafka Streams trims its topics all the time.
+func (h *handlers) auditDeleteRecords(r *wire.Request, resp *kmsg.DeleteRecordsResponse, denied map[string]error) {
+	for _, t := range resp.Topics {
+		var failed error
+		for _, p := range t.Partitions {
+			failed = cmp.Or(failed, kerr.ErrorForCode(p.ErrorCode))
+		}
+		if denied[t.Topic] == nil {
+			h.audit.RecordFirst(eventOf(r, "delete records", t.Topic, failed))
+		}
 	}
 }
 

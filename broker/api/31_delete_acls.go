@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,7 +31,7 @@ func (h *handlers) deleteACLs(_ context.Context, r *wire.Request) wire.Answer {
 		resp := kmsg.NewPtrDeleteACLsResponse()
 		err := h.openACLs(ctx, r, access.Alter)
 		if err == nil {
-			resp.Results, err = h.deleteMatching(ctx, req.Filters)
+			resp.Results, err = h.deleteMatching(ctx, r, req.Filters)
 		}
 		if err != nil {
 			resp.Results = slices.Repeat([]kmsg.DeleteACLsResponseResult{{ErrorCode: h.code(err), ErrorMessage: detail(err)}}, len(req.Filters))
@@ -39,7 +40,7 @@ func (h *handlers) deleteACLs(_ context.Context, r *wire.Request) wire.Answer {
 	})
 }
 
-func (h *handlers) deleteMatching(ctx context.Context, filters []kmsg.DeleteACLsRequestFilter) ([]kmsg.DeleteACLsResponseResult, error) {
+func (h *handlers) deleteMatching(ctx context.Context, r *wire.Request, filters []kmsg.DeleteACLsRequestFilter) ([]kmsg.DeleteACLsResponseResult, error) {
 	table := h.opts.AccessEditor.Table
 	if _, stored := table.Len(); len(filters) > maxComparisons/max(stored, 1) {
 		return nil, errTooManyFilters
@@ -67,5 +68,10 @@ func (h *handlers) deleteMatching(ctx context.Context, filters []kmsg.DeleteACLs
 			return nil, errTooManyFilters
 		}
 	}
-	return results, editError(h.opts.AccessEditor.DeleteACLs(ctx, matched))
+	err := h.opts.AccessEditor.DeleteACLs(ctx, matched)
+	for _, e := range matched {
+		acl := fmt.Sprintf("%s %s from %s to %s %s %s %s", permissionOf(e.ACL), e.Principal, e.Host, e.Operation, patternOf(e.ACL), e.Type, e.Name)
+		h.audit.Record(eventOf(r, "delete ACL", acl, err))
+	}
+	return results, editError(err)
 }

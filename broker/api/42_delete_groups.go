@@ -41,6 +41,7 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 			err := h.rightsOf(r).need(access.Delete, access.Group(name))
 			if err == nil {
 				err = h.opts.Offsets.DeleteGroup(ctx, caller, name)
+				h.audit.Record(eventOf(r, "delete group", name, err))
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)

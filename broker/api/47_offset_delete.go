@@ -56,6 +56,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrOffsetDeleteResponse()
 		err := h.opts.Offsets.Delete(ctx, callerOf(r), req.Group, list)
+		h.audit.Record(eventOf(r, "delete offsets", req.Group, err))
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}

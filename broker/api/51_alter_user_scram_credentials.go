@@ -52,6 +52,9 @@ func (h *handlers) alterCredentials(_ context.Context, r *wire.Request) wire.Ans
 					}
 					return c.applyTo(u)
 				}))
+				if c.set == nil {
+					h.audit.Record(eventOf(r, "delete password", c.user, err))
+				}
 			}
 			resp.Results[i] = kmsg.AlterUserSCRAMCredentialsResponseResult{User: c.user, ErrorCode: h.code(err), ErrorMessage: detail(err)}
 		})

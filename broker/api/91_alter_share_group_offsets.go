@@ -26,6 +26,7 @@ func (h *handlers) alterShareGroupOffsets(_ context.Context, r *wire.Request) wi
 		err := may.needShareGroup(access.Read, req.GroupID)
 		if err == nil {
 			results, err = h.alterShareOffsets(ctx, may, req)
+			h.audit.Record(eventOf(r, "set offsets", req.GroupID, err))
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

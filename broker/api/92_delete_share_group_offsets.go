@@ -23,6 +23,7 @@ func (h *handlers) deleteShareGroupOffsets(_ context.Context, r *wire.Request) w
 		err := may.needShareGroup(access.Delete, req.GroupID)
 		if err == nil {
 			resp.Topics, err = h.deleteShareOffsets(ctx, may, req)
+			h.audit.Record(eventOf(r, "delete offsets", req.GroupID, err))
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

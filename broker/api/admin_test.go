@@ -164,7 +164,8 @@ func TestAdministrationInEveryVersion(t *testing.T) {
 			}
 		}
 	}
-	if log := b.log.String(); log != "" {
+	const deletions = 8 // seven of topics, and the first of records
+	if log := b.log.String(); strings.Count(log, "\n") != deletions || strings.Count(log, "msg=audit") != deletions {
 		t.Errorf("log: %s", log)
 	}
 }

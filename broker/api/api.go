@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -48,6 +49,7 @@ type handlers struct {
 	opts     Options
 	versions func() []wire.VersionRange
 	sessions sessionTable
+	audit    *audit.Log
 	tools    sync.Map // remote addresses of Muster's tools; see noteTool
 
 	// converting bounds how many message sets of old clients are converted at once: each
@@ -76,7 +78,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 		o.ProduceMaxWait = DefaultProduceMaxWait
 	}
 	o.defaultToGroups()
-	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()},
+	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()}, audit: audit.NewLog(o.Logger, o.Access),
 		converting: make(chan struct{}, runtime.GOMAXPROCS(0)), refusedTransactions: rate.Sometimes{Interval: time.Minute}}
 	declineNotServed(srv)
 	srv.RegisterSASL()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/audit"
 )
 
 // Each handler checks rights before it looks a name up, so that a refusal does not show what exists.
@@ -27,6 +28,11 @@ func (h *handlers) rightsOf(r *wire.Request) rights {
 		return rights{}
 	}
 	return rights{h.opts.Access, r.Client}
+}
+
+// eventOf describes a deletion or reset that the client has had the right to ask for.
+func eventOf(r *wire.Request, action, name string, outcome error) audit.Event {
+	return audit.Event{Client: r.Client, Remote: r.Remote, Action: action, Name: name, Err: outcome}
 }
 
 // need returns a denial, and reports it, unless the client may apply op to a resource that it has named.

@@ -151,6 +151,7 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 	defer store.Close()
 	cl := &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)}
 	err = f(c.Context, cl)
+	cl.recordCommand(c, o, err)
 	// What the command has printed may only call that daemon's part unknown.
 	if other := kafkaclient.OtherCluster(cl.dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {
 		err = errors.Join(err, other)

@@ -33,6 +33,7 @@ func (p *plan) operation(s *session, o operation) (r result, err error) {
 		r.node, err = p.check(s, o)
 	}
 	r.op, r.wirePath = o.op, o.wirePath
+	r.audited = err == nil && s != nil && p.tree.isAudited(s, r)
 	return r, err
 }
 

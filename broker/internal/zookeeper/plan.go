@@ -57,6 +57,7 @@ type result struct {
 	wirePath string
 	node     znode
 	dropped  error // why a commit succeeds without effect
+	audited  bool  // see isAudited
 }
 
 // committed fills in the revision of the write's transaction.

@@ -146,6 +146,7 @@ func (c *conn) write(items ...operation) ([]result, error) {
 	}
 	for _, r := range results {
 		c.logRefusal(r.wirePath, r.dropped)
+		c.auditWrite(r)
 		switch g := c.replica.tree.inGroup(r.node.path); {
 		case !g.isPartition() || !r.op.creates() && r.op != opSetData:
 		case g.dir == "offsets":

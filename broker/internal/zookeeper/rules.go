@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -101,6 +102,30 @@ func (s *session) mayWrite(g groupPath) bool {
 		group = g.group
 	}
 	return s.rights.Authorize(s.client, access.Read, access.Group(group))
+}
+
+// isAudited reports whether a planned operation deletes a persistent node, or sets an offset from
+// outside the group.
+func (t *tree) isAudited(s *session, r result) bool {
+	if r.op == opDelete {
+		z := t.znode(t.resolve(r.wirePath))
+		return z.exists && z.lease == 0
+	}
+	g, writes := t.inGroup(r.node.path), r.op == opSetData || r.op.creates()
+	return writes && g.dir == "offsets" && g.isPartition() && t.member(g.group, s.id) == ""
+}
+
+func (c *conn) auditWrite(r result) {
+	if !r.audited {
+		return
+	}
+	e := audit.Event{Client: c.client, Remote: c.socket.RemoteAddr().String(), Action: "delete node", Name: r.wirePath}
+	if r.op == opDelete {
+		c.server.audit.Record(e)
+		return
+	}
+	e.Action, e.Name = "set offsets", c.server.opts.Root.Locate(r.node.path).Group
+	c.server.audit.RecordFirst(e)
 }
 
 // refuseClaim returns answer, unless s is a member. After any error but errNodeExists, the

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -64,6 +65,7 @@ type Server struct {
 	work     sync.WaitGroup
 	warnings *rate.Limiter
 	metrics  metrics
+	audit    *audit.Log
 
 	replica     atomic.Pointer[replica] // nil while the registry is unavailable
 	connections atomic.Int64
@@ -94,6 +96,7 @@ func New(o Options) *Server {
 	}
 	s := &Server{opts: o, limits: limitsFor(o.Memory), ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
 	s.metrics = newMetrics(s)
+	s.audit = audit.NewLog(o.Logger, o.Access)
 	return s
 }
 
