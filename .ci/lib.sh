@@ -98,6 +98,14 @@ need_for_deploy() {
   need systemd-sysusers systemd
 }
 
+# unpack_prometheus PROGRAM puts it on the PATH. Installing Debian's package would start a server.
+unpack_prometheus() {
+  if command -v "$1" >/dev/null; then return; fi
+  PATH=$PATH:$logs/prometheus/usr/bin
+  (cd "$logs" && { apt-get download -q prometheus || { apt-get update -q && apt-get download -q prometheus; }; } &&
+    dpkg-deb -x prometheus_*.deb prometheus)
+}
+
 install_missing() {
   if [[ ${#missing[@]} -eq 0 ]]; then
     return 0

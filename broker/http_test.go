@@ -346,8 +346,8 @@ func scrapeOfAllMetrics(t *testing.T) string {
 	if status != http.StatusOK {
 		t.Fatal(page)
 	}
-	if strings.Count(page, `group="idle"`) != 2 {
-		t.Error("a group of which there are only offsets must have its lag and its stalls, and nothing else")
+	if strings.Count(page, `group="idle"`) != 4 {
+		t.Error("a group of which there are only offsets must have its three kinds of lag and its stalls, and nothing else")
 	}
 	return page
 }

@@ -20,6 +20,7 @@
 //	release_test.go     make dist; package_test.go: the Debian package
 //	retire_test.go      the guide to retiring a node
 //	go_page_test.go     the programs of the guide to Go
+//	monitoring_test.go  the scrape configuration and the dashboard
 //	cut_test.go         recovery from a network partition
 //
 // Nothing needs to be mapped, because the tests run in Linux namespaces: with
@@ -244,7 +245,7 @@ func soakOnly(t *testing.T, reason string) {
 func need(t testing.TB, tools ...string) {
 	t.Helper()
 	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client",
-		"make": "make", "dpkg": "dpkg", "systemd-sysusers": "systemd"}
+		"make": "make", "prometheus": "prometheus", "dpkg": "dpkg", "systemd-sysusers": "systemd"}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err == nil {
 			continue

@@ -82,6 +82,8 @@ func (r debianRoot) checkInstall(deb, version string) {
 		"usr/share/fish/vendor_completions.d/muster.fish": "complete -c muster",
 		"usr/share/muster/muster.env":                     "MUSTER_ETCD_INITIAL_CLUSTER=",
 		"usr/share/muster/alerts.yaml":                    "alert:",
+		"usr/share/muster/prometheus.yaml":                "scrape_configs:",
+		"usr/share/muster/dashboard.json":                 "panels",
 		"usr/share/doc/muster/copyright":                  "Apache License",
 		"etc/passwd":                                      "muster:",
 	} {

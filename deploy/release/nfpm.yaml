@@ -32,5 +32,7 @@ contents:
   - {dst: /usr/share/fish/vendor_completions.d/muster.fish, src: "${WORK}/files/completions/muster.fish", expand: true, file_info: *plain}
   - {dst: /usr/share/muster/, src: deploy/systemd/*.env, file_info: *plain}
   - {dst: /usr/share/muster/alerts.yaml, src: deploy/prometheus/alerts.yaml, file_info: *plain}
+  - {dst: /usr/share/muster/prometheus.yaml, src: deploy/prometheus/prometheus.yaml, file_info: *plain}
+  - {dst: /usr/share/muster/dashboard.json, src: deploy/grafana/dashboard.json, file_info: *plain}
   - {dst: /usr/share/doc/muster/README.md, src: README.md, file_info: *plain}
   - {dst: /usr/share/doc/muster/copyright, src: LICENSE, file_info: *plain}

@@ -63,12 +63,15 @@ type Coordinator struct {
 	paths cutover.Paths
 	log   *slog.Logger
 	moves *prometheus.CounterVec
+
+	census *prometheus.GaugeVec
 }
 
 // New returns a Coordinator. It starts nothing.
 func New(o Options) *Coordinator {
 	return &Coordinator{opts: o, paths: cutover.In(o.Root), log: o.Logger,
-		moves: metric.CountersBy(o.Metrics, "cutover_moves_total", "Groups that this daemon has moved between the old ZooKeeper and Muster.", "to", "muster", "zookeeper")}
+		census: metric.Gauges(o.Metrics, "cutover_groups", "Groups, by the side that has them.", "state"),
+		moves:  metric.CountersBy(o.Metrics, "cutover_moves_total", "Groups that this daemon has moved between the old ZooKeeper and Muster.", "to", "muster", "zookeeper")}
 }
 
 // Dial opens a session in the ZooKeeper of the Kafka with the given cluster id, and refuses any other.
@@ -153,6 +156,7 @@ func (t *term) keepSession(ctx context.Context) {
 				for t.findBlockers(session) != nil && pause.Sleep(open, probeLimit) {
 				}
 			})
+			search.Go(func() { t.keepCensus(open, session) })
 			t.probe(ctx, session)
 			closed()
 			search.Wait()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +23,9 @@ type lagCollector struct {
 	lag, stalled *prometheus.Desc
 
 	inFlight, redelivered, givenUp *prometheus.Desc
+
+	age, partitionLag *prometheus.Desc
+	backlogs          *backlogs
 }
 
 // RegisterLag exports the lag, the stalls and the records of share groups in the latest Observation.
@@ -31,11 +35,14 @@ func RegisterLag(r prometheus.Registerer, latest func() *groups.Observation) {
 		metric.Desc("group_partitions_stalled", "Stalled partitions: they have an owner and lag, but no commits.", "group", "topic"),
 		metric.Desc("group_records_in_flight", "Records that the members of a share group hold.", "group", "topic"),
 		metric.Desc("group_records_redelivered_total", "Deliveries to a share group after a record's first.", "group", "topic"),
-		metric.Desc("group_records_given_up_total", "Records that a share group has rejected, or that have reached its delivery limit.", "group", "topic")})
+		metric.Desc("group_records_given_up_total", "Records that a share group has rejected, or that have reached its delivery limit.", "group", "topic"),
+		metric.Desc("group_lag_seconds", "Time for which a group's oldest uncommitted record in a topic has waited, at least.", "group", "topic"),
+		metric.Desc("group_partition_lag", "Records between a group's committed offset and the end of a partition's log.", "group", "topic", "partition"),
+		new(backlogs)})
 }
 
 func (c *lagCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.lag, c.stalled, c.inFlight, c.redelivered, c.givenUp} {
+	for _, d := range []*prometheus.Desc{c.lag, c.stalled, c.inFlight, c.redelivered, c.givenUp, c.age, c.partitionLag} {
 		to <- d
 	}
 }
@@ -45,6 +52,7 @@ type lagSeries struct {
 	lag          int64
 	stalled      int
 	records      *groupapi.ShareCounts
+	age          time.Duration
 }
 
 func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
@@ -52,6 +60,8 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	if latest.Outdated() { // an old value would pass for a current one
 		return
 	}
+	c.collectPartitions(latest, to)
+	ages := c.backlogs.advance(latest)
 	var list []lagSeries
 	for _, f := range latest.Groups {
 		byTopic := map[string]lagSeries{}
@@ -60,12 +70,13 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 				t.Records = nil
 			}
 			if t.Lag != nil {
-				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0, t.Records}
+				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0, t.Records, ages[groupTopic{f.Group, t.Topic}]}
 			}
 		}
 		for _, stall := range f.Stalls {
 			s := byTopic[stall.Topic]
 			s.group, s.topic, s.stalled = f.Group, stall.Topic, s.stalled+1
+			s.age = max(s.age, latest.At.Sub(stall.Since))
 			if stall.NeverCommitted { // the topic's lag lacks it
 				s.lag += stall.Lag
 			}
@@ -76,6 +87,7 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	for _, s := range limitSeries(list) {
 		to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.lag), s.group, s.topic)
 		to <- prometheus.MustNewConstMetric(c.stalled, prometheus.GaugeValue, float64(s.stalled), s.group, s.topic)
+		to <- prometheus.MustNewConstMetric(c.age, prometheus.GaugeValue, s.age.Seconds(), s.group, s.topic)
 		if n := s.records; n != nil {
 			to <- prometheus.MustNewConstMetric(c.inFlight, prometheus.GaugeValue, float64(n.InFlight), s.group, s.topic)
 			to <- prometheus.MustNewConstMetric(c.redelivered, prometheus.CounterValue, float64(n.Redelivered), s.group, s.topic)
@@ -94,6 +106,7 @@ func limitSeries(list []lagSeries) (named []lagSeries) {
 			named = append(named, s)
 		} else {
 			rest.lag, rest.stalled = rest.lag+s.lag, rest.stalled+s.stalled
+			rest.age = max(rest.age, s.age)
 		}
 	}
 	if len(named) < len(list) {

@@ -1,0 +1,164 @@
+//go:build linux
+
+package deploy
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/twmb/franz-go/pkg/kfake"
+)
+
+// A real Prometheus, with the shipped files unchanged, scrapes three daemons in the middle of a cut-over.
+func TestDashboardOnPrometheus(t *testing.T) {
+	soakOnly(t, "rates need several scrapes")
+	need(t, "ip", "kcat", "prometheus")
+	setHosts(t, "127.0.0.11 node1\n127.0.0.12 node2\n127.0.0.13 node3\n")
+	dir := makeCertificate(t, []string{"node1", "node2", "node3"})
+	run(t, toolLimit, "cp", "prometheus/prometheus.yaml", "prometheus/alerts.yaml", dir)
+	run(t, toolLimit, "cp", dir+"/ca.crt", dir+"/ca.pem")
+	nodes := startScrapedNodes(t, dir)
+	prometheus := start(t, "prometheus", exec.Command("prometheus", "--config.file", dir+"/prometheus.yaml",
+		"--storage.tsdb.path", t.TempDir(), "--web.listen-address", "127.0.0.1:9090"))
+
+	tool := func(words string) []string {
+		return append([]string{filepath.Join(in.Bin, "muster"), "--etcd-endpoints", "127.0.0.11:2379"}, strings.Fields(words)...)
+	}
+	run(t, toolLimit, "sh", "-c", "seq 10 | kcat -P -b node1 -t orders -X api.version.request=false -X broker.version.fallback=0.8.2.2")
+	run(t, toolLimit, tool("cutover take nightly")...)
+	for _, words := range []string{"consume orders -G shop", "consume odrers -G typo"} {
+		argv := tool(words)
+		start(t, words, exec.Command(argv[0], argv[1:]...))
+	}
+
+	queries := append(dashboardQueries(t),
+		`sum(up{cluster="prod"}) == 3`,
+		`muster_group_partition_lag{group="nightly", topic="orders", partition="0"} == 7`,
+		`muster_group_lag_seconds{group="nightly"} > 10`,
+		`muster_cutover_groups{state="zookeeper"} == 1`,
+		`muster_cutover_groups{state="here"} == 3`,
+		`ALERTS{alertname="MusterGroupNeedsYou", cluster="prod", group="typo"}`)
+	for _, query := range queries {
+		until(t, patience, "data for "+query, func() bool { return hasData(t, query) }, append(nodes, prometheus)...)
+	}
+}
+
+// startScrapedNodes starts three daemons in front of a fake Kafka. A fourth stands in for that Kafka's
+// ZooKeeper, in which the groups nightly and billing have committed 3. A fifth is down, so that the
+// cluster has a problem.
+func startScrapedNodes(t *testing.T, certificates string) (nodes []*process) {
+	kafka, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.ClusterID("old"), kfake.SeedTopics(1, "orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(kafka.Close)
+	server := func(id int, flags ...string) *process {
+		own := fmt.Sprintf("server --broker-id %d --listen HOST:9092 --zookeeper-listen HOST:2181 --http HOST:8080 "+
+			"--etcd-listen-client http://HOST:2379 --etcd-listen-peer http://HOST:2380 --data-dir %s", id, t.TempDir())
+		args := append(strings.Fields(strings.ReplaceAll(own, "HOST", fmt.Sprint("127.0.0.1", id))), flags...)
+		return start(t, fmt.Sprint("node", id), exec.Command(filepath.Join(in.Bin, "muster"), args...))
+	}
+	until(t, patience, "the old ZooKeeper is ready", func() bool { return answers("http://127.0.0.14:8080/readyz") }, server(4))
+	old, _, err := zk.Connect([]string{"127.0.0.14:2181"}, 40*time.Second, zk.WithLogInfo(false))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer old.Close()
+	for path, value := range map[string]string{
+		"/kafka/cluster/id":                         `{"version":"1","id":"old"}`,
+		"/kafka/brokers/topics/orders":              `{"partitions":{"0":[0]}}`,
+		"/kafka/consumers/nightly/offsets/orders/0": "3",
+		"/kafka/consumers/billing/offsets/orders/0": "3",
+	} {
+		for i := 1; i < len(path); i++ {
+			if path[i] == '/' {
+				_, _ = old.Create(path[:i], nil, 0, zk.WorldACL(zk.PermAll)) // it may exist
+			}
+		}
+		if _, err := old.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll)); err != nil {
+			t.Fatal(path, err)
+		}
+	}
+	for id := 1; id <= 3; id++ {
+		nodes = append(nodes, server(id, "--kafka", kafka.ListenAddrs()[0], "--zookeeper-from", "127.0.0.14:2181/kafka",
+			"--http-tls", "--http-login", "--tls-cert", certificates+"/tls.crt", "--tls-key", certificates+"/tls.key",
+			"--etcd-initial-cluster", "muster-1=http://127.0.0.11:2380,muster-2=http://127.0.0.12:2380,muster-3=http://127.0.0.13:2380"))
+	}
+	awaitReady := func(node *process) {
+		until(t, patience, node.name+" is ready", func() bool { return strings.Contains(node.stdout.String(), "ready broker=") }, nodes...)
+	}
+	for _, node := range nodes {
+		awaitReady(node)
+	}
+	missing := start(t, "node5", exec.Command(filepath.Join(in.Bin, "muster"), "server", "--broker-id", "5", "--data-dir", t.TempDir(),
+		"--listen", "127.0.0.15:9092", "--etcd-external", "127.0.0.11:2379", "--kafka", kafka.ListenAddrs()[0]))
+	awaitReady(missing)
+	missing.stop(patience)
+	return nodes
+}
+
+// dashboardQueries returns those of the variables and the panels, filled in as Grafana does.
+func dashboardQueries(t *testing.T) (queries []string) {
+	var dashboard struct {
+		Templating struct {
+			List []struct{ Type, Query string }
+		}
+		Panels []struct {
+			Type, Title string
+			Targets     []struct{ Expr string }
+			Panels      []any
+		}
+	}
+	data, err := os.ReadFile("grafana/dashboard.json")
+	if err == nil {
+		err = json.Unmarshal(data, &dashboard)
+	}
+	if err != nil || len(dashboard.Panels) == 0 {
+		t.Fatal("the dashboard has no panels:", err)
+	}
+	fill := strings.NewReplacer("$cluster", "prod", "$group", ".*", "$__rate_interval", "1m").Replace
+	labelValues := regexp.MustCompile(`^label_values\((.*)}, (\w+)\)$`)
+	for _, v := range dashboard.Templating.List {
+		if v.Type == "query" {
+			queries = append(queries, labelValues.ReplaceAllString(fill(v.Query), `$1, $2!=""}`))
+		}
+	}
+	for _, p := range dashboard.Panels {
+		if len(p.Panels) > 0 || (p.Type == "row") != (len(p.Targets) == 0) {
+			t.Errorf("the test finds no queries in %q", p.Title)
+		}
+		for _, target := range p.Targets {
+			queries = append(queries, fill(target.Expr))
+		}
+	}
+	return queries
+}
+
+// hasData reports whether a query has a result that is a number.
+func hasData(t *testing.T, query string) bool {
+	client := http.Client{Timeout: patience}
+	res, err := client.PostForm("http://127.0.0.1:9090/api/v1/query", url.Values{"query": {"(" + query + ") > -Inf"}})
+	if err != nil {
+		return false
+	}
+	defer res.Body.Close()
+	var answer struct {
+		Error string
+		Data  struct{ Result []any }
+	}
+	_ = json.NewDecoder(res.Body).Decode(&answer) // it answers in plain text while it starts
+	if answer.Error != "" {
+		t.Fatalf("%s: %s", query, answer.Error)
+	}
+	return len(answer.Data.Result) > 0
+}
