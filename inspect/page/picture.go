@@ -43,6 +43,8 @@ type bar struct {
 	Owner   text   `json:"owner"` // empty for nobody
 	Columns int    `json:"columns"`
 	Pause   *int64 `json:"pause"` // before it, in milliseconds
+	// Untimed means that the pause has a part of unknown length, as after a death that no daemon saw.
+	Untimed bool `json:"untimed,omitempty"`
 }
 
 // A step is a handover in a column of the picture.
@@ -120,6 +122,8 @@ func (p *picture) drawBars(steps []step, owner text, labels labels) []bar {
 			}
 			if pause := pauseOf(*h); pause != nil {
 				cells[c].Pause = new(orZero(cells[c].Pause) + *pause)
+			} else if h.From != "" && h.To != "" {
+				cells[c].Untimed = true
 			}
 			owner, moved[c] = labels[h.From], true
 		}
@@ -127,7 +131,7 @@ func (p *picture) drawBars(steps []step, owner text, labels labels) []bar {
 	bars := cells[:1]
 	for c := 1; c < len(cells); c++ {
 		last := &bars[len(bars)-1]
-		if cells[c].Pause == nil && (cells[c].Owner == last.Owner || !moved[c] && !p.Columns[c].partial) {
+		if cells[c].Pause == nil && !cells[c].Untimed && (cells[c].Owner == last.Owner || !moved[c] && !p.Columns[c].partial) {
 			last.Columns++
 		} else {
 			bars = append(bars, cells[c])
@@ -139,7 +143,7 @@ func (p *picture) drawBars(steps []step, owner text, labels labels) []bar {
 func trackKey(topic string, bars []bar) string {
 	key := []byte(topic)
 	for _, b := range bars {
-		key = fmt.Appendf(key, "\x00%s\x00%d %t %d", b.Owner, b.Columns, b.Pause != nil, orZero(b.Pause))
+		key = fmt.Appendf(key, "\x00%s\x00%d %t %d %t", b.Owner, b.Columns, b.Pause != nil, orZero(b.Pause), b.Untimed)
 	}
 	return string(key)
 }

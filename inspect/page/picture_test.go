@@ -48,6 +48,9 @@ func (p *picture) String() string {
 			if b.Pause != nil {
 				line += fmt.Sprintf(" %dms", *b.Pause)
 			}
+			if b.Untimed {
+				line += " ?"
+			}
 			line += fmt.Sprintf(" %s×%d", b.Owner, b.Columns)
 		}
 		tracks = append(tracks, line)
@@ -69,6 +72,9 @@ func TestPicture(t *testing.T) {
 		{"a pause without a new owner", "a,b",
 			[]groups.GroupMove{moveOf(handOver(0, 0, "a", "a", 3000))},
 			"t 0: a×1 3000ms a×1\nt 1: b×2"},
+		{"a pause of unknown length is a pause", "b,a",
+			[]groups.GroupMove{moveOf(handOver(0, 0, "a", "b", -1), handOver(1, 1, "a", "a", -1))},
+			"t 0: a×1 ? b×1\nt 1: a×1 ? a×1"},
 		{"a time without an owner", "b,",
 			[]groups.GroupMove{moveOf(handOver(0, 1, "a", "", -1)), moveOf(handOver(0, 0, "", "b", -1))},
 			"t 0: a×1 ×1 b×1\nt 1: a×1 ×2"},

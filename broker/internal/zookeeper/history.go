@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -17,6 +20,8 @@ const (
 	// maxReaction is how long after a change a release is attributed to it. A claim may have
 	// waited longer, for the previous owner.
 	maxReaction = time.Minute
+	// maxCheckedRegistration bounds the bytes that mayRead parses.
+	maxCheckedRegistration = 1 << 10
 )
 
 // A trigger is a change that makes members rebalance. They never say which one they react to.
@@ -42,8 +47,13 @@ func (p *plan) recordOwnership(s *session, z znode, action string) {
 // latestCause returns the latest change to which a member may be reacting.
 func (t *tree) latestCause(s *session, group string) trigger {
 	ids := t.nodes[t.ids(group)]
-	if s.topicChange.revision > ids.pzxid {
-		return s.topicChange
+	// A member with a filter watches all topics.
+	if c := s.topicChange; c.revision > ids.pzxid && mayRead(ids.children[t.member(group, s.id)].kv, c.causes[0].Names[0]) {
+		s.topicCause = c
+	}
+	s.topicChange = trigger{}
+	if s.topicCause.revision > ids.pzxid {
+		return s.topicCause
 	}
 	member, event := ids.lastChild, history.Joined
 	if last := ids.children[member]; last == nil {
@@ -52,6 +62,31 @@ func (t *tree) latestCause(s *session, group string) trigger {
 		member = t.member(group, s.id) // a session may have several registrations
 	}
 	return trigger{history.Of(wireName(member), event), ids.pzxid, ids.lastChildMs}
+}
+
+// mayRead reports whether a member subscribes to a topic. It runs under the replica's lock, so it
+// says yes where the answer could take long.
+func mayRead(registration registry.KV, topic string) bool {
+	if len(registration.Value) > maxCheckedRegistration {
+		return true
+	}
+	rec, _ := keys.ParseZooKeeperMember(registration)
+	if rec.Pattern == registry.PatternStatic {
+		return len(rec.Subscription) == 0 || rec.Subscription[topic] > 0
+	}
+	if topic == private.ShareStateTopic && rec.ExcludesInternal() {
+		return false
+	}
+	for text := range rec.Subscription {
+		filter, err := rebalance.ParseFilter(rec.Pattern, text, rec.ExcludesInternal())
+		if err != nil || filter.Backtracks() {
+			return true
+		}
+		if allowed, _ := filter.Allows(topic); allowed {
+			return true
+		}
+	}
+	return false
 }
 
 // topicCauses returns the cause for a change of a topic's record.

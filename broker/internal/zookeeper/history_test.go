@@ -64,3 +64,24 @@ func TestHistoryOfMembers(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyATopicThatAMemberReadsIsACause(t *testing.T) {
+	for topic, want := range map[string]string{"other": "b joined", "orders-2": "topic orders-2 was created"} {
+		inShop(t, func(t *testing.T, s *shop) {
+			s.join("a")
+			b := s.client()
+			b.Must(zk.Create(shopIDs+"/b", `{"version":1,"subscription":{"orders.*":1},"pattern":"white_list","timestamp":"1"}`, zk.Ephemeral))
+			b.Must(zk.GetChildren("/brokers/topics", true))
+			s.put("/brokers/topics/"+topic, shopTopic)
+			b.Must(zk.Sync())
+			b.Must(zk.Create(shopOwners+"/0", "b-0", zk.Ephemeral))
+			entries, _, err := groups.History(t.Context(), s.store, "", "shop", groups.HistoryFilter{})
+			if err != nil || len(entries) != 1 {
+				t.Fatal(entries, err)
+			}
+			if got := *entries[0].Reason; got != want {
+				t.Errorf("the cause is %q, want %q", got, want)
+			}
+		})
+	}
+}

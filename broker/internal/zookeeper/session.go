@@ -34,7 +34,8 @@ type session struct {
 
 	// These serve the history. The replica's lock guards them.
 	entries     uint64
-	topicChange trigger // the latest that the client has watched
+	topicChange trigger // the latest that the client has watched, until latestCause has looked at it
+	topicCause  trigger // the latest of those that may concern it
 }
 
 func (s *session) guard(root registry.Root) registry.Cond {

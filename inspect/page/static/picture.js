@@ -32,8 +32,9 @@ function column({ time, cause }) {
 }
 
 /** @param {import('./types.js').Bar} b */
-function bar({ owner, columns, pause }) {
+function bar({ owner, columns, pause, untimed }) {
   return h('td', { colspan: columns }, h('div', 'span',
-    pause !== null && h('span', { class: 'pause', role: 'img', 'aria-label': `paused ${duration(pause)}, then` }, duration(pause)),
+    untimed === true && h('span', { class: 'pause', role: 'img', 'aria-label': 'paused for an unknown time, then' }, '?'),
+    !untimed && pause !== null && h('span', { class: 'pause', role: 'img', 'aria-label': `paused ${duration(pause)}, then` }, duration(pause)),
     h('span', owner && owner !== '(unknown)' ? `owner ${hue(owner)}` : 'owner nobody', h('span', 'name', owner || 'nobody'))));
 }

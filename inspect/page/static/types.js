@@ -47,7 +47,7 @@
  * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover
  * @typedef {{columns: {time: number, cause: string}[], lanes: Track[], omitted: number}} Picture
  * @typedef {{topic: string, numbers: string, bars: Bar[]}} Track
- * @typedef {{owner: string, columns: number, pause: Amount}} Bar
+ * @typedef {{owner: string, columns: number, pause: Amount, untimed?: boolean}} Bar
  * @typedef {{phase: string, to: string, since: number, steps: Step[], notes: string[], command: string}} Migration
  * @typedef {{leads: string, back: boolean, ready: boolean, missing: string[], command: string}} Step
  */
