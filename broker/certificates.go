@@ -2,6 +2,7 @@ package broker
 
 import (
 	"crypto/x509"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -29,6 +30,7 @@ type expiries struct {
 	at      time.Time
 	byFlag  map[string][]*x509.Certificate
 	trouble string
+	unfit   string
 }
 
 // watchExpiries ignores files that it cannot read, here and later. Their users report that.
@@ -69,6 +71,7 @@ func (e *expiries) refresh() {
 	note("--zookeeper", e.zooKeeperCAs, login.ZooKeeper(cfg.ZooKeeperCredentials).Chain())
 	if c := e.d.certificates; c != nil {
 		note("--tls", c.Authorities(), c.Chain())
+		e.checkListeners(c.Chain())
 	}
 
 	e.at = time.Now()
@@ -84,12 +87,27 @@ func (e *expiries) refresh() {
 	}
 }
 
-// describe names the certificates that have expired or soon will, or returns "".
-func (e *expiries) describe() string {
+// checkListeners needs the lock.
+func (e *expiries) checkListeners(chain []*x509.Certificate) {
+	before := e.unfit
+	e.unfit = ""
+	for _, l := range e.d.listeners {
+		if err := login.CheckServer(chain, l.advertise.host); l.protocol.usesTLS() && err != nil {
+			e.unfit = fmt.Sprintf("listener %s: %.300v", l.name, err)
+		}
+	}
+	if e.unfit != "" && e.unfit != before {
+		e.d.log.Warn("clients that check --tls-cert will refuse it", "reason", e.unfit)
+	}
+}
+
+// describe names the certificates that have expired or soon will, and says why clients would refuse
+// that of the listeners. Each may be "".
+func (e *expiries) describe() (expiring, unfit string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.refresh()
-	return e.trouble
+	return e.trouble, e.unfit
 }
 
 func (e *expiries) Describe(out chan<- *prometheus.Desc) { out <- e.desc }

@@ -164,7 +164,8 @@ func (d *Daemon) checkDisk() Check {
 type selfCheck struct{ *Daemon }
 
 func (d selfCheck) Report() checkup.Report {
-	r := checkup.Report{NoLeader: d.alarms.NoLeader(), Certificates: d.expiries.describe()}
+	r := checkup.Report{NoLeader: d.alarms.NoLeader()}
+	r.Certificates, r.UnfitCertificate = d.expiries.describe()
 	if d.server != nil {
 		r.SilentVoters = strings.Join(d.server.SilentVoters(), " ")
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -28,7 +29,7 @@ type Probes struct {
 	disks        map[int32]diskState      // by broker
 	observed     map[string]*groups.Facts // by group; nil if no daemon tells
 	links        map[int32]*KafkaLink     // by broker
-	expiring     map[int32]string         // by broker: its certificate that ends soon, or ""
+	certificates map[int32]checkup.Report // by broker
 	kafka        kafkaProbes
 	transactions transactionProbes
 	etcdMembers  int // 0 if unknown

@@ -20,9 +20,9 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// askCertificates describes the expiring certificate of each broker that has one.
-func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) map[int32]string {
-	expiring := map[int32]string{}
+// askCertificates returns what is wrong with the certificates of each broker.
+func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) map[int32]checkup.Report {
+	reports := map[int32]checkup.Report{}
 	var mu sync.Mutex
 	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
@@ -30,30 +30,30 @@ func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]reg
 		slots <- struct{}{}
 		work.Go(func() {
 			defer func() { <-slots }()
-			what := askExpiring(ctx, d, id, rec)
-			if what == "" { // earlier releases do not tell
-				what = pemfile.DescribeExpiry(fetchChain(ctx, d, rec.Listeners.All()), time.Now())
+			report := askCheckup(ctx, d, id, rec)
+			if report.Certificates == "" { // earlier releases do not tell
+				report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, d, rec.Listeners.All()), time.Now())
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			expiring[id] = what
+			reports[id] = report
 		})
 	}
 	work.Wait()
-	return expiring
+	return reports
 }
 
-// askExpiring returns what a daemon says of its certificates. Other checks report one that does not answer.
-func askExpiring(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) string {
+// askCheckup returns what a daemon says of itself. Other checks report one that does not answer.
+func askCheckup(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) checkup.Report {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
 	c, err := d.NewCluster([]string{rec.Address()}, private.ClientOffsets, false)
 	if err != nil {
-		return ""
+		return checkup.Report{}
 	}
 	defer c.Close()
 	report, _ := checkup.Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
-	return report.Certificates
+	return report
 }
 
 // fetchChain returns the certificates of the first TLS listener that answers; they all share them.
@@ -88,7 +88,10 @@ func beginHandshake(ctx context.Context, d groupapi.Dialer, l registry.Listener)
 
 func (c *checker) checkCertificates() {
 	for id, b := range c.brokers {
-		if what := c.probes.expiring[id]; what != "" {
+		if what := c.probes.certificates[id].UnfitCertificate; what != "" {
+			c.find(CodeCertificateUnfit, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
+		}
+		if what := c.probes.certificates[id].Certificates; what != "" {
 			c.find(CodeCertificateExpiring, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
 		}
 	}

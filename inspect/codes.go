@@ -86,6 +86,7 @@ const (
 	CodeUnreadableAccess       Code = "unreadable-access-record"
 	CodeListenerMissing        Code = "listener-missing"
 	CodeCertificateExpiring    Code = "certificate-expiring"
+	CodeCertificateUnfit       Code = "certificate-unfit"
 	CodeRegistryOpen           Code = "registry-open"
 	CodeTransactionAwaited     Code = "transaction-awaited"
 	CodeTransactionUnfinished  Code = "transaction-unfinished"
@@ -399,6 +400,9 @@ var codeTable = []codeRow{
 	{CodeOffsetBeforeStart, Notice, nil,
 		"retention deleted records that the group had not read; it continues according to auto.offset.reset",
 		"nothing if the group is unused; otherwise consume faster or keep records longer"},
+	{CodeCertificateUnfit, Notice, nil,
+		"--tls-cert is not for a listener's advertised host, or not for servers, so only clients that skip this check can connect",
+		"replace the file with a certificate for that host and serverAuth, or correct --listener-advertise"},
 	{CodeGroupInBothStores, Notice, nil,
 		"a group is migrating between the registry and the topic, and commits to both",
 		"nothing; muster offsets migrate status shows the next step"},

@@ -72,7 +72,7 @@ func Network(ctx context.Context, q Questions) Probes {
 		})
 	}
 	work.Wait()
-	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
+	work.Go(func() { p.certificates = askCertificates(ctx, q.dialer, alive) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })
 	var keys []registry.KV

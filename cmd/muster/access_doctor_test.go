@@ -114,3 +114,16 @@ func TestAccessInAGuardedEtcd(t *testing.T) {
 		says(t, stdout+stderr, c.says)
 	}
 }
+
+func TestCertificateThatClientsRefuseIsAFinding(t *testing.T) {
+	parallel(t)
+	r, authority := newAccessRoot(t), certs.New(t, "authority")
+	for i, edit := range []func(*x509.Certificate){
+		func(c *x509.Certificate) { c.IPAddresses = nil },
+		func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} },
+	} {
+		cert := authority.Issue(t, "node", edit)
+		r.start(broker.Config{ID: int32(i + 1), Listeners: []string{"clients=SSL://127.0.0.1:0"}, TLSCert: cert.Cert, TLSKey: cert.Key})
+	}
+	r.expect(0, "doctor", "certificate-unfit", "daemon 1: listener CLIENTS", "127.0.0.1", "daemon 2: listener CLIENTS", "serverAuth")
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -153,6 +154,16 @@ func (s tlsSettings) verifyServer(state tls.ConnectionState, roots *x509.CertPoo
 		return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
 	}
 	return nil
+}
+
+// CheckServer returns why clients with Java's defaults would refuse a chain at a host, although they
+// trust its CA.
+func CheckServer(chain []*x509.Certificate, host string) error {
+	uses := chain[0].ExtKeyUsage
+	if len(uses) > 0 && !slices.Contains(uses, x509.ExtKeyUsageServerAuth) && !slices.Contains(uses, x509.ExtKeyUsageAny) {
+		return errors.New("the certificate's extended key usage lacks serverAuth")
+	}
+	return verifyHost(chain, host, true)
 }
 
 // verifyHost checks that a verified chain is for the host. Like Java, it lets a CN stand in for DNS

@@ -25,6 +25,8 @@ type Report struct {
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
 	// Certificates names those that have expired, or soon will.
 	Certificates string `json:"certificates,omitempty"`
+	// UnfitCertificate says why clients would refuse that of the listeners.
+	UnfitCertificate string `json:"unfit_certificate,omitempty"`
 	// SilentVoters are the members of the embedded etcd that its own cannot reach, separated by spaces.
 	SilentVoters string `json:"silent_voters,omitempty"`
 }
