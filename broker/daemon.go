@@ -286,7 +286,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.undo = append(d.undo, store.Close)
 	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })
-	if d.server != nil && o.User == "" && o.CACert == "" && o.Cert == "" { // direct calls carry no credentials
+	if d.server != nil && o.User == "" { // direct calls carry no credentials
 		d.direct = registry.Measured(d.server.Direct(store), d.metrics.StoreCall)
 	}
 	d.connectZooKeeper(store)

@@ -12,8 +12,8 @@ import (
 )
 
 // Direct is a Store whose transactions go to the server of this process without a
-// connection between, which takes half the time. It has no user, so it is for servers
-// without authentication, and turns to no other member.
+// connection between, which takes half the time. It turns to no other member. Such a call
+// has no user, so a server with authentication gets it through the connection.
 type Direct struct {
 	*Store
 	server *Server
@@ -28,6 +28,9 @@ func (s *Server) Direct(st *Store) *Direct {
 // Txn implements registry.Store. It fails with ErrUnknown when etcd gets a new leader, because
 // a transaction that went to the old one would hang until etcd's own timeout.
 func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if d.server.etcd.Server.AuthStore().IsAuthEnabled() {
+		return d.Store.Txn(ctx, t)
+	}
 	if d.server.Alone() {
 		return d.TxnVia(ctx, d.kv, t)
 	}
