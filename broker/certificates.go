@@ -40,6 +40,9 @@ func (d *Daemon) watchExpiries() {
 	if d.cfg.Etcd.CACert != "" {
 		_, e.etcdCAs, _ = pemfile.Authorities("--etcd-cacert", d.cfg.Etcd.CACert)
 	}
+	if _, list, err := pemfile.Authorities("--etcd-viewer-cacert", d.cfg.EtcdViewerCACert); err == nil {
+		e.byFlag["--etcd-viewer-cacert"] = pemfile.InUse(list, nil)
+	}
 	e.kafkaCAs = login.Kafka(d.cfg.KafkaCredentials).Authorities()
 	e.zooKeeperCAs = login.ZooKeeper(d.cfg.ZooKeeperCredentials).Authorities()
 	d.expiries = e

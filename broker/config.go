@@ -115,6 +115,7 @@ type Config struct {
 	EtcdName                string
 	EtcdInitialCluster      string
 	EtcdInitialClusterState string
+	EtcdViewerCACert        string
 	// Insecure, --insecure, lets the embedded etcd listen where other machines can reach
 	// it without TLS, and so without authentication. It also allows PLAIN passwords without
 	// TLS, from clients and for Kafka.
@@ -240,6 +241,16 @@ func (c *Config) check() (listen, advertise address, err error) {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return listen, advertise, nil
+}
+
+// Validate returns the error that [Start] would return for a setting, without using the network or
+// the data directory. It does not check the settings of etcd.
+func (c Config) Validate() error {
+	_, _, err := c.check()
+	if err == nil {
+		_, _, err = c.kafkaAccess()
+	}
+	return err
 }
 
 // checkSettings checks each setting by its row, and then the rules that involve several.

@@ -150,7 +150,7 @@ func (d *Daemon) endpoint(l *listener) *wire.Endpoint {
 		return nil
 	}
 	e := &wire.Endpoint{Name: l.name, Users: d.guard.Table(), ClusterKey: l.name == "" && cfg.keyed(), OnLogin: d.guard.OnLogin(l.label()),
-		SASL: l.protocol.usesSASL(), InsecurePlain: cfg.Insecure, SessionLifetime: cfg.ConnectionsMaxReauth}
+		Viewers: cfg.checksACLs(), SASL: l.protocol.usesSASL(), InsecurePlain: cfg.Insecure, SessionLifetime: cfg.ConnectionsMaxReauth}
 	if !l.protocol.authenticates() {
 		e.Allow = cfg.ListenAllow
 	}

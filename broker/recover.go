@@ -58,7 +58,7 @@ func (c *Config) etcdServer(dir *datadir.Dir) etcd.ServerOptions {
 	return etcd.ServerOptions{Name: c.EtcdName, Dir: dir.Etcd(),
 		ListenClient: c.EtcdListenClient, ListenPeer: c.EtcdListenPeer, AdvertiseClient: c.EtcdAdvertiseClient,
 		InitialCluster: c.EtcdInitialCluster, InitialClusterState: c.EtcdInitialClusterState, MaxTxnOps: uint(c.maxTxnOps()),
-		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, Insecure: c.Insecure}
+		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, ViewerCACert: c.EtcdViewerCACert, Insecure: c.Insecure}
 }
 
 // startEtcd starts the embedded etcd as a voting member of its cluster.

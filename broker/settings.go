@@ -87,6 +87,8 @@ func (c *Config) etcdSettings() []Setting {
 			Help: "`NAME=URL,…` with the peer URL of every etcd member, including this one"},
 		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
 			Help: `"new" forms an etcd cluster; "existing" joins a running one`},
+		{Flag: "etcd-viewer-cacert", field: &c.EtcdViewerCACert, Default: "",
+			Help: "PEM `FILE` of a second CA for the embedded etcd, whose clients may only read and get no secrets"},
 		{Flag: "insecure", field: &c.Insecure, Default: false,
 			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow SASL with a plain password or a token without TLS"},
 	}

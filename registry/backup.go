@@ -75,6 +75,9 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	}
 	h := BackupHeader{Version: backupVersion, Root: root.String(), Revision: revision, Time: time.Now().UTC().Truncate(time.Second)}
 	for _, kv := range kvs {
+		if showsViewer(kv) {
+			return BackupHeader{}, fmt.Errorf("back up %s: the users would lose their passwords: %w", root, ErrPermission)
+		}
 		if root.MarksRestore(kv) {
 			return BackupHeader{}, fmt.Errorf("back up %s: a restore there is unfinished: run it again first", root)
 		}

@@ -35,6 +35,8 @@ type Endpoint struct {
 	TLS func() *tls.Config
 	// ClusterKey makes a listener without TLS also accept TLS with the cluster key.
 	ClusterKey bool
+	// Viewers makes it accept the viewers' key too. The handlers must then check rights.
+	Viewers bool
 	// Allow, if not empty, limits clients without the cluster key to these networks and loopback.
 	Allow []netip.Prefix
 
@@ -99,10 +101,14 @@ func (c *conn) loginWithKey(in io.Reader) error {
 	if key == nil {
 		return errors.New("the registry has no cluster key")
 	}
-	if err := c.startTLS(in, key.TLS()); err != nil {
+	config := key.TLS()
+	if c.endpoint.Viewers {
+		config = key.ServerTLS()
+	}
+	if err := c.startTLS(in, config); err != nil {
 		return fmt.Errorf("this port takes TLS only with the cluster key: %w", err)
 	}
-	c.client.Principal = access.ClusterPrincipal
+	c.client.Principal = key.Principal(c.tls.ConnectionState())
 	return c.admit(func() bool { return key.Equal(users.Key()) })
 }
 

@@ -26,6 +26,7 @@ const (
 	Anonymous        = UserPrefix + "ANONYMOUS"
 	Everybody        = UserPrefix + Wildcard
 	ClusterPrincipal = "Muster:cluster" // a process that has the cluster key
+	ViewerPrincipal  = "Muster:viewer"  // a process that has the viewers' key
 	Wildcard         = "*"
 )
 

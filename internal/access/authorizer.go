@@ -25,13 +25,16 @@ func (a *Authorizer) Authorize(c Client, op Operation, r Resource) bool {
 	if !d.Allowed && a.OnRefusal != nil {
 		a.OnRefusal(c, op, r, d)
 	}
-	return d.Allowed || !a.Enforce
+	return d.Allowed || !a.binds(c)
 }
+
+// binds reports whether a refusal of c is enforced.
+func (a *Authorizer) binds(c Client) bool { return a.Enforce || c.Principal == ViewerPrincipal }
 
 // Shows is like Authorize, but reports no refusal. It filters lists, of which a client is expected
 // to see only a part.
 func (a *Authorizer) Shows(c Client, op Operation, r Resource) bool {
-	return a == nil || !a.Enforce || a.Grants(c, op, r)
+	return a == nil || !a.binds(c) || a.Grants(c, op, r)
 }
 
 // Grants reports what the ACLs say, enforced or not. Where either of two rights is enough, call it

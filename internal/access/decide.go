@@ -18,6 +18,9 @@ type Decision struct {
 func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+	if c.Principal == ViewerPrincipal {
+		return t.decideForViewer(c, op, r)
+	}
 	d := t.identify(c)
 	if !d.Super && !d.Unreadable {
 		d.ACL = t.deciding(d.Principal, c.Address, op, r, false)
@@ -30,6 +33,9 @@ func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 func (t *Table) DecideAny(c Client, op Operation, kind ResourceType) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+	if c.Principal == ViewerPrincipal {
+		return t.decideForViewer(c, op, Resource{Type: kind})
+	}
 	d := t.identify(c)
 	if d.Super || d.Unreadable {
 		return d

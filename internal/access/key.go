@@ -20,11 +20,15 @@ var ErrWrongKey = errors.New("the peer does not have the current cluster key")
 type Key struct {
 	private ed25519.PrivateKey
 	config  *tls.Config
+	// These are the public halves of the cluster key and of the viewers' key.
+	cluster, viewers ed25519.PublicKey
 }
 
 type keyRecord struct {
 	Version int    `json:"version"`
 	Seed    []byte `json:"seed"`
+	// Cluster is the public half of the cluster key, if Seed is that of the viewers' key. It is never stored.
+	Cluster []byte `json:"cluster,omitempty"`
 }
 
 // ParseKey parses the record at KeyPath.
@@ -36,7 +40,11 @@ func ParseKey(kv registry.KV) (*Key, error) {
 	if len(rec.Seed) != ed25519.SeedSize {
 		return nil, fmt.Errorf("a seed of %d bytes, want %d", len(rec.Seed), ed25519.SeedSize)
 	}
-	k := &Key{private: ed25519.NewKeyFromSeed(rec.Seed)}
+	k := &Key{private: ed25519.NewKeyFromSeed(rec.Seed), cluster: rec.Cluster}
+	if k.cluster == nil {
+		k.cluster = k.private.Public().(ed25519.PublicKey)
+		k.viewers = ed25519.NewKeyFromSeed(k.viewerSeed()).Public().(ed25519.PublicKey)
+	}
 	template := &x509.Certificate{NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, k.private.Public(), k.private)
 	if err != nil {
@@ -54,10 +62,44 @@ func ParseKey(kv registry.KV) (*Key, error) {
 }
 
 func (k *Key) verifyPeer(s tls.ConnectionState) error {
-	if len(s.PeerCertificates) == 0 || !k.private.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey) {
+	if !peerHas(s, k.cluster) {
 		return ErrWrongKey
 	}
 	return nil
+}
+
+func peerHas(s tls.ConnectionState, key ed25519.PublicKey) bool {
+	return len(s.PeerCertificates) > 0 && key.Equal(s.PeerCertificates[0].PublicKey)
+}
+
+// viewerSeed derives the viewers' key, from which the cluster key cannot be computed.
+// The seed is the message, because made-up salts are public MACs with the seed as their key.
+func (k *Key) viewerSeed() []byte {
+	return ScramSHA256.mac([]byte("viewers"), string(k.private.Seed()))
+}
+
+// IsViewers reports whether k is what a viewer gets in place of the cluster key.
+func (k *Key) IsViewers() bool { return k.viewers == nil }
+
+// ServerTLS returns the settings of a daemon that admits viewers too. No client may use them, or a viewer
+// could pose as a daemon.
+func (k *Key) ServerTLS() *tls.Config {
+	config := k.config.Clone()
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		if peerHas(s, k.viewers) {
+			return nil
+		}
+		return k.verifyPeer(s)
+	}
+	return config
+}
+
+// Principal returns who has completed a handshake.
+func (k *Key) Principal(s tls.ConnectionState) string {
+	if peerHas(s, k.cluster) {
+		return ClusterPrincipal
+	}
+	return ViewerPrincipal
 }
 
 // TLS returns the settings for either end of a connection. The caller must not change them.
@@ -82,7 +124,7 @@ func ReadKey(ctx context.Context, st registry.Store, root registry.Root) (k *Key
 
 // WriteKey stores a new cluster key if the conditions hold. It returns the registry's revision.
 func WriteKey(ctx context.Context, st registry.Store, root registry.Root, conditions ...registry.Cond) (int64, error) {
-	rec := keyRecord{recordVersion, make([]byte, ed25519.SeedSize)}
+	rec := keyRecord{Version: recordVersion, Seed: make([]byte, ed25519.SeedSize)}
 	rand.Read(rec.Seed)
 	value, err := registry.Encode(rec)
 	if err != nil {

@@ -2,6 +2,7 @@
 package pemfile
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -69,6 +70,27 @@ func Authorities(flag, name string) (pool *x509.CertPool, list []*x509.Certifica
 		return nil, nil, fmt.Errorf("%s: %s has no certificate", flag, name)
 	}
 	return pool, list, nil
+}
+
+// TrustedBy returns one of the authorities that is among the roots or signed by one, or nil.
+func TrustedBy(authorities, roots []*x509.Certificate) *x509.Certificate {
+	for _, root := range roots {
+		for _, a := range authorities {
+			signed := bytes.Equal(a.RawIssuer, root.RawSubject) && a.CheckSignatureFrom(root) == nil
+			if signed || bytes.Equal(a.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo) {
+				return a
+			}
+		}
+	}
+	return nil
+}
+
+// Encode returns the content of a file with the certificates.
+func Encode(list ...*x509.Certificate) (data []byte) {
+	for _, cert := range list {
+		data = append(data, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})...)
+	}
+	return data
 }
 
 // Plain returns the content of a file, and whether package pem would miss a block of the file itself.

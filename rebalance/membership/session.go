@@ -47,6 +47,10 @@ func (m *Membership) join(former *registry.Session, departure ...registry.Op) {
 			if m.ctx.Err() != nil {
 				return
 			}
+			if former == nil && errors.Is(err, registry.ErrPermission) {
+				m.post(func() { m.leave(err) }) // a retry would fail too
+				return
+			}
 			m.log.Warn("cannot join, trying again", "error", err)
 			if !backoff.Wait(m.ctx) {
 				return

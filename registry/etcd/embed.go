@@ -60,6 +60,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core)))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
+	if err := o.admitViewers(cfg); err != nil {
+		return nil, err
+	}
 	cfg.ServiceRegister = func(api *grpc.Server) {
 		s.mu.Lock()
 		defer s.mu.Unlock()

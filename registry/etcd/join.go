@@ -262,7 +262,7 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 		return peers[i].url + " takes connections and does not answer; it may have the cluster's data", nil
 	}
 	if a.joins {
-		return "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one", nil
+		return "no other member runs: start them; if the cluster has never run, start all with --etcd-initial-cluster-state new; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one", nil
 	}
 	return "", nil
 }

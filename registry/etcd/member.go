@@ -150,8 +150,12 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 			said = append(said, u)
 		}
 	}
+	// A member may get the new list before the others have joined it.
+	self := e.Server.Cluster().Member(e.Server.MemberID())
+	listed := o.InitialClusterState == embed.ClusterStateFlagExisting && self != nil && slices.Contains(self.PeerURLs, own)
+	awaitsOthers := listed || marked(o.Dir, markRecovered)
 	switch {
-	case len(said) > 1 && len(actual) == 1 && !marked(o.Dir, markRecovered):
+	case len(said) > 1 && len(actual) == 1 && !awaitsOthers:
 		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; or else choose an empty --data-dir",
 			o.Dir, len(said))
 	case len(said) == 0 && len(actual) > 1:
@@ -159,7 +163,7 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 	}
 	slices.Sort(urls)
 	slices.Sort(said)
-	growing := marked(o.Dir, markRecovered) && len(urls) < len(said)
+	growing := awaitsOthers && len(urls) < len(said)
 	if len(said) > 0 && !slices.Equal(urls, said) && !growing {
 		differs = strings.Join(actual, ",")
 	}

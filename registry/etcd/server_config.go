@@ -38,6 +38,9 @@ type ServerOptions struct {
 	Reserve Reserve
 	// MaxTxnOps limits the operations of a transaction. Zero means etcd's default, 128.
 	MaxTxnOps uint
+	// ViewerCACert, if set, is the PEM file of a second authority. Its clients may only read, and
+	// get no secrets.
+	ViewerCACert string
 
 	compaction  compaction // zero means the usual one
 	electionMS  uint       // zero means the usual timeout
@@ -106,7 +109,7 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 		return nil, err
 	}
 	cfg.TickMs, cfg.ElectionMs = tickMS, cmp.Or(o.electionMS, electionMS)
-	if len(members) < 2 {
+	if len(members) == 0 { // a member that lists itself expects others to join
 		cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
 		cfg.SnapshotCatchUpEntries = aloneCatchUpEntries
 	}

@@ -56,18 +56,23 @@ func (o *ServerOptions) tlsFiles() (secrets transport.TLSInfo, err error) {
 			return secrets, err
 		}
 		copied := filepath.Join(filepath.Dir(o.Dir), flag+".pem")
-		old, errOld := os.ReadFile(copied)
-		if !needed && errOld != nil { // once there is a copy, etcd may be reading it
+		if _, err := os.Stat(copied); !needed && err != nil { // once there is a copy, etcd may be reading it
 			continue
 		}
-		if string(old) != string(plain) {
-			if err := atomicfile.WriteFile(copied, plain, 0o600); err != nil {
-				return secrets, fmt.Errorf("copy --%s for the embedded etcd: %w", flag, err)
-			}
+		if err := writeIfChanged(copied, plain); err != nil {
+			return secrets, fmt.Errorf("copy --%s for the embedded etcd: %w", flag, err)
 		}
 		*file = copied
 	}
 	return secrets, nil
+}
+
+// writeIfChanged lets a restart work on a full disk.
+func writeIfChanged(name string, data []byte) error {
+	if old, err := os.ReadFile(name); err == nil && string(old) == string(data) {
+		return nil
+	}
+	return atomicfile.WriteFile(name, data, 0o600)
 }
 
 // renewCopies keeps the copies of tlsFiles up to date, if etcd has any.

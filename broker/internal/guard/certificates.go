@@ -114,12 +114,8 @@ func (c *Certificates) loadAuthorities() error {
 // checkApartFromEtcd refuses an authority that etcd trusts, directly or as an intermediate.
 func (c *Certificates) checkApartFromEtcd(authorities []*x509.Certificate) error {
 	_, trusted, err := pemfile.Authorities("--etcd-cacert", c.EtcdCACert)
-	for _, etcd := range trusted {
-		for _, a := range authorities {
-			if bytes.Equal(a.RawSubjectPublicKeyInfo, etcd.RawSubjectPublicKeyInfo) || bytes.Equal(a.RawIssuer, etcd.RawSubject) && a.CheckSignatureFrom(etcd) == nil {
-				return fmt.Errorf("--tls-cacert and --etcd-cacert both trust %q, so every client's certificate would open etcd: use a separate CA for clients", a.Subject)
-			}
-		}
+	if a := pemfile.TrustedBy(authorities, trusted); a != nil {
+		return fmt.Errorf("--tls-cacert and --etcd-cacert both trust %q, so every client's certificate would open etcd: use a separate CA for clients", a.Subject)
 	}
 	return err
 }

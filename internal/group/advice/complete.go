@@ -12,7 +12,7 @@ import (
 
 var (
 	// suggestion matches the name of a command that uses a registry, or else quoted text.
-	suggestion = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|\bmuster (?:status|doctor|consume|produce|offsets migrate (?:status|advance|rollback)|` +
+	suggestion = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|\bmuster (?:status|doctor|consume|produce|cluster (?:members|remove)|offsets migrate (?:status|advance|rollback)|` +
 		`(?:topics|groups|offsets|cutover|brokers|users|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
 	// argument matches a space and a word of the shell.
 	argument = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\'|[^\s'"();])+`)
@@ -57,7 +57,7 @@ func (c Commands) measureArguments(text string) (size int, needsFlags bool) {
 		bare := strings.TrimRight(word, ",.:")
 		isFlag := strings.HasPrefix(word, "-")
 		switch {
-		case strings.HasPrefix(text[size:], c.flags), slices.Contains([]string{"--help", "--etcd-endpoints", "--registry-root"}, bare):
+		case strings.HasPrefix(text[size:], c.flags), slices.Contains([]string{"--help", "--profile", "--etcd-endpoints", "--registry-root"}, bare):
 			return size, false
 		case word == "" || word == "--":
 			return size, true
