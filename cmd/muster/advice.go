@@ -23,6 +23,20 @@ import (
 
 // commandsOf returns the commands that reach the registry as this one does.
 func commandsOf(c *cli.Context) (commands advice.Commands) {
+	if c.String("profile") != os.Getenv(env("profile")[0]) && c.String("etcd-endpoints") != "" {
+		commands = commands.With("profile", c.String("profile"))
+	}
+	if p := profileOf(c); p != nil {
+		for _, flag := range profileFlags {
+			if value := c.String(flag); value != p[flag] {
+				if flag == "etcd-endpoints" {
+					value = advice.Endpoints(strings.Split(value, ","))
+				}
+				commands = commands.With(flag, value)
+			}
+		}
+		return commands
+	}
 	// A flag that overrides its variable is needed even if it has the default value.
 	add := func(flag, value, byDefault string) {
 		inherited := os.Getenv(env(flag)[0])

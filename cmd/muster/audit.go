@@ -19,7 +19,7 @@ import (
 // auditedCommands delete something, or set offsets.
 var auditedCommands = []string{
 	"topics delete", "groups delete", "offsets delete", "offsets reset", "offsets undo", "offsets import", "cutover copy-spout",
-	"users delete", "acls delete", "registry delete", "brokers forget", "cluster remove",
+	"users delete", "acls delete", "registry delete", "registry repair", "brokers forget", "cluster remove",
 }
 
 // unauditedFlag matches the flags that say how to connect or print, and not what to change.

@@ -34,7 +34,7 @@ func registryFlags(endpoints string) []cli.Flag {
 		&cli.StringFlag{Name: "registry-root", EnvVars: env("registry-root"), Value: "/", Usage: "path prefix of all keys in etcd"},
 	}
 	if endpoints != "" {
-		flags = append([]cli.Flag{&cli.StringFlag{Name: "etcd-endpoints", EnvVars: env("etcd-endpoints"), Value: endpoints,
+		flags = append([]cli.Flag{profileFlag(), &cli.StringFlag{Name: "etcd-endpoints", EnvVars: env("etcd-endpoints"), Value: endpoints,
 			Usage: "`URL,…` of etcd; one is enough, the other members are learned from it"}}, flags...)
 	}
 	return append(flags, logFlag())
@@ -144,13 +144,17 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 		return err
 	}
 	o.Logger, o.FailFast = log, !runsLong(c)
+	noticeExpiringProfile(c)
 	store, err := etcd.Open(c.Context, o)
 	if err != nil {
 		return err
 	}
 	defer store.Close()
 	cl := &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)}
-	err = f(c.Context, cl)
+	if wouldWaitToWrite(c) && cl.isViewer(c.Context) {
+		return errViewer
+	}
+	err = cl.explainViewer(c.Context, f(c.Context, cl))
 	cl.recordCommand(c, o, err)
 	// What the command has printed may only call that daemon's part unknown.
 	if other := kafkaclient.OtherCluster(cl.dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {

@@ -39,7 +39,7 @@ muster server --broker-id 2 --listen 10.0.0.2:9092 \
 # Check the cluster on this host
 muster status
 # Check another cluster from a script
-muster status --etcd-endpoints http://node1:2379 -o json`,
+muster status --profile prod -o json`,
 
 	"muster recover": `
 # Continue from the etcd data of this stopped node
@@ -193,6 +193,21 @@ muster brokers clients --old`,
 
 	"muster brokers forget": `muster brokers forget 3`,
 
+	"muster cluster init": `
+# Three secure nodes
+muster cluster init --name prod --dir prod node1 node2 node3
+# In front of Kafka, for consumers that leave its ZooKeeper
+muster cluster init --name prod --dir prod node1 node2 node3 \
+  --kafka kafka1:9092 --zookeeper-from zk1:2181/kafka \
+  --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16`,
+
+	"muster cluster add": `
+# One more node
+muster cluster add node4 --dir prod
+# A new address for a node
+muster cluster add 10.0.0.7 --replace 10.0.0.3 --dir prod`,
+
+	"muster cluster renew":   `muster cluster renew --dir prod`,
 	"muster cluster members": `muster cluster members`,
 	"muster cluster remove":  `muster cluster remove node3`,
 
@@ -235,6 +250,8 @@ muster registry tree /consumers/shop`,
 	"muster registry delete": `
 # Count the nodes that --execute would delete
 muster registry delete /old-app`,
+
+	"muster registry repair": `muster registry repair /consumers/shop/offsets/orders/1-0 --value 42`,
 
 	"muster registry watch": `muster registry watch --group shop`,
 

@@ -62,12 +62,17 @@ func dispatch(ctx context.Context, words []string, stdin io.Reader, stdout, stde
 	case l.err != nil:
 		return l.command.OnUsageError(&cli.Context{Command: l.command}, l.err, false)
 	}
+	p, err := l.applyProfile()
+	if err != nil {
+		return err
+	}
 	// The app is the one command, so that package cli takes no argument for a subcommand.
 	c := l.command
 	app := &cli.App{
 		Name: c.Name, HelpName: c.HelpName, ArgsUsage: c.ArgsUsage, Flags: c.Flags,
 		Before: c.Before, Action: completeErrors(c.Action), After: c.After, OnUsageError: c.OnUsageError,
 		Reader: stdin, Writer: stdout, ErrWriter: stderr,
+		Metadata:       map[string]any{"profile": p},
 		HideHelp:       true,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and chooses the status
 		// A comma is part of a value: cleanup.policy=compact,delete.

@@ -52,7 +52,7 @@ func (cl *client) explainKafka(c *cli.Context, err error) error {
 	code, ok := errors.AsType[*kerr.Error](err)
 	ctx, cancel := context.WithTimeout(c.Context, callLimit) // the command may have used up its own time
 	defer cancel()
-	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.dialer) || !cl.inKafka(ctx) {
+	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.dialer) || !cl.inKafka(ctx) || cl.isViewer(ctx) {
 		return err
 	}
 	if code == kerr.GroupAuthorizationFailed || code == kerr.TopicAuthorizationFailed {

@@ -32,6 +32,7 @@ func registryCommand() *cli.Command {
 			), Action: registryLs},
 			{Name: "get", Usage: "print the value of a key", ArgsUsage: "PATH", Flags: clientFlags(), Action: registryGet},
 			registryDeleteCommand(),
+			registryRepairCommand(),
 			watchCommand(),
 			doctorCommand(),
 			backupCommand(),

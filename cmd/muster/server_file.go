@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
@@ -90,8 +92,18 @@ func readConfigFile(c *cli.Context) error {
 		return fmt.Errorf("--config: %w", err)
 	}
 	lines, unknown := parseConfigFile(string(text), fileSettings(c.Command.Flags))
-	unusable, err := applyConfigFile(c, lines)
+	unusable, err := applyConfigFile(c, placeLines(lines, name))
 	return cmp.Or(configFileError(name, append(unknown, unusable...)), err)
+}
+
+// placeLines expands ${config.dir}. Other relative paths begin at the working directory.
+func placeLines(lines []fileLine, file string) []fileLine {
+	for i, l := range lines {
+		if rest, ok := strings.CutPrefix(l.value, clusterdir.Here); ok {
+			lines[i].value = filepath.Join(filepath.Dir(file), rest)
+		}
+	}
+	return lines
 }
 
 // A lineProblem is the reason why a line of the configuration file is refused.

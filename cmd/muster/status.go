@@ -38,6 +38,7 @@ except those already reported. With a name, this is muster groups describe.`,
 type clusterReport struct {
 	*inspect.Report
 	groups.Status
+	Cluster *string `json:"cluster"` // its name; null without a profile
 }
 
 func showStatus(c *cli.Context) error {
@@ -53,18 +54,19 @@ func showStatus(c *cli.Context) error {
 	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
 		return err
 	}
-	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err)}
+	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), clusterName(c)}
 	return errors.Join(show(c, r, func(w io.Writer) {
 		say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 	}), err)
 }
 
 func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect.Code) error {
+	empty, _ := cl.rootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
 	status, late, err := cl.askStatus(ctx)
 	if err != nil {
 		return err
 	}
-	if empty, _ := cl.rootIsEmpty(ctx); empty { // or a monitor with a typo would be green for ever
+	if empty { // or a monitor with a typo would be green for ever
 		status.Troubles = append(status.Troubles, groups.Report{Subject: "the registry root " + cl.root.Key("/"), Affects: []string{},
 			Trouble: groups.Trouble{Kind: "no_cluster", What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
 	}
@@ -93,11 +95,11 @@ func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect
 	if n := len(status.Troubles); n > 0 {
 		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
-	err = show(c, clusterReport{report, status}, func(w io.Writer) {
+	err = show(c, clusterReport{report, status, clusterName(c)}, func(w io.Writer) {
 		if !early {
 			cl.printTroubles(w, c, status)
 		}
-		printStatus(w, status, report, c.Bool("fix"))
+		printStatus(w, clusterName(c), status, report, c.Bool("fix"))
 	})
 	return errors.Join(err, oneLine(failed), verdict)
 }
@@ -140,7 +142,7 @@ func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, s groups.Status, r *inspect.Report, fixed bool) {
+func printStatus(w io.Writer, cluster *string, s groups.Status, r *inspect.Report, fixed bool) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		return !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
@@ -149,7 +151,11 @@ func printStatus(w io.Writer, s groups.Status, r *inspect.Report, fixed bool) {
 	if !r.Healthy {
 		word = "not healthy"
 	}
-	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemonsText(s.Daemons), groupsText(s), examinedText(&rest))
+	daemons := daemonsText(s.Daemons)
+	if cluster != nil {
+		daemons = "cluster " + *cluster + "; " + daemons
+	}
+	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), examinedText(&rest))
 	switch {
 	case r.Healthy:
 		say(w, "%s", summary)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,9 @@ type site struct {
 
 func newSite(sources Sources) *site {
 	s := &site{Sources: sources, commands: advice.New(sources.Endpoints, sources.Root)}
+	if s.ClusterName != "" && strings.HasPrefix(advice.Endpoints(s.Endpoints), "https:") { // the address alone would lack a login
+		s.commands = advice.Commands{}.With("profile", s.ClusterName)
+	}
 	s.inventory = newPoll(inventoryInterval, s.readInventory)
 	s.doctor = newPoll(doctorInterval, s.examine)
 	s.estate = newPoll(surveyInterval, s.surveyEstate)

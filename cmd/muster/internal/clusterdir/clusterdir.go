@@ -1,0 +1,320 @@
+// Package clusterdir writes the directory of muster cluster init, add and renew:
+//
+//	cluster.json                       the cluster's name, and the host and broker id of each node
+//	ca.pem, ca-key.pem                 the CA of the nodes and the administrator
+//	viewer-ca.pem, viewer-ca-key.pem   the CA of the viewers
+//	admin.profile, viewer.profile      the settings of the tools, followed by a certificate and its key
+//	HOST/                              muster.conf, node.profile, node.pem, node-key.pem and both CAs' certificates
+//
+// A key is created if it is missing, and never replaced. So a renewal changes one file of a pair, and a
+// daemon cannot read half of it. Operators may edit the settings, since later commands change only single lines.
+// Each command writes cluster.json last, so that one that has failed can be repeated.
+package clusterdir
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/textfile"
+)
+
+// The names of files.
+const (
+	Config        = "muster.conf"
+	AdminProfile  = "admin.profile"
+	ViewerProfile = "viewer.profile"
+	nodeProfile   = "node.profile"
+	stateFile     = "cluster.json"
+)
+
+// Here stands for the directory of the file at the beginning of a setting's value.
+const Here = "${config.dir}"
+
+const (
+	// maxNodes is the seven members that etcd recommends at most, and room to replace some.
+	maxNodes     = 9
+	maxAltNames  = 100
+	maxFileBytes = 16 << 20
+	stateVersion = 1
+)
+
+// A Dir is the directory of one cluster.
+type Dir struct {
+	Path     string        `json:"-"`
+	ValidFor time.Duration `json:"-"` // of new certificates
+
+	Version  int      `json:"version"`
+	Name     string   `json:"name"`
+	AltNames []string `json:"tls_san,omitempty"` // in the certificate of each node, besides its host
+	Nodes    []Node   `json:"nodes"`
+	LastID   int      `json:"last_broker_id"` // a retired node may still have partitions, so no id is used twice
+}
+
+// A Node is a daemon with its member of etcd.
+type Node struct {
+	Host string `json:"host"`
+	ID   int    `json:"broker_id"`
+}
+
+// Member returns the node's name in etcd, which it keeps at another host.
+func (n Node) Member() string { return fmt.Sprintf("muster-%d", n.ID) }
+
+var (
+	clusterName = regexp.MustCompile(`^\w[\w.-]{0,39}$`)
+	hostName    = regexp.MustCompile(`^([a-z0-9][\w-]{0,62}\.)*[a-z0-9][\w-]{0,62}$`)
+	// notHostName matches a mistyped IP address, and the names of the files beside the nodes' folders.
+	notHostName = regexp.MustCompile(`(^|\.)\d+$|\.(pem|profile|json)$`)
+)
+
+// ParseHost returns a host name or IP address in the form that names its folder.
+func ParseHost(text string) (string, error) {
+	if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
+		if ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "" {
+			return "", fmt.Errorf("host %s: want an address at which the other nodes reach it", text)
+		}
+		return ip.Unmap().String(), nil
+	}
+	host := strings.ToLower(strings.TrimSuffix(text, "."))
+	if len(host) > 253 || !hostName.MatchString(host) || notHostName.MatchString(host) {
+		return "", fmt.Errorf("host %.80q: want a DNS name or an IP address, without a scheme or port", text)
+	}
+	return host, nil
+}
+
+// New describes a cluster. It writes nothing.
+func New(path, name string, hosts, altNames []string) (*Dir, error) {
+	d := &Dir{Path: path, Version: stateVersion, Name: name, AltNames: altNames}
+	for _, host := range hosts {
+		d.LastID++
+		d.Nodes = append(d.Nodes, Node{host, d.LastID})
+	}
+	return d, d.normalize()
+}
+
+// Open reads a directory that Init has written.
+func Open(path string) (*Dir, error) {
+	d := &Dir{Path: path}
+	data, err := textfile.Read(d.file(stateFile), maxFileBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s has no %s: want the --dir of muster cluster init", path, stateFile)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(json.Unmarshal(data, d), d.normalize()); err != nil {
+		return nil, fmt.Errorf("%s: %w", d.file(stateFile), err)
+	}
+	return d, nil
+}
+
+// normalize checks d, and gives its hosts their usual form.
+func (d *Dir) normalize() error {
+	switch {
+	case d.Version != stateVersion:
+		return fmt.Errorf("version %d is unknown: use a newer muster", d.Version)
+	case !clusterName.MatchString(d.Name):
+		return fmt.Errorf("--name %.80q: want up to 40 letters, digits, dots, - and _", d.Name)
+	case len(d.Nodes) == 0 || len(d.Nodes) > maxNodes:
+		return fmt.Errorf("%d hosts: want 1 to %d, since each is a member of etcd", len(d.Nodes), maxNodes)
+	case len(d.AltNames) > maxAltNames:
+		return fmt.Errorf("--tls-san is given %d times; the limit is %d", len(d.AltNames), maxAltNames)
+	}
+	for i, n := range d.Nodes {
+		host, err := ParseHost(n.Host)
+		if err != nil {
+			return err
+		}
+		d.Nodes[i].Host = host
+		if d.index(host) < i {
+			return fmt.Errorf("host %s is already a node of the cluster", host)
+		}
+	}
+	for _, name := range d.AltNames {
+		if _, err := ParseHost(strings.TrimPrefix(name, "*.")); err != nil {
+			return fmt.Errorf("--tls-san: %w", err)
+		}
+	}
+	return nil
+}
+
+func (d *Dir) index(host string) int {
+	return slices.IndexFunc(d.Nodes, func(n Node) bool { return n.Host == host })
+}
+
+// Find returns the node with a host, or with a name in etcd.
+func (d *Dir) Find(name string) (Node, error) {
+	host, _ := ParseHost(name)
+	if i := d.index(host); i >= 0 {
+		return d.Nodes[i], nil
+	}
+	if i := slices.IndexFunc(d.Nodes, func(n Node) bool { return n.Member() == name }); i >= 0 {
+		return d.Nodes[i], nil
+	}
+	return Node{}, fmt.Errorf("%s has no node %.80q", d.file(stateFile), name)
+}
+
+// Init writes the directory. Each node gets the settings, and a copy of the files that they name.
+func (d *Dir) Init(settings []Setting) error {
+	if exists(d.file(stateFile)) {
+		return fmt.Errorf("%s already has a cluster: change it with muster cluster add or muster cluster renew, or choose another --dir", d.Path)
+	}
+	config, files, err := d.firstConfig(settings)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(d.Path, 0o700); err != nil {
+		return err
+	}
+	cas, err := d.loadAuthorities(true)
+	if err != nil {
+		return err
+	}
+	for _, n := range d.Nodes {
+		if err := d.writeNode(n, cas, config, files); err != nil {
+			return err
+		}
+	}
+	if err := d.issueProfiles(cas); err != nil {
+		return err
+	}
+	return d.saveMembers("new")
+}
+
+// Add writes the folder of a node that joins the running cluster, with the settings of the first node.
+// If replaced is not empty, the host takes the broker id and the settings of that node instead.
+func (d *Dir) Add(host, replaced string) (Node, error) {
+	model, i := d.Nodes[0], len(d.Nodes)
+	if replaced == "" {
+		d.LastID++
+		d.Nodes = append(d.Nodes, Node{host, d.LastID})
+	} else {
+		var err error
+		if model, err = d.Find(replaced); err != nil {
+			return Node{}, err
+		}
+		i = d.index(model.Host)
+		d.Nodes[i].Host = host
+	}
+	if err := d.normalize(); err != nil {
+		return Node{}, err
+	}
+	n := d.Nodes[i]
+	if err := d.checkFolders(n); err != nil {
+		return n, err
+	}
+	config, files, err := d.copyConfig(model)
+	if err != nil {
+		return n, err
+	}
+	cas, err := d.loadAuthorities(false)
+	if err != nil {
+		return n, err
+	}
+	if err := d.writeNode(n, cas, config, files); err != nil {
+		return n, err
+	}
+	return n, d.saveMembers("existing")
+}
+
+// Remove takes a node out of the settings of the others. It keeps the node's folder, which may have data.
+func (d *Dir) Remove(n Node) error {
+	d.Nodes = slices.DeleteFunc(d.Nodes, func(other Node) bool { return other == n })
+	if err := cmp.Or(d.normalize(), d.checkFolders(n)); err != nil {
+		return err
+	}
+	if len(d.Nodes) == 1 { // there is no other member to join
+		return d.saveMembers("new")
+	}
+	return d.saveMembers("existing")
+}
+
+// Renew issues all certificates again. It reports whether a CA's certificate has changed too, which etcd
+// reads only at its start.
+func (d *Dir) Renew() (newCA bool, err error) {
+	if err := d.checkFolders(Node{}); err != nil {
+		return false, err
+	}
+	cas, err := d.loadAuthorities(false)
+	if err != nil {
+		return false, err
+	}
+	for _, n := range d.Nodes {
+		changed, err := d.issueNode(n, cas)
+		if err != nil {
+			return false, err
+		}
+		newCA = newCA || changed
+	}
+	return newCA, d.issueProfiles(cas)
+}
+
+// checkFolders requires the settings of all nodes but one.
+func (d *Dir) checkFolders(except Node) error {
+	for _, n := range d.Nodes {
+		if n != except && !exists(d.file(n.Host, Config)) {
+			return fmt.Errorf("%s is missing: copy that folder back from its node", d.file(n.Host, Config))
+		}
+	}
+	return nil
+}
+
+func (d *Dir) writeNode(n Node, cas authorities, config string, files map[string][]byte) error {
+	if err := os.MkdirAll(d.file(n.Host), 0o700); err != nil {
+		return err
+	}
+	files[Config] = []byte(placeConfig(config, n))
+	files[nodeProfile] = []byte(d.profileSettings("the tools on this node") + nodeLogin)
+	for name, data := range files {
+		if err := atomicfile.WriteFile(d.file(n.Host, name), data, 0o600); err != nil {
+			return err
+		}
+	}
+	_, err := d.issueNode(n, cas)
+	return err
+}
+
+// saveMembers writes the list of nodes into all files that have it.
+func (d *Dir) saveMembers(state string) error {
+	var members []string
+	profiles := []string{d.file(AdminProfile), d.file(ViewerProfile)}
+	for _, n := range d.Nodes {
+		members = append(members, n.Member()+"="+etcdURL(n.Host, peerPort))
+		profiles = append(profiles, d.file(n.Host, nodeProfile))
+	}
+	for _, n := range d.Nodes {
+		err := editFile(d.file(n.Host, Config), Setting{Name: "etcd-initial-cluster", Value: strings.Join(members, ",")},
+			Setting{Name: "etcd-initial-cluster-state", Value: state})
+		if err != nil {
+			return err
+		}
+	}
+	for _, name := range profiles {
+		err := editFile(name, Setting{Name: "etcd-endpoints", Value: d.endpoints()})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a profile may have been moved to its user
+			return err
+		}
+	}
+	data, err := json.MarshalIndent(d, "", "  ")
+	if err != nil {
+		return err
+	}
+	return atomicfile.WriteFile(d.file(stateFile), append(data, '\n'), 0o644)
+}
+
+func (d *Dir) file(names ...string) string { return filepath.Join(d.Path, filepath.Join(names...)) }
+
+func exists(name string) bool {
+	_, err := os.Lstat(name)
+	return !errors.Is(err, fs.ErrNotExist)
+}

@@ -1,0 +1,230 @@
+package clusterdir
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/textfile"
+)
+
+const clientPort, peerPort = "2379", "2380"
+
+// A Setting is a line of muster.conf.
+type Setting struct {
+	Name, Value string
+	IsFile      bool // the value names a file, of which each node gets a copy
+}
+
+// configTemplate is completed by placeConfig and saveMembers.
+const configTemplate = `# The settings of one node, for: muster server --config muster.conf
+# Each name is a flag of muster server. ${config.dir} is the folder of this file.
+cluster-name=
+broker-id=
+data-dir=${config.dir}/data
+
+# Kafka clients log in here with TLS and a password, and may do what muster acls has granted.
+listener=apps=SASL_SSL://HOST:9093
+tls-cert=${config.dir}/node.pem
+tls-key=${config.dir}/node-key.pem
+acls=enforce
+
+# This port serves Muster's own processes, and the networks of clients that cannot log in.
+listen=HOST:9092
+advertise=HOST:9092
+listen-allow=127.0.0.1
+
+# Metrics, health, and the web page for users who may describe the cluster.
+http=HOST:8080
+http-tls=true
+http-login=true
+
+# The embedded etcd. muster cluster add and remove rewrite the first two lines.
+etcd-initial-cluster=
+etcd-initial-cluster-state=
+etcd-listen-client=https://HOST:2379
+etcd-listen-peer=https://HOST:2380
+etcd-cacert=${config.dir}/ca.pem
+etcd-viewer-cacert=${config.dir}/viewer-ca.pem
+etcd-cert=${config.dir}/node.pem
+etcd-key=${config.dir}/node-key.pem
+
+`
+
+const nodeLogin = `etcd-cacert=${config.dir}/ca.pem
+etcd-cert=${config.dir}/node.pem
+etcd-key=${config.dir}/node-key.pem
+`
+
+func (d *Dir) profileSettings(whose string) string {
+	return fmt.Sprintf("# The profile of %s, for muster --profile. Keep it secret.\ncluster-name=%s\netcd-endpoints=%s\n", whose, d.Name, d.endpoints())
+}
+
+func (d *Dir) endpoints() string {
+	var urls []string
+	for _, n := range d.Nodes {
+		urls = append(urls, etcdURL(n.Host, clientPort))
+	}
+	return strings.Join(urls, ",")
+}
+
+func etcdURL(host, port string) string { return "https://" + net.JoinHostPort(host, port) }
+
+// firstConfig returns the settings of a new cluster, and the files that belong beside them.
+func (d *Dir) firstConfig(settings []Setting) (config string, files map[string][]byte, err error) {
+	config = setLine(configTemplate, Setting{Name: "cluster-name", Value: d.Name})
+	files = map[string][]byte{}
+	for _, s := range settings {
+		if s.IsFile {
+			if files[s.Name], err = readFile(s.Value); err != nil {
+				return "", nil, fmt.Errorf("--%s: %w", s.Name, err)
+			}
+			s.Value = Here + "/" + s.Name
+		}
+		if s.Value, err = quote(s.Value); err != nil {
+			return "", nil, fmt.Errorf("--%s: %w", s.Name, err)
+		}
+		config = setLine(config, s)
+	}
+	return config, files, nil
+}
+
+// quote returns a value in a form that the daemon reads back unchanged.
+func quote(value string) (string, error) {
+	switch {
+	case strings.ContainsAny(value, "\r\n"):
+	case !strings.ContainsAny(value, "\\#\"' \t"):
+		return value, nil
+	case !strings.Contains(value, "'"):
+		return "'" + value + "'", nil
+	case !strings.Contains(value, `"`):
+		return `"` + value + `"`, nil
+	}
+	return "", fmt.Errorf("%.80q has a line end or both kinds of quotes, which %s cannot hold", value, Config)
+}
+
+var fileBeside = regexp.MustCompile(regexp.QuoteMeta(Here) + `/([\w.-]+)`)
+
+// copyConfig returns the settings of a node, and the files beside them that all nodes share.
+func (d *Dir) copyConfig(n Node) (config string, files map[string][]byte, err error) {
+	if config, err = readText(d.file(n.Host, Config)); err != nil {
+		return "", nil, err
+	}
+	files = map[string][]byte{}
+	for _, m := range fileBeside.FindAllStringSubmatch(config, -1) {
+		name := m[1]
+		if info, err := os.Stat(d.file(n.Host, name)); err != nil || info.IsDir() || name == nodeCert || name == nodeKey {
+			continue
+		}
+		if files[name], err = readFile(d.file(n.Host, name)); err != nil {
+			return "", nil, err
+		}
+	}
+	// Addresses that the operator has given another host, such as loopback, stay.
+	for _, host := range []string{n.Host, listenHost(n.Host)} {
+		config = replaceHost(config, listenLine, host, "HOST")
+		config = replaceHost(config, advertiseLine, host, "HOST")
+	}
+	return config, files, nil
+}
+
+var (
+	listenLine    = linePattern("listen|listener|http|zookeeper-listen|etcd-listen-client|etcd-listen-peer")
+	advertiseLine = linePattern("advertise|listener-advertise|inner-address|etcd-advertise-client")
+)
+
+// linePattern matches the lines that set a name, in any spelling that the daemon takes.
+func linePattern(name string) *regexp.Regexp {
+	return regexp.MustCompile(`(?mi)^[ \t]*(?:` + strings.ReplaceAll(name, "-", "[-._]") + `)[ \t=:](?:.*\\\n)*.*`)
+}
+
+// placeConfig gives the settings the id and the addresses of a node.
+func placeConfig(config string, n Node) string {
+	config = replaceHost(config, listenLine, "HOST", listenHost(n.Host))
+	config = replaceHost(config, advertiseLine, "HOST", n.Host)
+	return setLine(config, Setting{Name: "broker-id", Value: strconv.Itoa(n.ID)})
+}
+
+func replaceHost(config string, lines *regexp.Regexp, from, to string) string {
+	address := regexp.MustCompile(`([^\w.-])` + regexp.QuoteMeta(net.JoinHostPort(from, "")))
+	return lines.ReplaceAllStringFunc(config, func(line string) string {
+		return address.ReplaceAllString(line, "${1}"+net.JoinHostPort(to, ""))
+	})
+}
+
+// listenHost returns where a node listens. Its own name may resolve to loopback on its machine.
+func listenHost(host string) string {
+	if host == "localhost" || net.ParseIP(host) != nil {
+		return host
+	}
+	return "0.0.0.0"
+}
+
+// setLine replaces the line of a setting, or adds one.
+func setLine(text string, s Setting) string {
+	line, old := s.Name+"="+s.Value, linePattern(s.Name)
+	if old.MatchString(text) {
+		return old.ReplaceAllLiteralString(text, line)
+	}
+	return strings.TrimSuffix(text, "\n") + "\n" + line + "\n"
+}
+
+func editFile(name string, settings ...Setting) error {
+	text, err := readText(name)
+	if err != nil {
+		return err
+	}
+	for _, s := range settings {
+		text = setLine(text, s)
+	}
+	return rewrite(name, []byte(text), 0o600)
+}
+
+// rewrite replaces a file, and keeps the mode that an operator has given it.
+func rewrite(name string, data []byte, mode os.FileMode) error {
+	if info, err := os.Stat(name); err == nil {
+		mode = info.Mode().Perm()
+	}
+	return cmp.Or(atomicfile.WriteFile(name, data, mode), os.Chmod(name, mode))
+}
+
+func readText(name string) (string, error) {
+	data, err := readFile(name)
+	if err != nil {
+		return "", err
+	}
+	if data, err = textfile.Decode(data); err != nil {
+		return "", fmt.Errorf("%s: %w", name, err)
+	}
+	return string(data), nil
+}
+
+func readFile(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if len(data) > maxFileBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxFileBytes>>20)
+	}
+	return data, err
+}
+
+var pemBlock = regexp.MustCompile(`(?s)-----BEGIN .*?(-----END [A-Z ]*-----|$)`)
+
+// ReadProfile returns the settings of a profile, with empty lines in place of certificates and keys.
+func ReadProfile(name string) (settings string, hasLogin bool, err error) {
+	text, err := readText(name)
+	settings = pemBlock.ReplaceAllStringFunc(text, func(block string) string {
+		return strings.Repeat("\n", strings.Count(block, "\n"))
+	})
+	return settings, settings != text, err
+}
