@@ -5,6 +5,7 @@ package deploy
 import (
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -118,7 +119,14 @@ func startServices(t *testing.T, p *types.Project, checkout string) *services {
 func (s *services) ready(t *testing.T, i int) {
 	t.Helper()
 	until(t, patience, s.containers[i].name+" is ready", func() bool {
-		return strings.HasPrefix(s.all[i].stdout.String(), "ready") && answers("http://"+s.containers[i].address+":8080/readyz")
+		url := s.containers[i].address + ":8080/readyz"
+		curl := exec.Command("curl", "-fs", "-m", "10", "http://"+url)
+		for source, target := range s.containers[i].mounts {
+			if target == "/etc/muster" {
+				curl = exec.Command("curl", "-fs", "-m", "10", "--cacert", source+"/ca.pem", "https://"+url)
+			}
+		}
+		return strings.HasPrefix(s.all[i].stdout.String(), "ready") && curl.Run() == nil
 	}, s.all[i])
 }
 

@@ -140,12 +140,11 @@ func TestKubernetesEmbedded(t *testing.T) {
 // etcdSecret returns a directory with the Secret muster-etcd, as the page makes it.
 func etcdSecret(t *testing.T) string {
 	t.Helper()
-	need(t, "openssl")
-	dir := runBlock(t, "Kubernetes", "openssl", nil)
+	dir := runChapter(t, deployPage, "Kubernetes")
 	secret := filepath.Join(t.TempDir(), "muster-etcd")
 	run(t, time.Minute, "mkdir", secret)
-	for _, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
-		run(t, time.Minute, "cp", filepath.Join(dir, "tls-pods", name), secret)
+	for name, file := range map[string]string{"ca.crt": "ca.pem", "tls.crt": "node.pem", "tls.key": "node-key.pem"} {
+		run(t, time.Minute, "cp", filepath.Join(dir, "pods/muster.muster.svc", file), filepath.Join(secret, name))
 	}
 	return secret
 }

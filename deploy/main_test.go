@@ -14,7 +14,8 @@
 //	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
 //	recovery_test.go    the guide to recovery
-//	secure_test.go      the secured examples; secure_page_test.go: their guide
+//	secure_test.go      the secured examples; secure_page_test.go: the released guides
+//	cluster_test.go     the life of a cluster from cluster init; securing an open one
 //	traffic_test.go     applications that run while a cluster changes
 //	tour_test.go        the README, the tour, and the guide to the registry
 //	release_test.go     make dist; package_test.go: the Debian package

@@ -80,7 +80,7 @@ func (r debianRoot) checkInstall(deb, version string) {
 		"usr/share/bash-completion/completions/muster":    "complete -o default",
 		"usr/share/zsh/vendor-completions/_muster":        "#compdef muster",
 		"usr/share/fish/vendor_completions.d/muster.fish": "complete -c muster",
-		"usr/share/muster/muster.env":                     "MUSTER_ETCD_INITIAL_CLUSTER=",
+		"usr/share/muster/muster.env":                     "MUSTER_CONFIG=",
 		"usr/share/muster/alerts.yaml":                    "alert:",
 		"usr/share/muster/prometheus.yaml":                "scrape_configs:",
 		"usr/share/muster/dashboard.json":                 "panels",

@@ -29,6 +29,8 @@ const (
 	operatePage  = "docs/operate.md"
 	recoveryPage = "docs/troubleshoot.md"
 	securePage   = "docs/secure.md"
+	runningPage  = "docs/secure-running.md"
+	releasedPage = "deploy/testdata/released/guides.txt"
 	stepsFile    = "deploy/testdata/steps.txt"
 	// localCluster is the chapter of stepsFile that starts three daemons and a consumer.
 	localCluster = "a cluster to lose"

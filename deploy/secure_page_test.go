@@ -28,11 +28,12 @@ const (
 	readerAddress = "10.90.2.1" // of the page's own commands, and of strangers
 )
 
-// TestSecurePage follows the guide on the three machines. Meanwhile a producer, a producer with the
+// TestReleasedGuides follows the guides of 07b6245b on the three machines. Meanwhile a producer, a producer with the
 // requests of Kafka 0.8, two members of a Kafka group and the deployment's own consumer keep running.
-func TestSecurePage(t *testing.T) {
+func TestReleasedGuides(t *testing.T) {
 	soakOnly(t, "boots three machines and restarts each daemon five times")
-	w := newSecureWalk(t)
+	w := newSecureWalk(t, releasedPage, "secrets", "listener-ca.pem")
+	w.reader.follow(w.next(threeMachines)...)
 	w.produce("legacy", append(plainClient(legacyAddress), kgo.MaxVersions(kversion.V0_8_2()), kgo.DisableIdempotentWrite(),
 		kgo.ProducerBatchCompression(kgo.NoCompression())))
 	stopCheckout := w.produce("checkout", plainClient(appsAddress))
@@ -78,7 +79,6 @@ func TestSecurePage(t *testing.T) {
 	moveMembers(plainClient(appsAddress))
 	w.step(back[1:]...)
 	w.checkNobodyRefused()
-	w.next("Compose") // the rest has its own tests
 	w.reader.follow(&block{file: "the end", info: "run on=node1", text: "kill $shop; wait $shop\n"})
 	w.reader.end()
 }
@@ -97,17 +97,16 @@ type secureWalk struct {
 	reader  *reader
 	unread  []*chapter
 	secrets string // the page's directory
+	ca      string // the file of the listeners' CA, in that directory
 }
 
-// newSecureWalk deploys the three machines.
-func newSecureWalk(t *testing.T) *secureWalk {
+func newSecureWalk(t *testing.T, page, secrets, ca string) *secureWalk {
 	need(t, "ip", "kcat", "openssl", "curl", "/lib/systemd/systemd")
 	checkout, bin := t.TempDir(), t.TempDir()
 	run(t, time.Minute, "ln", "-s", filepath.Join(in.Repo, "deploy"), checkout)
 	run(t, time.Minute, "cp", in.Muster, checkout)
 	run(t, time.Minute, "cp", "testdata/scp", bin)
-	w := &secureWalk{newTraffic(t), newReader(t, checkout, bin), onPage(t, securePage), filepath.Join(checkout, "secrets")}
-	w.reader.follow(titled(t, onPage(t, deployPage), threeMachines).blocks...)
+	w := &secureWalk{newTraffic(t), newReader(t, checkout, bin), onPage(t, page), filepath.Join(checkout, secrets), ca}
 	// The machines route these networks through the host.
 	for _, address := range []string{legacyAddress, appsAddress} {
 		newNetwork(t, netip.MustParsePrefix(address+"/24"))
@@ -149,7 +148,7 @@ func plainClient(address string) []kgo.Opt {
 
 func (w *secureWalk) tlsDialer(address string) *tls.Dialer {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(w.read(w.secrets, "listener-ca.pem")))
+	roots.AppendCertsFromPEM([]byte(w.read(w.secrets, w.ca)))
 	return &tls.Dialer{NetDialer: dialerAt(address), Config: &tls.Config{RootCAs: roots}}
 }
 

@@ -6,12 +6,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"net"
 	"net/netip"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,16 +19,12 @@ import (
 // TestSecureSettings runs one daemon with what each example adds for Kafka clients. Only the paths
 // of the two files differ from the example.
 func TestSecureSettings(t *testing.T) {
-	compose := loadCompose(t, "secure.yaml").Services["muster-1"].Environment.ToMapping()
-	plain := loadCompose(t).Services["muster-1"].Environment
-	maps.DeleteFunc(compose, func(name, _ string) bool { return plain[name] != nil || strings.HasPrefix(name, "MUSTER_ETCD_") })
 	n := newNetwork(t, netip.MustParsePrefix("10.90.8.0/24"))
 	setHosts(t, n.address(1)+" node1\n")
 	dir := makeCertificate(t, []string{"node1"})
 	muster := filepath.Join(in.Bin, "muster")
 	for name, env := range map[string]map[string]string{
 		"systemd":    optionalSettings(t, "secure.env"),
-		"compose":    compose,
 		"kubernetes": loadManifests(t, "secure.yaml").configMaps[0].Data,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -66,9 +60,9 @@ func TestSecureManifest(t *testing.T) {
 
 func TestSecureCompose(t *testing.T) {
 	soakOnly(t, "builds the image")
-	secrets := makeSecrets(t, "Compose")
-	up := startServices(t, loadCompose(t, "secure.yaml"), filepath.Dir(secrets))
-	checkSecured(t, &nodes{ids: []int{1, 2, 3}, tool: up.containers[0].tool}, secrets+"/listener-ca.pem", "172.30.92.11",
+	checkout := runChapter(t, securePage, "Compose")
+	up := startServices(t, loadCompose(t, "secure.yaml"), checkout)
+	checkSecured(t, &nodes{ids: []int{1, 2, 3}, tool: up.containers[0].tool}, checkout+"/secrets/compose/ca.pem", "172.30.92.11",
 		"172.30.92.11", "172.30.92.12", "172.30.92.13")
 	checkNoFindings(t, up.containers[0])
 	stopAll(t, up.all)
@@ -76,29 +70,26 @@ func TestSecureCompose(t *testing.T) {
 
 func TestSecureKubernetes(t *testing.T) {
 	soakOnly(t, "builds the image")
-	secrets, listener := makeSecrets(t, "Kubernetes"), t.TempDir()
-	run(t, time.Minute, "cp", secrets+"/pods.pem", listener+"/tls.crt")
-	run(t, time.Minute, "cp", secrets+"/pods-key.pem", listener+"/tls.key")
+	secret := etcdSecret(t)
 	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), loadManifests(t, "secure.yaml", "embedded/muster.yaml"),
-		map[string]string{"muster-etcd": etcdSecret(t), "muster-listener": listener}, "")
+		map[string]string{"muster-etcd": secret, "muster-listener": secret}, "")
 	var addresses []string
 	for i := range p.all {
 		p.ready(i)
 		addresses = append(addresses, p.containers[i].address)
 	}
-	checkSecured(t, &nodes{ids: []int{0, 1, 2}, tool: p.containers[0].tool}, secrets+"/listener-ca.pem", podHost(p.set, 0), addresses...)
+	checkSecured(t, &nodes{ids: []int{0, 1, 2}, tool: p.containers[0].tool}, secret+"/ca.crt", podHost(p.set, 0), addresses...)
 	checkNoFindings(t, p.containers[0])
 	stopAll(t, p.all)
 }
 
-// makeSecrets runs the first block of the guide and one chapter, and returns their directory.
-func makeSecrets(t *testing.T, title string) string {
+// runChapter runs a chapter in a new directory, which it returns.
+func runChapter(t *testing.T, page, title string) string {
 	t.Helper()
-	need(t, "openssl")
-	page, checkout := onPage(t, securePage), t.TempDir()
-	c := chapter{blocks: slices.Concat(page[0].blocks[:1], titled(t, page, title).blocks)}
-	c.run(t, checkout, in.Bin)
-	return filepath.Join(checkout, "secrets")
+	dir := t.TempDir()
+	run(t, time.Minute, "ln", "-s", filepath.Join(in.Bin, "muster"), dir)
+	titled(t, onPage(t, page), title).run(t, dir, in.Bin)
+	return dir
 }
 
 // checkNoFindings also fails for warnings, such as that of an open etcd.

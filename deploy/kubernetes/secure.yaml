@@ -1,10 +1,10 @@
 # Optional: TLS, passwords and rights for the Kafka clients of either muster.yaml, on port
 # 9093. Apply this file, and restart the pods. It refuses all present clients, so take a
-# running cluster there in the steps of docs/secure.md.
+# running cluster there in the steps of docs/secure-running.md.
 #
 # It needs a Secret with a certificate for *.muster.muster.svc:
 #
-#   kubectl -n muster create secret tls muster-listener --cert pods.pem --key pods-key.pem
+#   kubectl -n muster create secret tls muster-listener --cert node.pem --key node-key.pem
 #
 # A renewed Secret needs no restart. A pod that starts without this ConfigMap serves everybody.
 apiVersion: v1
