@@ -70,7 +70,7 @@
 // Each test has its own ports and directory, and most run in parallel. Some run
 // alone: TestEndToEnd and TestRollingKills fail if a starved process loses its
 // lease, the full TestCoordinatorRounds and the suites of ZooKeeper clients have short timeouts, and
-// TestOutsiders keeps all cores busy with compilers.
+// TestOutsiders and the full migrations keep all cores busy.
 package conformance
 
 import (
@@ -214,6 +214,13 @@ func soakOnly(t *testing.T, reason string) {
 	t.Helper()
 	if !soaking() {
 		t.Skipf("runs in make soak (SOAK=1): %s", reason)
+	}
+}
+
+// parallelUnlessSoak is t.Parallel for a test whose processes, at full size, need the whole machine.
+func parallelUnlessSoak(t *testing.T) {
+	if !soaking() {
+		t.Parallel()
 	}
 }
 

@@ -33,7 +33,7 @@ const (
 // 0.8.2 documents it, by restarts with other settings. No record is lost, and none is delivered twice that
 // was committed. The short run goes there and back once, with four consumers.
 func TestMigration(t *testing.T) {
-	t.Parallel()
+	parallelUnlessSoak(t)
 	m := newMigration(t, slices.Repeat([]kind{commandConsumer, libraryConsumer}, shortOrFull(2, 3)), migrationLease, "")
 	m.thereAndBack()
 	if soaking() {
@@ -46,7 +46,7 @@ func TestMigration(t *testing.T) {
 // as consumers of the ZooKeeper era did.
 func TestMigrationOfLegacyConsumers(t *testing.T) {
 	soakOnly(t, "migrates nine consumers six times")
-	t.Parallel()
+	parallelUnlessSoak(t)
 	m := newMigration(t, []kind{commandConsumer, libraryConsumer, legacyConsumer, commandConsumer, libraryConsumer, legacyConsumer,
 		commandConsumer, libraryConsumer, legacyConsumer}, migrationLease, "")
 	m.thereAndBack()
@@ -57,7 +57,7 @@ func TestMigrationOfLegacyConsumers(t *testing.T) {
 // each step, and the next one must refuse the tokens of a member that was killed before.
 func TestMigrationInEtcd(t *testing.T) {
 	soakOnly(t, besideTheGate)
-	t.Parallel()
+	parallelUnlessSoak(t)
 	need(t, "etcdctl")
 	c := newThree(newSandbox(t), "--offsets-topic-num-partitions", "3")
 	c.startAll()
