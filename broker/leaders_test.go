@@ -54,8 +54,7 @@ func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 			return c.live[1]
 		}},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+		t.Run(c.name, func(t *testing.T) { // parallel cases would start last, and the package would wait for them
 			d := c.start(t)
 			coordinated(t, d, "g")
 			const key = "/brokers/topics/__consumer_offsets/partitions/0/state"

@@ -135,7 +135,7 @@ func TestRestoreInPlace(t *testing.T) {
 	must(t, d.Close())
 	must(t, os.RemoveAll(dir))
 	temporary := cfg
-	temporary.DataDir, temporary.Root, temporary.Listen = t.TempDir(), "/none", "127.0.0.1:0"
+	temporary.DataDir, temporary.Root, temporary.Listen = daemontest.Dir(t), "/none", "127.0.0.1:0"
 	d = daemontest.Start(t, temporary)
 	_, err = registry.Restore(t.Context(), openStore(t, d), "", strings.NewReader(backup.String()))
 	must(t, errors.Join(err, d.Close(), os.Rename(filepath.Join(temporary.DataDir, "etcd"), dir)))

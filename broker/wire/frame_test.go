@@ -145,13 +145,8 @@ func manyTopics() []byte {
 func TestProduceCountsAreBoundedBeforeTheyAreAllocated(t *testing.T) {
 	s := everyVersion(Options{})
 	frame := manyTopics()
-	allocated := testing.Benchmark(func(b *testing.B) {
-		for b.Loop() {
-			_, _, _ = s.table.decode(frame)
-		}
-	}).AllocedBytesPerOp()
-	if allocated > 100_000 {
-		t.Errorf("%d bytes allocated to refuse a frame of %d", allocated, len(frame))
+	if n := allocated(func() { _, _, _ = s.table.decode(frame) }); n > 100_000 {
+		t.Errorf("%d bytes allocated to refuse a frame of %d", n, len(frame))
 	}
 }
 

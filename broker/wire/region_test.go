@@ -146,6 +146,7 @@ func TestARegionThatCannotBeReadEndsTheConnection(t *testing.T) {
 
 // Whoever ends a connection in the middle of a region gets its file free at once.
 func TestRegionsAreReleasedWhenTheConnectionEnds(t *testing.T) {
+	t.Parallel()
 	const size = 64 << 20
 	_, _, region, released := regionFile(t, size)
 	handle := func(context.Context, *Request) Answer {

@@ -31,7 +31,7 @@ type guarded struct {
 
 func newGuarded(t *testing.T) *guarded {
 	t.Helper()
-	g := &guarded{t: t, dir: t.TempDir()}
+	g := &guarded{t: t, dir: daemontest.Dir(t)}
 	g.endpoint = startGuarded(t, filepath.Join(g.dir, "etcd"))
 	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}})
 	if err != nil {

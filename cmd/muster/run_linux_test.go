@@ -445,6 +445,9 @@ func TestRunKilled(t *testing.T) {
 		limit := max(soon, killed.Sub(began)/2)
 		t.Logf("taken over after %s, want %s", took, limit)
 		quick = quick || took <= limit
+		if quick && !soak.Enabled() {
+			break
+		}
 	}
 	// By now a former child that had been left would have gone on writing.
 	seen := len(g.journalText())

@@ -28,7 +28,7 @@ type trio struct {
 func startTrio(t *testing.T, edit func(*broker.Config)) *trio {
 	c := &trio{front: &front{t: t, etcd: registrytest.Start(t).Endpoint}}
 	for id := range int32(3) {
-		cfg := broker.Config{ID: id + 1, DataDir: t.TempDir(), Listen: daemontest.Address(t), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		cfg := broker.Config{ID: id + 1, DataDir: daemontest.Dir(t), Listen: daemontest.Address(t), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
 			OffsetsCommitTimeout: upstreamtest.Patience, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
 		cfg.Etcd.Endpoints = []string{c.etcd}
 		edit(&cfg)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
@@ -21,6 +22,7 @@ import (
 // Members come and go in order while records flow: each record is handed over
 // exactly once, never two of a partition at a time.
 func TestEachRecordOnceWhileMembersComeAndGo(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	partitions := createTopic(t, topic, 6)
 	j := newJournal(t)
@@ -110,6 +112,7 @@ func TestCase08(t *testing.T) {
 // Field case 11: topics are divided among their own subscribers; a topic that
 // does not exist has no partitions and leaves no key.
 func TestCase11(t *testing.T) {
+	t.Parallel()
 	quiet := func(context.Context, *consumer.Record) error { return nil }
 	test, other := name(t, "test"), name(t, "other")
 	t1, t2, ghost := name(t, "t1"), name(t, "t2"), name(t, "ghost")
@@ -399,6 +402,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 // With nothing committed, a partition begins where the policy says, unless it is
 // younger than the group: then none of it may be skipped.
 func TestWhereItBegins(t *testing.T) {
+	t.Parallel()
 	old, group := name(t, "old"), name(t, "g")
 	createTopic(t, old, 1)
 	produce(t, old, 1, 0, 10)
@@ -425,6 +429,7 @@ func TestWhereItBegins(t *testing.T) {
 
 // An offset that is not in the log starts anew where the policy says.
 func TestOffsetOutOfRange(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	p := createTopic(t, topic, 1)[0]
 	produce(t, topic, 1, 0, 5)
@@ -444,6 +449,7 @@ func TestOffsetOutOfRange(t *testing.T) {
 // A value that is no offset holds up its own partition only, and is not taken
 // for "nothing committed".
 func TestBadOffsetHoldsUpItsOwnPartitionOnly(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
 	produce(t, topic, 2, 0, 3)
@@ -477,6 +483,7 @@ func TestBadOffsetHoldsUpItsOwnPartitionOnly(t *testing.T) {
 
 // A small buffer only slows down: everything arrives, in order.
 func TestBackPressure(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	partitions := createTopic(t, topic, 3)
 	const n = 2000
@@ -503,6 +510,7 @@ func TestBackPressure(t *testing.T) {
 // A handler's error stops the consumer in order: what was finished is committed,
 // what failed is not, and the group goes on without it.
 func TestHandlerErrorLeavesInOrder(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	p := createTopic(t, topic, 1)[0]
 	produce(t, topic, 1, 0, 10)
@@ -530,6 +538,7 @@ func TestHandlerErrorLeavesInOrder(t *testing.T) {
 // A handler that does not come back loses its partition when the patience of the
 // stop is over; its record is not committed.
 func TestStuckHandlerIsLeftBehind(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	p := createTopic(t, topic, 1)[0]
 	produce(t, topic, 1, 0, 10)
@@ -567,6 +576,9 @@ func TestStuckHandlerIsLeftBehind(t *testing.T) {
 
 // A consumer that has stopped leaves no goroutine, lease or key.
 func TestNothingIsLeftBehind(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 4)
 	produce(t, topic, 4, 0, 10)

@@ -83,6 +83,7 @@ func told(t *testing.T, group, phase string, revision int64, members int) {
 // A group that keeps its offsets in the topic goes on where it was, and the registry
 // has nothing of it but when it began.
 func TestOffsetsInTheTopic(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 3)
 	produce(t, topic, 3, 0, 50)
@@ -161,6 +162,7 @@ func TestMigrationOfARunningGroup(t *testing.T) {
 
 // The owner obeys a request to go on from another offset, in both stores, while it reads.
 func TestResetOfARunningGroup(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
 	produce(t, topic, 2, 0, 50)
@@ -216,6 +218,7 @@ func TestCase25(t *testing.T) {
 // F-18: 0.8 fenced no commit. What a former owner commits after its successor has
 // claimed is refused in both stores, by the daemon too.
 func TestF18LateCommitIsRefusedInBothStores(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 1)
 	p, key := ps[0], root.Group(group).Owner(ps[0])

@@ -19,6 +19,7 @@ import (
 // Streams of a consumer without a handler hand over each record once, in the order of
 // its partition, and a stop commits what was consumed.
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 4)
 	produce(t, topic, 4, 0, 100)
@@ -68,6 +69,7 @@ func TestIncludeAndExclude(t *testing.T) {
 
 // Back to an offset: the records from there on come again, and the commit follows.
 func TestSeekBack(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 1)
 	produce(t, topic, 1, 0, 50)
@@ -115,6 +117,7 @@ func TestSeekBack(t *testing.T) {
 // With auto-commit off nothing is written but what is ordered; where nothing is
 // ordered the next owner begins by the reset policy again.
 func TestAutoCommitOff(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
 	produce(t, topic, 2, 0, 10)
@@ -144,6 +147,7 @@ func TestAutoCommitOff(t *testing.T) {
 
 // A consumer of a topic without a log ends with an error that says so.
 func TestTopicWithoutLog(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	_, err := registry.CreateTopic(t.Context(), shared.store, root,
 		registry.TopicSpec{Name: topic, Partitions: 2, NoLog: true}, nil)

@@ -58,6 +58,7 @@ func TestF12(t *testing.T) {
 // While a partition that is to move cannot yet, those that do not move are handed over
 // as before: none is given up, begun anew, or read again.
 func TestF14(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 4)
 	s := newSequence(t)
@@ -108,6 +109,7 @@ func TestF14(t *testing.T) {
 // A partition that a topic gets while nobody of the group is there to see it: what was
 // written to it before its first fetch is read, though the policy is largest.
 func TestF38(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 1)
 	produce(t, topic, 1, 0, 5)

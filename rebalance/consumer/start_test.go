@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -361,6 +362,9 @@ func handmade(t *testing.T, topic string, brokers ...int32) []registry.Partition
 // answers may hold up the rest until its lease runs out, for the client asks any
 // broker where partitions are; not much longer.
 func TestDeadBrokerHoldsUpItsOwnPartitionsOnly(t *testing.T) {
+	if !isolate.Run(t, nil) { // the silent broker would hold up the other tests
+		return
+	}
 	for _, kind := range []string{"unregistered", "silent"} {
 		for _, offset := range []string{"", "2"} {
 			if kind == "silent" && (offset == "" || testing.Short()) {
@@ -430,6 +434,7 @@ func silentBroker(t *testing.T, id int32) {
 // A handler that hands back the end of its context, because the lease is gone,
 // does not stop the consumer: the record is handed over again under the next one.
 func TestHandlerErrorAfterLossDoesNotStop(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	p := createTopic(t, topic, 1)[0]
 	produce(t, topic, 1, 0, 3)
@@ -533,6 +538,7 @@ func TestSameIDIsNotWaitedForForEver(t *testing.T) {
 // the others say so and assign nothing to it, its member claims nothing more, and
 // is back when it is deleted.
 func TestRegistrationWithoutLease(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 2)
 	paths := root.Group(group)
@@ -609,6 +615,7 @@ func (f *failing) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, 
 // Commits that come faster than the pause of a retry, and fail: a stop still
 // commits all that is finished, as soon as it can.
 func TestFailingCommitAtAShortInterval(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
 	produce(t, topic, 2, 0, 5)

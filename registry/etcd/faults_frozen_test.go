@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -211,7 +212,8 @@ func (h *holder) signal(s syscall.Signal) {
 }
 
 // Field case 03, the part of the registry: a holder is stopped for three times the time
-// to live. Awake again, it neither deletes nor overwrites what another one holds by then.
+// to live, or twice in the short run. Awake again, it neither deletes nor overwrites what another
+// one holds by then.
 func TestFrozenHolder(t *testing.T) {
 	t.Parallel()
 	const ttl = registry.DefaultTTL // the holder is to live until it is stopped
@@ -244,7 +246,7 @@ func TestFrozenHolder(t *testing.T) {
 	}
 	owners.reaches(longEnough, mine)
 	owners.take()
-	time.Sleep(time.Until(stopped.Add(3 * ttl)))
+	time.Sleep(time.Until(stopped.Add(soak.Choose(2*ttl, 3*ttl))))
 	holder.signal(syscall.SIGCONT)
 	awake := time.Now()
 

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -275,6 +276,9 @@ func (b *breaker) breakAll() {
 // It runs alone: a server that other programs keep from answering for 0.7 s is given up,
 // too, and that may well be during the second write.
 func TestConnectionsBreak(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	address := strings.TrimPrefix(etcdtest.Start(t, nil), "http://")
 	ways := map[string]*breaker{}
 	var endpoints []string

@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/registry"
 )
 
 // Close waits for what the Store has begun, the questions to members that keep silent
 // included, and nothing is left.
 func TestCloseLeavesNothing(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
 	good := etcdtest.Start(t, nil)
 	left := func() (list []string) {
 		buf := make([]byte, 1<<22)

@@ -75,6 +75,7 @@ func TestOldestVersion(t *testing.T) {
 
 // A plain muster server on a node of a cluster would found another, empty cluster.
 func TestOnlyTheDefaultAddressGetsAdviceToStartAServer(t *testing.T) {
+	t.Parallel()
 	_, err := Open(t.Context(), Options{Endpoints: []string{"http://" + freeport.Must()}, FailFast: true})
 	if err == nil || strings.Contains(err.Error(), "muster server") || !strings.Contains(err.Error(), "other members") {
 		t.Errorf("Open: %v", err)

@@ -54,6 +54,8 @@ type Options struct {
 	// Guard, if not nil, contains a panic of the evaluation, which then starts again for all
 	// groups. The View goes on meanwhile.
 	Guard *contain.Guard
+
+	slowRest time.Duration // the longest rest of a slow group; zero means maxRest
 }
 
 // Update is the state of a group and what has happened since its previous Update.
@@ -168,7 +170,8 @@ func (b *batch) changed(name string, at time.Time) *changes {
 // Options.Group even if it has no keys. Of all groups, Run reports those that are slow to
 // evaluate. The caller then calls Run, and finally Close.
 func Open(ctx context.Context, st registry.Store, o Options, report func(Update)) (*Follower, error) {
-	f := &Follower{o: o, groups: map[string]*group{}, workers: offload.New(maxRest)}
+	o.slowRest = cmp.Or(o.slowRest, maxRest)
+	f := &Follower{o: o, groups: map[string]*group{}, workers: offload.New(o.slowRest)}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
 		o.View.Keep = tellOffsetKeys(o.Root, o.OnOffsetKey, keepAndTell(o.Root, o.OnKey))
@@ -298,7 +301,7 @@ func (f *Follower) Run(ctx context.Context, report func(Update)) {
 func (f *Follower) startOver(report func(Update)) {
 	f.take()
 	f.workers.Close()
-	f.workers, f.waiting = offload.New(maxRest), batch{}
+	f.workers, f.waiting = offload.New(f.o.slowRest), batch{}
 	now, b := time.Now(), batch{snapshot: f.view.Snapshot()}
 	b.topics.include(now)
 	for name := range f.groups {

@@ -22,7 +22,7 @@ func TestSlowGroupMissesNoChange(t *testing.T) {
 	put("/brokers/topics/orders.aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", `{"version":1,"partitions":{"0":[1]}}`)
 	put("/consumers/slow/ids/a", `{"version":1,"subscription":{"(?=o)(.*)*(.*)*x":1},"pattern":"white_list"}`)
 	report := func(u Update) { updates <- u }
-	f, err := Open(t.Context(), st, Options{}, report)
+	f, err := Open(t.Context(), st, Options{slowRest: 500 * time.Millisecond}, report)
 	if err != nil {
 		t.Fatal(err)
 	}

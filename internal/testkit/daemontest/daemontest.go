@@ -11,6 +11,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/scratch"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
@@ -22,13 +24,22 @@ const Timeout = 30 * time.Second
 func Config(t testing.TB) broker.Config {
 	return broker.Config{
 		ID:                   1,
-		DataDir:              t.TempDir(),
+		DataDir:              Dir(t),
 		Listen:               "127.0.0.1:0",
 		EtcdListenClient:     "http://" + Address(t),
 		EtcdListenPeer:       "http://" + Address(t),
 		SessionTimeout:       Timeout,
 		OffsetsCommitTimeout: Timeout,
 	}
+}
+
+// Dir returns a data directory. Benchmarks and the soak run get one on disk. The short run would
+// mostly wait for syncs there.
+func Dir(t testing.TB) string {
+	if _, measures := t.(*testing.B); measures || soak.Enabled() {
+		return t.TempDir()
+	}
+	return scratch.Dir(t)
 }
 
 // Address reserves a loopback address until the test ends. A reservation is an open file, so

@@ -59,7 +59,7 @@ func Start(t testing.TB, cfg broker.Config) *Daemon {
 // Peer returns the settings of another daemon that uses d's etcd.
 func (d *Daemon) Peer(t testing.TB, id int32) broker.Config {
 	cfg := d.Config
-	cfg.ID, cfg.DataDir, cfg.Listen, cfg.Etcd.Endpoints = id, t.TempDir(), "127.0.0.1:0", d.EtcdEndpoints()
+	cfg.ID, cfg.DataDir, cfg.Listen, cfg.Etcd.Endpoints = id, daemontest.Dir(t), "127.0.0.1:0", d.EtcdEndpoints()
 	return cfg
 }
 
