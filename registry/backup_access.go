@@ -11,10 +11,13 @@ const accessPath, clusterKeyPath = "/coordination/access/", "/coordination/acces
 
 func isClusterKey(key string) bool { return strings.HasSuffix(key, clusterKeyPath) }
 
-// showsViewer reports whether a record is the cluster key as etcd shows it to a viewer.
+// showsViewer reports whether a record is a user or the cluster key as etcd shows it to a viewer.
 func showsViewer(kv KV) bool {
-	var rec struct{ Cluster []byte }
-	return isClusterKey(kv.Key) && json.Unmarshal(kv.Value, &rec) == nil && rec.Cluster != nil
+	var rec struct {
+		Cluster []byte
+		Hidden  bool
+	}
+	return strings.Contains(kv.Key, accessPath) && json.Unmarshal(kv.Value, &rec) == nil && (rec.Cluster != nil || rec.Hidden)
 }
 
 // grantsRights reports whether a record is an ACL that allows, or a super user.

@@ -79,7 +79,7 @@ func completeErrors(action cli.ActionFunc) cli.ActionFunc {
 // completeLog returns the ReplaceAttr function of a log.
 func completeLog(commands advice.Commands) func([]string, slog.Attr) slog.Attr {
 	return func(_ []string, a slog.Attr) slog.Attr {
-		if kind := a.Value.Kind(); a.Key != "group" && (kind == slog.KindString || kind == slog.KindAny) {
+		if kind := a.Value.Kind(); a.Key != "group" && a.Key != "action" && (kind == slog.KindString || kind == slog.KindAny) {
 			if text := a.Value.String(); strings.Contains(text, "muster ") {
 				return slog.String(a.Key, commands.Complete(text))
 			}

@@ -33,7 +33,7 @@ func passedSettings(cfg *broker.Config) []broker.Setting {
 func clusterDirFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "dir", Usage: "`DIR` with the cluster's CA, its profiles, and a folder for each node"},
-		&cli.DurationFlag{Name: "valid-for", Value: 365 * 24 * time.Hour, DefaultText: "8760h, a year", Usage: "lifetime of the new certificates, at most 10 years"},
+		&cli.StringFlag{Name: "valid-for", Value: "365d", Usage: "`DURATION` of the new certificates, at most 3650d"},
 	}, more...)
 }
 
@@ -80,7 +80,7 @@ func initCluster(c *cli.Context) error {
 	if err != nil {
 		return wrongUse("%w", err)
 	}
-	d.ValidFor = c.Duration("valid-for")
+	d.ValidFor = validity(c)
 	settings, err := nodeSettings(c, d.Nodes)
 	if err != nil {
 		return wrongUse("%w", err)
@@ -144,9 +144,17 @@ func nodeSettings(c *cli.Context, nodes []clusterdir.Node) (list []clusterdir.Se
 	return list, err
 }
 
+// validity returns 0 if --valid-for is no duration.
+func validity(c *cli.Context) time.Duration {
+	if d, ok := parseAge(c.String("valid-for")); ok && !strings.HasPrefix(c.String("valid-for"), "-") {
+		return d
+	}
+	return 0
+}
+
 func checkClusterDirFlags(c *cli.Context) error {
-	if d := c.Duration("valid-for"); d < time.Second || d > clusterdir.MaxValidity {
-		return wrongUse("--valid-for %s: want 1s to %.0fh", d, clusterdir.MaxValidity.Hours())
+	if d := validity(c); d < time.Second || d > clusterdir.MaxValidity {
+		return wrongUse("--valid-for %.40q: want a duration from 1s to %.0fd", c.String("valid-for"), clusterdir.MaxValidity.Hours()/24)
 	}
 	if c.IsSet("dir") && c.String("dir") == "" {
 		return wrongUse("--dir is empty")
@@ -160,7 +168,7 @@ func openClusterDir(c *cli.Context) (*clusterdir.Dir, error) {
 	}
 	d, err := clusterdir.Open(c.String("dir"))
 	if err == nil {
-		d.ValidFor = c.Duration("valid-for")
+		d.ValidFor = validity(c)
 	}
 	return d, err
 }

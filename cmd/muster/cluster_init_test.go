@@ -88,6 +88,7 @@ func TestClusterDirKeepsKeysAndEdits(t *testing.T) {
 		t.Error("a refused command has changed files")
 	}
 	admin := filepath.Join(dir, "admin.profile")
+	mustCall(t, 1, "server --config "+admin, "has a certificate or key")
 	before, err := pemfile.Pair("", admin, admin)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +98,7 @@ func TestClusterDirKeepsKeysAndEdits(t *testing.T) {
 	write(t, filepath.Join(dir, "10.0.0.1/muster.conf"), "\ufeff"+strings.ReplaceAll(edited, "\n", "\r\n"))
 	mustCall(t, 0, "cluster add Node3 --dir "+dir, "daemon 3")
 	mustCall(t, 0, "cluster add 10.0.0.7 --replace fd00::2 --dir "+dir, "daemon 2")
-	mustCall(t, 0, "cluster renew --dir "+dir, "needs no restart")
+	mustCall(t, 0, "cluster renew --valid-for 90d --dir "+dir, "needs no restart")
 	files := filesBelow(t, dir)
 	for host, wanted := range map[string]string{
 		"10.0.0.1": "broker-id=1 listen=10.0.0.1:9092 num-partitions=6",

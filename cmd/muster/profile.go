@@ -96,7 +96,7 @@ func readProfile(name string) (profile, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, hasLogin, err := clusterdir.ReadProfile(file)
+	text, hasLogin, err := clusterdir.ReadSettings(file)
 	if err != nil {
 		return nil, err
 	}

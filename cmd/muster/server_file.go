@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -21,12 +19,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-const (
-	// maxConfigFile is far more than all settings with comments need.
-	maxConfigFile = 16 << 20
-	// shownProblems is how many lines of the file an error names.
-	shownProblems = 200
-)
+// shownProblems is how many lines of the file an error names.
+const shownProblems = 200
 
 // A fileSetting says what a name in the configuration file sets.
 type fileSetting struct {
@@ -87,11 +81,14 @@ func readConfigFile(c *cli.Context) error {
 	if name == "" {
 		return nil
 	}
-	text, err := readConfigText(name)
+	text, hasLogin, err := clusterdir.ReadSettings(name)
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
-	lines, unknown := parseConfigFile(string(text), fileSettings(c.Command.Flags))
+	if hasLogin { // the list of unknown lines would print a key
+		return fmt.Errorf("--config: %s has a certificate or key; want a node's %s, and give a profile to --profile", name, clusterdir.Config)
+	}
+	lines, unknown := parseConfigFile(text, fileSettings(c.Command.Flags))
 	unusable, err := applyConfigFile(c, placeLines(lines, name))
 	return cmp.Or(configFileError(name, append(unknown, unusable...)), err)
 }
@@ -126,22 +123,6 @@ func configFileError(name string, problems []lineProblem) error {
 		return fmt.Errorf("%s %s", name, lines[0])
 	}
 	return fmt.Errorf("%s has %d lines that Muster cannot use:\n%s", name, len(problems), safetext.More(strings.Join(lines, "\n"), len(problems)-len(lines)))
-}
-
-func readConfigText(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxConfigFile+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > maxConfigFile {
-		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxConfigFile>>20)
-	}
-	return textfile.Decode(data)
 }
 
 func parseConfigFile(text string, names map[string]fileSetting) (lines []fileLine, problems []lineProblem) {

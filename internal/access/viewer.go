@@ -50,7 +50,10 @@ func viewersPart(root registry.Root, kv registry.KV) any {
 				blank := make([]byte, len(c.StoredKey)) // no password has this hash
 				u.Credentials[m] = Credential{Salt: blank, Iterations: c.Iterations, StoredKey: blank, ServerKey: blank}
 			}
-			return userRecord{recordVersion, u}
+			return struct {
+				userRecord
+				Hidden bool `json:"hidden"` // keeps the record out of a backup
+			}{userRecord{recordVersion, u}, true}
 		}
 	}
 	return publicPart(root, kv)

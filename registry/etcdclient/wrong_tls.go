@@ -29,7 +29,7 @@ func tlsMismatch(ctx context.Context, endpoint string, secrets *tls.Config, err 
 		// Nothing is sent, so it does not matter who answers.
 		switch wantsCert, err := tryTLS(ctx, address, &tls.Config{InsecureSkipVerify: true}); {
 		case wantsCert:
-			return errors.New("this port uses TLS: it needs https://, " + tlsFlags)
+			return errors.New("this port uses TLS: it needs https://, " + tlsFlags + ", or a --profile")
 		case err == nil:
 			return errors.New("this port uses TLS: it needs https://, and --etcd-cacert unless the system trusts its certificate")
 		}

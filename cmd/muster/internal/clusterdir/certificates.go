@@ -146,7 +146,7 @@ func (d *Dir) issueProfiles(cas authorities) error {
 func (d *Dir) issueProfile(name, whose string, issuer, trusted authority) (err error) {
 	settings := d.profileSettings(whose)
 	if exists(d.file(name)) {
-		if settings, _, err = ReadProfile(d.file(name)); err != nil {
+		if settings, _, err = ReadSettings(d.file(name)); err != nil {
 			return err
 		}
 	}

@@ -218,10 +218,10 @@ func readFile(name string) ([]byte, error) {
 	return data, err
 }
 
-var pemBlock = regexp.MustCompile(`(?s)-----BEGIN .*?(-----END [A-Z ]*-----|$)`)
+var pemBlock = regexp.MustCompile(`(?sm)^[ \t]*-----BEGIN .*?(-----END [A-Z ]*-----|\z)`)
 
-// ReadProfile returns the settings of a profile, with empty lines in place of certificates and keys.
-func ReadProfile(name string) (settings string, hasLogin bool, err error) {
+// ReadSettings returns the text of a profile or configuration file, with empty lines in place of certificates and keys.
+func ReadSettings(name string) (settings string, hasLogin bool, err error) {
 	text, err := readText(name)
 	settings = pemBlock.ReplaceAllStringFunc(text, func(block string) string {
 		return strings.Repeat("\n", strings.Count(block, "\n"))
