@@ -48,7 +48,7 @@ func (m *Membership) run(ctx context.Context) error {
 	}
 	var err error
 	if view == nil {
-		view, err = openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Logger: m.log}, topics)
+		view, err = m.openOwnView(ctx, topics)
 		if err == nil {
 			defer view.Close()
 		}

@@ -217,3 +217,29 @@ func TestMemberWaitsBeforeItJoinsASlowStore(t *testing.T) {
 		})
 	}
 }
+
+// lateLists is a store whose lists time out until some time.
+type lateLists struct {
+	registry.Store
+	until time.Time
+}
+
+func (s lateLists) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	if time.Now().Before(s.until) {
+		return registry.RangeResult{}, registry.ErrSlow
+	}
+	return s.Store.Range(ctx, r)
+}
+
+func TestMemberRepeatsAFirstListThatTimesOut(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 1)
+		slow := lateLists{a.st, time.Now().Add(time.Minute)}
+		impatient, patient := a.join(membership.Config{ID: "a", Store: slow}, nil), a.join(membership.Config{ID: "b", Store: slow}, nil)
+		defer patient.leave()
+		time.Sleep(59 * time.Second)
+		impatient.leave()
+		a.ownedAs(10*time.Second, "t/0:b-0")
+	})
+}

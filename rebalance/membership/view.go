@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -95,6 +96,23 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 		return nil, fmt.Errorf("view of group %s: %w", group, err)
 	}
 	return v, nil
+}
+
+// openOwnView is openView, repeated for as long as etcd gives no answer. A member that ended instead
+// would be restarted, and list again at once.
+func (m *Membership) openOwnView(ctx context.Context, topics registry.Selection) (*View, error) {
+	backoff := pause.Backoff{Min: minCalmPause, Max: maxCalmPause, Jitter: true}
+	passing := []error{context.DeadlineExceeded, registry.ErrSlow, registry.ErrNoLeader, registry.ErrUnreachable, registry.ErrCompacted}
+	for {
+		view, err := openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Logger: m.log}, topics)
+		if ctx.Err() != nil || !slices.ContainsFunc(passing, func(cause error) bool { return errors.Is(err, cause) }) {
+			return view, err
+		}
+		m.log.Warn("cannot read the group, trying again", "error", err)
+		if !backoff.Wait(ctx) {
+			return nil, err
+		}
+	}
 }
 
 // topicsOf returns the records of the topics that a registration subscribes to.
