@@ -1,11 +1,9 @@
 package zookeeper
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,33 +82,20 @@ func (r *replica) run() error {
 
 // follow applies the registry's changes. After a failure it goes on where it was, because loading
 // the tree again would cost a struggling etcd most, and would bring all clients back at once.
-//
-// A registry that was restored from a backup meanwhile uses the same revisions for other writes.
-// So a new watch starts with the last change that the tree has, and must find it and no other.
 func (r *replica) follow() error {
-	var last registry.Event
+	var history lineage
 	backoff := pause.Backoff{Min: minRewatch, Max: maxRewatch}
-	for from := r.revision() + 1; from > 0; from = last.ModRevision {
-		known := r.revision()
-		confirmed := from > known
+	for from := r.revision() + 1; from > 0; from = history.resume(r.revision()) {
 		for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), from) {
 			if errors.Is(res.Err, registry.ErrCompacted) || errors.Is(res.Err, registry.ErrPermission) {
 				return fmt.Errorf("watch the registry: %w", res.Err)
 			}
-			if res.Err != nil || res.Revision < from && !confirmed {
+			if res.Err != nil || history.precedes(res) {
 				continue
 			}
-			old := 0
-			for old < len(res.Events) && res.Events[old].ModRevision <= known {
-				old++
-			}
-			found := slices.ContainsFunc(res.Events[:old], func(e registry.Event) bool { return sameChange(e, last) })
-			if !confirmed && !found || old > 0 && res.Events[old-1].ModRevision != from {
-				return fmt.Errorf("the registry has another history up to revision %d, as after a restore", known)
-			}
-			confirmed, res.Events = true, res.Events[old:]
-			if n := len(res.Events); n > 0 {
-				last = res.Events[n-1]
+			var err error
+			if res.Events, err = history.newChanges(res.Events); err != nil {
+				return err
 			}
 			r.apply(res)
 			backoff.Reset()
@@ -120,10 +105,6 @@ func (r *replica) follow() error {
 		}
 	}
 	return errors.New("the watch of the registry has ended before its first change")
-}
-
-func sameChange(a, b registry.Event) bool {
-	return a.Key == b.Key && a.ModRevision == b.ModRevision && a.Deleted == b.Deleted && a.Lease == b.Lease && bytes.Equal(a.Value, b.Value)
 }
 
 func (r *replica) apply(res registry.WatchResponse) {
