@@ -12,6 +12,7 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/pause"
 )
 
 const (
@@ -87,17 +88,10 @@ func paceGC(ctx context.Context, room uint64) {
 		return
 	}
 	defer debug.SetGCPercent(gcPercent)
-	tick := time.NewTicker(gcLook)
-	defer tick.Stop()
 	paced, percent, before := gcPercent, gcPercent, readHeap()
 	burst := true // the start
 	var released time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for pause.UntilTick(ctx, gcLook) {
 		now := readHeap()
 		allocated := now.allocated - before.allocated
 		paced = pacedPercent(paced, now.cycles-before.cycles, allocated, now.live, room)

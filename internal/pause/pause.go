@@ -18,6 +18,13 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// UntilTick is like Sleep, but waits for the clock's next multiple of period. Waking an idle process
+// costs more than most periodic checks do, and loops that use this share their wakeups.
+func UntilTick(ctx context.Context, period time.Duration) bool {
+	now := time.Now()
+	return Sleep(ctx, now.Truncate(period).Add(period).Sub(now))
+}
+
 // WhileHeld calls acquire until it no longer reports that a port or file lock is held, for
 // about a second at most or until ctx is done. Both can outlive their owner for a moment:
 // in a killed process that is still exiting, or in a child between fork and exec.

@@ -51,12 +51,12 @@ func (s *Server) WatchBacklog(ctx context.Context, revision func() int64) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	reader.Go(func() {
-		for ok := true; ok; ok = pause.Sleep(ctx, backlogTick/2) {
+		for ok := true; ok; ok = pause.UntilTick(ctx, backlogTick) {
 			own.Store(server.KV().Rev())
 		}
 	})
 	var b backlog
-	for pause.Sleep(ctx, backlogTick) {
+	for pause.UntilTick(ctx, backlogTick) {
 		known, was := position{server.CommittedIndex(), revision()}, b.behind
 		applied := position{server.AppliedIndex(), own.Load()}
 		b.sample(known, applied)

@@ -32,7 +32,9 @@ const (
 	minLogBytes = 4 << 20
 	// trimInterval is how long the log may grow beyond its bound.
 	trimInterval = 100 * time.Millisecond
-	proposeLimit = time.Second
+	// idleTrimInterval replaces it while no entries come.
+	idleTrimInterval = 250 * time.Millisecond
+	proposeLimit     = time.Second
 )
 
 // logBytes returns the share of the process's memory limit that applied entries may use. The
@@ -78,11 +80,15 @@ func (l *raftLog) trim(s *Server, memoryLimit int64) {
 	var counted uint64                                          // the last entry in held and unsaved
 	var held int64                                              // at least the bytes of the applied entries; etcd also drops some by itself
 	var unsaved int64                                           // bytes since the last snapshot that was asked for
-	for pause.Sleep(s.ctx, trimInterval) {
+	for period := trimInterval; pause.UntilTick(s.ctx, period); {
 		if l.snapshotDue.Load() != nil {
 			s.proposeNothing()
 		}
 		applied := server.AppliedIndex()
+		period = trimInterval
+		if applied == counted {
+			period = idleTrimInterval
+		}
 		for _, e := range entriesBetween(storage, counted, applied) {
 			size := int64(cap(e.Data))
 			held, unsaved, counted = held+size, unsaved+size, e.GetIndex()

@@ -39,6 +39,8 @@ const (
 	allocateStep = 512 << 10
 	// roomInterval is short enough for the allocations to stay ahead of 30 MB/s.
 	roomInterval = 250 * time.Millisecond
+	// After idleRounds of those without a write, only one in so many looks at the files.
+	idleRounds = 20
 )
 
 // room allocates disk space before etcd needs it, because etcd ends the process when a
@@ -69,7 +71,15 @@ func (r room) keep(s *Server) {
 	total, _ := diskspace.Stat(r.dir)
 	headroom := min(maxHeadroom, total/16)
 	var lastRev, leastUsed int64
-	for ok := true; ok; ok = pause.Sleep(s.ctx, roomInterval) {
+	var lastIndex, idle uint64
+	for ok := true; ok; ok = pause.UntilTick(s.ctx, roomInterval) {
+		idle++
+		if index := server.CommittedIndex(); index != lastIndex || r.reserve.Low() {
+			lastIndex, idle = index, 0
+		}
+		if idle > idleRounds && idle%idleRounds != 0 {
+			continue
+		}
 		db := server.Backend()
 		size, used := db.Size(), db.SizeInUse()
 		ahead := headroom

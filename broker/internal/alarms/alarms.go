@@ -68,7 +68,7 @@ func (m *Monitor) Run(ctx context.Context, store Store, isLeader func() bool) {
 	defer wg.Wait()
 	if isLeader != nil {
 		wg.Go(func() {
-			for pause.Sleep(ctx, pollInterval) {
+			for pause.UntilTick(ctx, pollInterval) {
 				// With a smaller database, the alarm is another member's or an operator's.
 				if h := m.health.Load(); h.NoSpace && h.Size >= h.Quota/10*9 && h.Quota > 0 {
 					m.reclaim(ctx, store, isLeader())
@@ -76,7 +76,7 @@ func (m *Monitor) Run(ctx context.Context, store Store, isLeader func() bool) {
 			}
 		})
 	}
-	for ok := true; ok; ok = pause.Sleep(ctx, pollInterval) {
+	for ok := true; ok; ok = pause.UntilTick(ctx, pollInterval) {
 		m.poll(ctx, store)
 	}
 }

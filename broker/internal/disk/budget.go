@@ -78,7 +78,7 @@ func New(o Options) *Budget {
 
 // Run measures the disk and refills the reserve until ctx ends.
 func (b *Budget) Run(ctx context.Context) {
-	for pause.Sleep(ctx, checkInterval) {
+	for pause.UntilTick(ctx, checkInterval) {
 		b.Refill()
 		b.measure(0)
 	}
