@@ -57,6 +57,8 @@ type Member struct {
 	// for the first news of the owner keys that it expects to be held; 0 if it waits for none.
 	assignment *Assignment
 	lookUntil  time.Duration
+	// A release and a claim wait until these times for more partitions; see gathers.
+	releaseBy, claimBy time.Duration
 
 	number   uint64 // sequence number of the last Claim, Release or Propose
 	claim    *Claim // sent and not yet answered, or nil
@@ -197,7 +199,7 @@ func (m *Member) Wake() (at time.Duration, ok bool) {
 	if !m.expecting {
 		proposeAt = 0
 	}
-	for _, t := range []time.Duration{m.retryAt, claimAt, m.storm.divideAt, proposeAt, m.lookUntil} {
+	for _, t := range []time.Duration{m.retryAt, claimAt, m.storm.divideAt, proposeAt, m.lookUntil, m.releaseBy, m.claimBy} {
 		if t != 0 && (at == 0 || t < at) {
 			at = t
 		}
@@ -241,7 +243,7 @@ func (m *Member) Step(now time.Duration, e Event) []Action {
 	case Tick:
 	}
 	out = append(out, m.due(now)...)
-	return append(out, m.reconcile()...)
+	return append(out, m.reconcile(now)...)
 }
 
 // due handles the timers that have expired.
@@ -280,6 +282,7 @@ func (m *Member) lose() []Action {
 	m.registration, m.claim, m.release, m.share, m.asked = nil, nil, nil, nil, false
 	m.considered, m.shared, m.frozen = nil, nil, false
 	m.assignment, m.lookUntil = nil, 0
+	m.releaseBy, m.claimBy = 0, 0
 	m.retryAt, m.retrying, m.claimAt, m.stales = 0, minRetryPause, 0, 0
 	m.proposal, m.outdated, m.expecting = nil, false, false
 	return out

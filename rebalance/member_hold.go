@@ -1,7 +1,9 @@
 package rebalance
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
@@ -11,7 +13,7 @@ import (
 // returns the actions that give up the partitions no longer assigned to the member, and then
 // those that claim the newly assigned ones (steps 8 and 9 of Kafka 0.8's rebalancing
 // algorithm).
-func (m *Member) reconcile() []Action {
+func (m *Member) reconcile(now time.Duration) []Action {
 	touched := m.touched
 	m.touched = nil
 	if m.registration == nil {
@@ -46,15 +48,40 @@ func (m *Member) reconcile() []Action {
 			out = append(out, m.forget(p, pt)...)
 		}
 	}
-	out = append(out, m.sendRelease()...)
-	out = append(out, m.sendClaim()...)
+	out = append(out, m.sendRelease(now)...)
+	out = append(out, m.sendClaim(now)...)
 	return append(out, m.sayLeft()...)
+}
+
+// maxGather is the longest time for which a release or a claim waits for further partitions.
+const maxGather = 20 * time.Millisecond
+
+// gathers reports whether a request waits for the partitions that are still in the given state, and
+// keeps its deadline in by. In a large group most members move several partitions at once. Their events
+// come one by one, and a request for the first alone would double etcd's writes.
+func (m *Member) gathers(now time.Duration, by *time.Duration, pending partState) bool {
+	deadline := cmp.Or(*by, now+maxGather)
+	*by = 0
+	if now >= deadline || m.snapshot == nil || !m.inLargeGroup() {
+		return false
+	}
+	for _, pt := range m.parts {
+		if pt.state == pending {
+			*by = deadline
+			return true
+		}
+	}
+	return false
 }
 
 // sendRelease asks the driver to delete the owner keys of the partitions that the member has
 // given up and stopped processing (step 8 of Kafka 0.8's rebalancing algorithm).
-func (m *Member) sendRelease() []Action {
+func (m *Member) sendRelease(now time.Duration) []Action {
 	if len(m.giving) == 0 || m.release != nil || m.retryAt != 0 {
+		m.releaseBy = 0
+		return nil
+	}
+	if m.gathers(now, &m.releaseBy, draining) {
 		return nil
 	}
 	m.number++
@@ -76,9 +103,13 @@ func (m *Member) sendRelease() []Action {
 // member and may be free (step 9 of Kafka 0.8's rebalancing algorithm). It sends nothing while
 // the assignment is about to change, because a rebalance is postponed or a new sticky
 // assignment is awaited.
-func (m *Member) sendClaim() []Action {
+func (m *Member) sendClaim(now time.Duration) []Action {
 	if len(m.wanting) == 0 || m.claim != nil || m.retryAt != 0 || m.claimAt != 0 ||
 		m.frozen || m.snapshot == nil || m.considered != m.snapshot {
+		m.claimBy = 0
+		return nil
+	}
+	if m.gathers(now, &m.claimBy, waiting) {
 		return nil
 	}
 	m.number++

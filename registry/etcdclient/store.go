@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -22,14 +23,16 @@ import (
 
 // Store is a registry.Store. Use Open, and Close it.
 type Store struct {
-	options   Options
-	secrets   *tls.Config
-	conns     *conns
-	renewer   renewer
-	reads     keyReads
-	clock     bootClock
-	callLimit time.Duration
-	streams   sync.Map // the name of the stream of each running Watch, by *watch
+	options Options
+	secrets *tls.Config
+	conns   *conns
+	renewer renewer
+	reads   keyReads
+
+	keyWatches atomic.Int64 // the calls of WatchKey that have not ended
+	clock      bootClock
+	callLimit  time.Duration
+	streams    sync.Map // the name of the stream of each running Watch, by *watch
 }
 
 // Client is the connection in use, for what the Store has no word for. It is closed

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
+	"strconv"
 	"strings"
 	"time"
 
@@ -75,14 +77,23 @@ func (s *Store) watchRange(ctx context.Context, first, end string, from int64) <
 // that is waited for gives it up sooner than that.
 func (s *Store) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
 	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
+	streams := min(1+s.keyWatches.Add(1)/keysPerStream, maxKeyStreams)
+	name := "keys" + strconv.FormatInt(rand.N(streams), 10)
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
-		stream := metadata.AppendToOutgoingContext(watchContext(ctx, ""), "muster-watch", "keys")
+		stream := metadata.AppendToOutgoingContext(watchContext(ctx, ""), "muster-watch", name)
 		return c.client.Watch(stream, key, watchOptions(ctx, clientv3.WithCreatedNotify())...)
 	}
 	w.created = func(ctx context.Context) registry.WatchResponse { return s.present(ctx, key, w.from) }
-	go w.run(ctx)
+	go func() {
+		defer s.keyWatches.Add(-1)
+		w.run(ctx)
+	}()
 	return w.out
 }
+
+// etcd's client creates the watches of a stream one after the other, each with a round trip. A rebalance
+// waits for them, so a Store with many watches of keys uses several streams.
+const keysPerStream, maxKeyStreams = 32, 8
 
 // maxRenewals tokens in a row may be refused to a watch, each after a longer pause,
 // until its reader is told.
