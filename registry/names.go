@@ -70,6 +70,7 @@ func unescape(element string) (string, error) {
 		return "", nil
 	}
 	var b strings.Builder
+	b.Grow(len(element))
 	for i := 0; i < len(element); i++ {
 		if element[i] != '%' {
 			b.WriteByte(element[i])

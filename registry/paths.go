@@ -111,7 +111,12 @@ func (g GroupPaths) ID(consumer string) string { return g.IDs() + element(consum
 func (g GroupPaths) Owners() string { return g.base + "/owners/" }
 
 // Owner returns the group's owner key for a partition.
-func (g GroupPaths) Owner(p Partition) string { return g.TopicOwners(p.Topic) + p.Name() }
+func (g GroupPaths) Owner(p Partition) string { return g.partitionKey("/owners/", p) }
+
+// partitionKey allocates once, because a commit builds such a key several times.
+func (g GroupPaths) partitionKey(dir string, p Partition) string {
+	return g.base + dir + element(p.Topic) + "/" + strconv.Itoa(int(p.Home)) + "-" + strconv.Itoa(int(p.Number))
+}
 
 // TopicOwners returns the prefix of the group's owner keys for one topic.
 func (g GroupPaths) TopicOwners(topic string) string { return g.Owners() + element(topic) + "/" }
@@ -120,7 +125,7 @@ func (g GroupPaths) TopicOwners(topic string) string { return g.Owners() + eleme
 func (g GroupPaths) Offsets() string { return g.base + "/offsets/" }
 
 // Offset returns the key of the group's offset for a partition.
-func (g GroupPaths) Offset(p Partition) string { return g.TopicOffsets(p.Topic) + p.Name() }
+func (g GroupPaths) Offset(p Partition) string { return g.partitionKey("/offsets/", p) }
 
 // TopicOffsets returns the prefix of the group's offsets for one topic.
 func (g GroupPaths) TopicOffsets(topic string) string { return g.Offsets() + element(topic) + "/" }

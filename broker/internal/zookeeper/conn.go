@@ -25,9 +25,8 @@ type conn struct {
 	cancel  context.CancelCauseFunc
 	stats   connStats
 
-	frameBytes   int           // charged to the server for the current request
-	renewed      time.Duration // on the store's clock
-	claims       int
+	frameBytes   int                          // charged to the server for the current request
+	renewed      time.Duration                // on the store's clock
 	offsetsRead  map[string]int64             // before a claim, by owner key
 	inherited    map[string]int64             // the revision of the topic at the last InheritOffsets, by directory of offsets
 	newTopics    map[string]map[string]string // the settings of topics that the client is about to create

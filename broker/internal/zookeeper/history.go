@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// pruneEvery is how many claims of a connection share one trimming of the history.
+	// pruneEvery is how many claims share one trimming of the history, on average.
 	pruneEvery = 50
 	// maxReaction is how long after a change a release is attributed to it. A claim may have
 	// waited longer, for the previous owner.
@@ -146,10 +146,10 @@ func (p *plan) deleteHistory(path string) {
 	p.ops = append(p.ops, registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true})
 }
 
-// pruneHistory is called after each claim.
+// pruneHistory is called after each claim. It draws lots, because a session may make only one claim, and
+// a list at each first claim would slow the start of many groups.
 func (c *conn) pruneHistory(group string) {
-	c.claims++
-	if c.claims%pruneEvery == 1 {
+	if rand.N(pruneEvery) == 0 {
 		_ = c.call(func(ctx context.Context) error { c.prune(ctx, group); return nil })
 	}
 }

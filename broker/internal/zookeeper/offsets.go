@@ -37,6 +37,9 @@ const noOffset = -1
 const maxOffsetsRead = 10_000
 
 func (z znode) offset() int64 {
+	if len(z.data) == 0 { // usual at a start, and the error is costly
+		return noOffset
+	}
 	offset, err := registry.ParseOffset(registry.KV{Value: z.data})
 	if err != nil {
 		return noOffset

@@ -155,7 +155,10 @@ func (g *modeCache) appendUnchanged(conds []registry.Cond, group string, known m
 // update parses the results of readOps, and caches them unless the cache is newer.
 func (g *modeCache) update(group string, revision int64, items []registry.TxnItem) mode {
 	now := cachedMode{revision: revision, at: time.Now()}
-	if kvs := items[0].KVs; len(kvs) > 0 {
+	was := g.cached(group) // each commit at the ZooKeeper port comes here, so a record is parsed only once
+	if kvs := items[0].KVs; len(kvs) > 0 && kvs[0].ModRevision == was.record {
+		now.record, now.phase, now.automatic = was.record, was.phase, was.automatic
+	} else if len(kvs) > 0 {
 		now.record = kvs[0].ModRevision
 		rec, err := registry.ParseMigration(kvs[0])
 		if err != nil {
@@ -163,7 +166,9 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		}
 		now.phase, now.automatic = rec.Phase, rec.Automatic
 	}
-	if kvs := items[1].KVs; len(kvs) > 0 {
+	if kvs := items[1].KVs; len(kvs) > 0 && kvs[0].ModRevision == was.config {
+		now.config, now.dualCommit = was.config, was.dualCommit
+	} else if len(kvs) > 0 {
 		now.config = kvs[0].ModRevision
 		rec, err := registry.ParseGroupConfig(kvs[0])
 		if err != nil {
