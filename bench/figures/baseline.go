@@ -34,13 +34,19 @@ func (b *bench) compareCommits(ctx context.Context) error {
 		stores = append(stores, &store{name: buildNames[i], address: d.kafka, server: d.process})
 	}
 	for _, kind := range commitKinds {
+		seconds, commits := map[*store]float64{}, map[*store]float64{}
 		err := b.compareBuilds(stores, kind.name, "commits/s", func(s *store) (float64, error) {
 			l := kind.load(s.address, 2)
-			r, _, err := b.commit(ctx, &l, s.server)
+			r, cpu, err := b.commit(ctx, &l, s.server)
+			seconds[s] += cpu.Seconds()
+			commits[s] += float64(r.commits)
 			return r.rate(), err
 		})
 		if err != nil {
 			return err
+		}
+		for _, s := range stores {
+			b.figure("baseline", kind.name+", CPU for 100,000, "+s.name, "s").add(seconds[s] / commits[s] * 100_000)
 		}
 	}
 	return nil
