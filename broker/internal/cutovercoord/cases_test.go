@@ -273,6 +273,24 @@ func TestRepeatedReturnWritesNoOffsets(t *testing.T) {
 	})
 }
 
+// A successor raises the version of the group's node after each of the coordinator's writes.
+func TestOvertakenCoordinatorWritesNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() {
+			w.onWrite = func(*daemon) {
+				w.old.put(groupPath, "", 0)
+				if w.old.has(blockerPath) {
+					w.violate("a write with an old version has succeeded")
+				}
+			}
+			w.start(newJVM)
+		})
+		w.run(10*time.Second, nil)
+		w.do(func() { w.onWrite = nil })
+		w.awaitReading(true)
+	})
+}
+
 func TestBlockerDeletedByHand(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.roll(newJVM)

@@ -144,7 +144,6 @@ func (w *world) roll(kinds ...kind) {
 }
 
 var mutants = []mutate.Mutant{
-	{"write without the version", "steps.go", "Version: t.version}}, part...)...); err != nil {", "Version: t.version}}, part...)...); err != nil && t.old.Multi(append([]oldzk.Op{{Kind: oldzk.Set, Path: t.path}}, part...)...) != nil {"},
 	{"write without the record", "steps.go", ", registry.ModifiedAt(t.paths.Record(t.name), t.recordAt))", ")"},
 	{"block among consumers", "blocker.go", "{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, ", ""},
 	{"no owner nodes", "blocker.go", "range topics[topic]", "range 0"},
@@ -158,6 +157,7 @@ var mutants = []mutate.Mutant{
 
 // Random schedules seldom reach these.
 var directedMutants = []struct{ Name, File, Guard, Replacement, Test string }{
+	{"write without the version", "steps.go", "Version: t.version}}, part...)...); err != nil {", "Version: t.version}}, part...)...); err != nil && t.old.Multi(append([]oldzk.Op{{Kind: oldzk.Set, Path: t.path}}, part...)...) != nil {", "TestOvertakenCoordinatorWritesNothing"},
 	{"write offsets again", "steps.go", "if registered && !t.record.Undo {", "if !t.record.Undo {", "TestRepeatedReturnWritesNoOffsets"},
 	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {", "TestAbandonedTakeWritesNoOffsets"},
 	{"return beside an owner", "decide.go", "f.record.Undo || !f.owners", "f.known", "TestForcedMoveEndsIfAnOwnerStays"},
