@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -135,6 +136,9 @@ func TestShareMemoryIsBounded(t *testing.T) {
 	const partitions, records = 50, 200
 	cfg := withHTTP(t)
 	cfg.GroupMaxMemoryBytes = soak.Choose[int64](8<<20, 256<<20)
+	if race.Enabled {
+		cfg.GroupMaxMemoryBytes = 8 << 20 // with the detector, deleting the full size takes several sweeps
+	}
 	d := daemontest.Start(t, cfg)
 	s, st, k := dial(t, d), openStore(t, d), producer(t, d)
 	id := create(t, st, "t", partitions, 1).ID()
