@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -56,7 +57,14 @@ func TestMain(m *testing.M) {
 }
 
 // slots bounds the open files of the daemons in this process, and the load on the machine.
-var slots = make(chan struct{}, 6)
+var slots = make(chan struct{}, slotCount())
+
+func slotCount() int {
+	if race.Enabled {
+		return 2 // more daemons would starve each other
+	}
+	return 6
+}
 
 // parallel is t.Parallel with a wait for a slot. The few tests that wait long for real timers call
 // t.Parallel instead. They thus start first, which the testing package cannot arrange.

@@ -70,7 +70,7 @@ func matches(t *testing.T, text string, patterns ...string) {
 // The groups of a daemon that is away are held up, and never blamed.
 func TestSituationsOfACluster(t *testing.T) {
 	soak.Only(t, "waits for troubles to last")
-	t.Parallel()
+	parallelUnlessSoak(t)
 	nodes := startNodes(t)
 	f, eyes := &front{t: t, etcd: nodes[0].etcd}, witnesses{t, nodes[0].etcd, nodes[0].http}
 	f.await("status --settle 1ms", "healthy: 3 daemons up")

@@ -196,7 +196,7 @@ func (c *trio) askMarkers(dialer groupapi.Dialer, offsets string) (answers []str
 
 func TestGroupsWaitForTransactions(t *testing.T) {
 	soak.Only(t, "a trouble takes 30 s")
-	t.Parallel()
+	parallelUnlessSoak(t)
 	c := startSecuredTrio(t)
 	commit := c.payer("copier").pend("shop", 1)
 	bank := c.payer("bank\x1b<b>")
