@@ -385,6 +385,7 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 		d.work.Go(func() { d.server.WatchBacklog(d.ctx, view.Revision) })
 	}
 	d.roster.Lags = d.server.Lags
+	d.roster.TimesLagged = d.server.TimesLagged
 	d.work.Go(func() { d.roster.Run(d.ctx) })
 	if d.cfg.HTTP != "" { // /metrics counts rebalances from the start
 		d.roster.Start()

@@ -60,6 +60,9 @@ func (s *Server) WatchBacklog(ctx context.Context, revision func() int64) {
 		known, was := position{server.CommittedIndex(), revision()}, b.behind
 		applied := position{server.AppliedIndex(), own.Load()}
 		b.sample(known, applied)
+		if s.lags.Load() && !b.lags() {
+			s.timesLagged.Add(1) // first, so that a reader of both misses no lag
+		}
 		s.lags.Store(b.lags())
 		s.behind.Store(b.behind)
 		switch {
@@ -75,6 +78,15 @@ func (s *Server) WatchBacklog(ctx context.Context, revision func() int64) {
 // Lags reports whether this member lacks writes that are a second old. [Server.Filtered] then
 // shows the past. A nil Server never lags.
 func (s *Server) Lags() bool { return s != nil && s.lags.Load() }
+
+// TimesLagged counts the lags that have ended. A watch of [Server.Filtered] may show the past for a
+// while after each.
+func (s *Server) TimesLagged() int64 {
+	if s == nil {
+		return 0
+	}
+	return s.timesLagged.Load()
+}
 
 // Behind reports whether this member has lagged by five seconds, and still lags. A nil Server
 // is never behind.

@@ -98,4 +98,7 @@ func TestMemberThatCannotApplyIsBehind(t *testing.T) {
 		cut.etcd.Server.MendPeer(s.etcd.Server.MemberID())
 	}
 	await("both have caught up", func() bool { return !stuck.Behind() && !stuck.Lags() && !cut.Behind() })
+	if stuck.TimesLagged() == 0 {
+		t.Error("the lag is not counted")
+	}
 }

@@ -34,6 +34,7 @@ type Server struct {
 	work   sync.WaitGroup
 
 	lags, behind atomic.Bool // see WatchBacklog
+	timesLagged  atomic.Int64
 	connections  connections
 
 	mu   sync.Mutex

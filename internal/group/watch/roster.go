@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/monitor/contain"
@@ -32,6 +33,8 @@ type Roster struct {
 	Guard *contain.Guard // as in Options; set it before Run
 	// Lags, if set, reports whether the store is known to show the past. Set it before Run.
 	Lags func() bool
+	// TimesLagged, if set, counts the store's lags that have ended. Set it before Run.
+	TimesLagged func() int64
 	// OnOffsetKey and OnKey are as in Options. Set them before Run.
 	OnOffsetKey func(group string)
 	OnKey       func(registry.Location)
@@ -42,7 +45,8 @@ type Roster struct {
 
 	start          sync.Once
 	wanted, opened chan struct{}
-	follower       *Follower // set when opened is closed
+	follower       *Follower    // set when opened is closed
+	lagsMadeUp     atomic.Int64 // TimesLagged before the last catch-up
 
 	mu     sync.Mutex
 	states map[string]groups.State // of the groups with members, as last evaluated
@@ -135,6 +139,7 @@ func (r *Roster) catchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	var revision int64
+	lags := r.timesLagged()
 	err := r.await(ctx)
 	if err == nil {
 		_, revision, err = registry.GetKey(ctx, r.store, r.o.Root.ClusterID())
@@ -145,5 +150,20 @@ func (r *Roster) catchUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrBehind, err)
 	}
+	r.lagsMadeUp.Store(lags)
 	return nil
+}
+
+func (r *Roster) timesLagged() int64 {
+	if r.TimesLagged == nil {
+		return 0
+	}
+	return r.TimesLagged()
+}
+
+// mayShowThePast reports whether the store lags, or has lagged since the last catch-up. The View's
+// watch can resume seconds after the store has recovered.
+func (r *Roster) mayShowThePast() bool {
+	lagsNow := r.Lags != nil && r.Lags()
+	return lagsNow || r.timesLagged() != r.lagsMadeUp.Load()
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // Keys returns the topics (prefix 0), the keys of groups (1) and the ZooKeeper sessions (2)
-// from memory. With current, and while the store lags, it first catches up with the registry
+// from memory. With current, and during or after a lag, it first catches up with the registry
 // or fails with ErrBehind. Otherwise it only waits for the Roster's first read.
 func (r *Roster) Keys(ctx context.Context, current bool) (_ registry.Snapshot, err error) {
-	if current || r.Lags != nil && r.Lags() {
+	if current || r.mayShowThePast() {
 		err = r.catchUp(ctx)
 	} else {
 		err = r.awaitBriefly(ctx)

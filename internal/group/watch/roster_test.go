@@ -54,6 +54,8 @@ func TestRosterGivesNoOldAnswer(t *testing.T) {
 		st, lags := memory.New(), false
 		r := NewRoster(st, "", registry.ViewOptions{Stall: time.Hour}, func(Update) {})
 		r.Lags = func() bool { return lags }
+		var ended int64
+		r.TimesLagged = func() int64 { return ended }
 		go r.Run(t.Context())
 		check := func(current bool, want error, members int) {
 			t.Helper()
@@ -73,7 +75,14 @@ func TestRosterGivesNoOldAnswer(t *testing.T) {
 		check(false, nil, 0)
 		lags = true
 		check(false, ErrBehind, 0)
+		lags, ended = false, 1 // the store has caught up, but its watch has not
+		check(false, ErrBehind, 0)
 		time.AfterFunc(catchUpTimeout-200*time.Millisecond, func() { st.HoldWatches(false) })
 		check(false, nil, 1)
+		st.HoldWatches(true)
+		if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/consumers/g/ids/a")}}); err != nil {
+			t.Fatal(err)
+		}
+		check(false, nil, 1) // one catch-up for each lag is enough
 	})
 }
