@@ -363,7 +363,8 @@ func (w *world) settle(d time.Duration) {
 func TestRandomRuns(t *testing.T) {
 	t.Parallel()
 	counts := map[string]int{}
-	seeds := soak.Seeds(t, soak.Rounds(60, 5000), 227581635409028)
+	const enoughRuns = 60 // for every kind of event
+	seeds := soak.Seeds(t, soak.Rounds(enoughRuns, 5000), 227581635409028)
 	for _, seed := range seeds {
 		w := newWorld(t, seed, counts)
 		for range 2000 {
@@ -400,7 +401,7 @@ func TestRandomRuns(t *testing.T) {
 	}
 	for _, event := range []string{"kind 0", "kind 1", "kind 2", "kind 3", "kind 4", "taken", "served beside stranger 1", "served beside stranger 2",
 		"blocked join", "outvoted"} {
-		if counts[event] == 0 && len(seeds) > 1 {
+		if counts[event] == 0 && len(seeds) >= enoughRuns {
 			t.Errorf("no run has had %q", event)
 		}
 	}
