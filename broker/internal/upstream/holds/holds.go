@@ -263,7 +263,17 @@ const SightingLasts = memberGrace + sessionTimeout
 // sightings remembers which groups other coordinators may be holding.
 type sightings struct {
 	groups   map[string]Sighting
-	searched map[int32]bool // the shards of the last survey
+	searched map[int32]bool      // the shards of the last survey
+	began    time.Time           // of that survey
+	moved    map[int32]time.Time // when each shard last left this daemon
+}
+
+// abandon notes that a shard has left. It may be back before the next survey.
+func (known *sightings) abandon(shard int32, now time.Time) {
+	if known.moved == nil {
+		known.moved = map[int32]time.Time{}
+	}
+	known.moved[shard] = now
 }
 
 // inherited takes in a survey. It returns the groups of its new shards whose holds may still last.
@@ -279,14 +289,15 @@ func (known *sightings) inherited(s Survey) map[string]Sighting {
 	found := map[string]Sighting{}
 	for name, seen := range known.groups {
 		over := s.Began.Sub(seen.At) >= SightingLasts
-		if !over && s.Shards[seen.Shard] && !known.searched[seen.Shard] {
+		stayed := known.searched[seen.Shard] && known.moved[seen.Shard].Before(known.began)
+		if !over && s.Shards[seen.Shard] && !stayed {
 			found[name] = seen
 		}
 		if over || s.Shards[seen.Shard] {
 			delete(known.groups, name)
 		}
 	}
-	known.searched = s.Shards
+	known.searched, known.began = s.Shards, s.Began
 	return found
 }
 
@@ -352,6 +363,7 @@ func (h *Holds) Wanted() (names []string) {
 func (h *Holds) Abandon(shard int32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.sightings.abandon(shard, time.Now())
 	for _, g := range h.groups {
 		if g.shard == shard {
 			g.abandon()

@@ -203,3 +203,17 @@ func TestSuccessorReleasesADesertedHold(t *testing.T) {
 	w.daemons[1].inherit(found["g"].At, w.now)
 	w.wantHeld(10*time.Second, false, "while a client waits")
 }
+
+func TestShardThatReturnsBetweenTwoSurveysIsInherited(t *testing.T) {
+	var known sightings
+	start := time.Now()
+	survey := func(after time.Duration, seen map[string]Sighting) int {
+		return len(known.inherited(Survey{Began: start.Add(after), Shards: map[int32]bool{7: true, 8: true}, Sightings: seen}))
+	}
+	known.abandon(7, start.Add(time.Millisecond)) // while the first survey is under way
+	survey(0, nil)
+	seen := map[string]Sighting{"returned": {7, start}, "stayed": {8, start}}
+	if first, second := survey(time.Second, seen), survey(2*time.Second, seen); first != 1 || second != 0 {
+		t.Errorf("inherited %d groups and then %d, want 1 and 0", first, second)
+	}
+}
