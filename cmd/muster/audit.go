@@ -40,7 +40,7 @@ func isAudited(c *cli.Context, outcome error) bool {
 // recordCommand tells the daemons who has run an audited command. It never fails the command, which
 // may be the one that makes room in a full etcd.
 func (cl *client) recordCommand(c *cli.Context, login etcd.Options, outcome error) {
-	if !isAudited(c, outcome) {
+	if !cl.repaired && !isAudited(c, outcome) {
 		return
 	}
 	record := audit.Command{Action: auditedLine(c), Principal: login.User, By: operator()}

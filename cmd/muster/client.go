@@ -90,6 +90,8 @@ type client struct {
 	store  *etcd.Store
 	root   registry.Root
 	log    *slog.Logger
+
+	repaired bool // the doctor has changed a key
 }
 
 // callLimit bounds one call of a tool to the registry.

@@ -69,6 +69,7 @@ func (cl *client) examine(ctx context.Context, c *cli.Context, only []inspect.Co
 	}
 	if err == nil && c.Bool("fix") {
 		failed = repair(ctx, c, d, report, inspect.Repairable(report.Findings, only))
+		cl.repaired = slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.Repaired })
 	}
 	return report, failed, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -132,6 +133,9 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 	}
 	// What would lose a position is left alone unless it is named.
 	_, _, r, _ := examine("", "--fix", "--yes")
+	if kv, _, err := registry.GetKey(t.Context(), st, audit.Key(root)); err != nil || !strings.Contains(string(kv.Value), "--fix=true") {
+		t.Errorf("the repairs have left no audit record: %v", err)
+	}
 	for _, f := range r.Findings {
 		if f.Repaired != (f.Repair != nil && f.Repair.Loses == "") {
 			t.Errorf("%s %s: repaired %t", f.Code, f.Key, f.Repaired)
