@@ -159,5 +159,5 @@ func (t OpenTransaction) Remedy() string {
 	case t.InKafka || t.ProducerID == noProducer:
 		return "wait for its timeout, or find it with kafka-transactions.sh list at Kafka"
 	}
-	return "no coordinator reports it, so it may hang"
+	return "no coordinator reports it: either its coordinator does not answer, or it hangs"
 }
