@@ -31,18 +31,27 @@ func TestAppsStorm(t *testing.T) {
 	r.kafka.createTopic(appTopic, appPartitions)
 	_, oldPort, _ := strings.Cut(strings.TrimSuffix(r.kafka.zookeeper, "/kafka"), ":")
 	sessions := &estate{cluster: newCluster(b)}
-	stopWhenCommitted := func(conn *zk.Conn) {
+	awaitCommit := func(zookeeper string) {
+		conn := sessions.connectZooKeeper(zookeeper)
+		defer conn.Close()
 		storm.committed = func(*appRun, *app) bool { return spoutTotal(conn, path) == r.produced }
 		r.awaitCommit(storm)
-		storm.runs[len(storm.runs)-1].kill()
 	}
 
 	r.produce()
-	storm.args = []string{oldPort, oldPort}
+	storm.args = []string{"127.0.0.1", oldPort, oldPort}
 	r.launch(storm, r.kafka.zookeeper, r.kafka.direct)
-	stopWhenCommitted(sessions.connectZooKeeper(r.kafka.zookeeper))
+	awaitCommit(r.kafka.zookeeper)
+	storm.runs[0].kill()
 
-	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper).withZooKeeper()
+	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper)
+	port := freePorts(b, 1)[0] // a spout has one port for all servers
+	var hosts, addresses []string
+	for i, n := range r.daemons.nodes {
+		hosts = append(hosts, fmt.Sprint("127.0.0.", i+1))
+		n.zookeeper = hosts[i] + ":" + port
+		addresses = append(addresses, n.zookeeper)
+	}
 	r.daemons.startAll()
 	first, last := r.daemons.nodes[0], r.daemons.nodes[2]
 	status := b.start("status", nil, nil, first.muster, "cutover", "status", "--etcd-endpoints", first.etcd)
@@ -53,16 +62,17 @@ func TestAppsStorm(t *testing.T) {
 	t.Logf("%s%s%s%s", readText(t, status.stdout), readText(t, status.stderr), asInGuide(first, "cutover copy-spout "+path), first.tool("cutover", "status"))
 
 	r.produce()
-	_, port, _ := strings.Cut(first.zookeeper, ":")
-	storm.args = []string{port, oldPort}
-	r.launch(storm, r.daemons.zookeeper, r.daemons.kafka)
-	atMuster := sessions.connectZooKeeper(last.zookeeper)
-	first.daemon.kill() // the spout has only this one in zkServers
-	r.daemons.launch(first)
-	first.ready(first.daemon)
-	r.produce()
-	r.awaitAllRead(storm, "after a daemon was killed")
-	stopWhenCommitted(atMuster)
+	storm.args = []string{strings.Join(hosts, ","), port, oldPort}
+	r.launch(storm, strings.Join(addresses, ","), r.daemons.kafka)
+	for i, n := range r.daemons.nodes {
+		n.daemon.kill()
+		r.produce()
+		r.awaitAllRead(storm, fmt.Sprint("without daemon ", n.id))
+		awaitCommit(addresses[(i+1)%len(addresses)])
+		r.daemons.launch(n)
+		n.ready(n.daemon)
+	}
+	storm.runs[1].kill()
 	for value, times := range storm.read() {
 		if times > 1 && value < 20 {
 			t.Errorf("the spout has read record %d again after its move", value)

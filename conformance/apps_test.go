@@ -27,7 +27,7 @@ const (
 type app struct {
 	name, class string
 	maven, args []string
-	// committed reports whether the old cluster has its offsets for all records. The default looks in /consumers.
+	// committed reports whether the cluster has its offsets for all records. The default looks in /consumers.
 	committed func(*appRun, *app) bool
 	isNew     bool // it starts at Muster, and creates its topics there
 
@@ -49,14 +49,14 @@ func allApps() []*app {
 		&app{name: "flink", class: "FlinkApp", maven: []string{"-Pflink"}},
 		&app{name: "spring", class: "SpringApp", maven: []string{"-Pspring"}, committed: (*appRun).committedToKafka},
 		&app{name: "spring-topic", class: "SpringApp", maven: []string{"-Pspring"}, args: []string{"spring-offsets"}, committed: (*appRun).committedBySpring},
-		&app{name: "spring-new", class: "SpringApp", maven: []string{"-Pspring"}, args: []string{"new-offsets"}, isNew: true},
+		&app{name: "spring-new", class: "SpringApp", maven: []string{"-Pspring"}, args: []string{"new-offsets"}, committed: (*appRun).committedBySpring, isNew: true},
 		&app{name: "samza", class: "SamzaApp", maven: []string{"-Psamza"}, committed: (*appRun).committedBySamza},
-		&app{name: "samzanew", class: "SamzaApp", maven: []string{"-Psamza"}, isNew: true},
+		&app{name: "samzanew", class: "SamzaApp", maven: []string{"-Psamza"}, committed: (*appRun).committedBySamza, isNew: true},
 	)
 }
 
 // Each application moves from Kafka 3.9 on ZooKeeper to three daemons by a change of its addresses, goes on
-// where it has stopped, and outlasts a killed daemon.
+// where it has stopped, does so again after a restart there, and outlasts a killed daemon.
 func TestApps(t *testing.T) {
 	soakOnly(t, "runs Spark, Flink and others")
 	b := newSandbox(t)
@@ -73,7 +73,8 @@ func TestApps(t *testing.T) {
 		return
 	}
 	r.kafka = startKafka39(b)
-	r.old = (&estate{cluster: newCluster(b)}).connectZooKeeper(r.kafka.zookeeper)
+	sessions := &estate{cluster: newCluster(b)}
+	r.offsets, r.chroot = sessions.connectZooKeeper(r.kafka.zookeeper), "/kafka"
 	r.kafka.createTopic(appTopic, appPartitions)
 	r.produce()
 	for _, a := range r.apps {
@@ -86,14 +87,16 @@ func TestApps(t *testing.T) {
 
 	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper).withZooKeeper()
 	r.daemons.startAll()
+	r.offsets, r.chroot = sessions.connectZooKeeper(r.daemons.nodes[0].zookeeper), ""
 	r.produce()
 	for _, a := range r.apps {
-		r.launch(a, r.daemons.zookeeper, r.daemons.kafka)
-		for value, times := range a.read() {
-			if times > 1 {
-				t.Errorf("%s has read record %d again after its move", a.name, value)
-			}
-		}
+		r.resume(a, "its move")
+		r.awaitCommit(a)
+		r.stop(a)
+	}
+	r.produce()
+	for _, a := range r.apps {
+		r.resume(a, "a restart at Muster")
 	}
 
 	for _, n := range r.daemons.nodes { // each application uses at least one of them
@@ -113,7 +116,8 @@ type appRun struct {
 	jdk      string
 	apps     []*app
 	kafka    *upgradedKafka
-	old      *zk.Conn
+	offsets  *zk.Conn // to the side at which the applications run
+	chroot   string   // of that side
 	daemons  *three
 	produced int64
 }
@@ -170,6 +174,17 @@ func (r *appRun) launch(a *app, zookeeper, brokers string) {
 	r.awaitAllRead(a, "at "+zookeeper)
 }
 
+// resume launches an application at the daemons, where it must repeat no record.
+func (r *appRun) resume(a *app, after string) {
+	r.t.Helper()
+	r.launch(a, r.daemons.zookeeper, r.daemons.kafka)
+	for value, times := range a.read() {
+		if times > 1 {
+			r.t.Errorf("%s has read record %d again after %s", a.name, value, after)
+		}
+	}
+}
+
 // stop gives an application the time to end its session.
 func (r *appRun) stop(a *app) {
 	r.t.Helper()
@@ -202,6 +217,7 @@ func (r *appRun) awaitAllRead(a *app, event string) {
 
 func (r *appRun) awaitCommit(a *app) {
 	r.t.Helper()
+	a.since = 0
 	committed := a.committed
 	if committed == nil {
 		committed = (*appRun).committedToZooKeeper
@@ -215,7 +231,7 @@ func (r *appRun) awaitCommit(a *app) {
 func (r *appRun) committedToZooKeeper(a *app) bool {
 	var sum int64
 	for p := range appPartitions {
-		value, _, _ := r.old.Get(fmt.Sprintf("/kafka/consumers/%s/offsets/%s/%d", a.name, appTopic, p))
+		value, _, _ := r.offsets.Get(fmt.Sprintf("%s/consumers/%s/offsets/%s/%d", r.chroot, a.name, appTopic, p))
 		offset, _ := strconv.ParseInt(string(value), 10, 64)
 		sum += offset
 	}

@@ -1,4 +1,4 @@
-import java.util.Collections;
+import java.util.Arrays;
 import org.apache.storm.Config;
 import org.apache.storm.LocalCluster;
 import org.apache.storm.kafka.KafkaSpout;
@@ -13,10 +13,10 @@ import org.apache.storm.topology.base.BaseBasicBolt;
 import org.apache.storm.tuple.Tuple;
 
 /**
- * The spout of storm-kafka in a local cluster. Usage: StormApp ZOOKEEPER BROKERS ID TOPIC OFFSETS-PORT STORM-PORT
+ * The spout of storm-kafka in a local cluster. Usage: StormApp ZOOKEEPER BROKERS ID TOPIC HOSTS PORT STORM-PORT
  *
- * <p>It finds the brokers in ZOOKEEPER. The two ports are those of ZooKeepers on 127.0.0.1: the first has
- * the spout's offsets below /kafkastorm, and the second Storm's own state.
+ * <p>It finds the brokers in ZOOKEEPER. The ZooKeeper at the comma-separated HOSTS and PORT has the spout's
+ * offsets below /kafkastorm, and the one at STORM-PORT of 127.0.0.1 has Storm's own state.
  */
 public class StormApp {
     /** Prints each value. */
@@ -36,15 +36,15 @@ public class StormApp {
         System.setProperty("storm.options", "storm.zookeeper.root=/storm-" + System.currentTimeMillis());
         SpoutConfig spout = new SpoutConfig(new ZkHosts(args[0]), args[3], "/kafkastorm", args[2]);
         spout.scheme = new SchemeAsMultiScheme(new StringScheme());
-        spout.zkServers = Collections.singletonList("127.0.0.1");
-        spout.zkPort = Integer.valueOf(args[4]);
+        spout.zkServers = Arrays.asList(args[4].split(","));
+        spout.zkPort = Integer.valueOf(args[5]);
         TopologyBuilder topology = new TopologyBuilder();
         topology.setSpout("kafka", new KafkaSpout(spout), 2);
         topology.setBolt("print", new Print()).shuffleGrouping("kafka");
         Config storm = new Config();
         storm.put(Config.TOPOLOGY_SLEEP_SPOUT_WAIT_STRATEGY_TIME_MS, 200); // these two only spare the processor
         storm.put(Config.TOPOLOGY_DISRUPTOR_BATCH_TIMEOUT_MILLIS, 100);
-        new LocalCluster("127.0.0.1", Long.valueOf(args[5])).submitTopology(args[2], storm, topology.createTopology());
+        new LocalCluster("127.0.0.1", Long.valueOf(args[6])).submitTopology(args[2], storm, topology.createTopology());
         Thread.currentThread().join();
     }
 }
