@@ -50,7 +50,7 @@ func (c *topicCommit) logRecords(t *shard, now time.Time) []coordinator.Record {
 	if c.refusal != nil {
 		return nil
 	}
-	c.raiseFloors(t)
+	c.updateFloors(t)
 	if c.accepted != nil && !c.mixed && !slices.ContainsFunc(codes, func(code offsets.Code) bool { return code != offsets.CodeNone }) {
 		c.accepted(c.committer(), t.lead)
 		c.accepted = nil

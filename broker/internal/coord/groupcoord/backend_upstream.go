@@ -59,7 +59,7 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 		fences.Partitions[i].Expects = false // only the holder knows the offsets
 	}
 	_, c.codes = t.Commit(&fences, now)
-	c.raiseFloors(t)
+	c.updateFloors(t)
 
 	r := &holds.Request{Kind: holds.Commit, Group: c.req.Group, Shard: c.p}
 	switch caller := c.req.Caller; {

@@ -121,8 +121,18 @@ func (m *Manager) WritesEtcd(group string) bool {
 	return m.backend.writesEtcd(group)
 }
 
-// raiseFloors notes a registered committer as the owner, so that a concurrent deletion sees it.
-func (c *topicCommit) raiseFloors(t *shard) {
+// updateFloors notes a registered committer as the owner, so that a concurrent deletion sees it.
+// A committer without a token may have succeeded the last known owner, which must then prove
+// itself again. Otherwise a late commit of that owner would move the offset back.
+func (c *topicCommit) updateFloors(t *shard) {
+	if !c.req.Fenced && c.tokens == nil && t.HasFloors(c.req.Group) {
+		for i, code := range c.codes {
+			p := &c.table.Partitions[i]
+			if _, known := t.Floor(c.req.Group, p.Topic, p.Partition); known && code == offsets.CodeNone {
+				t.ForgetFloorsOf(c.req.Group, p.Topic)
+			}
+		}
+	}
 	for i, token := range c.tokens {
 		if p := &c.table.Partitions[i]; c.codes[i] == offsets.CodeNone {
 			t.SetFloor(c.req.Group, p.Topic, p.Partition, token)

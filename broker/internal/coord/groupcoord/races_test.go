@@ -291,6 +291,28 @@ func TestLateCommitAfterTheCoordinatorBeganAnew(t *testing.T) {
 	}
 }
 
+// A Kafka member, a consumer of 0.8 and a reset have no fence with which to raise the floor.
+func TestLateCommitAfterASuccessorWithoutAFence(t *testing.T) {
+	t.Parallel()
+	r := race(t)
+	token := r.owned("c-0")
+	err := errors.Join(r.commits("c", 5, offsets.Fence{Token: token, Sequence: 1}), r.commits("", 7, offsets.Fence{}),
+		r.commits("c", 10, offsets.Fence{Token: token, Sequence: 2}))
+	if err != nil {
+		t.Fatalf("while the owner lives: %v", err)
+	}
+	r.owned("d-0")
+	if err := r.commits("", 30, offsets.Fence{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.commits("c", 20, offsets.Fence{Token: token, Sequence: 3}); !errors.Is(err, kerr.IllegalGeneration) {
+		t.Errorf("the former owner is told: %v", err)
+	}
+	if at, err := r.fetches(offsets.Fence{}); at != 30 || err != nil {
+		t.Errorf("offset %d, %v", at, err)
+	}
+}
+
 // A topic whose record has lost its id, so that this daemon does not know which one it is,
 // is not taken for another: it will get its id back.
 func TestSweepWhileATopicHasNoID(t *testing.T) {
