@@ -135,6 +135,19 @@ func staleRead(meanwhile func(*oldConsumer)) func(*world) {
 	}
 }
 
+// slowZombie gives a partition to a stand-in after the coordinator has looked up its owner.
+func slowZombie(successor profile) func(*world) {
+	return func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "b")
+		guest := w.add(profile{kind: muster, initial: 'a'}, "a")
+		w.add(successor, "a")
+		w.work.Go(func() { w.commitAsZombie(1, 0) })
+		defer w.catch(answeredSlowly, readsOwners, has(registry.OpGet, paths.IDs()))()
+		w.leave(guest)
+		time.Sleep(4 * time.Second)
+	}
+}
+
 var directed = map[string]func(*world){
 	"replacement":   thereAndBack(profile{kind: oldZooKeeper}, profile{kind: cooperative}),
 	"silent-old":    thereAndBack(profile{kind: oldZooKeeper, silent: true}, profile{kind: kip848, silent: true}),
@@ -464,16 +477,9 @@ var directed = map[string]func(*world){
 			w.violated("a commit reaches a mixed group without its coordinator")
 		}
 	},
-	// The partition goes to a stand-in after the coordinator has looked up its owner.
-	"slow-zombie": func(w *world) {
-		w.add(profile{kind: muster, silent: true}, "b")
-		guest := w.add(profile{kind: muster, initial: 'a'}, "a")
-		w.add(profile{kind: kip848, initial: 'z'}, "a")
-		w.work.Go(func() { w.commitAsZombie(1, 0) })
-		defer w.catch(answeredSlowly, readsOwners, has(registry.OpGet, paths.IDs()))()
-		w.leave(guest)
-		time.Sleep(4 * time.Second)
-	},
+	"slow-zombie": slowZombie(profile{kind: kip848, initial: 'z'}),
+	// Without a commit of the successor, only the fence of the hand-over stops the zombie.
+	"slow-zombie-silent": slowZombie(profile{kind: kip848, initial: 'z', silent: true}),
 }
 
 func (w *world) mixedKey() registry.KV {
