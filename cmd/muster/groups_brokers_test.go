@@ -24,7 +24,7 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 		t.Helper()
 		got, out, errOut := feed(t, "", strings.Fields("groups "+args+" --etcd-endpoints "+d.EtcdEndpoints()[0])...)
 		if got != status || !regexp.MustCompile(stdout).MatchString(out) || !strings.Contains(errOut, stderr) ||
-			regexp.MustCompile("etcd|not found|none yet").MatchString(errOut) {
+			regexp.MustCompile("etcd|not found|none yet").MatchString(atDefaultEndpoint(errOut)) {
 			t.Errorf("%s: status %d\n%s%s", args, got, out, errOut)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -22,9 +23,13 @@ func call(t *testing.T, args ...string) (status int, stdout, stderr string) {
 	return feed(t, "", args...)
 }
 
-// feed runs a command in this process.
+// feed runs a command in this process, except muster run. That one starts its own program as a
+// watchdog, and may kill all descendants of its process, which here belong to other tests.
 func feed(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
+	if slices.Contains(args, "run") && slices.Contains(args, "--") {
+		return spawn(t, stdin, args...)
+	}
 	var out, errOut locked.Buffer
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
