@@ -30,6 +30,8 @@ type kafka struct {
 	takeover *atomic.Int32
 	// learns is the time before which the leader does not know its partition.
 	learns time.Time
+	// listings, if not nil, counts down the metadata that has the topics before that time.
+	listings *atomic.Int32
 }
 
 func listen(t *testing.T) net.Listener {
@@ -126,6 +128,9 @@ func (k kafka) respond(req kmsg.Request) kmsg.Response {
 			partitions[1].Leader = 1
 		}
 		res.Topics = []kmsg.MetadataResponseTopic{{Topic: new("t"), Partitions: partitions}, {Topic: new("__consumer_offsets"), Partitions: partitions}}
+		if k.listings != nil && k.listings.Add(-1) < 0 && time.Now().Before(k.learns) {
+			res.Topics = nil
+		}
 	case *kmsg.FindCoordinatorResponse:
 		req := req.(*kmsg.FindCoordinatorRequest)
 		c := k.coordinator(req.CoordinatorKey)
@@ -218,6 +223,16 @@ func TestListOffsetsWaitsForALeaderThatLearnsLateOfItsTopic(t *testing.T) {
 	ends, err := c.ListOffsets(t.Context(), []groupapi.Partition{t0, {Topic: "missing"}}, groupapi.Latest)
 	if len(ends) != 1 || ends[t0] != 9 || !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("%v, %v; want the end of t, and an error for the missing topic", ends, err)
+	}
+}
+
+// One daemon has listed the topic, and the next metadata comes from one that is behind.
+func TestListOffsetsRemembersThatATopicWasListed(t *testing.T) {
+	t.Parallel()
+	k := kafka{versions: kversion.Stable(), learns: time.Now().Add(900 * time.Millisecond), listings: new(atomic.Int32)}
+	k.listings.Store(1)
+	if ends, err := k.start(t, groupapi.Open).ListOffsets(t.Context(), []groupapi.Partition{t0}, groupapi.Latest); ends[t0] != 9 || err != nil {
+		t.Errorf("%v, %v; want the end of t", ends, err)
 	}
 }
 

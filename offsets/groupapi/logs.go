@@ -58,10 +58,10 @@ func (c *Client) listOffsets(ctx context.Context, partitions []Partition, reques
 		return found, nil
 	}
 	pending, start := slices.Clone(partitions), time.Now()
+	listed := map[Partition]bool{} // by any broker so far
 	client.Repeat(ctx, openingLimit, func() bool {
 		late := time.Since(start) > unknownTopicLimit
 		work, _ := c.leaders(ctx, pending, failed)
-		listed := map[Partition]bool{}
 		askEach(ctx, c, work, func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
 			return request(list).RequestWith(ctx, b)
 		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
