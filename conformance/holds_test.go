@@ -116,7 +116,11 @@ func (h holdRun) checkHolds(client *groupClient) {
 		t.Errorf("generation %d became %d, and a member lost its partitions %d times", generation, now, stays.losses)
 	}
 	began, before := time.Now(), stays.generation
-	h.leave(h.live()[1])
+	if client.client == "kcat" {
+		h.leaveIdle(h.live()[1])
+	} else {
+		h.leave(h.live()[1])
+	}
 	closed := since(began)
 	h.await("the other member has rejoined", func() bool { return stays.generation > before })
 	t.Logf("commit: median %v, longest %v; close: %v; close and rejoin: %v", commits[len(commits)/2], slices.Max(commits), closed, since(began))
