@@ -35,6 +35,14 @@ func startTrio(t *testing.T, edit func(*broker.Config)) *trio {
 		c.daemons = append(c.daemons, upstreamtest.Start(t, cfg))
 	}
 	c.want(0, "topics create orders --partitions 3")
+	c.until(func() (bool, string) {
+		for _, d := range c.daemons {
+			if kv, _, _ := registry.GetKey(t.Context(), d.Registry(), d.Config.Root.TopicBroker("orders", d.Config.ID)); kv == nil && len(d.Config.Kafka) == 0 {
+				return false, fmt.Sprintf("daemon %d does not serve the topic", d.Config.ID)
+			}
+		}
+		return true, ""
+	})
 	return c
 }
 
