@@ -70,10 +70,11 @@ func (h *handlers) registerOffsetCommit(srv *wire.Server) {
 
 // commitList is the partitions of a commit in one list, and how many are of each topic.
 type commitList struct {
-	list   []OffsetCommit
-	counts []int
-	fenced bool
-	denied bool // the group is, or each topic
+	list     []OffsetCommit
+	counts   []int
+	fenced   bool
+	denied   bool // the group is, or each topic
+	mayReset bool
 }
 
 func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
@@ -85,6 +86,7 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	if c.denied {
 		return wire.Ready(h.commitResponse(req, &c, nil))
 	}
+	c.mayReset = mayBeReset(req, &c)
 	h.guardReset(ctx, req, &c)
 	wait := h.storeCommits(r, req, &c)
 	return func(ctx context.Context) (kmsg.Response, error) {
@@ -109,7 +111,7 @@ func mayBeReset(req *kmsg.OffsetCommitRequest, c *commitList) bool {
 }
 
 func (h *handlers) auditReset(r *wire.Request, req *kmsg.OffsetCommitRequest, c *commitList, outcome error) {
-	if !mayBeReset(req, c) {
+	if !c.mayReset {
 		return
 	}
 	for i := 0; outcome == nil && i < len(c.list); i++ { // after an abandoned wait, the list is still in use
@@ -120,7 +122,7 @@ func (h *handlers) auditReset(r *wire.Request, req *kmsg.OffsetCommitRequest, c 
 
 // guardReset checks a commit that may be a reset. It runs on the connection's reader, so that commits keep their order.
 func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList) {
-	if req.Version >= offsetCommitGeneration && mayBeReset(req, c) {
+	if req.Version >= offsetCommitGeneration && c.mayReset {
 		h.opts.Offsets.RefuseReset(ctx, req.Group, c.list)
 	}
 }

@@ -82,6 +82,9 @@ type Topic struct {
 
 // Partition finds a partition by its number.
 func (t Topic) Partition(number int32) (PartitionInfo, bool) {
+	if number >= 0 && int(number) < len(t.Partitions) && t.Partitions[number].Number == number {
+		return t.Partitions[number], true // as in every topic without gaps
+	}
 	at, there := slices.BinarySearchFunc(t.Partitions, number, func(p PartitionInfo, n int32) int { return cmp.Compare(p.Number, n) })
 	if !there {
 		return PartitionInfo{}, false

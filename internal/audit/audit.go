@@ -140,9 +140,11 @@ func (l *Log) isNew(hash uint64) bool {
 			l.before, l.since = nil, time.Now()
 		}
 	}
-	known := l.seen[hash] || l.before[hash]
+	if l.seen[hash] { // a write for each commit would move the map between the processors' caches
+		return false
+	}
 	l.seen[hash] = true
-	return !known
+	return !l.before[hash]
 }
 
 // admit reports whether to write a line, and how many the limits have suppressed since the last.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,7 +25,7 @@ type State struct {
 	other    func(topic string, number int32) (partition.Partition, bool) // may be nil
 
 	mu       sync.RWMutex
-	snapshot api.Snapshot
+	snapshot atomic.Pointer[api.Snapshot] // changes under mu, but each request reads it without
 	lease    registry.LeaseID
 	revision int64
 	sawPeers bool
@@ -34,7 +35,8 @@ type State struct {
 
 // NewState returns the state of a cluster without brokers or topics.
 func NewState(brokerID int32, local *logs.Manager, metrics prometheus.Registerer) *State {
-	s := &State{brokerID: brokerID, logs: local, snapshot: api.Snapshot{Controller: -1}, topics: 1, changed: make(chan struct{})}
+	s := &State{brokerID: brokerID, logs: local, topics: 1, changed: make(chan struct{})}
+	s.snapshot.Store(&api.Snapshot{Controller: -1})
 	metric.GaugeFunc(metrics, "brokers", "Live brokers in the registry, as this daemon sees it.", func() int { return len(s.Snapshot().Brokers) })
 	metric.GaugeFunc(metrics, "topics", "Topics in the registry, as this daemon sees it.", func() int { return s.Snapshot().Topics.Len() })
 	metric.GaugeFunc(metrics, "partitions_led", "Partitions on disk whose leader is this daemon.", func() (n int) {
@@ -56,11 +58,7 @@ func (s *State) SetOtherStore(lookup func(topic string, number int32) (partition
 func (s *State) BrokerID() int32 { return s.brokerID }
 
 // Snapshot implements api.Cluster.
-func (s *State) Snapshot() api.Snapshot {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.snapshot
-}
+func (s *State) Snapshot() api.Snapshot { return *s.snapshot.Load() }
 
 // HasPeers reports whether this daemon sees another one, or has seen one since its start.
 func (s *State) HasPeers() bool {
@@ -79,7 +77,7 @@ func (s *State) Partition(topic string, number int32) (partition.Partition, erro
 		}
 		return e.Log, nil
 	}
-	known, _ := s.snapshot.Topics.Get(topic)
+	known, _ := s.snapshot.Load().Topics.Get(topic)
 	info, ok := known.Partition(number)
 	if !ok {
 		return nil, kerr.UnknownTopicOrPartition
@@ -130,7 +128,7 @@ func (s *State) AwaitTopics(ctx context.Context, seen uint64) error {
 func (s *State) AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error {
 	pending := func(id logs.ID) bool { e := s.logs.Get(id); return e == nil || e.Pending() }
 	return s.await(ctx, func() bool {
-		topic, _ := s.snapshot.Topics.Get(name)
+		topic, _ := s.snapshot.Load().Topics.Get(name)
 		return topic.ID == id && len(topic.Partitions) >= int(partitions) && !slices.ContainsFunc(ledBy(topic, s.brokerID), pending)
 	})
 }
@@ -138,7 +136,7 @@ func (s *State) AwaitTopic(ctx context.Context, name string, id uuid.UUID, parti
 // AwaitDeletion waits until clients no longer see the topic with an id.
 func (s *State) AwaitDeletion(ctx context.Context, name string, id uuid.UUID) error {
 	return s.await(ctx, func() bool {
-		topic, ok := s.snapshot.Topics.Get(name)
+		topic, ok := s.snapshot.Load().Topics.Get(name)
 		return !ok || topic.ID != id
 	})
 }
@@ -165,12 +163,13 @@ func (s *State) await(ctx context.Context, done func() bool) error {
 func (s *State) publish(p publish) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.snapshot.Topics != s.snapshot.Topics {
+	if p.snapshot.Topics != s.snapshot.Load().Topics {
 		s.topics++
 	}
-	s.snapshot, s.lease = p.snapshot, p.lease
+	s.lease = p.lease
 	s.sawPeers = s.sawPeers || len(p.snapshot.Brokers) > 1
 	s.logs.Withdraw(p.withdraw)
+	s.snapshot.Store(new(p.snapshot))
 }
 
 // notify wakes the waiters, after raising the revision to at least the given one.
