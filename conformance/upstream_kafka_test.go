@@ -174,7 +174,7 @@ func (k *realKafka) committed(group, topic string) map[int]int64 {
 	k.t.Helper()
 	offsets := map[int]int64{}
 	until(k.t, patience, "Kafka tells the offsets of "+group, func() bool {
-		fetched, err := k.admin.FetchOffsets(k.t.Context(), group)
+		fetched, err := k.admin.FetchOffsets(kadm.RequireStable(k.t.Context()), group) // or a new coordinator may hide the last commit
 		for p, o := range fetched[topic] {
 			offsets[int(p)] = o.At
 		}

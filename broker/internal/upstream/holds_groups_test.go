@@ -487,6 +487,36 @@ func TestHoldsEndAfterTheirLastMemberAndTheirDaemon(t *testing.T) {
 	wait.Until(r, "the release", func() bool { return leaves.Hits() > 0 })
 }
 
+// Without RequireStable, a new coordinator of Kafka 4 answers as of a high watermark that may lack
+// the last acknowledged commit.
+func TestHoldsReadTheLastCommitAfterAFailover(t *testing.T) {
+	t.Parallel()
+	r := startHoldsRig(t)
+	r.want("commit", r.commit(2, holdsMember{}, "t", 5), int16(0))
+	var inTransaction atomic.Bool
+	r.kafka.ControlKey(int16(kmsg.OffsetFetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		r.kafka.KeepControl()
+		fetch := req.(*kmsg.OffsetFetchRequest)
+		p := kmsg.OffsetFetchResponseGroupTopicPartition{Offset: 4}
+		if fetch.RequireStable {
+			if !inTransaction.Load() {
+				return nil, nil, false
+			}
+			p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
+		}
+		if len(fetch.Groups[0].Topics) == 0 {
+			return nil, nil, false
+		}
+		asked := fetch.Groups[0].Topics[0]
+		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: asked.Topic, TopicID: asked.TopicID, Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{p}}
+		return &kmsg.OffsetFetchResponse{Version: fetch.Version,
+			Groups: []kmsg.OffsetFetchResponseGroup{{Group: r.group, Topics: []kmsg.OffsetFetchResponseGroupTopic{topic}}}}, nil, true
+	})
+	r.want("fetch", r.fetch(1, "t"), int64(5))
+	inTransaction.Store(true)
+	r.want("fetch beside an open transaction", r.fetch(1, "t"), int64(4))
+}
+
 func TestHoldsOfAnotherClusterCountAsClientsOfKafka(t *testing.T) {
 	t.Parallel()
 	r := startHoldsRig(t)

@@ -197,7 +197,12 @@ func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
 func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable bool) ([]Offset, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	found, err := h.read(ctx, name, list, stable)
+	// Just after a failover, Kafka 4 shows the last acknowledged commit only to a stable read.
+	found, err := h.read(ctx, name, list, true)
+	unstable := errors.Is(err, kerr.UnstableOffsetCommit) || slices.ContainsFunc(found, func(o Offset) bool { return o.Err == kerr.UnstableOffsetCommit })
+	if unstable && !stable {
+		found, err = h.read(ctx, name, list, false)
+	}
 	if err != nil {
 		err = fmt.Errorf("fetch the offsets of the upstream group: %w", err)
 		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
