@@ -13,6 +13,7 @@ import (
 // broker for metadata, and would move there with five requests in flight at its former daemon. Old
 // producers have no sequence numbers, so their later records would overtake those. An old producer
 // is therefore told the daemon to which it wrote last, for as long as that daemon serves it.
+// Before its first request has arrived, that is the daemon that it was told last.
 
 // keepProducer changes the leaders in a Metadata response for an old producer. It also answers
 // another daemon's question about one.
@@ -33,6 +34,7 @@ func (h *handlers) keepProducer(ctx context.Context, r *wire.Request, resp *kmsg
 	other, there, found := kafka.FindProducer(ctx, behind.Producer{Name: name, CorrelationID: id}, having(snap.Brokers, r.Listener))
 	here, local := r.NearestProducer(name, id)
 	if !found || local && here <= there && kafka.Leads() {
+		r.ExpectProducer()
 		return
 	}
 	replicas := []int32{other}

@@ -32,10 +32,20 @@ type producer struct {
 	lastID   atomic.Int32             // correlation id of its latest Produce
 	gap      atomic.Pointer[[2]int32] // the ids of the latest two that were not consecutive
 	latest   atomic.Int64             // when the latest request arrived, as the age of the connection
-	muted    atomic.Bool              // responses are dropped
+	expected atomic.Pointer[expectation]
+	muted    atomic.Bool // responses are dropped
 	dropped  atomic.Int32
 	hurrying atomic.Bool // the Answers of requests with acks=0 are not run
 }
+
+// An expectation is an old client that was told to produce at this server, and may not have begun.
+type expectation struct {
+	name  string
+	until time.Time
+}
+
+// firstProduceWithin is how long an expectation lasts.
+const firstProduceWithin = 15 * time.Second
 
 // note records a request. Only the reader calls it, before the Handler.
 func (p *producer) note(r *Request) {
@@ -110,6 +120,14 @@ func (r *Request) OldProducer() (name string, correlationID int32) {
 	return host + " " + r.ClientID, r.correlationID
 }
 
+// ExpectProducer notes that the response to an old client's Metadata request names this server as
+// the leader. For a while NearestProducer then finds the client, at the greatest distance.
+func (r *Request) ExpectProducer() {
+	if name, _ := r.OldProducer(); name != "" && r.conn != nil {
+		r.conn.producer.expected.Store(&expectation{name, time.Now().Add(firstProduceWithin)})
+	}
+}
+
 // NearestProducer reports whether an old producer of that name has produced on an open connection
 // of this server, and how closely the correlation id follows such a request.
 //
@@ -127,6 +145,8 @@ func (r *Request) NearestProducer(name string, correlationID int32) (distance in
 	for c := range s.connections {
 		if its := c.producer.name.Load(); its != nil && *its == name {
 			distance, found = min(distance, c.producer.distance(correlationID)), true
+		} else if e := c.producer.expected.Load(); e != nil && e.name == name && time.Now().Before(e.until) {
+			found = true
 		}
 	}
 	return distance, found

@@ -38,3 +38,21 @@ func TestOldProducerStaysWithItsDaemon(t *testing.T) {
 		t.Errorf("the producer is sent to daemon %d, after its own has stopped", got)
 	}
 }
+
+// Its first records may be on their way to the daemon that it was told first.
+func TestOldProducerStaysBeforeItsFirstRecordArrives(t *testing.T) {
+	t.Parallel()
+	first := upstreamtest.Start(t, upstreamtest.Config(t, upstreamtest.Kafka(t, kfake.SeedTopics(1, "orders"))))
+	second := upstreamtest.Start(t, first.Peer(t, 2))
+	producer := upstreamtest.Client(t, []string{first.Address(), second.Address()}, kgo.ClientID("producer-1"), kgo.MaxVersions(kversion.V0_10_2()))
+	for _, asked := range []int{0, 1, 0, 1} {
+		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders")}}}
+		resp, err := req.RequestWith(t.Context(), producer.SeedBrokers()[asked])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := resp.Topics[0].Partitions[0].Leader; got != 1 {
+			t.Fatalf("daemon %d sends the producer to daemon %d", asked+1, got)
+		}
+	}
+}

@@ -30,6 +30,7 @@
 //
 // An old producer is sent back to the daemon that has its last request, so that its records keep
 // their order. Daemons recognize it by its host, its client id and the numbers of its requests.
+// A daemon that does not answer the others within 6 s counts as gone.
 //
 // # At a stop
 //

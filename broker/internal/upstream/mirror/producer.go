@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// searchLimit is how long FindProducer waits for the other daemons.
-	searchLimit = 2 * time.Second
+	// searchLimit is how long FindProducer waits for the other daemons. A slow one is the most
+	// likely to have requests in flight, so it gets as long as its session lasts by default.
+	searchLimit = 6 * time.Second
 	// maxSearches bounds the calls of FindProducer that have connections open.
 	maxSearches = 64
 )
