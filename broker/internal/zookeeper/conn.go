@@ -112,6 +112,7 @@ func (c *conn) connect() error {
 		return errors.New("the first frame is no ZooKeeper handshake")
 	}
 	c.try.resumed = h.session != 0
+	defer c.noteHandshake(&h)()
 	leave, err := c.awaitTurn(&h)
 	if err != nil {
 		return err

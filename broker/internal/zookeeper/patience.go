@@ -30,7 +30,9 @@ const (
 
 // patience is how long etcd may be silent before the connection closes. A client pings after a third
 // of its timeout, so it then has time left to reach another daemon.
-func (s *session) patience() time.Duration { return max(minPatience, s.timeout/2) }
+func (s *session) patience() time.Duration { return patienceOf(s.timeout) }
+
+func patienceOf(timeout time.Duration) time.Duration { return max(minPatience, timeout/2) }
 
 // probeLoop returns when the replica ends.
 func (r *replica) probeLoop() {
@@ -96,6 +98,11 @@ func (r *replica) endure(silence time.Duration, why error) {
 			c.cancel(why)
 		}
 	}
+	for c, patience := range r.door.waiting {
+		if silence >= patience {
+			c.cancel(why)
+		}
+	}
 }
 
 // A handshake costs etcd two writes, and a consumer's start a dozen more. So few are made at a
@@ -109,9 +116,27 @@ const (
 )
 
 // A door holds a token for each handshake under way.
-type door struct{ resuming, opening chan struct{} }
+type door struct {
+	resuming, opening chan struct{}
+	waiting           map[*conn]time.Duration // the patience of each handshake; guarded by the replica's mu
+}
 
-func newDoor() door { return door{make(chan struct{}, maxResuming), make(chan struct{}, maxOpening)} }
+func newDoor() door {
+	return door{make(chan struct{}, maxResuming), make(chan struct{}, maxOpening), map[*conn]time.Duration{}}
+}
+
+// noteHandshake makes a connection known to endure before it has a session.
+func (c *conn) noteHandshake(h *handshake) (done func()) {
+	r := c.replica
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.door.waiting[c] = patienceOf(sessionTimeout(h.timeout))
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.door.waiting, c)
+	}
+}
 
 // awaitTurn returns when the handshake may use etcd. The caller then calls leave.
 func (c *conn) awaitTurn(h *handshake) (leave func(), _ error) {

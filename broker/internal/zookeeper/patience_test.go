@@ -53,6 +53,20 @@ func TestPatienceFollowsTheSessionTimeout(t *testing.T) {
 	})
 }
 
+// Its client needs the rest of its session to reach another daemon.
+func TestHandshakeUnderWayHasThePatienceOfItsSession(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		daemon := startServer(t, zookeeper.Options{Store: s.store})
+		session := daemon.attach(zk.Session{TimeoutMs: 4000}).Session
+		began := time.Now()
+		s.store.SetHooks(delaying(began.Add(15 * time.Second)))
+		daemon.wantHandshake(zk.ConnectionLoss, session)
+		if waited := time.Since(began); waited > 3*time.Second {
+			t.Errorf("the handshake of a session of 4 s was held for %v", waited)
+		}
+	})
+}
+
 // brittleWatch fails its watch when it is told to.
 type brittleWatch struct {
 	registry.Store
