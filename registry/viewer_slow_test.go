@@ -101,7 +101,7 @@ func (w *wire) Watch(ctx context.Context, prefix string, from int64) <-chan regi
 	go func() {
 		defer close(out)
 		for r := range queue {
-			if pauseFor(ctx, time.Until(r.due)) == nil {
+			if pauseFor(ctx, time.Until(r.due)) == nil && ctx.Err() == nil { // nothing may follow a dropped response
 				out <- r.WatchResponse
 			}
 		}
