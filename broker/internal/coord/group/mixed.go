@@ -105,6 +105,10 @@ func (m *Machine) Evict(name string, now time.Time) Output {
 // advanceMixed ends every step of a mixed group. The stand-ins write its history, and the
 // registry's observers count its rebalances.
 func (s *step) advanceMixed() {
+	// The next client waits for Unmix and a new claim, which checks the members in the registry.
+	if s.g.claim == claimed && !s.g.occupied() {
+		s.g.claim, s.out.StandIns = claimUnknown, true
+	}
 	if l := s.g.transfers; l != nil {
 		s.charge(s.g, -l.bytes)
 	}
