@@ -388,6 +388,23 @@ func TestTransactionsLeaveLittleAfterCompaction(t *testing.T) {
 	l.withOldestSnapshots(mem, 0).send(txnBatch(1, 0, 40), verified(39), storage.ErrNotInTransaction)
 }
 
+// The first pass rewrites the whole segment, although its key map is full before the aborted batch.
+func TestTransactionAbortedBeyondTheKeyMap(t *testing.T) {
+	l := openTxnLog(t, storage.NewMemFS(), storage.Options{})
+	var want []int64
+	for n := range int32(100) {
+		want = append(want, l.End())
+		l.send(txnBatch(1, 0, n, keyed{key: fmt.Sprint(max(n, 1)), value: "v"}), verified(0), nil)
+	}
+	l.finish(1, 0, true)
+	l.send(txnBatch(2, 0, 0), verified(0), nil)
+	l.finish(2, 0, false)
+	l.expect(l.Roll(), nil)
+	_, err := l.Compact(t.Context(), storage.CompactOptions{MaxMemory: 1})
+	l.expect(err, nil)
+	l.wantCommitted(l.End(), want[1:]...)
+}
+
 func TestTransactionOfAnOldSnapshotDoesNotHang(t *testing.T) {
 	mem := storage.NewMemFS()
 	l := openTxnLog(t, mem, storage.Options{MaxProducers: 1, SegmentBytes: 250}) // the first segment keeps an empty batch
