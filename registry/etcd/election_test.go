@@ -91,6 +91,8 @@ func TestReplaceDeadLeader(t *testing.T) {
 		return survivors[0].etcd.Server.AppliedIndex() == last && survivors[1].etcd.Server.AppliedIndex() == last
 	})
 	crash(servers[0])
+	// A process that another test is starting has a copy of the listener until its exec.
+	wait.Until(t, "the leader's port is closed", func() bool { return refuses(t.Context(), options[0].ListenPeer) })
 	began := time.Now()
 	survivors[1].ReplaceDeadLeader(t.Context())
 	if took := time.Since(began); took < electionTurn {
