@@ -2,7 +2,6 @@ package groupcoord
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -17,9 +16,9 @@ import (
 // A deletion removes only offsets without an owner, but a member may join and commit
 // after the registry was read. Kafka prevents that with the group's lock. Here a
 // deletion first clears the floors and then reads the registry. A member that joins
-// later sets a floor with its first commit, which the deletion sees. If the floors were
-// cleared again in between, the client must retry. An earlier commit by a non-member is
-// deleted, as in Kafka.
+// later sets a floor with its first commit, which the deletion sees. If floors of any
+// group were cleared in between, the deletion starts again. An earlier commit by a non-member
+// is deleted, as in Kafka.
 //
 // A deletion that finds nothing still waits for the log, because the tombstones of an earlier
 // attempt may not be durable yet.
@@ -83,7 +82,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	case err != nil:
 		return err
 	case unsure:
-		return errFloorsForgotten
+		return m.Delete(ctx, group, list)
 	case !exists:
 		return kerr.GroupIDNotFound
 	case foreign:
@@ -148,7 +147,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case members:
 		return kerr.NonEmptyGroup
 	case unsure:
-		return errFloorsForgotten
+		return m.DeleteGroup(ctx, group)
 	}
 	outside, err := m.backend.deleteGroup(ctx, p, group, began)
 	if err != nil {
@@ -159,5 +158,3 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	}
 	return m.deleteRecords(ctx, group)
 }
-
-var errFloorsForgotten = fmt.Errorf("%w: the known owners were reset meanwhile", kerr.CoordinatorLoadInProgress)

@@ -596,11 +596,35 @@ func TestDeletionsSeeMembersThatJustCame(t *testing.T) {
 					}
 					break
 				}
-				told := errors.Is(err, c.told) || errors.Is(err, errFloorsForgotten) // of which the second is tried again
-				if at, _ := r.fetches(offsets.Fence{}); !told || at != 10 {
+				if at, _ := r.fetches(offsets.Fence{}); !errors.Is(err, c.told) || at != 10 {
 					t.Errorf("%s, %s, after %d reads: %v, offset %d", what, who, reads, err, at)
 				}
 			}
+		}
+	}
+}
+
+// All groups of a shard share one mark.
+func TestDeletionIsNotRefusedForAnotherGroup(t *testing.T) {
+	t.Parallel()
+	for what, remove := range map[string]func(*raced) error{
+		"the group": func(r *raced) error { return r.DeleteGroup(r.Context(), "g") },
+		"an offset": func(r *raced) error { return r.Delete(r.Context(), "g", []api.OffsetFetch{{Topic: "t"}}) },
+	} {
+		r, reads := race(t), 0
+		err := r.commits("", 5, offsets.Fence{})
+		r.opts.Store = &ranges{r.st, func() {
+			if reads++; reads <= 4 {
+				r.runtime.Submit(0, func(t *shard, _ time.Time) coordinator.Result {
+					t.SetFloor("other", "t", 0, 1)
+					t.ForgetFloors("other")
+					return coordinator.Result{}
+				})
+			}
+		}}
+		err = errors.Join(err, remove(r))
+		if at, _ := r.fetches(offsets.Fence{}); err != nil || at != offsets.None {
+			t.Errorf("delete %s: %v, offset %d", what, err, at)
 		}
 	}
 }
