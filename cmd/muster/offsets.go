@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
@@ -140,16 +142,24 @@ type logAsker struct {
 	*groupapi.Client         // nil if no broker is alive
 	cl               *client // nil if the brokers are no daemons
 	said             bool
+	// learnLimit is how long a daemon may take to learn of a topic that the registry has.
+	learnLimit time.Duration
 }
 
 func (s stores) logs(c *cli.Context) transfer.EndAsker {
-	return &logAsker{c: c, Client: s.brokers, cl: s.cl}
+	return &logAsker{c: c, Client: s.brokers, cl: s.cl, learnLimit: 5 * time.Second}
 }
 
 func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
 	err := registry.ErrNoBroker
 	if a.Client != nil {
-		found, err = a.ListOffsets(ctx, partitions, time)
+		found = map[groupapi.Partition]int64{}
+		kafkaclient.Repeat(ctx, a.learnLimit, func() bool {
+			var more map[groupapi.Partition]int64
+			more, err = a.ListOffsets(ctx, partitions, time)
+			maps.Copy(found, more)
+			return !a.said && errors.Is(err, kerr.UnknownTopicOrPartition)
+		})
 	}
 	if err != nil && !a.said {
 		a.said = true
