@@ -244,6 +244,19 @@ func TestRefusedMemberIsWoken(t *testing.T) {
 	})
 }
 
+func TestKafkaNodeIsNotWoken(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		slow, node := s.join("slow", "0"), s.join("node")
+		node.Must(zk.SetData(shopIDs+"/node", `{"version":1,"subscription":{"orders": 1},"pattern":"white_list","timestamp":"1"}`, -1))
+		seen := node.Must(zk.GetChildren(shopIDs, true)).Zxid
+		node.Want(zk.NodeExists, zk.Create(shopOwners+"/0", "node", zk.Ephemeral))
+		slow.Must(zk.Delete(shopOwners+"/0", -1))
+		wantEvents(t, node)
+		node.Must(zk.SetWatches(seen, nil, nil, []string{shopIDs}))
+		wantEvents(t, node)
+	})
+}
+
 func TestWakeupSurvivesARestart(t *testing.T) {
 	for _, freedWhileDown := range []bool{false, true} {
 		inShop(t, func(t *testing.T, s *shop) {

@@ -71,7 +71,7 @@ type try struct {
 func (c *conn) mayMix(group string) bool {
 	t := c.replica.tree
 	record := t.nodes[t.groups+group+"/migration"]
-	return record != nil && registry.InDual([]registry.KV{record.kv}) && canMix(t.znode(t.ids(group)+"/"+t.member(group, c.id)).data)
+	return record != nil && registry.InDual([]registry.KV{record.kv}) && canMix(t.registration(group, c.id))
 }
 
 // noteTry is called for a read of a registration. It needs the replica's lock.

@@ -43,11 +43,23 @@ func (t *tree) awaited(group string, id registry.LeaseID) map[string]int64 {
 	return r.tokens
 }
 
+// needsWakeup is false for kafka-node. It retries by itself, and ignores events once it has given
+// up. An event would only add a rebalance, in which it can repeat records.
+func (t *tree) needsWakeup(group string, id registry.LeaseID) bool {
+	_, client := keys.ParseZooKeeperMember(registry.KV{Value: t.registration(group, id)})
+	return client != keys.ClientNode
+}
+
+// registration returns the data of a session's member in a group.
+func (t *tree) registration(group string, id registry.LeaseID) []byte {
+	return t.znode(t.ids(group) + "/" + t.member(group, id)).data
+}
+
 // wakeRefused adds the events for a deleted key.
 func (t *tree) wakeRefused(path string) {
 	group := t.inGroup(path).group
 	for id := range t.refusals[group] {
-		if _, ok := t.awaited(group, id)[path]; ok {
+		if _, ok := t.awaited(group, id)[path]; ok && t.needsWakeup(group, id) {
 			t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group), session: id})
 		}
 	}
@@ -59,7 +71,7 @@ func (t *tree) missedWakeup(path string, id registry.LeaseID) bool {
 	if group := t.inGroup(path).group; path == t.ids(group) {
 		for owner, token := range t.awaited(group, id) {
 			if t.znode(owner).czxid != token {
-				return true
+				return t.needsWakeup(group, id)
 			}
 		}
 	}
