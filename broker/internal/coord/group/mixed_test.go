@@ -34,3 +34,17 @@ func TestEmptyMixedGroupClaimsItsNameAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestMixedGroupWithClientsEndsOnlyWithItsKey(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 2)
+	wantErr(t, d.beat("a"), nil)
+	out, err := d.Mix(name, d.now)
+	wantErr(t, err, nil)
+	d.carryOut(out)
+	for _, hasKey := range []bool{false, true} {
+		d.carryOut(d.Unmix(name, hasKey, d.now))
+		if g, _ := d.Summary(name); g.Mixed == hasKey {
+			t.Errorf("with the protocol key: %v, mixed: %v", hasKey, g.Mixed)
+		}
+	}
+}

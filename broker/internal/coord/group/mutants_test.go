@@ -85,6 +85,13 @@ func TestConsumerMutantsAreCaught(t *testing.T) {
 	checkMutants(t, "(TestUpgradeAnswersAParkedSync|TestMixedGroupIsLoadedAsMixed|TestLoadRepairsPartialWrites|TestAssignmentOfAGroupThatHasEmptiedIsDropped|TestConsumerSchedules)", consumerMutants)
 }
 
+func TestMixedMutantsAreCaught(t *testing.T) {
+	mutate.Run(t, mutate.CaughtBy("Test.*MixedGroup.*", []mutant{
+		{"unmix without the protocol key", "mixed.go", " || !hasKey && g.occupied()", ""},
+		{"empty mixed group keeps its claim", "mixed.go", "s.g.claim == claimed && !s.g.occupied()", "false"},
+	}), `--- FAIL: \w+`)
+}
+
 func checkMutants(t *testing.T, test string, mutants []mutant) {
 	mutate.Run(t, mutate.CaughtBy(test, mutants), `(SEED=\d+, at|repair of|a late result|a parked sync|a loaded group) .{1,100}`, "SOAK=1", "SEED=1")
 }

@@ -43,7 +43,6 @@ var mutants = []mutant{
 	{"lease is not renewed", "driver.go", "time.Since(d.renewed) >= renewEvery", "false"},
 	{"orphans are not sought", "../groupcoord/audit.go", "m.standIns.Wake(g.Group)", ""},
 
-	{"unmix without the protocol key", machine + "mixed.go", " || !hasKey && g.occupied()", ""},
 	{"downgrade while mixed", machine + "convert.go", "s.isMixed() || ", ""},
 	{"overtaken heartbeat counts", machine + "consumer_reconcile.go", "return errOvertaken", "return nil"},
 	{"close in any phase", "plan.go", "wanted || len(s.held) == 0", "wanted"},
