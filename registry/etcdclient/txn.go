@@ -58,16 +58,18 @@ func (s *Store) TxnVia(ctx context.Context, kv pb.KVClient, t registry.Txn) (reg
 // reflection. That would take a sixth of the CPU time of a daemon that commits offsets.
 func txnRequest(t registry.Txn) *pb.TxnRequest {
 	req := &pb.TxnRequest{Compare: make([]*pb.Compare, len(t.If)), Success: operations(t.Then), Failure: operations(t.Else)}
+	compares := make([]pb.Compare, len(t.If))
 	for i, c := range t.If {
-		req.Compare[i] = condition(c)
+		req.Compare[i] = &compares[i]
+		setCondition(req.Compare[i], c)
 	}
 	return req
 }
 
-func condition(c registry.Cond) *pb.Compare {
-	cmp := &pb.Compare{Result: [...]pb.Compare_CompareResult{
+func setCondition(cmp *pb.Compare, c registry.Cond) {
+	cmp.Result = [...]pb.Compare_CompareResult{
 		registry.Equal: pb.Compare_EQUAL, registry.NotEqual: pb.Compare_NOT_EQUAL, registry.Less: pb.Compare_LESS, registry.Greater: pb.Compare_GREATER,
-	}[c.Relation]}
+	}[c.Relation]
 	cmp.Key, cmp.RangeEnd = keyRange(c.Key, c.Prefix)
 	switch c.Field {
 	case registry.FieldCreateRevision:
@@ -79,14 +81,13 @@ func condition(c registry.Cond) *pb.Compare {
 	case registry.FieldValue:
 		cmp.Target, cmp.TargetUnion = pb.Compare_VALUE, &pb.Compare_Value{Value: c.Value}
 	}
-	return cmp
 }
 
 func operations(ops []registry.Op) []*pb.RequestOp {
-	list := make([]*pb.RequestOp, len(ops))
+	list, requests := make([]*pb.RequestOp, len(ops)), make([]pb.RequestOp, len(ops))
 	for i, op := range ops {
 		key, end := keyRange(op.Key, op.Prefix)
-		list[i] = new(pb.RequestOp)
+		list[i] = &requests[i]
 		switch op.Kind {
 		case registry.OpDelete:
 			list[i].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}}
@@ -130,6 +131,7 @@ func answersAll(t registry.Txn, res *pb.TxnResponse) bool {
 // txnResult takes the revision from the outermost header: nested answers have none.
 func txnResult(res *pb.TxnResponse, revision int64) registry.TxnResult {
 	out := registry.TxnResult{Revision: revision, Succeeded: res.Succeeded}
+	out.Items = slices.Grow(out.Items, len(res.Responses))
 	for _, r := range res.Responses {
 		var item registry.TxnItem
 		switch {

@@ -40,10 +40,11 @@ func (w *registryWriter) remember(key string, k storedKey) {
 // knowsKeys reports whether the keys of all valid commits exist, as far as the writer knows.
 func (w *registryWriter) knowsKeys(group string, commits []api.OffsetCommit) bool {
 	paths, missingAt := w.opts.Root.Group(group), w.modes.missingAt(group)
-	w.keysMu.RLock()
-	defer w.keysMu.RUnlock()
 	return !slices.ContainsFunc(commits, func(c api.OffsetCommit) bool {
-		return c.Err == nil && w.lookUp(paths.Offset(partitionOf(c))).revision <= missingAt
+		key := paths.Offset(partitionOf(c)) // outside the lock, which the writer takes for each key
+		w.keysMu.Lock()
+		defer w.keysMu.Unlock()
+		return c.Err == nil && w.lookUp(key).revision <= missingAt
 	})
 }
 

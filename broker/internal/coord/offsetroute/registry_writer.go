@@ -33,7 +33,7 @@ type registryWriter struct {
 
 	// These are for registry_order.go.
 	seed      maphash.Seed
-	keysMu    sync.RWMutex         // is also needed to change keys, so that knowsKeys need not wait for the turn
+	keysMu    sync.Mutex           // is also needed to change keys, so that knowsKeys need not wait for the turn
 	keys      map[uint64]storedKey // by the hash of the key
 	samples   []revisionSample
 	connected atomic.Bool // a client has connected since the last sample
