@@ -209,7 +209,7 @@ func (p *process) exits(status int, limit time.Duration) {
 	}
 	p.checkRaces()
 	if got := p.cmd.ProcessState.ExitCode(); got != status {
-		p.t.Fatalf("%s ended with %s, want exit status %d; stderr ends: %s", p.name, p.state(), status, tail(p.stderr))
+		p.t.Fatalf("%s ended with %s, want exit status %d; stderr ends: %s\nstdout ends: %s", p.name, p.state(), status, tail(p.stderr), tail(p.stdout))
 	}
 }
 
