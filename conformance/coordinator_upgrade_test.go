@@ -227,5 +227,9 @@ func TestRestoreOfCoordinators(t *testing.T) {
 		}
 		return true
 	})
+	// The doctor reports an offset past the end of its log.
+	for p := range crowdPartitions {
+		until(t, patience, "the log reaches the offsets of the idle groups", func() bool { return w.begun[p].Load() > idleGroups })
+	}
 	c.tool("registry", "doctor")
 }
