@@ -3,8 +3,8 @@ package broker
 import (
 	"time"
 
-	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"

@@ -8,9 +8,9 @@ import (
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/observe/watch"
 )
 
 // ApiVersions (key 18): the version table of the server, as it was registered.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/internal/group/advice"
+	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/internal/group/advice"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/group/advice"
-	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )

@@ -28,9 +28,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/registry"
 )
 

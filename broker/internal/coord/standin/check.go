@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/internal/group/mixing"
-	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/observe/mixing"
+	"github.com/muster-io/muster/internal/observe/watch"
 )
 
 // CheckMembers refuses to mix a group whose ZooKeeper members divide it by another rule than

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
