@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/muster-io/muster/internal/forksafe"
 )
 
 // DefaultPort is Kafka's.
@@ -79,6 +81,15 @@ func Listen(flag, host string, port int32) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w: choose another %s", text, err, flag)
 	}
 	return ln, nil
+}
+
+// openListener is Listen for the daemon, whose ports must be free after its Close.
+func openListener(flag, host string, port int32) (net.Listener, error) {
+	ln, err := Listen(flag, host, port)
+	if err != nil {
+		return nil, err
+	}
+	return &forksafe.Listener{TCPListener: ln.(*net.TCPListener)}, nil
 }
 
 // closeListener closes ln, unless its server has done so.

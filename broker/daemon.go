@@ -51,7 +51,6 @@ import (
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 	"github.com/muster-io/muster/registry/etcdclient"
-	"github.com/muster-io/muster/vigil"
 )
 
 // Daemon is a running broker. Use Start, and Close it.
@@ -71,7 +70,7 @@ type Daemon struct {
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
-	startVigil func(vigil.ServerOptions) (*vigil.Server, error) // vigil.Serve, which simulations wrap
+	noVigil bool // simulations have no sockets
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS
@@ -177,7 +176,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 }
 
 func newDaemon(cfg Config) *Daemon {
-	d := &Daemon{cfg: cfg, log: cfg.Logger.With("broker", cfg.ID), failed: make(chan error, 1), startVigil: vigil.Serve}
+	d := &Daemon{cfg: cfg, log: cfg.Logger.With("broker", cfg.ID), failed: make(chan error, 1)}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	return d
 }

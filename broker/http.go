@@ -16,7 +16,7 @@ func (d *Daemon) serveHTTP() error {
 		return nil
 	}
 	host, port, _ := ParseAddress(d.cfg.HTTP) // checked before
-	ln, err := Listen("--http", host, port)
+	ln, err := openListener("--http", host, port)
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (d *Daemon) serveProfiles() error {
 		return nil
 	}
 	host, port, _ := parseAddress(d.cfg.PprofListen, defaultPprofPort) // checked before
-	ln, err := Listen("--pprof-listen", host, port)
+	ln, err := openListener("--pprof-listen", host, port)
 	if err != nil {
 		return err
 	}

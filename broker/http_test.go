@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -280,7 +281,7 @@ func TestReadinessWithoutEtcd(t *testing.T) {
 
 // Probes are answered before there is anything to serve.
 func TestReadinessWhileStarting(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections, and says nothing
+	silent, err := forksafe.Listen("tcp", "127.0.0.1:0") // takes connections, and says nothing
 	must(t, err)
 	defer silent.Close()
 	cfg := withHTTP(t, func(c *broker.Config) {

@@ -1,10 +1,11 @@
 package broker
 
 import (
-	"net"
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/muster-io/muster/internal/forksafe"
 )
 
 func TestInnerHostOfAWildcard(t *testing.T) {
@@ -27,7 +28,7 @@ func TestInnerHostOfAWildcard(t *testing.T) {
 }
 
 func TestInnerAddressSetting(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

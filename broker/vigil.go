@@ -10,8 +10,11 @@ import (
 // serveVigil watches the consumers on this host, and revokes the lease of one whose
 // process has ended.
 func (d *Daemon) serveVigil() error {
+	if d.noVigil {
+		return nil
+	}
 	_, _, watched := shareOpenFiles(openFileLimit())
-	s, err := d.startVigil(vigil.ServerOptions{Store: d.store, Root: d.cfg.Root, ClusterID: d.dir.ClusterID(), Broker: d.cfg.ID,
+	s, err := vigil.Serve(vigil.ServerOptions{Store: d.store, Root: d.cfg.Root, ClusterID: d.dir.ClusterID(), Broker: d.cfg.ID,
 		Path: d.cfg.LocalSocket, MaxConnections: watched, Hooks: d.metrics.VigilHooks(), Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("%w (--local-socket)", err)

@@ -9,9 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/telemetry"
-	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // startVirtual is Start without ports, so that the daemon can run in virtual time. It
@@ -25,10 +23,7 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	d := newDaemon(cfg)
 	d.listener, d.advertise = ln, advertise
 	d.dial = ln.dialPeer
-	d.startVigil = func(o vigil.ServerOptions) (s *vigil.Server, err error) {
-		bubble.Outside(func() { s, err = vigil.Serve(o) })
-		return s, err
-	}
+	d.noVigil = true
 	d.statDisk = func(string) (total, free int64) { return 0, 0 } // the real disk must not matter
 	if d.dir, err = datadir.Open(d.ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err

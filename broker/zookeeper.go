@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -20,7 +21,7 @@ import (
 
 // zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
 type zooKeeperWire struct {
-	listener     *net.TCPListener
+	listener     *forksafe.Listener
 	stopRefusing func()
 	server       *zookeeper.Server
 
@@ -51,11 +52,11 @@ func (d *Daemon) listenZooKeeper() error {
 		return nil
 	}
 	host, port, _ := parseAddress(d.cfg.ZooKeeperListen, defaultZooKeeperPort) // checked before
-	ln, err := Listen("--zookeeper-listen", host, port)
+	ln, err := openListener("--zookeeper-listen", host, port)
 	if err != nil {
 		return err
 	}
-	d.zk.listener = ln.(*net.TCPListener)
+	d.zk.listener = ln.(*forksafe.Listener)
 	d.zk.stopRefusing = refuseClients(d.zk.listener)
 	d.undo = append(d.undo, func() error {
 		d.zk.stopRefusing()
@@ -66,7 +67,7 @@ func (d *Daemon) listenZooKeeper() error {
 
 // refuseClients closes each new connection until stop is called. A client that waited in
 // the backlog during a long start would lose its session instead of trying another daemon.
-func refuseClients(ln *net.TCPListener) (stop func()) {
+func refuseClients(ln *forksafe.Listener) (stop func()) {
 	var refusing sync.WaitGroup
 	refusing.Go(func() {
 		for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
@@ -98,7 +99,7 @@ func awaitRenewedLease(t *testing.T, st registry.Store, id int64, act func()) {
 
 func TestZooKeeperSettingsAreChecked(t *testing.T) {
 	t.Parallel()
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	taken, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer taken.Close()
 	cfg := config(t)

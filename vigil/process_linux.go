@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-io/muster/internal/forksafe"
 )
 
 const supported = true
@@ -121,7 +123,7 @@ func lockDir(dir string) (unlock func(), err error) {
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX)
 		if err == nil {
-			return func() { _ = f.Close() }, nil
+			return func() { _ = forksafe.Unlock(f) }, nil
 		}
 		if !errors.Is(err, unix.EINTR) {
 			_ = f.Close()

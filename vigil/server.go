@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -262,7 +263,9 @@ func (s *Server) Close() error {
 	for _, ln := range s.listeners {
 		if err := ln.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("close a local socket: %w", err))
+			continue
 		}
+		forksafe.AwaitClosed(ln.Addr())
 	}
 	s.mu.Lock()
 	s.cancel()

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -56,19 +57,6 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	return &fixture{t: t, st: registrytest.Start(t), id: fmt.Sprintf("test-%d-%s", os.Getpid(), NewSecret().Notice()[:16]), refused: map[RefusalReason]int{}}
-}
-
-// awaitFreeSocket precedes a restart of daemon 1. A process that another test starts holds a copy of
-// the closed listener until its exec.
-func (f *fixture) awaitFreeSocket(t *testing.T) {
-	t.Helper()
-	wait.Until(t, "the socket is closed", func() bool {
-		conn, err := net.Dial("unix", SocketName(f.id, 1))
-		if err == nil {
-			conn.Close()
-		}
-		return errors.Is(err, syscall.ECONNREFUSED)
-	})
 }
 
 func (f *fixture) serve(change ...func(*ServerOptions)) *Server {
@@ -186,7 +174,6 @@ func TestKilled(t *testing.T) {
 		"by number, likewise":  {peerProcessByNumber, func(c *childConfig) { c.Leaderless = true }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f.awaitFreeSocket(t)
 			s := f.serve(func(o *ServerOptions) { o.peer, o.Path = c.peer, path })
 			defer s.Close()
 			one, two := f.child(t, "one", c.child), f.child(t, "two", c.child)
@@ -275,7 +262,6 @@ func TestDaemonRestart(t *testing.T) {
 	second := f.serve(func(o *ServerOptions) { o.Broker = 2 })
 	c.says("watched by 2")
 	must(t, second.Close())
-	f.awaitFreeSocket(t)
 	f.serve()
 	c.says("watched by 1")
 	if !f.stands("c0") {
@@ -398,6 +384,7 @@ func TestSocketFile(t *testing.T) {
 		must(t, err)
 		ln.SetUnlinkOnClose(false) // as if killed
 		must(t, ln.Close())
+		forksafe.AwaitClosed(ln.Addr())
 	}
 	at := func(path string) ServerOptions {
 		return ServerOptions{Store: f.st, ClusterID: f.id, Broker: 9, Path: path}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
@@ -478,7 +479,7 @@ func TestShutdownLetsRequestsFinish(t *testing.T) {
 // newListener listens on a port that nobody else is given once it is closed.
 func newListener(t *testing.T) net.Listener {
 	t.Helper()
-	ln, err := net.Listen("tcp", freeport.Must())
+	ln, err := forksafe.Listen("tcp", freeport.Must())
 	if err != nil {
 		t.Fatal(err)
 	}

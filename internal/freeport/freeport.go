@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +18,10 @@ const (
 	lowest   = 10_000 // below live the well-known servers
 	attempts = 1_000
 )
+
+// archived are the ports that the daemons in the tests' archives last registered. If anybody listened
+// there, such a daemon would take its directory for a copy of one in use. New archives use ports below lowest.
+var archived = []int{12559, 20946, 21199}
 
 // given are the ports that this process has handed out, each kept by a UDP socket on
 // the same number: who looks for a port, in this process or in another, is refused it.
@@ -40,6 +45,9 @@ func Address() (string, error) {
 	var last error
 	for range attempts {
 		port := lowest + rand.IntN(end-lowest)
+		if slices.Contains(archived, port) {
+			continue
+		}
 		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
 		if err != nil {
 			last = err

@@ -8,17 +8,20 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -70,7 +73,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		s.apis = append(s.apis, api)
 	}
 	var e *embed.Etcd
-	pause.WhileHeld(ctx, func() bool {
+	pause.WhileHeld(ctx, func() bool { // a killed daemon may still be exiting
 		e, err = startEtcd(cfg)
 		return errors.Is(err, syscall.EADDRINUSE)
 	})
@@ -195,26 +198,36 @@ func (s *Server) Close() {
 	s.cut()
 	<-stopped
 	for _, ln := range s.etcd.Clients {
-		_ = ln.Close() // etcd may have been first
+		closePort(ln)
 	}
 	for _, ln := range s.etcd.Peers {
 		closePort(ln)
 	}
+	awaitLogUnlocked(s.etcd.Server.Cfg.WALDir())
 }
 
-// closePort closes a listener, and waits until its port is free. If etcd has begun to close it,
-// Close returns before that.
+// closePort closes a listener, and waits until its port is free.
 func closePort(ln net.Listener) {
-	if ln.Close() == nil {
-		return
+	_ = ln.Close() // etcd may have been first
+	forksafe.AwaitClosed(ln.Addr())
+}
+
+// awaitLogUnlocked waits until a closed write-ahead log can be opened again. etcd closes its files
+// without unlocking them.
+func awaitLogUnlocked(dir string) {
+	names, _ := fileutil.ReadDir(dir, fileutil.WithExt(".wal")) // whoever opens the log reports a failure
+	for _, name := range names {
+		forksafe.Await(func() (held bool) {
+			forksafe.WithoutForks(func() {
+				f, err := fileutil.TryLockFile(filepath.Join(dir, name), os.O_WRONLY, 0)
+				if err == nil {
+					_ = f.Close() // nothing was written
+				}
+				held = errors.Is(err, fileutil.ErrLocked)
+			})
+			return held
+		})
 	}
-	pause.WhileHeld(context.Background(), func() bool {
-		probe, err := net.Listen(ln.Addr().Network(), ln.Addr().String())
-		if err == nil {
-			_ = probe.Close()
-		}
-		return errors.Is(err, syscall.EADDRINUSE)
-	})
 }
 
 // cut ends all calls and streams of clients.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -198,7 +199,7 @@ type link struct {
 }
 
 func newLink(t *testing.T, endpoint string) *link {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -471,7 +472,7 @@ func TestOpenWaitsForTheSlow(t *testing.T) {
 
 // slowEndpoint forwards connections to an address, and delays what follows its greeting.
 func slowEndpoint(t *testing.T, to string, delay time.Duration) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -501,7 +502,7 @@ func deadEndpoint() string { return "http://" + freeport.Must() }
 
 // silentEndpoint takes connections and says nothing.
 func silentEndpoint(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

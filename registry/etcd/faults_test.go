@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"runtime"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -389,7 +389,7 @@ func TestIPv6(t *testing.T) {
 	o := freePorts(t, t.TempDir())
 	// The number is kept for us, whatever the address: see freeport.
 	address := strings.Replace(strings.TrimPrefix(o.ListenClient, "http://"), "127.0.0.1", "[::1]", 1)
-	l, err := net.Listen("tcp", address)
+	l, err := forksafe.Listen("tcp", address)
 	if err != nil {
 		t.Skipf("no IPv6 here: %v", err)
 	}

@@ -196,6 +196,7 @@ func foundingLog(cfg *embed.Config, cluster *membership.RaftCluster) error {
 	if err != nil {
 		return err
 	}
+	defer awaitLogUnlocked(datadir.ToWALDir(cfg.Dir))
 	return errors.Join(w.Save(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(len(entries)))}, entries), w.Close())
 }
 
@@ -204,6 +205,7 @@ func foundingLog(cfg *embed.Config, cluster *membership.RaftCluster) error {
 func commitLog(dir string) (self uint64, err error) {
 	dir = datadir.ToWALDir(dir)
 	wal.Repair(quiet(), dir) // cuts off a torn write; other damage shows below
+	awaitLogUnlocked(dir)
 	snapshots, err := wal.ValidSnapshotEntries(quiet(), dir)
 	if err != nil || len(snapshots) == 0 {
 		return 0, errors.Join(err, errors.New("it has no beginning"))
@@ -212,6 +214,7 @@ func commitLog(dir string) (self uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+	defer awaitLogUnlocked(dir)
 	defer func() { err = errors.Join(err, w.Close()) }()
 	metadata, state, entries, err := w.ReadAll()
 	if err != nil {
@@ -247,6 +250,7 @@ func runAlone(ctx context.Context, cfg *embed.Config) error {
 	}
 	e.Server.HardStop()
 	e.Close()
+	awaitLogUnlocked(datadir.ToWALDir(cfg.Dir))
 	if err != nil {
 		return err
 	}

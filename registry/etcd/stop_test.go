@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
@@ -31,9 +31,7 @@ func TestHandOver(t *testing.T) {
 
 // etcd waits a second for a busy connection to its peer port.
 func TestCloseDoesNotWaitForPeers(t *testing.T) {
-	if !isolate.Run(t, nil) { // another test's child would hold the ports between its fork and exec
-		return
-	}
+	t.Parallel()
 	o := freePorts(t, scratch.Dir(t))
 	s, err := StartServer(t.Context(), o)
 	if err != nil {
@@ -53,7 +51,7 @@ func TestCloseDoesNotWaitForPeers(t *testing.T) {
 		t.Errorf("Close has waited %s for the peer", took)
 	}
 	for _, address := range []string{o.ListenClient, o.ListenPeer} {
-		ln, err := net.Listen("tcp", strings.TrimPrefix(address, "http://"))
+		ln, err := forksafe.Listen("tcp", strings.TrimPrefix(address, "http://"))
 		if err != nil {
 			t.Fatalf("a port is not free after Close: %v", err)
 		}

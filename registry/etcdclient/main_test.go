@@ -3,10 +3,10 @@ package etcdclient
 import (
 	"context"
 	"io"
-	"net"
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -61,7 +61,7 @@ func deadEndpoint() string { return "http://" + freeport.Must() }
 
 // silentEndpoint takes connections and says nothing.
 func silentEndpoint(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package etcdclient
 
 import (
 	"errors"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,7 +39,7 @@ func startProxy(t *testing.T, member, advertise string) string {
 	pb.RegisterClusterServer(server, cluster)
 	pb.RegisterMaintenanceServer(server, grpcproxy.NewMaintenanceProxy(client))
 	pb.RegisterAuthServer(server, grpcproxy.NewAuthProxy(client))
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

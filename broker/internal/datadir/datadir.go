@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -70,7 +71,7 @@ func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s cannot be written: %w: choose another --data-dir", path, cause(err))
 	}
-	pause.WhileHeld(ctx, func() bool {
+	pause.WhileHeld(ctx, func() bool { // a killed daemon may still be exiting
 		err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		return errors.Is(err, syscall.EWOULDBLOCK)
 	})
@@ -84,8 +85,7 @@ func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 	d := &Dir{path: path, lock: lock, id: identity{Version: diskVersion, BrokerID: brokerID}}
 	d.Spend = func(_ int64, write func() error) error { return write() }
 	if err := d.load(brokerID); err != nil {
-		lock.Close()
-		return nil, err
+		return nil, errors.Join(err, forksafe.Unlock(lock))
 	}
 	return d, nil
 }
@@ -256,5 +256,5 @@ func (d *Dir) Close() error {
 	if d.fresh {
 		err = os.Remove(d.file())
 	}
-	return errors.Join(err, d.lock.Close())
+	return errors.Join(err, forksafe.Unlock(d.lock))
 }

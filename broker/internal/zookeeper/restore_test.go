@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
@@ -18,7 +19,7 @@ import (
 
 // relay returns an address that leads to an etcd, and a function that cuts all connections and leads it to another.
 func relay(t *testing.T, to string) (address string, turn func(to string)) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

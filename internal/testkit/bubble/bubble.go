@@ -23,31 +23,6 @@ func Test(t *testing.T, f func(*testing.T)) {
 	synctest.Test(t, f)
 }
 
-// Outside runs f in real time, as do the goroutines that f starts. One that waits on a socket
-// inside a bubble would stop its clock.
-func Outside(f func()) {
-	outside.Lock()
-	defer outside.Unlock()
-	outside.calls <- f
-	<-outside.done
-}
-
-// Only a goroutine and channels from before the first bubble belong to none.
-var outside = struct {
-	sync.Mutex
-	calls chan func()
-	done  chan struct{}
-}{calls: make(chan func()), done: make(chan struct{})}
-
-func init() {
-	go func() {
-		for f := range outside.calls {
-			f()
-			outside.done <- struct{}{}
-		}
-	}()
-}
-
 // processors counts the bubbles of parallel tests, the last of which gives back what the
 // first has taken.
 var processors struct {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
@@ -19,7 +20,7 @@ const Patience = time.Minute
 // Kafka starts a fake Kafka with three brokers, unless opts say otherwise. It stops with the test.
 func Kafka(t testing.TB, opts ...kfake.Opt) *kfake.Cluster {
 	t.Helper()
-	kafka, err := kfake.NewCluster(append([]kfake.Opt{kfake.NumBrokers(3)}, opts...)...)
+	kafka, err := kfake.NewCluster(append([]kfake.Opt{kfake.NumBrokers(3), kfake.ListenFn(forksafe.Listen)}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
