@@ -42,7 +42,8 @@ type Options struct {
 	// Tick is how often to check for partitions that have long had no owner. Zero is never.
 	Tick time.Duration
 	// OnEvents, if not nil, gets every change after the initial state, before the Update
-	// that results from it. It must not block.
+	// that results from it. It gets none ahead of the Update of an earlier state, unless the group
+	// is slow to evaluate. It must not block.
 	OnEvents func(registry.Snapshot, []registry.Event)
 	Extra    []string // further prefixes of Group to watch for OnEvents
 	// OnOffsetKey, if not nil, is called when a Follower of all groups finds an offset or a reset
@@ -79,6 +80,9 @@ type Follower struct {
 	opened  bool // initial is set
 	initial batch
 	pending batch
+	// While a batch is being evaluated, the calls of OnEvents wait in deferred.
+	evaluating bool
+	deferred   []func()
 
 	// Only Open and Run use these.
 	groups  map[string]*group
@@ -266,6 +270,9 @@ func (f *Follower) record(s registry.Snapshot, events []registry.Event) {
 		}
 	case len(events) == 0:
 		return
+	case f.o.OnEvents != nil && f.evaluating:
+		events := slices.Clone(events)
+		f.deferred = append(f.deferred, func() { f.o.OnEvents(s, events) })
 	case f.o.OnEvents != nil:
 		f.o.OnEvents(s, events)
 	}
@@ -300,6 +307,7 @@ func (f *Follower) Run(ctx context.Context, report func(Update)) {
 // startOver evaluates all groups as if for the first time, including those that have gone.
 func (f *Follower) startOver(report func(Update)) {
 	f.take()
+	defer f.endEvaluation()
 	f.workers.Close()
 	f.workers, f.waiting = offload.New(f.o.slowRest), batch{}
 	now, b := time.Now(), batch{snapshot: f.view.Snapshot()}
@@ -316,13 +324,25 @@ func (f *Follower) startOver(report func(Update)) {
 	f.evaluate(b, true, report)
 }
 
-// take returns the pending batch, and begins the next.
+// take returns the pending batch, and begins the next. The caller then calls endEvaluation.
 func (f *Follower) take() batch {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	b := f.pending
 	f.pending = batch{}
+	f.evaluating = true
 	return b
+}
+
+// endEvaluation passes on the events that have arrived since take.
+func (f *Follower) endEvaluation() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, call := range f.deferred {
+		call()
+	}
+	f.deferred = nil
+	f.evaluating = false
 }
 
 func (f *Follower) follow(ctx context.Context, report func(Update)) {
@@ -365,6 +385,7 @@ func (f *Follower) tick(now time.Time, report func(Update)) {
 // evaluatePending returns the pause until the next batch.
 func (f *Follower) evaluatePending(report func(Update)) time.Duration {
 	began, waited := time.Now(), f.workers.Waited()
+	defer f.endEvaluation()
 	f.evaluate(f.take(), false, report)
 	f.forgetEmpty(began, report)
 	took := time.Since(began) - (f.workers.Waited() - waited) // a slow group has a pause of its own

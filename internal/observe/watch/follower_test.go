@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -46,6 +47,40 @@ func TestPauseAfterExpensiveBatch(t *testing.T) {
 		}
 		if got, want := fmt.Sprint(events), "[1s 3s 4s]"; got != want {
 			t.Errorf("events at %s, want %s", got, want)
+		}
+	})
+}
+
+// Otherwise `groups watch` would call a group empty after the line about its new member.
+func TestEventsDoNotOvertakeAnUpdate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, claims := memory.New(), 0
+		claim := func() {
+			claims++
+			op := registry.Put(fmt.Sprintf("/consumers/g/owners/t/1-%d", claims), []byte("a-0"), 0)
+			if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{op}}); err != nil {
+				t.Error(err)
+			}
+			synctest.Wait()
+		}
+		var told []string
+		o := Options{Group: "g", OnEvents: func(registry.Snapshot, []registry.Event) { told = append(told, "event") }}
+		f, err := Open(t.Context(), st, o, func(Update) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		claim()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		f.Run(ctx, func(Update) {
+			if claims == 1 {
+				claim()
+			}
+			told = append(told, "update")
+		})
+		f.Close()
+		if want := []string{"event", "update", "event", "update"}; !slices.Equal(told, want) {
+			t.Errorf("told %q, want %q", told, want)
 		}
 	})
 }
