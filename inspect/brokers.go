@@ -95,7 +95,7 @@ func (m *model) askBrokers(ctx context.Context, d groupapi.Dialer, st registry.S
 			if b.Answers {
 				b.Requests = &requests
 				if kafka != "" {
-					b.Kafka = askLink(ctx, d, rec.rec)
+					b.Kafka, _ = askLink(ctx, d, rec.rec) // nil is unknown
 				}
 			} else {
 				text := err.Error()

@@ -32,7 +32,8 @@ type Probes struct {
 	certificates map[int32]checkup.Report // by broker
 	kafka        kafkaProbes
 	transactions transactionProbes
-	etcdMembers  int // 0 if unknown
+	timedOut     []string // the subjects of the questions that were not answered in time
+	etcdMembers  int      // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -50,6 +51,7 @@ type Questions struct {
 	brokerKeys  map[int32]registry.KV
 	coordinated bool            // the offsets topic exists
 	kafka       *kafkaQuestions // nil without --kafka
+	timeouts    *timeouts       // set by Network
 }
 
 // Questions returns what Check would like to know.
@@ -110,6 +112,7 @@ func (m *model) check(p Probes) []Finding {
 	c.brokersAnswer()
 	c.compareDaemons()
 	c.checkCertificates()
+	c.checkTimeouts()
 	var records []registry.KV
 	for name, topic := range m.topics {
 		c.checkTopic(name, topic)

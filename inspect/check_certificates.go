@@ -21,7 +21,7 @@ import (
 )
 
 // askCertificates returns what is wrong with the certificates of each broker.
-func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) map[int32]checkup.Report {
+func askCertificates(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[int32]checkup.Report {
 	reports := map[int32]checkup.Report{}
 	var mu sync.Mutex
 	var work contain.Group
@@ -30,9 +30,10 @@ func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]reg
 		slots <- struct{}{}
 		work.Go(func() {
 			defer func() { <-slots }()
-			report := askCheckup(ctx, d, id, rec)
+			report, err := askCheckup(ctx, q.dialer, id, rec)
+			q.timeouts.note("certificates", err)
 			if report.Certificates == "" { // earlier releases do not tell
-				report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, d, rec.Listeners.All()), time.Now())
+				report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, q.dialer, rec.Listeners.All()), time.Now())
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -43,17 +44,16 @@ func askCertificates(ctx context.Context, d groupapi.Dialer, alive map[int32]reg
 	return reports
 }
 
-// askCheckup returns what a daemon says of itself. Other checks report one that does not answer.
-func askCheckup(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) checkup.Report {
+// askCheckup returns what a daemon says of itself.
+func askCheckup(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) (checkup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
 	c, err := d.NewCluster([]string{rec.Address()}, private.ClientOffsets, false)
 	if err != nil {
-		return checkup.Report{}
+		return checkup.Report{}, err
 	}
 	defer c.Close()
-	report, _ := checkup.Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
-	return report
+	return checkup.Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
 }
 
 // fetchChain returns the certificates of the first TLS listener that answers; they all share them.

@@ -31,7 +31,7 @@ func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, 
 		client, err := kafkagroup.Connect(q.dialer, alive)
 		if err == nil {
 			defer client.Close()
-			return describeActive(ctx, client, q.Claimed)
+			return describeActive(ctx, client, q)
 		}
 		answer = groupapi.Classic{Err: err}
 	}
@@ -42,13 +42,14 @@ func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, 
 	return found, nil
 }
 
-func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) (map[string]groupapi.Classic, map[string]string) {
+func describeActive(ctx context.Context, client *groupapi.Client, q Questions) (map[string]groupapi.Classic, map[string]string) {
 	ctx, cancel := context.WithTimeout(ctx, describeLimit)
 	defer cancel()
 	listing, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
-	listed, _ := client.Groups(listing) // a coordinator that fails has its own finding
-	names := slices.Clone(claimed)
+	listed, err := client.Groups(listing)
+	q.timeouts.note("Kafka groups", err) // other failures have their own findings
+	names := slices.Clone(q.Claimed)
 	protocols := make(map[string]string, len(listed))
 	for _, g := range listed {
 		protocols[g.Name] = g.ProtocolType

@@ -55,6 +55,7 @@ func askTransactions(ctx context.Context, alive map[int32]registry.BrokerRecord,
 	if q.coordinated {
 		p.idsExist = len(tooOld(q.Brokers)) > 0 && anyTransactionalID(ctx, q.dialer, alive)
 		p.unfinished, err = brokers.Transactions(ctx)
+		q.timeouts.note("transactions", err)
 	}
 	p.at = time.Now()
 	// Only a complete list proves that nobody knows a transaction. Without the key, ACLs may hide some.
@@ -78,8 +79,8 @@ func askOpen(ctx context.Context, brokers *groupapi.Client, alive map[int32]regi
 			leaders[p] = id
 		}
 	}
-	// A log that does not answer has its own finding.
-	ends, _ := brokers.Ends(ctx, slices.Collect(maps.Keys(leaders)), func(groupapi.Partition) []int64 { return nil }, nil)
+	ends, err := brokers.Ends(ctx, slices.Collect(maps.Keys(leaders)), func(groupapi.Partition) []int64 { return nil }, nil)
+	q.timeouts.note("transactions", err) // other failures have their own findings
 	for p, id := range leaders {
 		if t, first := ends.Open(p); t != nil && t.Age >= youngTransaction {
 			list = append(list, hangingTransaction{p, t, id, first})

@@ -25,19 +25,19 @@ type KafkaLink struct {
 	Trouble   *string  `json:"trouble"` // why the daemon does not reach Kafka; nil if it does
 }
 
-// askLink returns nil for a daemon that runs without --kafka or does not answer.
-func askLink(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord) *KafkaLink {
+// askLink fails for a daemon that runs without --kafka or does not answer.
+func askLink(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord) (*KafkaLink, error) {
 	ctx, cancel := context.WithTimeout(ctx, behind.AnswerLimit)
 	defer cancel()
 	report, err := behind.Ask(ctx, d, rec.Address())
 	if err != nil {
-		return nil
+		return nil, err
 	}
 	link := &KafkaLink{ClusterID: report.ClusterID, Seeds: report.Seeds, Brokers: len(report.Brokers)}
 	if report.Trouble != "" {
 		link.Trouble = &report.Trouble
 	}
-	return link
+	return link, nil
 }
 
 // kafkaQuestions are the questions about the Kafka behind the daemons.
@@ -101,7 +101,7 @@ func (m *model) unknownToKafka(g *keys.Group) bool {
 }
 
 // askKafka asks the daemons that reach Kafka about its topics and groups.
-func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registry.BrokerRecord, asked *kafkaQuestions, described map[string]groupapi.Classic) (p kafkaProbes) {
+func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registry.BrokerRecord, asked *kafkaQuestions, described map[string]groupapi.Classic, late *timeouts) (p kafkaProbes) {
 	if asked == nil || len(reaching) == 0 {
 		return p
 	}
@@ -122,7 +122,8 @@ func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registr
 	p.topics = behind.AskTopics(ctx, d, client.SeedsOf(reaching), slices.Compact(q.topics))
 	if daemons, err := kafkagroup.Connect(d, reaching); err == nil {
 		defer daemons.Close()
-		p.holds, _ = daemons.Holds(ctx, slices.Compact(q.groups)...) // a coordinator that fails has its own finding
+		p.holds, err = daemons.Holds(ctx, slices.Compact(q.groups)...)
+		late.note("holds", err) // other failures have their own findings
 	}
 	return p
 }

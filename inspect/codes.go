@@ -29,6 +29,7 @@ const (
 	CodeGroupInBothStores      Code = "group-in-both-stores"
 	CodeBrokerWithoutLease     Code = "broker-without-lease"
 	CodeBrokerSilent           Code = "broker-silent"
+	CodeCheckTimedOut          Code = "check-timed-out"
 	CodeAdvertisedUnreachable  Code = "advertised-unreachable"
 	CodeStateMissing           Code = "partition-state-missing"
 	CodeStateSurplus           Code = "partition-state-surplus"
@@ -253,6 +254,9 @@ var codeTable = []codeRow{
 	{CodeBrokerSilent, Error, troubles{groups.TroubleDaemonDown, groups.TroubleDaemonSilent},
 		"a daemon renews its lease but does not answer at its registered address",
 		"check that the address (--advertise) is reachable from here and that the daemon does not hang"},
+	{CodeCheckTimedOut, Warning, nil,
+		"a daemon was too slow for some checks, so problems may be missing",
+		"run the doctor again; if it stays, check the daemons' processors and disks"},
 	{CodeStateUnknownLeader, Error, nil,
 		"a partition's leader is not one of its replicas, so clients are sent to a broker without the data",
 		"repair it if the partition has one replica; otherwise correct the state by hand"},

@@ -17,12 +17,11 @@ import (
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
 // answerLimit is how long a broker has to accept a connection and answer.
-const answerLimit = 3 * time.Second
+const answerLimit = 5 * time.Second
 
 // askedAtOnce bounds how many brokers are asked at a time.
 const askedAtOnce = 16
@@ -38,6 +37,7 @@ func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
 	q.dialer = client.WithRegistry(q.dialer, q.store, q.root)
+	q.timeouts = new(timeouts)
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}, foreign: map[int32]bool{}}
 	var mu sync.Mutex
 	var work contain.Group
@@ -54,7 +54,9 @@ func Network(ctx context.Context, q Questions) Probes {
 			}
 			var link *KafkaLink
 			if err == nil && q.kafka != nil {
-				link = askLink(ctx, q.dialer, rec)
+				var failure error
+				link, failure = askLink(ctx, q.dialer, rec)
+				q.timeouts.note("Kafka", failure)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -72,18 +74,25 @@ func Network(ctx context.Context, q Questions) Probes {
 		})
 	}
 	work.Wait()
-	work.Go(func() { p.certificates = askCertificates(ctx, q.dialer, alive) })
+	work.Go(func() { p.certificates = askCertificates(ctx, alive, q) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])
 	}
-	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.dialer, q.root, keys, "").Groups })
+	work.Go(func() {
+		observed := watch.AskBrokers(ctx, q.dialer, q.root, keys, "")
+		p.observed = observed.Groups
+		if observed.Late {
+			q.timeouts.add("the progress of groups")
+		}
+	})
 	p.Classic, p.protocols = askKafkaGroups(ctx, alive, q)
-	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka, p.Classic) })
+	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka, p.Classic, q.timeouts) })
 	p.askOffsets(ctx, alive, q)
 	work.Wait()
+	p.timedOut = q.timeouts.subjects
 	return p
 }
 
@@ -97,7 +106,7 @@ func (p *Probes) askOffsets(ctx context.Context, alive map[int32]registry.Broker
 		}
 	}
 	slices.Sort(names)
-	p.Committed = askCommitted(ctx, q.dialer, alive, slices.Compact(names))
+	p.Committed = askCommitted(ctx, q.dialer, alive, slices.Compact(names), q.timeouts)
 	partitions := slices.Clone(q.Partitions)
 	for name := range p.protocols {
 		for committed := range p.Committed[name] {
@@ -107,7 +116,35 @@ func (p *Probes) askOffsets(ctx context.Context, alive map[int32]registry.Broker
 		}
 	}
 	slices.SortFunc(partitions, registry.ComparePartitions)
-	p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, slices.Compact(partitions))
+	partitions = slices.Compact(partitions)
+	var work contain.Group
+	work.Go(func() { p.Starts = askLogs(ctx, alive, q, partitions, groupapi.Earliest) })
+	p.Ends = askLogs(ctx, alive, q, partitions, groupapi.Latest)
+	work.Wait()
+}
+
+// askLogs returns the offsets of the logs for a timestamp, as far as their leaders tell.
+func askLogs(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions, partitions []registry.Partition, timestamp int64) map[registry.Partition]int64 {
+	brokers, err := kafkagroup.Connect(q.dialer, alive)
+	if err != nil {
+		return nil
+	}
+	defer brokers.Close()
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	asked := make([]groupapi.Partition, len(partitions))
+	for i, p := range partitions {
+		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}
+	}
+	offsets, err := brokers.ListOffsets(ctx, asked, timestamp)
+	q.timeouts.note("the offsets of logs", err)
+	found := map[registry.Partition]int64{}
+	for i, p := range partitions {
+		if offset, known := offsets[asked[i]]; known {
+			found[p] = offset
+		}
+	}
+	return found
 }
 
 // askAdvertised tries the advertised addresses of the brokers that may have answered at their inner ones.
@@ -128,7 +165,7 @@ func askAdvertised(ctx context.Context, d groupapi.Dialer, alive map[int32]regis
 }
 
 // askCommitted asks the coordinators what groups have in the topic.
-func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord, list []string) map[string]map[groupapi.Partition]int64 {
+func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord, list []string, late *timeouts) map[string]map[groupapi.Partition]int64 {
 	if len(list) == 0 {
 		return nil
 	}
@@ -140,6 +177,7 @@ func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]regist
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	fetched, err := client.Fetch(ctx, list...)
+	late.note("committed offsets", err)
 	var failed []string
 	if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
 		failed = partial.Groups

@@ -12,7 +12,7 @@ import (
 
 // endsLimit bounds the question to the brokers: a description without log ends is
 // better than none.
-const endsLimit = 3 * time.Second
+const endsLimit = 5 * time.Second
 
 // AskBrokers returns a LogEnds that asks the live brokers.
 func AskBrokers(st registry.Store, root registry.Root) LogEnds {

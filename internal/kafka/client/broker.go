@@ -25,6 +25,11 @@ const silenceLimit = 5 * time.Second
 
 var errSilent = errors.New("timed out")
 
+// TimedOut reports whether err comes from a silent broker, or from the caller's deadline.
+func TimedOut(err error) bool {
+	return errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded)
+}
+
 // link is the connection to one address. It is replaced after it has failed.
 type link struct {
 	ctx  context.Context // its cause is the failure
