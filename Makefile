@@ -1,4 +1,4 @@
-.PHONY: run help test lint gate build dist docs soak simulation
+.PHONY: run help test lint gate build dist docs soak simulation flakes
 
 run: ## start a daemon
 	go run ./cmd/muster server
@@ -31,6 +31,10 @@ docs: ## rewrite the generated parts of docs/
 # HOURS=4 searches four times as long, and SEED=N replays a run. SUITES is another name of SHARDS.
 soak: ## run the long tests, or SHARDS="core race"
 	@.ci/soak $(SHARDS) $(SUITES)
+
+# .ci/flakes explains RUNS, LOGS and CONDITIONS.
+flakes: ## repeat the short tests under harsh conditions, RUNS=20 times
+	@.ci/flakes
 
 # The long simulation of consumer groups, which is also part of soak.
 simulation: ## run a long simulation of registry groups
