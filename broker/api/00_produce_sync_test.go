@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // delayedPartition runs a function before each append.
@@ -34,7 +35,7 @@ func produceToThree(t *testing.T, c *fakeCluster, acks int16) {
 }
 
 func TestProduceSyncsItsPartitionsTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		c.addTopic("orders", 3)
 		stuck := newStuck(c.partitions["orders"][0])
@@ -57,7 +58,7 @@ func TestOnlyAnEarlierRequestDelaysTheSyncOfAcksAll(t *testing.T) {
 		earlierWaits bool
 		synced       int64
 	}{{-1, true, 1}, {-1, false, 2}, {0, true, 2}, {1, true, 2}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			c.addTopic("orders", 3)
 			all := c.partitions["orders"]

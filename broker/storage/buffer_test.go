@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // busyLog is a log that buffers appends. It needs virtual time.
@@ -66,7 +66,7 @@ func (l *busyLog) expect(want []byte) {
 }
 
 func TestBufferedAppendsAreReadableAndReachTheFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l, rng, most := openBusy(t, storage.OS{}, t.TempDir()), rand.New(rand.NewPCG(1, 1)), 0
 		for range 80 {
 			l.add(rng.IntN(400))
@@ -97,7 +97,7 @@ func TestBufferedAppendsAreReadableAndReachTheFile(t *testing.T) {
 }
 
 func TestBufferedAppendsOutlastAFullDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		mem := storage.NewMemFS()
 		f := newFaults(mem, storage.OpWrite, ".log")
 		l := openBusy(t, f, testDir)
@@ -122,7 +122,7 @@ func TestBufferedAppendsOutlastAFullDisk(t *testing.T) {
 }
 
 func TestBufferingEndsWithAFullJournal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		segments := newFaults(storage.NewMemFS(), storage.OpWrite, ".log")
 		journal := newFaults(segments, storage.OpWrite, ".journal")
 		l := openBusy(t, journal, testDir)
@@ -149,7 +149,7 @@ func TestBufferedAppendsOutlastAFailedLog(t *testing.T) {
 		"full at sync": {storage.OpWrite, &storage.ShortWrite{Bytes: 30, Err: syscall.ENOSPC}, roll},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				mem := storage.NewMemFS()
 				f := newFaults(mem, c.op, ".log")
 				l := openBusy(t, f, testDir)
@@ -169,7 +169,7 @@ func TestBufferedAppendsOutlastAFailedLog(t *testing.T) {
 }
 
 func TestRecoveryReadsOnlyTheJournalThatALogLacks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		mem := storage.NewMemFS()
 		l := openBusy(t, mem, testDir)
 		for range 60 {

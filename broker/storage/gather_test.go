@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func TestWhenAppendsAreSynced(t *testing.T) {
@@ -15,7 +16,7 @@ func TestWhenAppendsAreSynced(t *testing.T) {
 		"1": 10, "aa": 100, "a1": 10, "1a": 10, "a1a": 10, "a.1": 30, "a.w": 25, "awa": 100, "1wa": 100, "aw1": 10,
 		"ra": 10, "a.r": 30,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			mem, began := storage.NewMemFS(), time.Now()
 			l, _ := open(t, mem, storage.Options{})
 			defer closeLog(t, l)

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -218,7 +219,7 @@ func onLogSync(mem storage.FS, armed *atomic.Bool, f func() error) storage.FS {
 
 func TestTransactionEndsWithTheSync(t *testing.T) {
 	for _, flush := range []int64{0, 1000} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var slow atomic.Bool
 			fs := onLogSync(storage.NewMemFS(), &slow, func() error { <-t.Context().Done(); return nil })
 			l := openTxnLog(t, fs, storage.Options{FlushMessages: flush})

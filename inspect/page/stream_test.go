@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -43,7 +44,7 @@ func follow(t *testing.T, s *site, query string) (next func() string) {
 }
 
 func TestFramesHaveOnlyChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b, odd := &groups.Facts{Group: "a"}, &groups.Facts{Group: "b", Lag: new(int64(0))}, &groups.Facts{Group: "\xff &"}
 		behind := &groups.Facts{Group: "b", Lag: new(int64(7)), Troubles: []groups.Trouble{{What: "stands"}}}
 		o := &fakeObserver{latest: &groups.Observation{}}
@@ -92,7 +93,7 @@ func TestFramesHaveOnlyChanges(t *testing.T) {
 }
 
 func TestManyGroupsAreSentLessOften(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		busy := func(members int) (list []*groups.Facts) {
 			for i := range 500 {
 				list = append(list, &groups.Facts{Group: strconv.Itoa(i), Members: members, Lag: new(time.Now().Unix())})
@@ -123,7 +124,7 @@ func wantIn(t *testing.T, frame string, parts ...string) {
 }
 
 func TestGroupComesAndGoes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const group = "a\u202eb"
 		o := observe()
 		next := follow(t, newSite(Sources{Observer: o, Root: "/prod"}), "group="+url.QueryEscape(group))
@@ -147,7 +148,7 @@ func TestGroupComesAndGoes(t *testing.T) {
 }
 
 func TestClusterViewHidesValuesAndRepairs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store, root := memory.New(), registry.Root("")
 		partition := registry.Partition{Topic: "t", Home: 1}
 		_, err := store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
@@ -172,7 +173,7 @@ func TestClusterViewHidesValuesAndRepairs(t *testing.T) {
 }
 
 func TestPollIsSharedAndBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var started atomic.Int32
 		p := newPoll(time.Minute, func(ctx context.Context) *int32 {
 			n := started.Add(1)
@@ -222,7 +223,7 @@ func (r stuckReader) Write(b []byte) (int, error) { return r.Conn.Write(b) }
 
 func TestStuckReader(t *testing.T) {
 	for closing, limit := range map[bool]time.Duration{false: readerLimit, true: frameGap} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			h := New()
 			h.Start(Sources{Observer: observe()})
 			conn, _ := net.Pipe()

@@ -5,16 +5,16 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
 
 func TestSteadyCommitsAreLoggedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out locked.Buffer
 		l, e := NewLog(slog.New(slog.NewTextHandler(&out, nil)), nil), Event{Action: "set offsets", Name: "shop"}
 		for want := 1; want <= 2; want++ {
@@ -31,7 +31,7 @@ func TestSteadyCommitsAreLoggedOnce(t *testing.T) {
 }
 
 func TestFloodOfCommitsHidesNoDeletion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out locked.Buffer
 		l := NewLog(slog.New(slog.NewTextHandler(&out, nil)), nil)
 		for i := range lineBurst + 5 {

@@ -5,8 +5,9 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 const writeTime = 300 * time.Microsecond
@@ -42,7 +43,7 @@ func startLoop(t *testing.T) (submit func() time.Duration) {
 }
 
 func TestWaitingClientsShareOneWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		submit := startLoop(t)
 		var clients sync.WaitGroup
 		for i := range 8 {
@@ -61,7 +62,7 @@ func TestWaitingClientsShareOneWrite(t *testing.T) {
 }
 
 func TestLoneClientIsNeverDelayed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		submit := startLoop(t)
 		for pause := time.Duration(0); pause < 3*limit; pause += limit / 10 {
 			time.Sleep(pause)
@@ -75,7 +76,7 @@ func TestLoneClientIsNeverDelayed(t *testing.T) {
 // Without lingering, a request waits for at most the running write and its own.
 func TestIndependentRequestsAreRarelyDelayed(t *testing.T) {
 	for _, gap := range []time.Duration{20 * time.Microsecond, 100 * time.Microsecond, 300 * time.Microsecond, limit} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			const requests = 20_000
 			submit, random := startLoop(t), rand.New(rand.NewPCG(1, 2))
 			times := make(chan time.Duration, requests)

@@ -19,10 +19,11 @@ import (
 	"github.com/jcmturner/gokrb5/v8/keytab"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func TestRenewal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		errDown := errors.New("down")
 		var asked atomic.Int64
 		var down atomic.Bool

@@ -3,14 +3,14 @@ package pause
 import (
 	"os/exec"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/isolate"
 )
 
 func TestTimedCountsAWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		if ran, stood := Timed(func() { time.Sleep(time.Second) }); ran != time.Second || stood != 0 {
 			t.Errorf("ran for %s, stood for %s", ran, stood)
 		}

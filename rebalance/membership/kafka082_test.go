@@ -75,7 +75,8 @@ func TestF01(t *testing.T) {
 		}
 		all := strings.Join(want, " ")
 		a.ownedAs(10*time.Second, all)
-		time.Sleep(time.Second)
+		// For two seconds the group counts as growing fast, and a join would wait for the next batch.
+		time.Sleep(3 * time.Second)
 		for i, m := range members {
 			m.story()
 			stores[i].calls.Store(0)

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -112,7 +112,7 @@ func TestMemberOutlivesARestore(t *testing.T) {
 	for _, strategy := range []string{rebalance.StrategyRange, rebalance.StrategySticky} {
 		for _, writes := range []int{0, 90, 100, 110, 500} { // the former registry had 100
 			t.Run(fmt.Sprint(strategy, "/", writes), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { outliveRestore(t, strategy, writes) })
+				bubble.Test(t, func(t *testing.T) { outliveRestore(t, strategy, writes) })
 			})
 		}
 	}

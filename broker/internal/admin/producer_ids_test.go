@@ -3,11 +3,11 @@ package admin
 import (
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -20,7 +20,7 @@ func TestProducerIDsOutliveTheirCounter(t *testing.T) {
 		"clock was far ahead":       strconv.FormatInt(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro(), 10),
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				seen := map[int64]bool{}
 				for life := range 3 {
 					st, root := memory.New(), registry.Root("")

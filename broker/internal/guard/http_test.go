@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -65,7 +66,7 @@ func (p *loginPage) get(path, name, password string) string {
 }
 
 func TestPageNeedsAPasswordAndTheRight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := newLoginPage(t)
 		const wrong = "401 wrong user name or password"
 		for _, c := range [][3]string{
@@ -90,7 +91,7 @@ func TestStreamEndsWithItsLogin(t *testing.T) {
 			p.must(p.Editor().ChangeUser(p.t.Context(), "ann", func(*access.User, bool) (bool, error) { return false, nil }))
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			p, ended := newLoginPage(t), make(chan string, 1)
 			go func() { ended <- p.get("/events", "ann", "secret") }()
 			synctest.Wait()
@@ -109,7 +110,7 @@ func TestStreamEndsWithItsLogin(t *testing.T) {
 }
 
 func TestWrongPasswordsAreCheckedAtABoundedRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := newLoginPage(t)
 		var guesses sync.WaitGroup
 		var checked atomic.Int64

@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -236,7 +237,7 @@ func TestDialerFollowsTheRegistry(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newStage(t)
 				d := NewDialer(s, "")
 				d.Dial = s.pipe(0)
@@ -373,7 +374,7 @@ func TestDialerRefusesAnotherCluster(t *testing.T) {
 }
 
 func TestDialerTrustsNobodyBeforeTheRegistryAnswers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newStage(t)
 		s.away.Store(true)
 		d := NewDialer(s, "")

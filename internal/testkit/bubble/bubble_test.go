@@ -1,7 +1,10 @@
 package bubble_test
 
 import (
+	"os"
+	"os/exec"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -26,5 +29,27 @@ func TestTimersOfManyGoroutines(t *testing.T) {
 	})
 	if after := runtime.GOMAXPROCS(0); after != before {
 		t.Errorf("%d processors in place of %d", after, before)
+	}
+}
+
+func TestLeftoversFailOnlyTheirTest(t *testing.T) {
+	const variable = "LEAVE_GOROUTINES"
+	if os.Getenv(variable) != "" {
+		for name, end := range map[string]func(*testing.T){"fatal": (*testing.T).FailNow, "leak": func(*testing.T) {}} {
+			t.Run(name, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					go func() { select {} }()
+					end(t)
+				})
+			})
+		}
+		return
+	}
+	t.Setenv(variable, "1")
+	out, _ := exec.CommandContext(t.Context(), os.Args[0], "-test.run="+t.Name()).CombinedOutput()
+	for _, want := range []string{"FAIL: " + t.Name() + "/fatal", "FAIL: " + t.Name() + "/leak", "select (no cases)"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("no %q in:\n%s", want, out)
+		}
 	}
 }

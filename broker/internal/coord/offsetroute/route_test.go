@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -230,7 +231,7 @@ func TestFirstJoinCarriesOffsetsToTheTopic(t *testing.T) {
 
 // A client with an old connection is served from the cache, which the watch keeps true.
 func TestCommitReplacesAKeyThatHasAppeared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := routeWith(t, "", stores{none, none})
 		for _, want := range []stores{{none, 5}, {4, 4}} {
 			if err := r.commits("", want.topic, offsets.Fence{}); err != nil || r.stores() != want {
