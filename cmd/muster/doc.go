@@ -1,5 +1,5 @@
 // Command muster is Kafka's consumer coordination on etcd: the daemon and all
-// tools. This package holds flags and printing, nothing else.
+// tools. Each command is a package below internal/commands; docs/architecture.md has the tree.
 //
 // # Names in the output
 //

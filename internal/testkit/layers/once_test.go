@@ -14,7 +14,7 @@ func TestWrittenOnce(t *testing.T) {
 		{regexp.MustCompile(`kgo\.NewClient\(`), regexp.MustCompile(`^(internal/kafka/client|cmd/muster/internal/demo)/`)},
 		// A Dialer without the registry has no rights. These files have no Store, dial Kafka, or only knock at a port.
 		{regexp.MustCompile(`(client|groupapi)\.Dialer\{\}|var \w+ \w*(client|groupapi)\.Dialer|groupapi\.Open\(|migrate\.NewCoordinator\(|groups\.AskLogs\(`),
-			regexp.MustCompile(`^(rebalance/groups/ends|offsets/migrate/client|cmd/muster/(kafka_flags|internal/demo/.*)|broker/internal/registration/registration)\.go$`)},
+			regexp.MustCompile(`^(rebalance/groups/ends|offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*)|broker/internal/registration/registration)\.go$`)},
 		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^internal/kafka/private/`)},
 		{regexp.MustCompile(`"muster-(daemon|migrate|offsets)"`), regexp.MustCompile(`^internal/kafka/private/`)},
 	}

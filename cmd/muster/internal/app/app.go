@@ -1,0 +1,161 @@
+// Package app has the tree of all commands, and runs a command line.
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/acls"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/brokers"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/cluster"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/consume"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/cutover"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/demo"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/groups"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/offsets"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/produce"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/registry"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/run"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/server"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/status"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/topics"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/users"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// Main runs the command line of this process, and exits.
+func Main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	// After the first signal the default is back: a second one ends the process.
+	context.AfterFunc(ctx, stop)
+	// A reader that has gone away is an error of the write, not the end of a
+	// process that still has partitions to give up.
+	signal.Ignore(syscall.SIGPIPE)
+	os.Exit(Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr))
+}
+
+// Run is Main without the process around it.
+func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	err := dispatch(ctx, args[1:], stdin, stdout, stderr)
+	if err == nil {
+		return 0
+	}
+	if !readerLeft(err) {
+		// Indented, a newline within a name cannot pass for another message.
+		fmt.Fprintln(stderr, "muster:", strings.NewReplacer("\n", "\n  ", "\t", `\t`).Replace(safetext.EscapeLines(err.Error())))
+	}
+	if usage, ok := errors.AsType[*cmdline.UsageError](err); ok {
+		return usage.Status
+	}
+	return cmdline.ExitFailed
+}
+
+// dispatch runs the command that words name.
+func dispatch(ctx context.Context, words []string, stdin io.Reader, stdout, stderr io.Writer) error {
+	root := Root()
+	l := cmdline.Parse(root, oldCompletion(words))
+	switch {
+	case l.Version:
+		l = cmdline.Parse(root, []string{"version", "--output", output.Wide})
+	case l.Help, l.Err == nil && cmdline.IsMenu(l.Command):
+		return cmdline.PrintHelp(stdout, l.Command)
+	case l.Err != nil:
+		return l.Command.OnUsageError(&cli.Context{Command: l.Command}, l.Err, false)
+	}
+	p, err := profile.Apply(l)
+	if err != nil {
+		return err
+	}
+	// The app is the one command, so that package cli takes no argument for a subcommand.
+	c := l.Command
+	app := &cli.App{
+		Name: c.Name, HelpName: c.HelpName, ArgsUsage: c.ArgsUsage, Flags: c.Flags,
+		Before: c.Before, Action: output.CompleteErrors(c.Action), After: c.After, OnUsageError: c.OnUsageError,
+		Reader: stdin, Writer: stdout, ErrWriter: stderr,
+		Metadata:       map[string]any{"profile": p},
+		HideHelp:       true,
+		ExitErrHandler: func(*cli.Context, error) {}, // run prints and chooses the status
+		// A comma is part of a value: cleanup.policy=compact,delete.
+		DisableSliceFlagSeparator: true,
+	}
+	return app.RunContext(ctx, l.Words())
+}
+
+// readerLeft reports whether err says only that stdout is a pipe without a reader, as after head.
+func readerLeft(err error) bool {
+	switch e := err.(type) {
+	case *os.PathError:
+		return e.Path == os.Stdout.Name() && errors.Is(e, syscall.EPIPE)
+	case interface{ Unwrap() error }:
+		return readerLeft(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return !slices.ContainsFunc(e.Unwrap(), func(err error) bool { return !readerLeft(err) })
+	}
+	return false
+}
+
+// Root returns the tree of all commands.
+func Root() *cli.Command {
+	root := &cli.Command{
+		Name:     cmdline.ProgramName,
+		HelpName: cmdline.ProgramName,
+		Usage:    "Kafka's consumer coordination on etcd",
+		Description: `Options may stand anywhere before "--". These shortcuts work too:
+  doctor               registry doctor
+  status GROUP         groups describe GROUP
+  lag GROUP            offsets lag GROUP
+  get topics [NAME]    topics list or describe; also groups, brokers, users
+  help COMMAND         COMMAND --help`,
+		Subcommands: []*cli.Command{
+			server.Command(),
+			status.Command(),
+			server.RecoverCommand(),
+			demo.Command(),
+			demo.ChildCommand(),
+			topics.Command(),
+			produce.Command(),
+			consume.Command(),
+			run.Command(),
+			run.WatchdogCommand(),
+			groups.Command(),
+			offsets.Command(),
+			cutover.Command(),
+			brokers.Command(),
+			cluster.Command(),
+			users.Command(),
+			acls.Command(),
+			registry.Command(),
+			completionCommand(),
+			candidatesCommand(),
+			manCommand(),
+			versionCommand(),
+		},
+	}
+	prepare(root)
+	return root
+}
+
+// prepare gives c and the commands below it what all commands share.
+func prepare(c *cli.Command) {
+	if c.OnUsageError == nil {
+		c.OnUsageError = cmdline.OnUsageError
+	}
+	for _, sub := range c.Subcommands {
+		sub.HelpName = c.HelpName + " " + sub.Name
+		cmdline.AddSynonyms(c, sub)
+		prepare(sub)
+	}
+	c.UsageText = examplesOf(c)
+}

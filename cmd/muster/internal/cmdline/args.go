@@ -1,0 +1,202 @@
+package cmdline
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+)
+
+// Line is a command line sorted into its parts. People put flags anywhere, while
+// package cli reads them only between the command and its first argument.
+type Line struct {
+	Command       *cli.Command
+	Flags         []string // as --name or --name=value
+	Args          []string
+	Help, Version bool
+	Incomplete    cli.Flag // the last word, if it is a flag that lacks its value
+	Err           error    // the first mistake
+}
+
+// Words returns the line in the order that package cli reads.
+func (l *Line) Words() []string {
+	return slices.Concat([]string{l.Command.HelpName}, l.Flags, []string{"--"}, l.Args)
+}
+
+// Parse sorts the words that follow the program's name.
+func Parse(root *cli.Command, words []string) *Line {
+	read := func(named bool) *Line {
+		l := &Line{Command: root}
+		l.readRest(l.findCommand(words, named))
+		return l
+	}
+	// Some shortcuts lead to another command if a name follows: get groups [NAME].
+	bare, named := read(false), read(true)
+	if (len(bare.Args) > 0 || bare.Err != nil && named.Err == nil) && len(named.Args) > 0 {
+		return named
+	}
+	return bare
+}
+
+// findCommand descends to the command that words name, and returns the other words.
+func (l *Line) findCommand(words []string, named bool) (rest []string) {
+	root := l.Command
+	for len(words) > 0 && words[0] != "--" {
+		word, used := words[0], 1
+		if IsMenu(l.Command) && l.Command != root && l.Command.Command(strings.TrimPrefix(word, "--")) != nil {
+			word = strings.TrimPrefix(word, "--") // as in kafka-topics --list
+		}
+		switch sub := l.Command.Command(word); {
+		case word == "help", word == "h" && IsMenu(l.Command):
+			l.Help = true
+		case sub != nil && !(named && l.Command == root && shortcuts[word].named != ""):
+			l.Command = sub
+		case isFlag(word):
+			if f, _, _, attached := splitFlag(l.Command, word); TakesValue(f) && !attached {
+				used = min(2, len(words))
+			}
+			rest = append(rest, words[:used]...)
+		case l.Command == root:
+			l.Command, used = findShortcut(root, words, named)
+			if used == 0 {
+				return append(rest, words...)
+			}
+		default:
+			return append(rest, words...)
+		}
+		words = words[used:]
+	}
+	return append(rest, words...)
+}
+
+// readRest reads the flags and arguments of l.command.
+func (l *Line) readRest(words []string) {
+	for len(words) > 0 {
+		word := words[0]
+		words = words[1:]
+		switch {
+		case word == "--":
+			// In "run git log -- file" the dashes belong to the child.
+			if len(l.Args) > 0 && strings.HasPrefix(l.Command.ArgsUsage, "--") {
+				l.Args = append(l.Args, word)
+			}
+			l.Args, words = append(l.Args, words...), nil
+		case word == "--help", word == "-help", word == "-h", word == "--h":
+			l.Help = true
+		case word == "--version", word == "-version", word == "-v" && l.Command.Name == ProgramName:
+			l.Version = true
+		case isFlag(word):
+			words = l.readFlag(word, words)
+		case IsMenu(l.Command):
+			l.Help, l.Err = false, cmp.Or(l.Err, unknownCommand(l.Command, word))
+			return
+		default:
+			l.Args = append(l.Args, word)
+		}
+	}
+	if IsMenu(l.Command) && len(l.Flags)+len(l.Args) > 0 {
+		l.Err = cmp.Or(l.Err, errors.New("want a command"))
+	}
+}
+
+// readFlag reads the flag in word, whose value may be the first of rest. It returns
+// what remains of rest.
+func (l *Line) readFlag(word string, rest []string) []string {
+	f, typed, value, attached := splitFlag(l.Command, word)
+	switch {
+	case typed == "--help", typed == "-h": // with a value
+		l.Help, _ = strconv.ParseBool(value)
+		return rest
+	case f == nil:
+		l.Err = cmp.Or(l.Err, unknownFlag(l.Command, typed))
+		return rest
+	case attached:
+	case !TakesValue(f):
+		l.Flags = append(l.Flags, "--"+f.Names()[0])
+		return rest
+	case len(rest) == 0:
+		l.Incomplete, l.Err = f, cmp.Or(l.Err, fmt.Errorf("%s needs a value", typed))
+		return nil
+	default:
+		value, rest = rest[0], rest[1:]
+	}
+	if want, err := checkFlagValue(f, value); err != nil {
+		l.Err = cmp.Or(l.Err, fmt.Errorf("%s %q: want %s", typed, value, want))
+	}
+	if _, ok := f.(ArgumentFlag); ok {
+		l.Args = append(l.Args, value)
+	} else {
+		l.Flags = append(l.Flags, "--"+f.Names()[0]+"="+value)
+	}
+	return rest
+}
+
+// splitFlag reads --name, --name=value or -nvalue. The flag is nil if c has no such flag.
+func splitFlag(c *cli.Command, word string) (f cli.Flag, typed, value string, attached bool) {
+	typed, value, attached = strings.Cut(word, "=")
+	name := strings.TrimPrefix(typed[1:], "-")
+	f = FindFlag(c, name)
+	if f != nil {
+		return f, typed, value, attached
+	}
+	// -topics is a misspelt flag, not the topic "opics".
+	if short := FindFlag(c, word[1:2]); TakesValue(short) && len(ClosestNames(name, FlagNames(c))) == 0 {
+		return short, word[:2], word[2:], true
+	}
+	return nil, typed, value, attached
+}
+
+// FindFlag returns the flag of c with that name, or nil. A menu accepts the flags of all
+// commands below it.
+func FindFlag(c *cli.Command, name string) cli.Flag {
+	for _, f := range c.Flags {
+		if slices.Contains(f.Names(), name) {
+			return f
+		}
+	}
+	if IsMenu(c) {
+		for _, sub := range c.Subcommands {
+			if f := FindFlag(sub, name); f != nil {
+				return f
+			}
+		}
+	}
+	switch name {
+	case "t":
+		return FindFlag(c, "topic")
+	case "g":
+		return FindFlag(c, "group")
+	}
+	return nil
+}
+
+// checkFlagValue parses value as package cli will, whose own message is "parse error".
+func checkFlagValue(f cli.Flag, value string) (want string, err error) {
+	switch f.(type) {
+	case *cli.IntFlag, *cli.Int64Flag:
+		_, err = strconv.ParseInt(value, 0, 64)
+		return "a whole number", err
+	case *cli.DurationFlag:
+		_, err = time.ParseDuration(value)
+		return "a duration such as 30s or 5m", err
+	case *cli.BoolFlag:
+		_, err = strconv.ParseBool(value)
+		return "true or false", err
+	}
+	return "", nil
+}
+
+func isFlag(word string) bool { return len(word) > 1 && word[0] == '-' }
+
+func TakesValue(f cli.Flag) bool {
+	doc, ok := f.(cli.DocGenerationFlag)
+	return ok && doc.TakesValue()
+}
+
+// IsMenu reports whether c does nothing but hold other commands.
+func IsMenu(c *cli.Command) bool { return c.Action == nil }

@@ -1,0 +1,144 @@
+// Package cmdline sorts the words of a command line, checks arguments, and prints help.
+package cmdline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// CommaValues returns the values of a flag that may be repeated and takes commas.
+func CommaValues(c *cli.Context, flag string) (values []string) {
+	for _, list := range c.StringSlice(flag) {
+		for value := range strings.SplitSeq(list, ",") {
+			values = append(values, strings.TrimSpace(value))
+		}
+	}
+	return values
+}
+
+// Env is the environment variable of a flag.
+func Env(flag string) []string {
+	return []string{"MUSTER_" + strings.ToUpper(strings.ReplaceAll(strings.ReplaceAll(flag, "-", "_"), ".", "_"))}
+}
+
+// GroupArguments returns the command's arguments, which are names of groups, each once.
+func GroupArguments(c *cli.Context) ([]string, error) {
+	for _, name := range c.Args().Slice() {
+		if err := registry.ValidateGroupName(name); err != nil {
+			return nil, WrongUse("%w", err)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))), nil
+}
+
+// GroupArgument returns the command's only argument, the name of a group.
+func GroupArgument(c *cli.Context) (string, error) {
+	name, err := OneArgument(c, "the group's name; see: muster groups list")
+	if err != nil {
+		return "", err
+	}
+	if err := registry.ValidateGroupName(name); err != nil {
+		return "", WrongUse("%w", err)
+	}
+	return name, nil
+}
+
+// OneLine joins errors in a line.
+func OneLine(errs []error) error {
+	if len(errs) < 2 {
+		return errors.Join(errs...)
+	}
+	text := make([]string, len(errs))
+	for i, err := range errs {
+		text[i] = err.Error()
+	}
+	return errors.New(strings.Join(text, "; "))
+}
+
+const ProgramName = "muster"
+
+// Exit statuses.
+const (
+	ExitFailed   = 1
+	ExitWrongUse = 2
+)
+
+// UntilStopped is for a command that goes on until a signal: to be told to stop before
+// it has begun is no failure either.
+func UntilStopped(action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		err := action(c)
+		if c.Context.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil
+		}
+		return err
+	}
+}
+
+// UsageError is a call that cannot be meant as it stands.
+type UsageError struct {
+	err    error
+	Status int
+}
+
+func (e *UsageError) Error() string { return e.err.Error() }
+
+func (e *UsageError) Unwrap() error { return e.err }
+
+func WrongUse(format string, args ...any) error {
+	return &UsageError{fmt.Errorf(format, args...), ExitWrongUse}
+}
+
+func OnUsageError(c *cli.Context, err error, _ bool) error {
+	return WrongUse("%w; see: %s --help", err, c.Command.HelpName)
+}
+
+// OneArgument returns the command's only argument.
+func OneArgument(c *cli.Context, what string) (string, error) {
+	if c.Args().Len() != 1 {
+		return "", WrongUse("want one argument, %s", what)
+	}
+	return c.Args().First(), nil
+}
+
+func NoArguments(c *cli.Context) error {
+	if c.Args().Present() {
+		return WrongUse("unexpected argument %q; see: %s --help", c.Args().First(), c.Command.HelpName)
+	}
+	return nil
+}
+
+// Required refuses a call without a flag that has no default.
+func Required(c *cli.Context, flags ...string) error {
+	for _, f := range flags {
+		if !c.IsSet(f) {
+			return WrongUse("--%s is required; see: %s --help", f, c.Command.HelpName)
+		}
+	}
+	return nil
+}
+
+// OpenBackup opens a file, or stdin for "-".
+func OpenBackup(c *cli.Context, name string) (io.ReadCloser, error) {
+	if name == "-" {
+		return io.NopCloser(c.App.Reader), nil
+	}
+	return os.Open(name)
+}
+
+// StartError keeps the message to one line and the status to 1.
+func StartError(err error) error {
+	return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
+}
+
+// ListItems splits text at commas and spaces.
+func ListItems(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

@@ -1,0 +1,240 @@
+// Package brokers implements muster brokers.
+package brokers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+func Command() *cli.Command {
+	return &cli.Command{
+		Name:        "brokers",
+		Usage:       "show the daemons, by broker id, and whether they are up",
+		Aliases:     []string{"daemons"},
+		Description: "Each daemon registers as a broker: daemon 2 is the one with --broker-id 2. With --kafka, the upstream brokers are not listed.",
+		Subcommands: []*cli.Command{
+			{Name: "list", Usage: "list the daemons", Flags: connect.Flags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
+			{Name: "describe", Usage: "show a daemon and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: connect.Flags(), Action: describeBroker},
+			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
+				Flags:  connect.Flags(&cli.BoolFlag{Name: "old", Usage: "show only the clients that Kafka 4 would refuse"}),
+				Action: brokerClients},
+			{Name: "forget", Usage: "stop expecting a daemon that is gone for good and stores no partitions", ArgsUsage: "ID",
+				Flags: profile.RegistryFlags(profile.DefaultEndpoint), Action: forgetBroker},
+		},
+	}
+}
+
+func listBrokers(c *cli.Context) error {
+	if err := cmdline.NoArguments(c); err != nil {
+		return err
+	}
+	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
+		if err != nil {
+			return err
+		}
+		cl.Warn(bad)
+		if output.WantsData(c) && !c.Bool("all") { // programs count the brokers to learn how many are up
+			list = slices.DeleteFunc(list, func(b inspect.Broker) bool { return b.Down })
+		}
+		if len(list) == 0 && !output.WantsData(c) {
+			defer output.Notice(c, "none yet: muster server")
+		}
+		if err := output.Show(c, list, func(w io.Writer) { printBrokers(w, list, output.IsBrief(c)) }); err != nil || output.WantsData(c) {
+			return err
+		}
+		for _, b := range list {
+			if b.Kafka != nil && b.Kafka.Trouble != nil {
+				output.Notice(c, "daemon %d cannot reach Kafka: %s", b.ID, *b.Kafka.Trouble)
+			}
+		}
+		return nil
+	})
+}
+
+func printBrokers(w io.Writer, list []inspect.Broker, brief bool) {
+	withKafka := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil })
+	secured := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.ACLs != "" || b.Listeners != nil })
+	columns := []struct {
+		head  string
+		shown bool
+		of    func(inspect.Broker) any
+	}{
+		{"BROKER", true, func(b inspect.Broker) any { return b.ID }},
+		{"STATE", true, func(b inspect.Broker) any { return brokerState(b) }},
+		{"HOST", true, func(b inspect.Broker) any { return b.Host }},
+		{"PORT", true, func(b inspect.Broker) any { return output.OrUnknown(&b.Port, b.Host == "", "") }},
+		{"REGISTERED", true, func(b inspect.Broker) any { return output.When(b.Registered) }},
+		{"LEASE", !brief, func(b inspect.Broker) any { return output.Or(b.Lease, "none") }},
+		{"LEFT", !brief, func(b inspect.Broker) any { return output.Seconds(b.LeaseSeconds) }},
+		{"LEADS", true, func(b inspect.Broker) any { return b.Leads }},
+		{"REPLICAS", !brief, func(b inspect.Broker) any { return b.Replicas }},
+		{"TOPICS", true, func(b inspect.Broker) any { return b.Topics }},
+		{"ANSWERS", !brief, func(b inspect.Broker) any { return output.YesNo(b.Answers) }},
+		{"REACHES-KAFKA", withKafka, func(b inspect.Broker) any { return reachesKafka(b) }},
+		{"ACLS", secured, func(b inspect.Broker) any { return aclsText(b) }},
+		{"LISTENERS", secured, func(b inspect.Broker) any { return strings.Join(output.ListenerTexts(b.Security), ",") }},
+	}
+	rows := make([][]any, 1+len(list))
+	for _, column := range columns {
+		if !column.shown {
+			continue
+		}
+		rows[0] = append(rows[0], column.head)
+		for i, b := range list {
+			rows[1+i] = append(rows[1+i], column.of(b))
+		}
+	}
+	for _, cells := range rows {
+		output.Row(w, cells...)
+	}
+}
+
+func brokerState(b inspect.Broker) string {
+	switch {
+	case b.Down:
+		return groups.DaemonDown
+	case !b.Answers:
+		return groups.DaemonSilent
+	}
+	return groups.DaemonUp
+}
+
+func reachesKafka(b inspect.Broker) string {
+	if b.Kafka == nil {
+		return "-"
+	}
+	return output.YesNo(b.Kafka.Trouble == nil)
+}
+
+func aclsText(b inspect.Broker) string {
+	if b.Down {
+		return "-"
+	}
+	return cmp.Or(b.ACLs, access.ModeOff)
+}
+
+// brokerArgument returns the command's only argument, the id of a broker.
+func brokerArgument(c *cli.Context) (int32, error) {
+	text, err := cmdline.OneArgument(c, "the broker's id")
+	if err != nil {
+		return 0, err
+	}
+	return brokerID(text)
+}
+
+func forgetBroker(c *cli.Context) error {
+	id, err := brokerArgument(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithinCallLimit(c, func(ctx context.Context, cl *connect.Client) error {
+		if err := daemons.Forget(ctx, cl.Store, cl.Root, id); err != nil {
+			return err
+		}
+		output.Say(c.App.Writer, "daemon %d is forgotten", id)
+		return nil
+	})
+}
+
+func brokerID(text string) (int32, error) {
+	id, err := strconv.ParseInt(text, 10, 32)
+	if err != nil || id < 0 {
+		return 0, cmdline.WrongUse("broker id %q: want 0 to 2147483647", text)
+	}
+	return int32(id), nil
+}
+
+// brokerDescription is a broker in full.
+type brokerDescription struct {
+	inspect.Broker
+	Partitions []inspect.BrokerTopic `json:"partitions"`
+}
+
+func describeBroker(c *cli.Context) error {
+	id, err := brokerArgument(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
+		if err != nil {
+			return err
+		}
+		cl.Warn(bad)
+		for _, b := range list {
+			if b.ID != id {
+				continue
+			}
+			topics, err := inspect.BrokerTopics(ctx, cl.Store, cl.Root, b.ID)
+			if err != nil {
+				return err
+			}
+			err = output.Show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics) })
+			if err == nil && b.Down { // health checks rely on the status
+				err = fmt.Errorf("%w: %d", inspect.ErrNoSuchBroker, id)
+			}
+			return err
+		}
+		return fmt.Errorf("%w: %d; see: muster brokers list", inspect.ErrNoSuchBroker, id)
+	})
+}
+
+func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
+	if b.Down {
+		printDownBroker(w, b)
+	} else {
+		printLiveBroker(w, b)
+	}
+	fmt.Fprintf(w, "leads %s, has %s of %s\n", safetext.Count(b.Leads, "partition"), safetext.Count(b.Replicas, "replica"), safetext.Count(b.Topics, "topic"))
+	output.Row(w, "TOPIC", "LEADS", "REPLICAS")
+	for _, t := range topics {
+		output.Row(w, t.Topic, safetext.Ranges(t.Leads), safetext.Ranges(t.Replicas))
+	}
+}
+
+func printDownBroker(w io.Writer, b inspect.Broker) {
+	where := ""
+	if b.Host != "" {
+		where = fmt.Sprintf("; it last ran at %s port %d", b.Host, b.Port)
+	}
+	output.Say(w, "daemon %d is down%s", b.ID, where)
+	output.Say(w, "start it again; if it is gone for good, run: muster brokers forget %d", b.ID)
+}
+
+func printLiveBroker(w io.Writer, b inspect.Broker) {
+	output.Say(w, "daemon %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, output.When(b.Registered), b.Revision)
+	fmt.Fprintf(w, "lease %s, %s left\n", output.Or(b.Lease, "none"), output.Seconds(b.LeaseSeconds))
+	if b.Answers {
+		fmt.Fprintf(w, "answers, and supports %d kinds of requests\n", *b.Requests)
+	} else {
+		output.Say(w, "does not answer: %s", *b.Trouble)
+	}
+	if b.Security != (inspect.Security{}) {
+		output.Say(w, "has %s", output.SecurityText(b.Security))
+	}
+	switch k := b.Kafka; {
+	case k == nil:
+	case k.Trouble != nil:
+		output.Say(w, "cannot reach Kafka at %s: %s", strings.Join(k.Seeds, ","), *k.Trouble)
+	default:
+		output.Say(w, "serves the topics of Kafka %s at %s, which has %s", k.ClusterID, strings.Join(k.Seeds, ","), safetext.Count(k.Brokers, "broker"))
+	}
+}

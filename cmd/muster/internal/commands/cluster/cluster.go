@@ -1,0 +1,178 @@
+// Package cluster implements muster cluster.
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
+)
+
+func Command() *cli.Command {
+	dir := &cli.StringFlag{Name: "dir", Usage: "also take a retired node out of the settings in this `DIR` of muster cluster init"}
+	return &cli.Command{
+		Name:  "cluster",
+		Usage: "set up a secure cluster, and change its nodes",
+		Subcommands: []*cli.Command{
+			clusterInitCommand(),
+			clusterAddCommand(),
+			clusterRenewCommand(),
+			{Name: "members", Usage: "list the members of etcd, and whether this command reaches them", Flags: connect.Flags(), Action: listMembers},
+			{Name: "remove", Usage: "remove a member of etcd that is lost or retired, unless the quorum needs it", ArgsUsage: "NAME|HOST|ID",
+				Flags: append([]cli.Flag{dir}, profile.RegistryFlags(profile.DefaultEndpoint)...), Action: removeMember},
+		},
+	}
+}
+
+type etcdMember struct {
+	ID       string   `json:"id"`
+	Name     *string  `json:"name"` // null until it has started
+	Role     string   `json:"role"` // leader, voter or learner
+	PeerURLs []string `json:"peer_urls"`
+	Answers  bool     `json:"answers"`
+}
+
+func memberID(m registry.QuorumMember) string { return strconv.FormatUint(m.ID, 16) }
+
+func listMembers(c *cli.Context) error {
+	if err := cmdline.NoArguments(c); err != nil {
+		return err
+	}
+	if err := output.Check(c); err != nil {
+		return err
+	}
+	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
+		q, err := quorum(ctx, cl)
+		if err != nil {
+			return err
+		}
+		list := make([]etcdMember, len(q.Members))
+		for i, m := range q.Members {
+			list[i] = etcdMember{ID: memberID(m), Role: "voter", PeerURLs: m.PeerURLs, Answers: m.Committed >= 0}
+			if m.Name != "" {
+				list[i].Name = &m.Name
+			}
+			if m.Learner {
+				list[i].Role = "learner"
+			}
+		}
+		list[q.Leader].Role = "leader"
+		return output.Show(c, list, func(w io.Writer) {
+			output.Row(w, "NAME", "ID", "ROLE", "PEER", "ANSWERS")
+			for _, m := range list {
+				output.Row(w, output.Or(m.Name, "-"), m.ID, m.Role, strings.Join(m.PeerURLs, ","), output.YesNo(m.Answers))
+			}
+		})
+	})
+}
+
+func quorum(ctx context.Context, cl *connect.Client) (registry.Quorum, error) {
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	return cl.Store.Quorum(ctx)
+}
+
+func removeMember(c *cli.Context) error {
+	name, err := cmdline.OneArgument(c, "the member's name, host or id")
+	if err != nil {
+		return err
+	}
+	remove := func(ctx context.Context, cl *connect.Client) error {
+		return removeFromEtcd(ctx, cl, c.App.Writer, name)
+	}
+	if !c.IsSet("dir") {
+		return connect.WithStore(c, remove)
+	}
+	d, err := clusterdir.Open(c.String("dir"))
+	if err != nil {
+		return err
+	}
+	n, err := d.Find(name)
+	if err != nil {
+		return err
+	}
+	if output.Or(profile.ClusterName(c), "") != d.Name { // each cluster has a muster-1
+		return cmdline.WrongUse("--dir needs a profile of cluster %s, such as: --profile %s", d.Name, pathIn(d, clusterdir.AdminProfile))
+	}
+	name = n.Member()
+	if err := connect.WithStore(c, remove); err != nil && !errors.Is(err, errNoMember) { // it may never have joined
+		return err
+	}
+	if err := d.Remove(n); err != nil {
+		return err
+	}
+	output.Say(c.App.Writer, "removed %s from the settings in %s; %s", n.Host, d.Path, copyAgain)
+	return nil
+}
+
+var errNoMember = errors.New("etcd has 0 members")
+
+// findMember looks for a name or id, and then for the host of a peer URL.
+func findMember(members []registry.QuorumMember, name string) (registry.QuorumMember, error) {
+	var named, hosted []registry.QuorumMember
+	hasHost := func(peer string) bool {
+		u, err := url.Parse(peer)
+		return err == nil && strings.EqualFold(u.Hostname(), name)
+	}
+	for _, m := range members {
+		if memberID(m) == name || (m.Name == name && name != "") {
+			named = append(named, m)
+		} else if slices.ContainsFunc(m.PeerURLs, hasHost) {
+			hosted = append(hosted, m)
+		}
+	}
+	if len(named) == 0 {
+		named = hosted
+	}
+	if len(named) == 1 {
+		return named[0], nil
+	}
+	err := errNoMember
+	if len(named) > 1 {
+		err = fmt.Errorf("etcd has %d members", len(named))
+	}
+	return registry.QuorumMember{}, fmt.Errorf("%w with the name or id %q, or at that host; see: muster cluster members", err, name)
+}
+
+func removeFromEtcd(ctx context.Context, cl *connect.Client, w io.Writer, name string) error {
+	q, err := quorum(ctx, cl)
+	if err != nil {
+		return err
+	}
+	found, err := findMember(q.Members, name)
+	if err != nil {
+		return err
+	}
+	var silent []string
+	for _, m := range q.Members {
+		if m.Committed < 0 && !m.Learner {
+			silent = append(silent, cmp.Or(m.Name, memberID(m)))
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*connect.CallLimit)
+	defer cancel()
+	switch err := cl.Store.RemoveMember(ctx, found.ID); {
+	case errors.Is(err, etcdclient.ErrNeededForQuorum) && len(silent) > 0:
+		return fmt.Errorf("%w; first start or remove %s", err, safetext.List(silent, 5))
+	case err != nil:
+		return err
+	}
+	output.Say(w, "removed member %s of etcd", cmp.Or(found.Name, name))
+	return nil
+}

@@ -1,0 +1,202 @@
+// Package consume implements muster consume.
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/reading"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/rebalance/membership"
+)
+
+func Command() *cli.Command {
+	flags := []cli.Flag{
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: cmdline.Env("group"), Usage: "group to join; without one, read all partitions from the beginning and store nothing"},
+		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
+		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (Java syntax; a comma means or), including topics created later"},
+		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
+		&cli.StringSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
+		&cli.StringFlag{Name: "offset", Usage: "start at offset `N`, at the last N records of each partition with -N, or at the beginning or end; not with --group"},
+		&cli.Int64Flag{Name: "tail", DefaultText: "all", Usage: "start at the last `N` records of each partition; add -e to exit after them"},
+		&cli.Int64Flag{Name: "max-messages", Aliases: []string{"c"}, DefaultText: "no limit", Usage: "exit after `N` records, and commit only those"},
+		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
+		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e, else none",
+			Usage: "give up with status 1 after this long without progress; 0 means never"},
+		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
+		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
+		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
+		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
+		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
+		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
+		&cli.StringSliceFlag{Name: "output", Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset"},
+		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
+		settings.MemberHTTPFlag(),
+		&cli.StringSliceFlag{Name: "set", Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
+	}
+	return &cli.Command{
+		Name:      "consume",
+		Usage:     "print the records of topics, alone or as a member of a group",
+		ArgsUsage: "[TOPIC...]",
+		Flags:     append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...),
+		Action:    cmdline.UntilStopped(consume),
+	}
+}
+
+func consume(c *cli.Context) error {
+	cfg, err := consumerConfig(c)
+	if err != nil {
+		return err
+	}
+	place, err := reading.ParsePlace(c, cfg)
+	if err != nil {
+		return err
+	}
+	p, err := newRecordPrinter(c)
+	if err != nil {
+		return err
+	}
+	topics := slices.Sorted(maps.Keys(cfg.Topics))
+	return waits.With(c, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+		if !watchesReading(c) && place == nil {
+			w.Follow(nil)
+		}
+		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.Store, cl.Root, cl.Log, membership.NewMetrics()
+		if !c.IsSet("group") {
+			starts, err := place.Starts(ctx, cl, w, cfg)
+			if err != nil {
+				return err
+			}
+			closeCopy, err := reading.UsePrivateRegistry(ctx, cl, &cfg, starts)
+			if err != nil {
+				return err
+			}
+			defer closeCopy()
+			cfg.Ignore = place.Ignores
+		} else if err := cl.RefuseShare(ctx, connect.ShareNoJoin, cfg.Group); err != nil {
+			return err
+		}
+		if !watchesReading(c) {
+			w.Follow(nil)
+			defer cl.MonitorKafka(ctx, topics, "Read")()
+		}
+		return cl.ExplainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p, w))
+	})
+}
+
+// watchesReading reports whether the command is meant to end. Otherwise it outlasts every outage.
+func watchesReading(c *cli.Context) bool {
+	return c.Bool("exit-at-end") || c.Duration("timeout") > 0 && c.IsSet("timeout")
+}
+
+func consumerConfig(c *cli.Context) (consumer.Config, error) {
+	cfg := consumer.Config{Group: c.String("group"), ID: c.String("id"), Include: c.String("include"), Exclude: c.String("exclude"),
+		Strategies: member.StrategyNames(c.String("strategy")), Isolation: member.IsolationLevel(c.String("isolation-level"))}
+	topics := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
+	filtered := cfg.Include != "" || cfg.Exclude != ""
+	if filtered == (len(topics) > 0) {
+		return cfg, cmdline.WrongUse("want either --topic (or topics as arguments), or --include or --exclude")
+	}
+	if !c.IsSet("group") {
+		if c.IsSet("id") || c.IsSet("strategy") {
+			return cfg, cmdline.WrongUse("--id and --strategy need --group")
+		}
+		cfg.Group, cfg.Reset = reading.PrivateGroup, consumer.Smallest
+	}
+	if c.Bool("from-beginning") {
+		cfg.Reset = consumer.Smallest
+	}
+	settings := member.Settings{Config: &cfg, Streams: int32(min(max(c.Int("streams"), -1), 1<<30))}
+	if err := settings.Apply(c.StringSlice("set")); err != nil {
+		return cfg, err
+	}
+	cfg.Streams = settings.Streams
+	if !filtered {
+		cfg.Streams, cfg.Topics = 0, map[string]int32{}
+		for _, topic := range topics {
+			cfg.Topics[topic] = settings.Streams
+		}
+	} else if cfg.Streams < 1 {
+		return cfg, cmdline.WrongUse("--streams: want at least 1")
+	}
+	if err := cfg.Validate(); err != nil {
+		return cfg, cmdline.WrongUse("%w", err)
+	}
+	return cfg, nil
+}
+
+// runConsumer prints records until a signal, -c, -e, --timeout or a closed pipe ends it.
+func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waits.Watch) (err error) {
+	ctx, p.stop = context.WithCancel(ctx)
+	defer p.stop()
+	var (
+		cons    *consumer.Consumer
+		skipped atomic.Int64
+	)
+	if !c.IsSet("group") {
+		// There is no offset to reset, and no group that would miss the records.
+		cfg.Listener.Unreadable = func(bad *consumer.BatchError) {
+			output.Notice(c, "%v; skipping it", bad)
+			skipped.Add(1)
+			_ = cons.Seek(bad.Partition, bad.Next) // fails only if the partition is no longer read
+		}
+	}
+	progress := reading.NewProgress(&cfg, &p.Output)
+	if cons, err = consumer.New(cfg, p.print); err != nil {
+		return err
+	}
+	if watchesReading(c) {
+		w.Follow(progress.Of(cons))
+		// Leaving has its own time limits, and must not turn a success into a failure.
+		defer context.AfterFunc(ctx, func() { w.Follow(nil) })()
+	}
+	stopServing, err := settings.ServeMember(c, cfg.Logger, cons, cfg.Metrics)
+	if err != nil {
+		return err
+	}
+	defer stopServing()
+
+	var watchers sync.WaitGroup
+	var incomplete error
+	var ends []consumer.Position
+	watchers.Go(func() { onClosedPipe(ctx, p.out, p.stop) })
+	if c.Bool("exit-at-end") {
+		watchers.Go(func() {
+			defer p.stop()
+			if err := cons.WaitEnd(ctx); !errors.Is(err, context.Canceled) {
+				incomplete = err
+			}
+			if ctx.Err() == nil && cfg.Isolation != consumer.ReadUncommitted {
+				ends, _ = cons.Positions()
+			}
+			if topics := *progress.Missing.Load(); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
+				incomplete = reading.ErrNoTopics(topics...)
+			}
+		})
+	}
+	err = cons.Run(ctx)
+	p.stop()
+	watchers.Wait()
+	if err == nil && len(ends) > 0 {
+		noticeOpen(c.Context, c, w.Client.Load(), ends)
+	}
+	if n := skipped.Load(); n > 0 {
+		incomplete = fmt.Errorf("unreadable batches skipped: %d", n)
+	}
+	return cmp.Or(err, incomplete)
+}

@@ -1,0 +1,51 @@
+package consume
+
+import (
+	"context"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/reading"
+	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/registry"
+)
+
+// noticeOpen says where -e has ended at an open transaction. The records behind it would otherwise
+// seem lost. It says nothing if the brokers do not tell.
+func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positions []consumer.Position) {
+	ctx, cancel := context.WithTimeout(ctx, 2*waits.ProbeLimit)
+	defer cancel()
+	live, _, _ := registry.LiveBrokers(ctx, cl.Store, cl.Root)
+	brokers, err := kafkagroup.Connect(cl.Dialer, live)
+	if err != nil {
+		return
+	}
+	defer brokers.Close()
+	partitions := make([]groupapi.Partition, len(positions))
+	for i, at := range positions {
+		partitions[i] = groupapi.Partition{Topic: at.Partition.Topic, Number: at.Partition.Number}
+	}
+	ends, _ := brokers.Ends(ctx, partitions, func(groupapi.Partition) []int64 { return nil }, nil)
+	var held []string
+	var oldest *groupapi.OpenTransaction
+	for i, p := range partitions {
+		if t, first := ends.Open(p); t != nil && first == positions[i].End {
+			held = append(held, p.String())
+			if oldest == nil || t.Age > oldest.Age {
+				oldest = t
+			}
+		}
+	}
+	if oldest != nil && oldest.Age >= time.Second {
+		brokers.Identify(ctx, oldest)
+		output.Notice(c, "stopped at an open transaction in %s (%s, for %v); --isolation-level read_uncommitted reads on",
+			safetext.List(held, reading.ShownUnread), oldest.Producer(), oldest.Age.Round(time.Second))
+	}
+}

@@ -1,0 +1,91 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"sync"
+	"syscall"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/reading"
+	"github.com/muster-io/muster/cmd/muster/internal/records"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
+	"github.com/muster-io/muster/rebalance/consumer"
+)
+
+// maxKeptLine is the largest buffer that is kept for the next record.
+const maxKeptLine = 4 << 20
+
+// recordPrinter writes each record with one write. The record counts as consumed when
+// the write has returned.
+type recordPrinter struct {
+	out    io.Writer
+	format records.Format
+	stop   context.CancelFunc // makes the consumer leave
+
+	reading.Output
+
+	mu   sync.Mutex
+	left int64 // records to print
+	line []byte
+}
+
+func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
+	p = &recordPrinter{out: c.App.Writer, left: math.MaxInt64}
+	if c.IsSet("max-messages") {
+		p.left = c.Int64("max-messages")
+		if p.left < 1 {
+			return nil, cmdline.WrongUse("--max-messages %d: want at least 1", p.left)
+		}
+	}
+	switch form, _ := reading.SplitOutput(c); {
+	case form == reading.OutputText:
+		if p.format, err = records.ParseFormat(c.String("format")); err != nil {
+			return nil, cmdline.WrongUse("--format: %w", err)
+		}
+		if terminal.Is(p.out) {
+			p.format = p.format.Escaped()
+		}
+	case form != output.JSON:
+		return nil, cmdline.WrongUse("--output %q: want text or json, or an offset as in --offset", form)
+	case c.IsSet("format"):
+		return nil, cmdline.WrongUse("want either --format or --output json")
+	default:
+		p.format = records.Format{records.AppendRecordJSON}
+	}
+	return p, nil
+}
+
+func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.left == 0 {
+		return consumer.ErrStop
+	}
+	line := p.format.Print(p.line[:0], r)
+	if cap(line) <= maxKeptLine {
+		p.line = line
+	}
+	// Checked last, to leave the least time in which the partition can be lost.
+	if !r.Owned() {
+		return consumer.ErrNotOwned
+	}
+	p.Writing.Store(true)
+	defer p.Writing.Store(false)
+	if _, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
+		return consumer.ErrStop
+	} else if err != nil {
+		return err
+	}
+	p.Printed.Add(1)
+	p.left--
+	if p.left == 0 {
+		p.stop()
+	}
+	return nil
+}

@@ -1,0 +1,151 @@
+package cutover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/spout"
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// spoutQuiet is how long after its last commit a spout may well be running. It commits every 2 s
+// while it gets records.
+const spoutQuiet = 10 * time.Second
+
+func cutoverCopySpoutCommand() *cli.Command {
+	return &cli.Command{
+		Name: "copy-spout", ArgsUsage: "PATH…", Usage: "copy the offsets of Storm's spouts from ZooKeeper to Muster",
+		Description: `PATH is a spout's zkRoot and id, as muster cutover status lists it. Stop the topology first, and start it with
+Muster's ZooKeeper port afterwards. The command only reads ZooKeeper, and can be repeated.`,
+		Flags: connect.Flags(append([]cli.Flag{
+			&cli.StringFlag{Name: "zookeeper", Usage: "read the ZooKeeper at `HOST:PORT,…[/CHROOT]`", DefaultText: "the daemons' --zookeeper-from"},
+			&cli.BoolFlag{Name: "backwards", Usage: "also replace a larger offset by a smaller one"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be copied"},
+		}, settings.ZooKeeperLoginFlags()...)...),
+		Action: copySpouts,
+	}
+}
+
+func copySpouts(c *cli.Context) error {
+	if !c.Args().Present() {
+		return cmdline.WrongUse("want the path of a spout; see: muster cutover status")
+	}
+	var paths []string
+	for _, text := range c.Args().Slice() {
+		path, err := spout.ParsePath(text)
+		if err != nil {
+			return cmdline.WrongUse("%w", err)
+		}
+		paths = append(paths, path)
+	}
+	if c.IsSet("zookeeper") {
+		if _, _, err := oldzk.ParseAddress(c.String("zookeeper")); err != nil {
+			return cmdline.WrongUse("--zookeeper: %w", err)
+		}
+	}
+	login, err := settings.ZooKeeperLogin(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+		spouts, err := readOldSpouts(ctx, cl, c.String("zookeeper"), login, paths)
+		if err != nil {
+			return err
+		}
+		options := spout.CopyOptions{Backwards: c.Bool("backwards"), DryRun: c.Bool("dry-run")}
+		results := []spout.Copied{}
+		var failed error
+		for _, s := range spouts {
+			copied, err := spout.Copy(ctx, cl.Store, cl.Root, s, options)
+			if failed = errors.Join(failed, err); err != nil {
+				continue
+			}
+			results = append(results, copied)
+			if time.Since(s.LastCommit) < spoutQuiet {
+				output.Notice(c, "spout %s has just committed to ZooKeeper: if it still runs, stop it and repeat the copy, or records are read twice", safetext.Name(s.Path))
+			}
+		}
+		return errors.Join(failed, output.Show(c, results, func(w io.Writer) { printCopiedSpouts(w, results, options.DryRun) }))
+	})
+}
+
+// readOldSpouts fails unless all spouts exist, and their offsets are of the logs that the daemons serve.
+func readOldSpouts(ctx context.Context, cl *connect.Client, address string, login oldzk.Login, paths []string) (spouts []*spout.Spout, _ error) {
+	behind, err := registry.KafkaClusterID(ctx, cl.Store, cl.Root)
+	if err != nil {
+		return nil, err
+	}
+	if behind == "" {
+		return nil, errors.New("the daemons have no --kafka, so a spout's old offsets would name other records; without a copy it begins at its startOffsetTime")
+	}
+	estate, err := cutover.Read(ctx, cl.Store, cl.Root)
+	if err != nil {
+		return nil, err
+	}
+	if address = cmp.Or(address, survey.SourceOf(estate)); address == "" {
+		return nil, cmdline.WrongUse("no daemon has --zookeeper-from; name the ZooKeeper with --zookeeper")
+	}
+	conn, err := oldzk.Dial(ctx, address, login)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, conn.Close)() // the library's calls take no context
+	// Storm may have a ZooKeeper of its own, without any Kafka.
+	if id, err := conn.ClusterID(); err != nil || id != "" && id != behind {
+		return nil, fmt.Errorf("ZooKeeper %s: %w", address, cmp.Or(err, conn.CheckKafka(behind)))
+	}
+	for _, path := range paths {
+		s, err := spout.ReadOld(conn, path)
+		if err != nil {
+			return nil, fmt.Errorf("read ZooKeeper %s: %w", address, err)
+		}
+		if len(s.Nodes)+len(s.Bad) == 0 {
+			return nil, fmt.Errorf("ZooKeeper %s has no offsets of a spout at %s; muster cutover status lists the paths", address, safetext.Name(path))
+		}
+		spouts = append(spouts, s)
+	}
+	return spouts, nil
+}
+
+func printCopiedSpouts(w io.Writer, results []spout.Copied, dry bool) {
+	written := "written"
+	if dry {
+		written = "would be written"
+	}
+	for _, r := range results {
+		name := safetext.Name(r.Spout)
+		output.Say(w, "spout %s: %s %s, %d unchanged, %d kept", name, safetext.Count(r.Written, "offset"), written, r.Unchanged, r.Kept)
+		if r.Kept > 0 {
+			output.Say(w, "spout %s may have skipped up to %s, if it has started without these offsets; to read them, repeat this with --backwards", name, safetext.Count(r.Ahead, "record"))
+		}
+		if r.To != r.Spout {
+			output.Say(w, "spout %s cannot have that path at Muster: set its zkRoot so that its offsets are at %s", name, safetext.Name(r.To))
+		}
+	}
+}
+
+func printSpouts(w io.Writer, spouts []survey.Spout, now time.Time) {
+	if len(spouts) == 0 {
+		return
+	}
+	output.Row(w, "SPOUT", "AT", "TOPOLOGY", "TOPICS", "PARTITIONS", "LAST-COMMIT", "NEXT")
+	for _, s := range spouts {
+		output.Row(w, output.Cell(s.Path), s.At, output.Cell(s.Topology), safetext.List(s.Topics, shownHosts+1), s.Partitions, output.Age(&s.LastCommit, now), output.Or(s.Next, "-"))
+	}
+	fmt.Fprintln(w)
+}

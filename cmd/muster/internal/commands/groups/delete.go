@@ -1,0 +1,100 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// deletedGroup is the result of deleting one group.
+type deletedGroup struct {
+	Group string  `json:"group"`
+	Keys  *int64  `json:"keys"`  // deleted; nil if the group was left as it is
+	Error *string `json:"error"` // why it was not deleted
+	// InTopic tells whether the topic had it.
+	InTopic bool `json:"in_topic"`
+}
+
+func deleteGroups(c *cli.Context) error {
+	if !c.Args().Present() {
+		return cmdline.WrongUse("want the groups' names; see: %s --help", c.Command.HelpName)
+	}
+	for _, name := range c.Args().Slice() {
+		if err := registry.ValidateGroupName(name); err != nil {
+			return cmdline.WrongUse("%w", err)
+		}
+	}
+	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+		return cl.WithBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
+			return deleteEach(ctx, c, cl, topic)
+		})
+	})
+}
+
+func deleteEach(ctx context.Context, c *cli.Context, cl *connect.Client, topic groups.Topic) error {
+	remove := groupRemover(ctx, c, cl, topic)
+	var list []deletedGroup
+	var failed []error
+	for _, name := range c.Args().Slice() {
+		d := deletedGroup{Group: name}
+		if gone, err := remove(name); err != nil {
+			text := err.Error()
+			d.Error = &text
+			failed = append(failed, err)
+		} else {
+			d.Keys, d.InTopic = &gone.Keys, gone.InTopic
+		}
+		list = append(list, d)
+	}
+	err := output.Show(c, list, func(w io.Writer) {
+		for _, d := range list {
+			if d.Keys == nil {
+				continue
+			}
+			more := ""
+			if d.InTopic {
+				more = ", and its offsets in the topic"
+			}
+			output.Say(w, "deleted group %s, %s%s", d.Group, safetext.Count(*d.Keys, "key"), more)
+		}
+	})
+	return errors.Join(err, cmdline.OneLine(failed))
+}
+
+// groupRemover returns a function that deletes one of the groups in the arguments. A
+// deletion would wait long for a coordinator that is down, so a read finds those first.
+func groupRemover(ctx context.Context, c *cli.Context, cl *connect.Client, topic groups.Topic) func(name string) (groups.Deleted, error) {
+	var cause error
+	unreachable := c.Args().Slice()
+	if topic != nil {
+		_, cause = topic.Fetch(ctx, unreachable...)
+	}
+	if partial, ok := errors.AsType[*groupapi.PartialError](cause); ok {
+		unreachable, cause = partial.Groups, partial.Err
+	}
+	return func(name string) (groups.Deleted, error) {
+		ctx, cancel := context.WithTimeout(c.Context, connect.CallLimit)
+		defer cancel()
+		if cause == nil || !slices.Contains(unreachable, name) {
+			return groups.Delete(ctx, cl.Store, cl.Root, name, topic)
+		}
+		// No broker can register with a full etcd, and deleting groups is a way to make room.
+		if h, err := cl.Store.Health(ctx, cl.Root); err == nil && h.NoSpace {
+			output.Notice(c, "any offsets of group %s in the topic remain: delete it again when its coordinator is back", name)
+			return groups.Delete(ctx, cl.Store, cl.Root, name, nil)
+		}
+		return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", name, cause)
+	}
+}

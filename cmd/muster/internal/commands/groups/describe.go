@@ -1,0 +1,294 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+func describeGroup(c *cli.Context) error {
+	name, err := cmdline.GroupArgument(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
+		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
+			var d *groups.Description
+			hold := cl.AskHold(ctx, name)
+			known, err := cl.WithObserved(ctx, name, func() (err error) {
+				var bad []error
+				d, bad, err = groups.DescribeWith(ctx, cl.Store, cl.Root, name, ends, topic)
+				cl.WarnOfGaps(c, bad)
+				return err
+			})
+			h, inKafka := hold()
+			if err != nil {
+				return err
+			}
+			if inKafka {
+				d.SetHold(h)
+				d.SetDenials(cl.AskDenials(ctx, d.DoubtedTopics()))
+			}
+			f := d.Facts()
+			f.Adopt(known.Groups[name])
+			if c.String("output") == output.CSV { // which has only the partitions
+				printKafkaTroubles(c.App.ErrWriter, d)
+				printWaiting(c.App.ErrWriter, d.Waiting)
+			}
+			return output.Show(c, struct {
+				*groups.Description
+				lagFacts
+			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, profile.Commands(c), output.IsBrief(c), time.Now()) })
+		})
+	})
+}
+
+func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {
+	d := f.Description
+	if d.Share != nil {
+		printShareGroup(w, f, commands, now)
+		return
+	}
+	if d.State == groups.StateUnknown {
+		output.Say(w, "group %s, members unknown", d.Group)
+	} else {
+		output.Say(w, "group %s, %s, strategy %s, %s", d.Group, safetext.Count(len(d.Members), "member"), output.Or(d.Strategy, "none"), d.State)
+	}
+	printClassicState(w, d.Classic, now)
+	printConsumerState(w, d.Consumer, now)
+	printMixedState(w, d)
+	printKafkaTroubles(w, d)
+	if d.Refusal != nil {
+		output.Say(w, "refused: %s", *d.Refusal)
+	}
+	printWaiting(w, d.Waiting)
+	printTroubles(w, d, now)
+	printDeadlines(w, d.Members, now)
+	printFacts(w, f, commands, now)
+	if len(d.Members) > 0 {
+		fmt.Fprintln(w)
+		if d.Consumer != nil {
+			printConsumerMembers(w, d.Members, now)
+		} else {
+			printMembers(w, d, now)
+		}
+	}
+	fmt.Fprintln(w)
+	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool {
+		return r.InTopic != nil && !(brief && r.Offset != nil && *r.Offset == *r.InTopic)
+	})
+	heads := []any{"TOPIC", "PARTITION", "BROKER", "OFFSET", "LOG-END", "LAG", "OWNER", "HOST", "FOR", "DUE"}
+	if inTopic {
+		heads = append(heads, "IN-TOPIC", "IN-TOPIC-LAG")
+	}
+	positions := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.Position != nil })
+	if positions {
+		heads = append(heads, "POSITION")
+	}
+	output.Row(w, heads...)
+	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
+	for _, r := range d.Partitions {
+		due := "-"
+		if r.Standing != groups.StandingRight && d.Classic == nil && assigned {
+			due = output.Or(r.Due, "none")
+		}
+		offset := output.OrUnknown(r.Offset, r.OffsetUnknown, "none")
+		if r.NoLog {
+			offset = output.Or(r.Offset, "-")
+		}
+		cells := []any{output.Cell(r.Topic), r.Partition, r.Broker, offset, output.Or(r.LogEnd, "-"), output.Or(r.Lag, "-"), ownerText(r), output.Cell(output.Or(r.Host, "-")),
+			output.Age(r.Since, now), output.Cell(due)}
+		if inTopic {
+			cells = append(cells, output.OrUnknown(r.InTopic, d.TopicError != nil, "none"), output.Or(r.TopicLag, "-"))
+		}
+		if positions {
+			cells = append(cells, output.Or(r.Position, "-"))
+		}
+		output.Row(w, cells...)
+	}
+}
+
+func printMembers(w io.Writer, d *groups.Description, now time.Time) {
+	heads := []any{"MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE"}
+	if d.Kind == groups.KindMixed {
+		heads[2] = "KIND" // its members have no choice of strategy
+	}
+	if d.Classic != nil || d.Kind == groups.KindMixed {
+		heads = append(heads, "HOST", "CLIENT", "INSTANCE")
+	} else if slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.ZooKeeperClient != "" }) {
+		heads = append(heads, "HOST", "CLIENT")
+	}
+	output.Row(w, heads...)
+	for _, m := range d.Members {
+		cells := []any{output.Cell(m.ID), subscriptionText(m), output.Cell(strings.Join(m.Strategy, ",")), output.Age(m.Since, now), m.Owns, output.Or(m.Due, "-"),
+			output.Cell(m.Host), output.Cell(output.Or(m.ClientID, cmp.Or(m.ZooKeeperClient, "-"))), output.Cell(output.Or(m.InstanceID, "-"))}
+		if d.Kind == groups.KindMixed {
+			cells[2] = m.Kind
+		}
+		output.Row(w, cells[:len(heads)]...)
+	}
+}
+
+// printMixedState counts the members of a mixed group by kind.
+func printMixedState(w io.Writer, d *groups.Description) {
+	if d.Kind != groups.KindMixed || len(d.Members) == 0 {
+		return
+	}
+	counts := map[string]int{}
+	for _, m := range d.Members {
+		counts[m.Kind]++
+	}
+	var parts []string
+	for _, kind := range groups.MemberKinds() {
+		if counts[kind] > 0 {
+			parts = append(parts, fmt.Sprint(counts[kind], " ", kind))
+		}
+	}
+	output.Say(w, "mixed group, members by kind: %s", strings.Join(parts, ", "))
+}
+
+func printClassicState(w io.Writer, c *groups.Classic, now time.Time) {
+	if c == nil || c.State == nil {
+		return
+	}
+	state := *c.State
+	if c.Since != nil {
+		state += " for " + output.Age(c.Since, now)
+	}
+	output.Say(w, "classic group: %s, generation %s, leader %s", state, output.Or(c.Generation, "none"), output.Or(c.Leader, "none"))
+	printOpaque(w, c)
+}
+
+// printOpaque explains why a group of another protocol type, such as connect, has no owners.
+func printOpaque(w io.Writer, c *groups.Classic) {
+	if c != nil && c.ProtocolType != nil && *c.ProtocolType != groupapi.ConsumerProtocol {
+		output.Say(w, "protocol type %s: only its members can read their assignments", *c.ProtocolType)
+	}
+}
+
+func printKafkaTroubles(w io.Writer, d *groups.Description) {
+	switch c := d.Classic; {
+	case c == nil:
+	case c.Error != nil:
+		output.Say(w, "the coordinator of this classic group is unavailable: %s", *c.Error)
+	case c.Rebalance != nil:
+		output.Say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	switch c := d.Consumer; {
+	case c == nil:
+	case c.Error != nil:
+		output.Say(w, "the coordinator of this consumer-protocol group is unavailable: %s", *c.Error)
+	case c.Rebalance != nil:
+		output.Say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	switch s := d.Share; {
+	case s == nil:
+	case s.Error != nil:
+		output.Say(w, "the coordinator of this share group is unavailable: %s", *s.Error)
+	case s.Problem != nil:
+		output.Say(w, "not ready: %s", *s.Problem)
+	}
+	if d.Cutover != nil {
+		output.Say(w, "cut-over: %s", d.Cutover.Summary)
+	}
+	if d.InKafka != nil {
+		output.Say(w, "in Kafka: %s", d.InKafka.Summary)
+	}
+	for _, text := range d.Warnings {
+		output.Say(w, "warning: %s", text)
+	}
+}
+
+func printWaiting(w io.Writer, missing []string) {
+	for _, text := range missing {
+		output.Say(w, "waiting: %s", text)
+	}
+}
+
+// printTroubles explains the partitions that are not in order, in one line for each topic and reason.
+func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
+	type trouble struct {
+		topic, why, since string
+		standing          groups.Standing
+	}
+	var order []trouble
+	numbers := map[trouble][]int32{}
+	for _, r := range d.Partitions {
+		if r.Standing == groups.StandingRight || r.Standing == groups.StandingKept || r.Why == nil {
+			continue
+		}
+		t := trouble{topic: r.Topic, why: *r.Why, standing: r.Standing}
+		if r.Standing == groups.StandingOwnerless && r.Since != nil {
+			t.since = " for " + output.Age(r.Since, now)
+		}
+		if numbers[t] == nil {
+			order = append(order, t)
+		}
+		numbers[t] = append(numbers[t], r.Partition)
+	}
+	for i, t := range order {
+		if i == output.ShownTroubles && d.Consumer != nil {
+			output.Say(w, "and %s; see the column DUE", safetext.Count(len(order)-i, "more such line"))
+			break
+		}
+		output.Say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, safetext.Ranges(numbers[t]), t.why)
+	}
+}
+
+func subscriptionText(m groups.Member) string {
+	var parts []string
+	for _, topic := range slices.Sorted(maps.Keys(m.Subscription)) {
+		parts = append(parts, fmt.Sprintf("%s:%d", topic, m.Subscription[topic]))
+	}
+	text := strings.Join(parts, ",")
+	if m.Filter != nil {
+		text = fmt.Sprintf("%s(%s)=%s", m.Pattern, *m.Filter, text)
+	}
+	return strings.ReplaceAll(text, " ", "_")
+}
+
+// partitionsText abbreviates partitions: orders/0-3,7 audit/0.
+func partitionsText(list []groups.PartitionName) string {
+	var parts []string
+	for len(list) > 0 {
+		topic := list[0].Topic
+		var numbers []int32
+		for len(list) > 0 && list[0].Topic == topic {
+			numbers = append(numbers, list[0].Partition)
+			list = list[1:]
+		}
+		parts = append(parts, topic+"/"+safetext.Ranges(numbers))
+	}
+	return strings.Join(parts, " ")
+}
+
+// ownerText shows the owner key as it stands, and says if it names nobody.
+func ownerText(r groups.Row) output.Cell {
+	if r.Standing == groups.StandingUnknown {
+		return "unknown"
+	}
+	if r.Owner == nil {
+		return "none"
+	}
+	text := output.Cell(*r.Owner)
+	if !*r.OwnerRegistered {
+		text += "(unregistered)"
+	}
+	return text
+}

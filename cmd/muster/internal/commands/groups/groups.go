@@ -1,0 +1,24 @@
+// Package groups implements muster groups.
+package groups
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+)
+
+func Command() *cli.Command {
+	return &cli.Command{
+		Name:  "groups",
+		Usage: "show who owns which partition of a group and why, and delete groups",
+		Subcommands: []*cli.Command{
+			listCommand(),
+			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME", Flags: connect.TableFlags(), Action: describeGroup},
+			verifyCommand(),
+			planCommand(),
+			historyCommand(),
+			watchCommand(),
+			{Name: "delete", Usage: "delete groups that have no members, with their offsets", ArgsUsage: "NAME…", Flags: connect.Flags(), Action: deleteGroups},
+		},
+	}
+}

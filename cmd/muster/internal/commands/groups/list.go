@@ -1,0 +1,178 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// listLimit bounds groups list, which reads the keys, offsets and members of every group.
+const listLimit = time.Minute
+
+// listedGroup is an Overview whose counts are nil if they are unknown, with the group's facts.
+type listedGroup struct {
+	Group   string `json:"group"`
+	Members *int   `json:"members"`
+	Owned   *int   `json:"owned"`
+	*groups.Overview
+	State    groups.State      `json:"state"`
+	LastMove *groups.GroupMove `json:"last_move"`
+	lagFacts
+
+	facts *groups.Facts
+}
+
+func listCommand() *cli.Command {
+	return &cli.Command{
+		Name: "list", Usage: "list groups with their state and lag",
+		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both.",
+		Flags:       connect.TableFlags(&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"}),
+		Action:      listGroups,
+	}
+}
+
+func listGroups(c *cli.Context) error {
+	if err := cmp.Or(cmdline.NoArguments(c), output.Check(c, output.CSV)); err != nil {
+		return err
+	}
+	order := strings.ToLower(c.String("sort"))
+	if order != "name" && order != "lag" {
+		return cmdline.WrongUse("--sort %q: want name or lag", c.String("sort"))
+	}
+	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, listLimit)
+		defer cancel()
+		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
+			var found []groups.Surveyed
+			var bad []error
+			known, err := cl.WithObserved(ctx, "", func() (err error) {
+				found, bad, err = groups.SurveyWith(ctx, cl.Store, cl.Root, ends, topic)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			cl.WarnOfGaps(c, bad)
+			if len(found)+len(bad) == 0 && !output.WantsData(c) {
+				output.Notice(c, "none yet: a group appears when a consumer joins or commits, as with muster consume --group NAME --topic TOPIC")
+			}
+			list := make([]listedGroup, len(found))
+			for i := range found {
+				list[i] = newListedGroup(&found[i], known.Groups)
+			}
+			if order == "lag" {
+				slices.SortStableFunc(list, func(a, b listedGroup) int { return cmp.Compare(b.sortedLag(), a.sortedLag()) })
+			}
+			now := time.Now()
+			err = output.Show(c, list, func(w io.Writer) {
+				if c.String("output") == output.CSV {
+					printGroupCSV(w, list, topic != nil, now)
+				} else {
+					printGroupList(w, list, topic != nil, output.IsBrief(c), now)
+				}
+			})
+			if err != nil || output.WantsData(c) {
+				return err
+			}
+			if known.Groups == nil && len(list) > 0 {
+				output.Notice(c, output.Unobserved)
+			}
+			noticeSlowness(c, known.Status)
+			noticeTroubles(c, list, now)
+			return nil
+		})
+	})
+}
+
+func newListedGroup(s *groups.Surveyed, known map[string]*groups.Facts) listedGroup {
+	o, f := &s.Overview, s.Facts
+	f.Adopt(known[o.Group])
+	g := listedGroup{Group: o.Group, Overview: o, State: f.State, LastMove: f.LastMove, lagFacts: newLagFacts(f), facts: f}
+	if f.State != groups.StateUnknown {
+		g.Members, g.Owned = &o.Members, &o.Owned
+	}
+	return g
+}
+
+// sortedLag puts groups without a lag last.
+func (g listedGroup) sortedLag() int64 {
+	if g.Lag == nil {
+		return -1
+	}
+	return *g.Lag
+}
+
+// printGroupList leads with the answer to "who needs me?".
+func printGroupList(w io.Writer, list []listedGroup, topicAsked, brief bool, now time.Time) {
+	heads := []any{"GROUP", "STATE", "MEMBERS", "LAG", "TREND", "LAST-COMMIT", "KIND", "OWNED", "IN-REGISTRY", "IN-TOPIC"}
+	if brief {
+		heads = heads[:5]
+	}
+	output.Row(w, heads...)
+	for _, g := range list {
+		cells := []any{output.Cell(g.Group), stateText(g.facts), output.Or(g.Members, "unknown"), output.LagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
+			g.facts.Kind, output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked)}
+		output.Row(w, cells[:len(heads)]...)
+	}
+}
+
+// printGroupCSV has the columns and values that programs rely on.
+func printGroupCSV(w io.Writer, list []listedGroup, topicAsked bool, now time.Time) {
+	output.Row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC", "KIND", "STATE", "LAG", "TREND", "LAST-COMMIT")
+	for _, g := range list {
+		output.Row(w, output.Cell(g.Group), output.Or(g.Members, "unknown"), output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked), g.facts.Kind, g.State,
+			output.LagText(g.facts), strings.ReplaceAll(string(g.Trend), " ", "-"), lastCommitText(g.facts, now))
+	}
+}
+
+func (g listedGroup) topicOffsetsText(asked bool) string {
+	return output.OrUnknown(g.TopicOffsets, asked && g.TopicOffsets == nil, "-")
+}
+
+// noticeTroubles names what holds groups up, and then the first few groups that need an operator.
+func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
+	held := map[string]int{}
+	var needy []groups.Report
+	for _, g := range list {
+		for _, subject := range g.WaitsFor {
+			held[subject]++
+		}
+		if own := g.facts.Reports(); len(own) > 0 {
+			needy = append(needy, own[0])
+		}
+	}
+	for _, subject := range slices.Sorted(maps.Keys(held)) {
+		output.Notice(c, "%s blocks %s; see: muster status", subject, safetext.Count(held[subject], "group"))
+	}
+	for i, t := range needy {
+		if i == output.ShownTroubles {
+			output.Notice(c, "and %s; muster status lists all problems", safetext.Count(len(needy)-i, "more group"))
+			break
+		}
+		output.Notice(c, "%s", troubleText(*t.Group, t.Trouble, now))
+	}
+}
+
+// noticeSlowness says why the daemon may have told too few problems. s may be nil.
+func noticeSlowness(c *cli.Context, s *groups.Status) {
+	if s == nil {
+		return
+	}
+	for _, t := range s.Troubles {
+		if t.Kind == groups.TroubleBehind || t.Kind == groups.TroubleEtcdSlow {
+			output.Notice(c, "%s %s: %s", t.Subject, t.What, t.Why)
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package offsets
+
+import (
+	"context"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/transfer"
+)
+
+func offsetsDeleteCommand() *cli.Command {
+	return &cli.Command{
+		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
+		Flags: connect.Flags(&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}, storeFlag("both")),
+		Action: func(c *cli.Context) error {
+			d, err := deletionOf(c)
+			if err != nil {
+				return err
+			}
+			return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+				return cl.OpenStores(ctx, d.From, false, func(s connect.Stores) error { return deleteOffsets(ctx, c, s, d) })
+			})
+		},
+	}
+}
+
+func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
+	if d.Group, err = cmdline.GroupArgument(c); err != nil {
+		return d, err
+	}
+	if d.From, err = which(c); err != nil {
+		return d, err
+	}
+	d.Only, err = selections(c)
+	return d, err
+}
+
+func deleteOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d transfer.Deletion) error {
+	if s.Client.FindShare(ctx, d.Group) != "" {
+		return deleteShareOffsets(ctx, c, s, d)
+	}
+	out, err := s.Delete(ctx, d)
+	if err != nil {
+		return err
+	}
+	topic := "the topic"
+	if s.Client.InKafka(ctx) {
+		topic = "Kafka"
+	}
+	return output.Show(c, out, func(w io.Writer) {
+		if out.Registry != nil {
+			output.Say(w, "deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group))
+		}
+		if out.InTopic != nil {
+			output.Say(w, "deleted %s of group %s from %s", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group), topic)
+		}
+		if out.Migration {
+			output.Say(w, "deleted the migration record of group %s", safetext.Name(out.Group))
+		}
+	})
+}

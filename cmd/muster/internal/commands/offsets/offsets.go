@@ -1,0 +1,115 @@
+// Package offsets implements muster offsets.
+package offsets
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/registry"
+)
+
+func Command() *cli.Command {
+	cmd := &cli.Command{
+		Name:  "offsets",
+		Usage: "show, move and change the offsets of groups, in the registry and in the topic",
+		Subcommands: []*cli.Command{
+			{Name: "show", Usage: "show a group's offsets in both stores side by side", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showOffsets},
+			{Name: "lag", Usage: "show how far a group is behind, by store", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showLag},
+			offsetsResetCommand(),
+			offsetsUndoCommand(),
+			offsetsExportCommand(),
+			offsetsImportCommand(),
+			offsetsDeleteCommand(),
+		},
+	}
+	for _, sub := range cmd.Subcommands {
+		sub.Action = interruptible(sub.Action)
+	}
+	cmd.Subcommands = append(cmd.Subcommands, offsetsMigrateCommand(), offsetsReleaseCommand()) // which say more themselves
+	return cmd
+}
+
+// interruptible says of a command that a signal has ended that nothing is broken by that.
+func interruptible(action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		err := action(c)
+		if err == nil || c.Context.Err() == nil {
+			return err
+		}
+		text := "interrupted; the finished changes remain, and the command can be run again"
+		if c.IsSet("shift-by") {
+			text = "interrupted; the finished changes remain: run it again with --topic for only the other partitions"
+		}
+		return fmt.Errorf("%s (%w)", text, err)
+	}
+}
+
+func storeFlag(def string) cli.Flag {
+	return &cli.StringFlag{Name: "store", Value: def, Usage: "registry, topic or both"}
+}
+
+// which reads --store; without one it is nothing.
+func which(c *cli.Context) (transfer.Which, error) {
+	text := c.String("store")
+	if text == "" {
+		return transfer.Which{}, nil
+	}
+	w, err := transfer.ParseWhich(text)
+	if err != nil {
+		return w, cmdline.WrongUse("--store: %w", err)
+	}
+	return w, nil
+}
+
+// footnotes keeps sentences out of a table, whose cells cannot contain spaces.
+type footnotes []string
+
+// mark returns the cell that refers to note.
+func (f *footnotes) mark(note *string) string {
+	if note == nil {
+		return "-"
+	}
+	if !slices.Contains(*f, *note) {
+		*f = append(*f, *note)
+	}
+	return fmt.Sprintf("[%d]", slices.Index(*f, *note)+1)
+}
+
+func (f *footnotes) print(w io.Writer) {
+	for i, note := range *f {
+		output.Say(w, "[%d] %s", i+1, note)
+	}
+}
+
+// selections reads --topic T[:p,…].
+func selections(c *cli.Context) ([]transfer.Selection, error) {
+	var list []transfer.Selection
+	for _, text := range c.StringSlice("topic") {
+		topic, numbers, given := strings.Cut(text, ":")
+		if err := registry.ValidateTopicName(topic); err != nil {
+			return nil, cmdline.WrongUse("--topic: %w", err)
+		}
+		sel := transfer.Selection{Topic: topic}
+		for _, n := range strings.Split(numbers, ",") {
+			if !given {
+				break
+			}
+			number, err := strconv.ParseInt(n, 10, 32)
+			if err != nil || number < 0 {
+				return nil, cmdline.WrongUse("--topic %q: want TOPIC or TOPIC:PARTITION,…", text)
+			}
+			sel.Numbers = append(sel.Numbers, int32(number))
+		}
+		list = append(list, sel)
+	}
+	return list, nil
+}

@@ -1,0 +1,260 @@
+package offsets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/offsets/transfer"
+)
+
+// waitFlags are those of a command that may ask owners.
+func waitFlags() []cli.Flag {
+	return append(rangeFlags(),
+		&cli.BoolFlag{Name: "execute", Usage: "make the change; without this flag it is only shown"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show the change, which is the default", Action: func(c *cli.Context, dry bool) error {
+			if dry && c.Bool("execute") {
+				return cmdline.WrongUse("want one of --dry-run and --execute")
+			}
+			return nil
+		}},
+		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long to wait for the partitions' owners to apply the change"},
+		&cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + migrate.ByReaders, Action: func(_ *cli.Context, name string) error {
+			if name != migrate.ByReaders {
+				return cmdline.WrongUse("--force %q: want %s", name, migrate.ByReaders)
+			}
+			return nil
+		}},
+	)
+}
+
+func offsetsResetCommand() *cli.Command {
+	flags := []cli.Flag{
+		&cli.BoolFlag{Name: "to-earliest", Usage: "to the start of each log"},
+		&cli.BoolFlag{Name: "to-latest", Usage: "to the end of each log"},
+		&cli.StringFlag{Name: "to-offset", Usage: "to offset `N`"},
+		&cli.StringFlag{Name: "to-time", Aliases: []string{"to-datetime", "by-duration"},
+			Usage: "to the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time"},
+		&cli.StringFlag{Name: "shift-by", Usage: "forward by `N` records, or back if N is negative"},
+		&cli.StringFlag{Name: "from-file", Usage: "to the offsets in the export `FILE`"},
+		&cli.BoolFlag{Name: "to-position", Usage: "to the positions that a ZooKeeper client has kept beside the group's offsets"},
+		&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"},
+		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
+		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
+	}
+	return &cli.Command{
+		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "GROUP",
+		Flags: connect.Flags(append(flags, waitFlags()...)...), Action: resetOffsets,
+	}
+}
+
+func offsetsUndoCommand() *cli.Command {
+	return &cli.Command{
+		Name: "undo", Usage: "undo a group's last reset, or its last undo; without --execute, only show the change", ArgsUsage: "GROUP",
+		Flags: connect.Flags(waitFlags()...), Action: undoReset,
+	}
+}
+
+func resetOffsets(c *cli.Context) error {
+	r, err := resetOf(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithLimit(c, max(0, c.Duration("wait"))+connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+		want := r.Store
+		if want == (transfer.Which{}) {
+			want = transfer.Which{Registry: true, Topic: true}
+		}
+		return cl.OpenStores(ctx, want, r.Store.Topic && c.Bool("execute"), func(s connect.Stores) error {
+			plan, bad, err := planReset(ctx, c, s, r)
+			cl.Warn(bad)
+			if err != nil {
+				return err
+			}
+			if plan.NewGroup && want.Topic {
+				output.Notice(c, "no such group yet: %s; this reset creates it", safetext.Name(r.Group))
+			} else if plan.NewGroup {
+				output.Notice(c, "no such group yet in the registry: %s; this reset creates it", safetext.Name(r.Group))
+			}
+			return carryOut(ctx, c, s, plan)
+		})
+	})
+}
+
+func undoReset(c *cli.Context) error {
+	group, err := cmdline.GroupArgument(c)
+	if err != nil {
+		return err
+	}
+	choice, err := outOfRange(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithLimit(c, max(0, c.Duration("wait"))+connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+		if err := cl.RefuseShare(ctx, connect.ShareNoUndo, group); err != nil {
+			return err
+		}
+		return cl.OpenStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s connect.Stores) error {
+			plan, last, err := s.PlanUndoWith(ctx, group, s.Logs(c), choice)
+			if err != nil {
+				return err
+			}
+			if !output.WantsData(c) {
+				output.Say(c.App.Writer, "last reset: %s by %s", timeText(last.Time), last.By)
+			}
+			return carryOut(ctx, c, s, plan)
+		})
+	})
+}
+
+func timeText(ms string) string {
+	n, err := strconv.ParseInt(ms, 10, 64)
+	if err != nil {
+		return ms
+	}
+	return time.UnixMilli(n).UTC().Format(time.RFC3339)
+}
+
+// carryOut shows a plan, and if that is wanted does it first.
+func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *transfer.Plan) error {
+	if c.IsSet("force") {
+		plan.IgnoreReaders()
+	}
+	failed := plan.Err()
+	if c.Bool("execute") {
+		tell := output.EverySecond(c, "partitions that wait for their owners: %d")
+		failed = s.Execute(ctx, plan, transfer.Execution{By: connect.Operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: tell})
+	}
+	err := output.Show(c, plan, func(w io.Writer) { printReset(w, plan) })
+	return errors.Join(rangeHint(failed), err)
+}
+
+func printReset(w io.Writer, plan *transfer.Plan) {
+	where, heads := "store "+plan.Store, []any{"IN-REGISTRY", "TO", "IN-TOPIC", "TO"}
+	if plan.Share {
+		where, heads = "share group", []any{"START", "TO"}
+	}
+	output.Say(w, "group %s, %s, %s", safetext.Name(plan.Group), safetext.Count(plan.Members, "member"), where)
+	fmt.Fprintln(w)
+	output.Row(w, slices.Concat([]any{"TOPIC", "PARTITION", "BROKER", "LOG-START", "LOG-END"}, heads, []any{"HOW", "NOTE"})...)
+	var notes footnotes
+	for _, r := range plan.Rows {
+		how := string(r.How)
+		if r.Outcome != nil {
+			how = string(*r.Outcome)
+		}
+		if r.Owner != nil && r.How == transfer.HowAsk {
+			how += ":" + *r.Owner
+		}
+		cells := []any{r.Topic, r.Partition, output.Or(r.Broker, "-"), output.Or(r.LogStart, "-"), output.Or(r.LogEnd, "-")}
+		if !plan.Share {
+			cells = append(cells, output.Or(r.Registry.Before, "none"), becomes(r.Registry))
+		}
+		output.Row(w, append(cells, output.Or(r.InTopic.Before, "none"), becomes(r.InTopic), output.Cell(how), notes.mark(r.Note))...)
+	}
+	fmt.Fprintln(w)
+	notes.print(w)
+	if plan.Share && !plan.NewGroup {
+		output.Say(w, "a reset forgets which records were acknowledged or dead-lettered, and cannot be undone")
+	}
+	switch {
+	case plan.Executed && plan.Share:
+	case plan.Executed:
+		output.Say(w, "to restore the previous offsets: muster offsets undo %s", safetext.ShellWord(plan.Group))
+	case plan.Err() != nil || len(plan.Todo()) == 0:
+		fmt.Fprintln(w, "nothing was changed")
+	default:
+		fmt.Fprintln(w, "nothing was changed; --execute does it")
+	}
+}
+
+func becomes(ch transfer.Change) string {
+	if !ch.Write {
+		return "-"
+	}
+	return output.Or(ch.After, "none")
+}
+
+// resetOf reads what a reset is to do.
+func resetOf(c *cli.Context) (r transfer.Reset, err error) {
+	if r.Group, err = cmdline.GroupArgument(c); err != nil {
+		return r, err
+	}
+	if r.Store, err = which(c); err != nil {
+		return r, err
+	}
+	if r.Only, err = selections(c); err != nil {
+		return r, err
+	}
+	if r.OutOfRange, err = outOfRange(c); err != nil {
+		return r, err
+	}
+	n := 0
+	for _, name := range []string{"to-earliest", "to-latest", "to-offset", "to-time", "shift-by", "from-file", "to-position"} {
+		if !c.IsSet(name) {
+			continue
+		}
+		n++
+		if err := aimAt(c, name, &r); err != nil {
+			return r, err
+		}
+	}
+	if n != 1 {
+		return r, cmdline.WrongUse("want one of --to-earliest, --to-latest, --to-offset, --to-time, --shift-by, --from-file and --to-position")
+	}
+	return r, nil
+}
+
+func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
+	value := c.String(name)
+	switch name {
+	case "to-earliest":
+		r.Aim = transfer.ToEarliest
+	case "to-latest":
+		r.Aim = transfer.ToLatest
+	case "to-position":
+		r.ToPosition = true
+	case "to-offset", "shift-by":
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil || name == "to-offset" && n < 0 {
+			return cmdline.WrongUse("--%s %q: want a whole number of records; --to-time takes times", name, value)
+		}
+		r.Aim = transfer.ShiftBy(n)
+		if name == "to-offset" {
+			r.Aim = transfer.ToOffset(n)
+		}
+	case "to-time":
+		at, how, err := cmdline.ParseTime(value, time.Now())
+		if err != nil {
+			return cmdline.WrongUse("--to-time: %w", err)
+		}
+		at = at.UTC().Truncate(time.Millisecond)
+		output.Notice(c, "--to-time %s is %s (%s)", value, at.Format(time.RFC3339Nano), how)
+		r.Aim, r.Time = transfer.ToTime, &at
+	case "from-file":
+		lines, err := readFile(c, value, r.Group)
+		if err != nil {
+			return err
+		}
+		if lines, err = onlyGroups(c, "--from-file "+value, lines, []string{r.Group}); err != nil {
+			return err
+		}
+		aim, chosen := transfer.FromLines(r.Group, lines)
+		r.Aim = aim
+		if len(r.Only) == 0 {
+			r.Only = chosen
+		}
+	}
+	return nil
+}

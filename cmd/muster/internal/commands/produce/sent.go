@@ -1,0 +1,115 @@
+package produce
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// shownLineRuns is how many runs of unacknowledged lines an error names.
+const shownLineRuns = 20
+
+// sentLines tracks the lines that are not acknowledged. The client's buffer bounds their number.
+type sentLines struct {
+	topic string
+
+	mu      sync.Mutex
+	pending map[*kgo.Record]sentLine
+	last    int // the number of the last line
+}
+
+type sentLine struct {
+	number    int
+	partition int32 // -1 until the client knows the topic
+}
+
+func newSentLines(topic string) *sentLines {
+	return &sentLines{topic: topic, pending: map[*kgo.Record]sentLine{}}
+}
+
+func (s *sentLines) add(r *kgo.Record, number int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending[r], s.last = sentLine{number, -1}, number
+}
+
+// OnProduceRecordPartitioned implements kgo.HookProduceRecordPartitioned.
+func (s *sentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if line, ok := s.pending[r]; ok {
+		s.pending[r] = sentLine{line.number, r.Partition}
+	}
+}
+
+func (s *sentLines) acknowledge(r *kgo.Record) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.pending, r)
+}
+
+// awaited measures progress by the oldest line, so that healthy partitions cannot hide one that
+// stands still.
+func (s *sentLines) awaited() *waits.Stage {
+	return &waits.Stage{
+		Progress: func() (int64, bool) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			oldest := s.last + 1
+			for _, line := range s.pending {
+				oldest = min(oldest, line.number)
+			}
+			return int64(oldest), len(s.pending) > 0
+		},
+		Partitions: func() []groupapi.Partition {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			set := map[groupapi.Partition]bool{}
+			for _, line := range s.pending {
+				set[groupapi.Partition{Topic: s.topic, Number: line.partition}] = true
+			}
+			return slices.SortedFunc(maps.Keys(set), groupapi.ComparePartitions)
+		},
+		Otherwise: func() string { return "the brokers, which answer but do not acknowledge the records; see their logs" },
+	}
+}
+
+// summary says what became of the lines. Unless whole is set, the input may have more.
+func (s *sentLines) summary(whole bool) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	text := safetext.Count(s.last-len(s.pending), "record") + " acknowledged"
+	var numbers []int
+	for _, line := range s.pending {
+		numbers = append(numbers, line.number)
+	}
+	slices.Sort(numbers)
+	var runs []string
+	for run := range safetext.Runs(numbers, func(a, b int) bool { return b == a+1 }) {
+		if len(run) == 1 {
+			runs = append(runs, fmt.Sprint(run[0]))
+		} else {
+			runs = append(runs, fmt.Sprint(run[0], "-", run[len(run)-1]))
+		}
+	}
+	switch {
+	case len(numbers) == 1:
+		text += "; not acknowledged, but possibly written: line " + runs[0]
+	case len(runs) > shownLineRuns:
+		text += fmt.Sprintf("; %d not acknowledged, but possibly written: lines %s,…,%s", len(numbers), strings.Join(runs[:shownLineRuns-1], ","), runs[len(runs)-1])
+	case len(numbers) > 1:
+		text += fmt.Sprintf("; %d not acknowledged, but possibly written: lines %s", len(numbers), strings.Join(runs, ","))
+	}
+	if !whole {
+		text += fmt.Sprintf("; nothing after line %d was sent", s.last)
+	}
+	return text
+}

@@ -1,0 +1,41 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+)
+
+func doctorCommand() *cli.Command {
+	return &cli.Command{
+		Name:   "doctor",
+		Usage:  "find what is wrong in the registry; the exit status is 1 if anything is",
+		Flags:  doctor.Flags(),
+		Action: runDoctor,
+	}
+}
+
+func runDoctor(c *cli.Context) error {
+	only, err := doctor.ReadFlags(c)
+	if err != nil {
+		return err
+	}
+	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		report, failed, err := doctor.Examine(ctx, c, cl, only, nil, func(n int, wait time.Duration) { doctor.NoticeSecondLook(c, n, wait) })
+		if err != nil {
+			return err
+		}
+		if err := output.Show(c, report, func(w io.Writer) { doctor.PrintReport(w, report, c.Bool("fix")) }); err != nil {
+			return err
+		}
+		return errors.Join(cmdline.OneLine(failed), doctor.Remaining(report))
+	})
+}

@@ -1,0 +1,83 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/registry"
+)
+
+func registryRepairCommand() *cli.Command {
+	return &cli.Command{
+		Name: "repair", Usage: "correct or delete a key that the doctor reports and cannot repair safely", ArgsUsage: "KEY",
+		Description: "Takes only the key of a finding unreadable-record, unreadable-name or stand-ins-without-coordinator.\n" +
+			"For the last, --delete removes all proxy members of the group. The change cannot be undone.",
+		Flags: append([]cli.Flag{
+			&cli.StringFlag{Name: "value", Usage: "replace an unreadable value with `TEXT`"},
+			&cli.BoolFlag{Name: "delete", Usage: "delete the key; that of a topic takes the topic away"},
+			cmdline.FindFlag(doctorCommand(), "settle"),
+		}, profile.RegistryFlags(profile.DefaultEndpoint)...),
+		Action: registryRepair,
+	}
+}
+
+func registryRepair(c *cli.Context) error {
+	at, err := cmdline.OneArgument(c, "a key as muster registry doctor shows it")
+	if err != nil {
+		return err
+	}
+	if c.IsSet("value") == c.Bool("delete") {
+		return cmdline.WrongUse("want one of --value and --delete")
+	}
+	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, doctor.Limit)
+		defer cancel()
+		kv, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Key(at))
+		if err != nil {
+			return err
+		}
+		if kv == nil {
+			return noKey(at)
+		}
+		report, _, err := doctor.Examine(ctx, c, cl, nil, nil, func(n int, wait time.Duration) { doctor.NoticeSecondLook(c, n, wait) })
+		if err != nil {
+			return err
+		}
+		has := func(code inspect.Code) bool {
+			return slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.Code == code && f.Key == at })
+		}
+		switch {
+		case c.IsSet("value") && has(inspect.CodeUnreadableRecord):
+			err = changeKey(ctx, cl, *kv, registry.Put(kv.Key, []byte(c.String("value")), kv.Lease))
+		case c.Bool("delete") && (has(inspect.CodeUnreadableRecord) || has(inspect.CodeUnreadableName)):
+			err = changeKey(ctx, cl, *kv, registry.Delete(kv.Key))
+		case c.Bool("delete") && has(inspect.CodeStandInsUnattended):
+			err = cl.Store.Revoke(ctx, kv.Lease)
+		default:
+			return fmt.Errorf("the doctor has no finding about %q that calls for this repair; see: muster registry doctor", at)
+		}
+		if err != nil {
+			return fmt.Errorf("repair %q: %w", at, err)
+		}
+		output.Say(c.App.Writer, "repaired %q, whose value was %.2000q", at, kv.Value)
+		return nil
+	})
+}
+
+func changeKey(ctx context.Context, cl *connect.Client, seen registry.KV, op registry.Op) error {
+	res, err := cl.Store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(seen.Key, seen.ModRevision)}, Then: []registry.Op{op}})
+	if err == nil && !res.Succeeded {
+		return fmt.Errorf("it has changed since revision %d", seen.ModRevision)
+	}
+	return err
+}

@@ -1,0 +1,57 @@
+package registry
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/inspect"
+)
+
+func watchCommand() *cli.Command {
+	return &cli.Command{
+		Name: "watch", Usage: "print each change in the registry as one line, until interrupted", ArgsUsage: "[PATH]",
+		Flags: connect.Flags(
+			&cli.StringFlag{Name: "group", Usage: "only events of this group"},
+			&cli.StringFlag{Name: "topic", Usage: "only events of this topic"},
+			&cli.BoolFlag{Name: "offsets", Usage: "also show committed offsets, which is the default if PATH names them"},
+			&cli.BoolFlag{Name: "all", Usage: "also show committed offsets, counts, keys below /zookeeper, and the partition states of created or deleted topics"},
+			&cli.IntFlag{Name: "count", Usage: "exit after this many lines"},
+		),
+		Action: cmdline.UntilStopped(watchEvents),
+	}
+}
+
+func watchEvents(c *cli.Context) error {
+	at, err := path(c)
+	if err != nil {
+		return err
+	}
+	if at == "/" {
+		at = ""
+	}
+	offsets := c.Bool("offsets") || strings.Contains(at+"/", "/offsets/")
+	return connect.PrintChanges(c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
+		f := inspect.Follower{Store: cl.Store, Root: cl.Root, Path: at, Started: started}
+		return f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
+			l.Detail = l.Detail && !strings.HasPrefix(at+"/", "/zookeeper/")
+			return !wanted(c, offsets, l) || emit(when, l)
+		})
+	})
+}
+
+// wanted applies the filters. What is about the watch itself passes them all.
+func wanted(c *cli.Context, offsets bool, l inspect.Line) bool {
+	is := func(flag string, v *string) bool { return !c.IsSet(flag) || v != nil && *v == c.String(flag) }
+	switch {
+	case l.Path == "":
+		return true
+	case l.Detail && !c.Bool("all") && !(l.Kind == inspect.KindCommitted && offsets):
+		return false
+	}
+	return is("group", l.Group) && is("topic", l.Topic)
+}

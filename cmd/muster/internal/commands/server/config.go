@@ -1,0 +1,134 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
+	"github.com/muster-io/muster/cmd/muster/internal/configfile"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/registry"
+)
+
+// readConfigFile sets the flags that a file names and that neither the command line nor
+// the environment has set.
+func readConfigFile(c *cli.Context) error {
+	name := c.String("config")
+	if name == "" {
+		return nil
+	}
+	text, hasLogin, err := clusterdir.ReadSettings(name)
+	if err != nil {
+		return fmt.Errorf("--config: %w", err)
+	}
+	if hasLogin { // the list of unknown lines would print a key
+		return fmt.Errorf("--config: %s has a certificate or key; want a node's %s, and give a profile to --profile", name, clusterdir.Config)
+	}
+	lines, unknown := configfile.Parse(text, configfile.Settings(c.Command.Flags))
+	unusable, err := applyConfigFile(c, configfile.PlaceLines(lines, name))
+	return cmp.Or(configfile.Error(name, append(unknown, unusable...)), err)
+}
+
+// applyConfigFile sets the flags from the lines that count, and warns of the others.
+func applyConfigFile(c *cli.Context, lines []configfile.Line) (problems []configfile.Problem, err error) {
+	givenTopicConfig := slices.Clone(c.StringSlice("topic-config"))
+	lines = slices.DeleteFunc(lines, func(l configfile.Line) bool {
+		return l.Flag != "topic-config" && c.IsSet(l.Flag) || l.Topic == "segment.bytes" && c.IsSet("segment-bytes")
+	})
+	winners := configfile.WinningLines(lines)
+	var overridden []configfile.Line
+	for _, l := range lines {
+		var err error
+		switch winner, single := winners[l.Sets()]; {
+		case !single || winner == l:
+			err = applyLine(c, l)
+		case winner.Value == l.Value && winner.Unit == l.Unit:
+		case l.Flag == "data-dir": // the wrong choice would start an empty daemon
+			l, err = winner, fmt.Errorf("line %d names another directory; remove one of the lines", l.Number)
+		default:
+			overridden = append(overridden, l)
+		}
+		if err != nil {
+			problems = append(problems, configfile.Problem{Number: l.Number, Err: fmt.Errorf("%s=%.80q: %w", l.Key, l.Value, err)})
+		}
+	}
+	// These come last, so that they override only the topic settings that they name.
+	for _, setting := range givenTopicConfig {
+		if err := c.Set("topic-config", setting); err != nil {
+			return problems, err
+		}
+	}
+	if log, err := output.Logger(c); err == nil { // Config reports the error
+		for _, l := range overridden {
+			log.Warn("line of the configuration file has no effect", "setting", l.Key, "line", l.Number, "overridden_by_line", winners[l.Sets()].Number)
+		}
+	}
+	return problems, nil
+}
+
+func applyLine(c *cli.Context, l configfile.Line) error {
+	if l.Topic != "" {
+		return applyTopicDefault(c, l)
+	}
+	value := l.Value
+	if strings.HasSuffix(configfile.SettingName(l.Key), "listeners") {
+		value = strings.TrimPrefix(value, "PLAINTEXT://")
+		if strings.Contains(value, "CONTROLLER://") {
+			return errors.New("want a single PLAINTEXT://HOST:PORT; leave out CONTROLLER, because etcd does that job")
+		}
+		if strings.ContainsAny(value, ",/") {
+			return errors.New("want a single PLAINTEXT://HOST:PORT; write each other listener as listener=NAME=PROTOCOL://HOST:PORT")
+		}
+	}
+	err := c.Set(l.Flag, value)
+	if err == nil {
+		return checkValue(c, l, value)
+	}
+	switch c.Value(l.Flag).(type) { // package flag says only "parse error"
+	case bool:
+		return errors.New("want true or false")
+	case int64:
+		return errors.New("want a whole number")
+	case time.Duration:
+		return errors.New("want a duration such as 6s")
+	}
+	return err
+}
+
+// checkValue finds what is wrong with a value by itself, while its line is still known.
+func checkValue(c *cli.Context, l configfile.Line, value string) (err error) {
+	switch l.Flag {
+	case "topic-config": // a list, in which later lines override this one
+		_, err = settings.TopicDefaults([]string{value})
+	case "zookeeper-allow", "listen-allow":
+		_, err = settings.ParseNetworks(l.Flag, []string{value})
+	case "listener", "listener-advertise":
+	default:
+		err = settings.Read(c, slices.DeleteFunc(new(broker.Config).Settings(), func(s broker.Setting) bool { return s.Flag != l.Flag }))
+	}
+	return err
+}
+
+func applyTopicDefault(c *cli.Context, l configfile.Line) error {
+	value := l.Value
+	if l.Unit != 0 {
+		n, err := strconv.ParseInt(value, 10, 32)
+		if err != nil {
+			return errors.New("want a whole number")
+		}
+		value = strconv.FormatInt(max(n*l.Unit, -1), 10)
+	}
+	if err := registry.ValidateTopicDefaults(map[string]string{l.Topic: value}); err != nil {
+		return err
+	}
+	return c.Set(l.Flag, l.Topic+"="+value)
+}

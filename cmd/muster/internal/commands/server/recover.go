@@ -1,0 +1,86 @@
+package server
+
+import (
+	"context"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// RecoverCommand is no setting of the daemon, and fails when it is repeated, so that it cannot
+// stay switched on in a unit file.
+func RecoverCommand() *cli.Command {
+	backup := &cli.StringFlag{Name: "backup", Usage: "recover from this `FILE` of muster registry backup, instead of the node's own etcd data; - is stdin"}
+	return &cli.Command{
+		Name:   "recover",
+		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
+		Flags:  append([]cli.Flag{backup}, Command().Flags...),
+		Before: readConfigFile,
+		Action: recoverNode,
+	}
+}
+
+func recoverNode(c *cli.Context) error {
+	cfg, err := Config(c)
+	if err != nil {
+		return err
+	}
+	var backup io.ReadCloser
+	if c.IsSet("backup") {
+		if backup, err = cmdline.OpenBackup(c, c.String("backup")); err != nil {
+			return err
+		}
+		defer backup.Close()
+	}
+	r, err := broker.Recover(c.Context, cfg, backup)
+	if err != nil {
+		return err
+	}
+	w := c.App.Writer
+	if backup != nil {
+		output.Say(w, "restored %s to %s, those of %s as of %s", safetext.Count(r.Backup.Keys, "key"), cfg.Root, r.Backup.Root, r.Backup.Time.Format(time.RFC3339))
+	} else {
+		output.Say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
+	}
+	output.Say(w, "recovered %s at revision %d: start this node, and then any others without their etcd data", cfg.DataDir, r.Revision)
+	return nil
+}
+
+// startAgain starts a daemon after a restore of its registry. It tries until ctx ends, because
+// etcd may be stopped more than once on such a day.
+func startAgain(ctx context.Context, cfg broker.Config) (*broker.Daemon, error) {
+	cfg.AwaitRestore, cfg.Waiting = true, nil
+	for {
+		d, err := broker.Start(ctx, cfg)
+		if err == nil || ctx.Err() != nil {
+			return d, err
+		}
+		cfg.Logger.Warn("cannot start again yet", "error", cmdline.StartError(err))
+		pause.Sleep(ctx, 2*time.Second)
+	}
+}
+
+// currentDaemon is the health of a process whose daemon may be starting again.
+type currentDaemon struct{ atomic.Pointer[broker.Daemon] }
+
+func (c *currentDaemon) Ready() (bool, []broker.Check) {
+	if d := c.Load(); d != nil {
+		return d.Ready()
+	}
+	return false, []broker.Check{{Name: "registry", Reason: "starting again after a restore"}}
+}
+
+func (c *currentDaemon) Healthy() (bool, []broker.Check) {
+	if d := c.Load(); d != nil {
+		return d.Healthy()
+	}
+	return true, nil
+}

@@ -1,0 +1,146 @@
+// Package server implements muster server and muster recover.
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/process"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/inspect/page"
+	"github.com/muster-io/muster/registry"
+)
+
+func Command() *cli.Command {
+	flags := []cli.Flag{&cli.StringFlag{Name: "config", EnvVars: cmdline.Env("config"), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
+	for _, s := range new(broker.Config).Settings() {
+		flags = append(flags, settings.Flag(s, cmdline.Env(s.Flag)))
+	}
+	flags = append(flags, &cli.StringFlag{Name: "etcd-external", EnvVars: cmdline.Env("etcd-external"), Usage: "`URL,…` of an existing etcd to use instead of the embedded one"})
+	return &cli.Command{
+		Name:   "server",
+		Usage:  "run the daemon of this node",
+		Flags:  append(flags, profile.RegistryFlags("")...),
+		Before: readConfigFile,
+		Action: server,
+		// A supervisor sees status 1 for any failure to start, including a wrong flag.
+		OnUsageError: func(c *cli.Context, err error, _ bool) error {
+			return fmt.Errorf("%w; see: %s --help", err, c.Command.HelpName)
+		},
+	}
+}
+
+func server(c *cli.Context) error {
+	cfg, err := Config(c)
+	if err != nil {
+		return cmdline.StartError(err)
+	}
+	process.LimitMemory(cfg.Logger)
+	if !c.IsSet("group-max-memory-bytes") {
+		cfg.GroupMaxMemoryBytes = process.DefaultGroupMemory(memlimit.FromCgroup, cfg.Logger)
+	}
+	var current currentDaemon
+	var stopping func()
+	for start := broker.Start; ; start = startAgain {
+		web := page.New()
+		cfg.Page = web
+		d, err := start(c.Context, cfg)
+		if err != nil && c.Context.Err() != nil {
+			cfg.Logger.Info("stopped while starting", "reason", err)
+			return nil
+		}
+		if err != nil {
+			return cmdline.StartError(err)
+		}
+		current.Store(d)
+		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Dialer: d.Dialer(), Endpoints: d.EtcdEndpoints(), Broker: cfg.ID,
+			CheckLimits: d.CheckRegistryLimits, ZooKeeperLogin: d.ZooKeeperLogin(), ClusterName: cfg.ClusterName})
+		fmt.Fprintln(c.App.Writer, readyLine(cfg, d))
+		if stopping == nil {
+			stopping = process.Notify(&current, cfg.Logger)
+		}
+		if err = awaitEnd(c.Context, d, gcRoomOf(cfg), cfg.Logger); !errors.Is(err, broker.ErrRestored) {
+			stopping()
+			web.Close()
+			return errors.Join(err, d.Close())
+		}
+		cfg.Logger.Warn("starting again", "reason", err)
+		current.Store(nil)
+		web.Close()
+		if err := d.Close(); err != nil {
+			cfg.Logger.Warn("stop was not clean", "error", err)
+		}
+	}
+}
+
+func readyLine(cfg broker.Config, d *broker.Daemon) string {
+	ready := fmt.Sprintf("ready broker=%d listen=%s etcd=%s", cfg.ID, d.Address(), strings.Join(d.EtcdEndpoints(), ","))
+	if address := d.ZooKeeperAddress(); address != "" {
+		ready += " zookeeper=" + address
+	}
+	if address := d.HTTPAddress(); address != "" {
+		ready += " http=" + address
+	}
+	for _, listener := range cfg.Listeners {
+		name, _, _ := strings.Cut(listener, "=")
+		ready += " listener." + strings.ToUpper(name) + "=" + d.ListenerAddress(name)
+	}
+	return ready
+}
+
+// awaitEnd paces the garbage collector until ctx ends or the daemon fails.
+func awaitEnd(ctx context.Context, d *broker.Daemon, room uint64, log *slog.Logger) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var pacer sync.WaitGroup
+	pacer.Go(func() { process.PaceGC(ctx, room) })
+	defer pacer.Wait()
+	defer cancel()
+	select {
+	case <-ctx.Done():
+		log.Info("stopping")
+		return nil
+	case err := <-d.Failed():
+		return err
+	}
+}
+
+func Config(c *cli.Context) (broker.Config, error) {
+	var cfg broker.Config
+	if err := cmdline.NoArguments(c); err != nil {
+		return cfg, err
+	}
+	log, err := output.Logger(c)
+	if err != nil {
+		return cfg, err
+	}
+	root, err := registry.ParseRoot(c.String("registry-root"))
+	if err != nil {
+		return cfg, fmt.Errorf("--registry-root: %w", err)
+	}
+	options, err := connect.EtcdOptions(c, c.String("etcd-external"))
+	if err != nil {
+		return cfg, err
+	}
+	cfg = broker.Config{Etcd: options, Root: root, Waiting: process.NotifyWaiting, Logger: log}
+	err = settings.Read(c, cfg.Settings())
+	return cfg, err
+}
+
+func gcRoomOf(cfg broker.Config) uint64 {
+	if len(cfg.Kafka) > 0 {
+		return process.GCKafkaRoom
+	}
+	return process.GCRoom
+}

@@ -1,0 +1,219 @@
+// Package status implements muster status.
+package status
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// shownStatusTroubles is how many troubles muster status prints without -o wide.
+const shownStatusTroubles = 20
+
+func Command() *cli.Command {
+	return &cli.Command{
+		Name:  "status",
+		Usage: "check the health of daemons, etcd and groups; the exit status is 1 if there is a problem",
+		Description: `The first line names the most severe problem. The findings of muster registry doctor follow,
+except those already reported. With a name, this is muster groups describe.`,
+		Flags:  doctor.Flags(),
+		Action: showStatus,
+	}
+}
+
+// clusterReport is the doctor's report with the status. Healthy covers both.
+type clusterReport struct {
+	*inspect.Report
+	groups.Status
+	Cluster *string `json:"cluster"` // its name; null without a profile
+}
+
+func showStatus(c *cli.Context) error {
+	only, err := doctor.ReadFlags(c)
+	if err != nil {
+		return err
+	}
+	opened := false
+	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		opened = true
+		return reportStatus(ctx, c, cl, only)
+	})
+	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
+		return err
+	}
+	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c)}
+	return errors.Join(output.Show(c, r, func(w io.Writer) {
+		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
+	}), err)
+}
+
+func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code) error {
+	empty, _ := cl.RootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
+	status, late, err := askStatus(ctx, cl)
+	if err != nil {
+		return err
+	}
+	if empty { // or a monitor with a typo would be green for ever
+		status.Troubles = append(status.Troubles, groups.Report{Subject: "the registry root " + cl.Root.Key("/"), Affects: []string{},
+			Trouble: groups.Trouble{Kind: "no_cluster", What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
+	}
+	// The doctor may take a while, and an operator should not wait for it.
+	early := len(status.Troubles) > 0 && !output.WantsData(c)
+	if early {
+		if err := output.Show(c, nil, func(w io.Writer) { printTroubles(cl, w, c, status) }); err != nil {
+			return err
+		}
+	}
+	waited := false
+	report, failed, err := doctor.Examine(ctx, c, cl, only, status.Troubles, func(n int, wait time.Duration) {
+		waited = true
+		doctor.NoticeSecondLook(c, n, wait)
+	})
+	if err == nil && waited && !early {
+		status, late, err = askStatus(ctx, cl)
+	}
+	if err != nil {
+		return err
+	}
+	if late && report.Healthy && len(status.Troubles) == 0 { // nothing else explains the silence
+		status.Troubles = append(status.Troubles, lateObserver())
+	}
+	verdict := doctor.Remaining(report)
+	if n := len(status.Troubles); n > 0 {
+		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
+	}
+	err = output.Show(c, clusterReport{report, status, profile.ClusterName(c)}, func(w io.Writer) {
+		if !early {
+			printTroubles(cl, w, c, status)
+		}
+		printStatus(w, profile.ClusterName(c), status, report, c.Bool("fix"))
+	})
+	return errors.Join(err, cmdline.OneLine(failed), verdict)
+}
+
+// askStatus returns the status of the oldest daemon that observes, or else what one look tells. late
+// reports that a daemon might have told more, but has not answered in time.
+func askStatus(ctx context.Context, cl *connect.Client) (_ groups.Status, late bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*connect.CallLimit)
+	defer cancel()
+	observed := watch.Ask(ctx, cl.Store, cl.Root, "")
+	if observed.Status != nil {
+		return *observed.Status, false, nil
+	}
+	s, err := groups.LookAtDaemons(ctx, cl.Store, cl.Root)
+	s.Groups, s.Unknown = nil, []string{output.Unobserved}
+	return s, observed.Late, err
+}
+
+func lateObserver() groups.Report {
+	return groups.Report{Subject: "the observing daemon", Affects: []string{}, Trouble: groups.Trouble{Kind: groups.TroubleBehind, What: "is behind",
+		Why: "it has not answered in time, so the state of the groups is unknown; check its processors", Since: time.Now()}}
+}
+
+func printTroubles(cl *connect.Client, w io.Writer, c *cli.Context, s groups.Status) {
+	now := time.Now()
+	for i, t := range s.Troubles {
+		if i == shownStatusTroubles && c.String("output") != output.Wide {
+			output.Say(w, "and %s; -o wide shows all", safetext.Count(len(s.Troubles)-i, "more problem"))
+			break
+		}
+		if s.Groups == nil { // nobody has seen it begin
+			output.Say(w, "%s %s: %s", t.Subject, t.What, t.Why)
+		} else {
+			output.Say(w, "%s %s, since %s (%s): %s", t.Subject, t.What, t.Since.Local().Format(time.TimeOnly), output.Age(&t.Since, now), t.Why)
+		}
+		if command := profile.Commands(c).For(t); command != "" {
+			output.Say(w, "  see: %s", command)
+		}
+	}
+}
+
+// printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
+func printStatus(w io.Writer, cluster *string, s groups.Status, r *inspect.Report, fixed bool) {
+	rest := *r
+	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
+		return !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+	})
+	word := "healthy"
+	if !r.Healthy {
+		word = "not healthy"
+	}
+	daemons := daemonsText(s.Daemons)
+	if cluster != nil {
+		daemons = "cluster " + *cluster + "; " + daemons
+	}
+	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), doctor.ExaminedText(&rest))
+	switch {
+	case r.Healthy:
+		output.Say(w, "%s", summary)
+	case len(s.Troubles) == 0:
+		output.Say(w, "%s", firstFinding(r))
+	}
+	if len(rest.Findings) > 0 || !r.Healthy {
+		fmt.Fprintln(w)
+	}
+	doctor.PrintFindings(w, &rest)
+	if !r.Healthy {
+		output.Say(w, "%s", summary)
+	}
+	doctor.PrintRepairs(w, &rest, fixed)
+	for _, text := range s.Unknown {
+		output.Say(w, "unknown: %s", text)
+	}
+}
+
+func firstFinding(r *inspect.Report) string {
+	for _, f := range r.Findings {
+		if f.Severity != inspect.Notice && !f.Repaired {
+			return fmt.Sprintf("%s: %s", f.Code, f.What)
+		}
+	}
+	return ""
+}
+
+func daemonsText(list []groups.Daemon) string {
+	up := 0
+	for _, d := range list {
+		if d.State == groups.DaemonUp {
+			up++
+		}
+	}
+	if up == len(list) {
+		return safetext.Count(up, "daemon") + " up"
+	}
+	return fmt.Sprintf("%d of %s up", up, safetext.Count(len(list), "daemon"))
+}
+
+func groupsText(s groups.Status) string {
+	if s.Groups == nil {
+		return "groups unknown"
+	}
+	text := safetext.Count(*s.Groups, "group")
+	needy, waiting := s.Counts()
+	if waiting > 0 {
+		text += fmt.Sprintf(", %d blocked", waiting)
+	}
+	switch {
+	case needy > 0:
+		text += fmt.Sprintf(", %d unhealthy", needy)
+	case waiting == 0 && *s.Groups > 0:
+		text += ", none unhealthy"
+	}
+	return text
+}

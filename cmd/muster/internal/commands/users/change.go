@@ -1,0 +1,181 @@
+package users
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// userChange is what the flags of users create and alter ask for.
+type userChange struct {
+	to                        access.User
+	password, networks, super bool // which fields of to are meant
+}
+
+func readUserChange(c *cli.Context) (ch userChange, err error) {
+	for _, f := range []struct {
+		set, remove string
+		meant       *bool
+	}{{"password-file", "no-password", &ch.password}, {"network", "no-network", &ch.networks}, {"super", "no-super", &ch.super}} {
+		if c.IsSet(f.set) && c.Bool(f.remove) {
+			return ch, cmdline.WrongUse("want --%s or --%s, not both", f.set, f.remove)
+		}
+		*f.meant = c.IsSet(f.set) || c.Bool(f.remove)
+	}
+	ch.to.Super = c.Bool("super")
+	networks, err := settings.ParseNetworks("network", c.StringSlice("network"))
+	if err != nil {
+		return ch, cmdline.WrongUse("%w", err)
+	}
+	if c.IsSet("network") && networks == nil {
+		return ch, cmdline.WrongUse("--network is empty: want an IP address or a network")
+	}
+	for _, network := range networks {
+		if !slices.Contains(ch.to.Networks, network) {
+			ch.to.Networks = append(ch.to.Networks, network)
+		}
+	}
+	if c.IsSet("password-file") {
+		if ch.to.Credentials, err = readCredentials(c); err != nil {
+			return ch, fmt.Errorf("--password-file: %w", err)
+		}
+	}
+	return ch, nil
+}
+
+func (ch userChange) applyTo(u *access.User) {
+	if ch.password {
+		u.Credentials = ch.to.Credentials
+	}
+	if ch.networks {
+		u.Networks = ch.to.Networks
+	}
+	if ch.super {
+		u.Super = ch.to.Super
+	}
+}
+
+func createUser(c *cli.Context) error {
+	name, err := userArgument(c)
+	if err != nil {
+		return err
+	}
+	if err := accessclient.CheckSpelling(name); err != nil {
+		return err
+	}
+	change, err := readUserChange(c)
+	if err != nil {
+		return err
+	}
+	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+		u, err := writeUser(ctx, cl, name, change, true)
+		if err != nil {
+			return err
+		}
+		if n := countACLs(cl, name); n > 0 {
+			defer output.Notice(c, "the name already has %s; see: muster acls list --user %s", safetext.Count(n, "ACL"), safetext.ShellWord(name))
+		}
+		return showWrittenUser(c, "created", u)
+	})
+}
+
+func alterUser(c *cli.Context) error {
+	name, err := userArgument(c)
+	if err != nil {
+		return err
+	}
+	change, err := readUserChange(c)
+	if err != nil {
+		return err
+	}
+	if !change.password && !change.networks && !change.super {
+		return cmdline.WrongUse("nothing to change: want --password-file, --network, --super, --no-password, --no-network or --no-super")
+	}
+	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+		u, err := writeUser(ctx, cl, name, change, false)
+		if err != nil {
+			return err
+		}
+		return showWrittenUser(c, "altered", u)
+	})
+}
+
+func writeUser(ctx context.Context, cl *accessclient.Client, name string, change userChange, create bool) (written userFacts, err error) {
+	if err := checkReadable(cl, name); err != nil {
+		return written, err
+	}
+	err = cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
+		switch {
+		case create && exists:
+			return false, fmt.Errorf("user %q already exists; see: muster users alter --help", name)
+		case !create && !exists:
+			return false, accessclient.NoUser(name)
+		}
+		change.applyTo(u)
+		written = factsOfUser(*u)
+		return true, nil
+	})
+	return written, err
+}
+
+func showWrittenUser(c *cli.Context, verb string, u userFacts) error {
+	switch {
+	case u.Super && u.Name == accessclient.UserName(access.Anonymous):
+		defer output.Notice(c, "clients without a password, certificate or network user may now do everything")
+	case len(u.Mechanisms)+len(u.Networks) == 0 && !accessclient.NeedsNoRecord(u.Name):
+		defer output.Notice(c, "no client can be this user until it has --password-file or --network")
+	}
+	return output.Show(c, u, func(w io.Writer) { output.Say(w, "%s %s", verb, u) })
+}
+
+// deletedUser is the result of users delete.
+type deletedUser struct {
+	Name     string `json:"name"`
+	ACLsLeft int    `json:"acls_left"`
+}
+
+func deleteUser(c *cli.Context) error {
+	text, err := cmdline.OneArgument(c, "the user's name")
+	if err != nil {
+		return err
+	}
+	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+		if err := removeUser(ctx, cl, text); err != nil {
+			return err
+		}
+		d := deletedUser{accessclient.UserName(text), countACLs(cl, accessclient.UserName(text))}
+		if d.ACLsLeft > 0 {
+			defer output.Notice(c, "kept %s, which any user or certificate of that name gets; to delete them, run: muster acls delete --all --user %s",
+				safetext.Count(d.ACLsLeft, "ACL"), safetext.ShellWord(d.Name))
+		}
+		return output.Show(c, d, func(w io.Writer) { output.Say(w, "deleted user %s", safetext.Name(d.Name)) })
+	})
+}
+
+// removeUser deletes the user that text names. It also takes the last part of an unreadable
+// record's key, because such a key may be that of no name.
+func removeUser(ctx context.Context, cl *accessclient.Client, text string) error {
+	if key := access.UsersPrefix(cl.Root) + text; cl.Table.Unreadable()[key] != nil {
+		if _, err := cl.Client.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}); err != nil {
+			return fmt.Errorf("delete %s: %w", key, err)
+		}
+		return nil
+	}
+	return cl.ChangeUser(ctx, accessclient.UserName(text), func(u *access.User, exists bool) (bool, error) {
+		if !exists {
+			return false, explainNoUser(cl, u.Name)
+		}
+		return false, nil
+	})
+}

@@ -1,0 +1,70 @@
+package users
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/textfile"
+)
+
+// readCredentials returns the credentials of the password in --password-file.
+func readCredentials(c *cli.Context) (map[access.Mechanism]access.Credential, error) {
+	password, err := readPassword(c)
+	switch {
+	case err != nil:
+		return nil, err
+	case password == "":
+		return nil, errors.New("the password is empty")
+	case !utf8.ValidString(password) || strings.ContainsRune(password, 0):
+		return nil, errors.New("the password is not UTF-8 text, or UTF-16 with a byte-order mark; save it as UTF-8")
+	case strings.ContainsAny(password, "\r\n"):
+		return nil, errors.New("more than one line: want only the password")
+	case strings.TrimSpace(password) != password:
+		output.Notice(c, "the password begins or ends with white space, which clients must send too")
+	case strings.ContainsFunc(password, func(r rune) bool { return !unicode.IsPrint(r) }):
+		output.Notice(c, "the password has an invisible character, which clients must send too")
+	}
+	var u access.User
+	err = u.SetPassword(password)
+	return u.Credentials, err
+}
+
+func readPassword(c *cli.Context) (string, error) {
+	if file := c.String("password-file"); file != "-" {
+		return textfile.ReadPassword(file)
+	}
+	if in, ok := c.App.Reader.(*os.File); ok && terminal.Is(in) {
+		return promptPassword(in, c.App.ErrWriter)
+	}
+	return textfile.ReadPasswordFrom(c.App.Reader, "stdin")
+}
+
+// promptPassword reads a line without echo. In raw mode Ctrl-C ends the read instead of the
+// process, so the terminal is restored.
+func promptPassword(in *os.File, out io.Writer) (string, error) {
+	state, err := term.MakeRaw(int(in.Fd()))
+	if err != nil {
+		return "", fmt.Errorf("turn off the terminal's echo: %w", err)
+	}
+	defer term.Restore(int(in.Fd()), state)
+	password, err := term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{in, out}, "").ReadPassword("password: ")
+	if errors.Is(err, io.EOF) {
+		fmt.Fprint(out, "\r\n")
+		return "", errors.New("no password was entered")
+	}
+	return password, err
+}

@@ -1,0 +1,100 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/user"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// AuditedCommands delete something, or set offsets.
+var AuditedCommands = []string{
+	"topics delete", "groups delete", "offsets delete", "offsets reset", "offsets undo", "offsets import", "cutover copy-spout",
+	"users delete", "acls delete", "registry delete", "registry repair", "brokers forget", "cluster remove",
+}
+
+// unauditedFlag matches the flags that say how to connect or print, and not what to change.
+var unauditedFlag = regexp.MustCompile(`^(etcd-.*|kafka-.*|zookeeper-.*|.*password.*|profile|registry-root|log-level|output)$`)
+
+// isAudited reports whether the command may have deleted or reset something before it ended with outcome.
+func isAudited(c *cli.Context, outcome error) bool {
+	_, wrong := errors.AsType[*cmdline.UsageError](outcome)
+	onlyPlans := cmdline.FindFlag(c.Command, "execute") != nil && !c.Bool("execute")
+	if wrong || onlyPlans || c.Bool("dry-run") {
+		return false
+	}
+	name := strings.TrimPrefix(c.Command.HelpName, cmdline.ProgramName+" ")
+	exportsToKafka := name == "offsets export" && c.IsSet("kafka")
+	return exportsToKafka || slices.Contains(AuditedCommands, name)
+}
+
+// recordCommand tells the daemons who has run an audited command. It never fails the command, which
+// may be the one that makes room in a full etcd.
+func (cl *Client) recordCommand(c *cli.Context, login etcd.Options, outcome error) {
+	if !cl.Repaired && !isAudited(c, outcome) {
+		return
+	}
+	record := audit.Command{Action: auditedLine(c), Principal: login.User, By: Operator()}
+	if login.User == "" && login.Cert != "" {
+		if pair, err := pemfile.Pair("--etcd", login.Cert, login.Key); err == nil {
+			record.Principal = pair.Leaf.Subject.CommonName
+		}
+	}
+	if outcome != nil {
+		record.Error = outcome.Error()
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), CallLimit) // an interrupted command counts too
+	defer cancel()
+	err := audit.Write(ctx, cl.Store, cl.Root, record)
+	refused := outcome != nil && errors.Is(err, registry.ErrPermission)
+	if err != nil && !refused {
+		output.Notice(c, "the daemons' logs may not show who ran this command: write %s: %v", audit.Key(cl.Root), err)
+	}
+}
+
+// auditedLine returns the command line, with the flags that came from the environment.
+func auditedLine(c *cli.Context) string {
+	words := []string{c.Command.HelpName}
+	for _, argument := range c.Args().Slice() {
+		words = append(words, safetext.ShellWord(argument))
+	}
+	for _, f := range c.Command.Flags {
+		name := f.Names()[0]
+		if !c.IsSet(name) || unauditedFlag.MatchString(name) {
+			continue
+		}
+		values := c.StringSlice(name)
+		if values == nil {
+			values = []string{c.String(name)}
+		}
+		for _, v := range values {
+			words = append(words, "--"+name+"="+safetext.ShellWord(v))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// Operator is who runs the command, for records.
+func Operator() string {
+	name, host := "unknown", "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if h, err := os.Hostname(); err == nil {
+		host = h
+	}
+	return name + "@" + host
+}

@@ -1,0 +1,53 @@
+package connect
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// timedLine is a line of registry watch in JSON.
+type timedLine struct {
+	Time string `json:"time"`
+	inspect.Line
+}
+
+// A LineFunc takes a line of a watch, and reports whether the watch continues.
+type LineFunc = func(time.Time, inspect.Line) bool
+
+// PrintChanges prints the lines that follow emits, up to --count.
+func PrintChanges(c *cli.Context, follow func(ctx context.Context, cl *Client, started func(int64), emit LineFunc) error) error {
+	if err := output.Check(c); err != nil {
+		return err
+	}
+	left := c.Int("count")
+	if left < 0 {
+		return cmdline.WrongUse("--count %d: want 1 or more", left)
+	}
+	started := func(revision int64) { fmt.Fprintf(c.App.ErrWriter, "watching from revision %d on\n", revision) }
+	return WithClient(c, func(ctx context.Context, cl *Client) error {
+		var failed error
+		err := follow(ctx, cl, started, func(when time.Time, l inspect.Line) bool {
+			failed = printLine(c, when, l)
+			left--
+			return failed == nil && left != 0
+		})
+		return cmp.Or(failed, err)
+	})
+}
+
+func printLine(c *cli.Context, when time.Time, l inspect.Line) error {
+	if output.WantsData(c) {
+		return output.PrintData(c, timedLine{when.Format("2006-01-02T15:04:05.000Z07:00"), l}, true)
+	}
+	_, err := fmt.Fprintf(c.App.Writer, "%s rev=%d %s\n", when.Format("15:04:05.000"), l.Revision, safetext.Escape(l.Text))
+	return err
+}

@@ -1,0 +1,206 @@
+// Package connect opens the registry and the daemons for a command, limits its time, and audits it.
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// Flags are those of a command that prints.
+func Flags(more ...cli.Flag) []cli.Flag {
+	return append(append(more, output.Flag()), profile.RegistryFlags(profile.DefaultEndpoint)...)
+}
+
+func EtcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
+	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
+	for _, e := range strings.Split(endpoints, ",") {
+		e = strings.TrimSpace(e)
+		if e != "" {
+			o.Endpoints = append(o.Endpoints, e)
+		}
+	}
+	if file := c.String("etcd-password-file"); file != "" {
+		var err error
+		if o.Password, err = textfile.ReadPassword(file); err != nil {
+			return o, fmt.Errorf("--etcd-password-file: %w", err)
+		}
+	}
+	return o, nil
+}
+
+// Client is an open registry.
+type Client struct {
+	Dialer kafkaclient.Dialer // reaches the brokers
+	Store  *etcd.Store
+	Root   registry.Root
+	Log    *slog.Logger
+
+	Repaired bool // the doctor has changed a key
+}
+
+// CallLimit bounds one call of a tool to the registry.
+const CallLimit = 10 * time.Second
+
+// WithClient opens the registry for f, and tells the user if its root looks wrong.
+func WithClient(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+	return WithStore(c, func(ctx context.Context, cl *Client) error {
+		empty, rootErr := cl.RootIsEmpty(ctx)
+		if empty {
+			output.Notice(c, "no cluster at --registry-root %s: use the same root as the daemons, or start one there", cl.Root)
+		}
+		err := f(ctx, cl)
+		if errors.Is(rootErr, registry.ErrPermission) && errors.Is(err, registry.ErrPermission) {
+			return fmt.Errorf("%w: check --registry-root %s and the user's role", err, cl.Root)
+		}
+		return err
+	})
+}
+
+// RootIsEmpty reports whether the root has no cluster id, broker or topic. Groups do not
+// count, because a consumer with the wrong root leaves one behind.
+func (cl *Client) RootIsEmpty(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallLimit)
+	defer cancel()
+	for _, prefix := range []string{cl.Root.ClusterID(), cl.Root.Brokers(), cl.Root.Topics()} {
+		res, err := cl.Store.Range(ctx, registry.RangeRequest{Key: prefix, Prefix: true, Limit: 1, KeysOnly: true})
+		if err != nil || len(res.KVs) > 0 {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// runsLong reports whether the command is one that people start along with the daemons.
+func runsLong(c *cli.Context) bool {
+	return slices.Contains([]string{"consume", "produce", "run", "watch"}, c.Command.Name) || c.IsSet("wait")
+}
+
+// WithStore is WithClient for a command that needs no cluster at the root.
+func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+	log, err := output.Logger(c)
+	if err != nil {
+		return err
+	}
+	root, err := registry.ParseRoot(c.String("registry-root"))
+	if err != nil {
+		return cmdline.WrongUse("--registry-root: %w", err)
+	}
+	o, err := EtcdOptions(c, c.String("etcd-endpoints"))
+	if err != nil {
+		return err
+	}
+	o.Logger, o.FailFast = log, !runsLong(c)
+	noticeExpiringProfile(c)
+	store, err := etcd.Open(c.Context, o)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root)}
+	if wouldWaitToWrite(c) && cl.isViewer(c.Context) {
+		return errViewer
+	}
+	err = cl.explainViewer(c.Context, f(c.Context, cl))
+	cl.recordCommand(c, o, err)
+	// What the command has printed may only call that daemon's part unknown.
+	if other := kafkaclient.OtherCluster(cl.Dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {
+		err = errors.Join(err, other)
+	}
+	// A list that succeeds may also lack something, because daemons hide what they deny.
+	if kafkaclient.LacksKey(cl.Dialer) && (err != nil || !runsLong(c)) {
+		output.Notice(c, "%s; daemons refuse or hide the rest", kafkaclient.WithoutKey)
+	}
+	return err
+}
+
+// WithTool is WithClient for a command that asks and prints: bounded in time.
+func WithTool(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+	if err := output.Check(c); err != nil {
+		return err
+	}
+	return WithinCallLimit(c, f)
+}
+
+func WithinCallLimit(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+	return WithClient(c, func(ctx context.Context, cl *Client) error {
+		ctx, cancel := context.WithTimeout(ctx, CallLimit)
+		defer cancel()
+		return f(ctx, cl)
+	})
+}
+
+// Warn prints what could not be read, beside what could.
+func (cl *Client) Warn(bad []error) {
+	for _, err := range bad {
+		cl.Log.Warn("record skipped", "error", err)
+	}
+}
+
+// Seeds returns the addresses of the live brokers, which may be none.
+func (cl *Client) Seeds(ctx context.Context) ([]string, error) {
+	seeds, bad, err := kafkaclient.Seeds(ctx, cl.Store, cl.Root)
+	cl.Warn(bad)
+	return seeds, err
+}
+
+// LongLimit bounds a command that moves many offsets.
+const LongLimit = 10 * time.Minute
+
+// WithLimit is WithTool for a command that takes longer.
+func WithLimit(c *cli.Context, limit time.Duration, f func(ctx context.Context, cl *Client) error) error {
+	if err := output.Check(c); err != nil {
+		return err
+	}
+	return WithClient(c, func(ctx context.Context, cl *Client) error {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return cl.ExplainKafka(c, f(ctx, cl))
+	})
+}
+
+// TableFlags are the Flags of a command that can print CSV.
+func TableFlags(more ...cli.Flag) []cli.Flag {
+	flags := Flags(more...)
+	for _, f := range flags {
+		if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" {
+			f.Usage = "table, wide, json, yaml or csv"
+		}
+	}
+	return flags
+}
+
+// WithTable is WithTool for such a command.
+func WithTable(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+	if err := output.Check(c, output.CSV); err != nil {
+		return err
+	}
+	return WithinCallLimit(c, f)
+}
+
+// noticeExpiringProfile warns of a certificate that no daemon watches.
+func noticeExpiringProfile(c *cli.Context) {
+	if profile.Of(c) == nil {
+		return
+	}
+	if pair, err := pemfile.Pair("--etcd", c.String("etcd-cert"), c.String("etcd-key")); err == nil { // the connection reports an error
+		if what := pemfile.DescribeExpiry(pemfile.Chain(pair), time.Now()); what != "" {
+			output.Notice(c, "the profile's %s; get a new one from muster cluster renew", what)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/group/admission"
+	"github.com/muster-io/muster/internal/group/groupkind"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// refusalWait is how long a refused member waits for the coordinator to name the others.
+const refusalWait = time.Second
+
+// ExplainRefusal adds who is in the group, and the way out, to a registry.ErrGroupProtocol.
+// It returns other errors unchanged.
+func (cl *Client) ExplainRefusal(ctx context.Context, group string, err error) error {
+	refusal, refused := errors.AsType[admission.Refusal](err)
+	if !refused {
+		return err
+	}
+	return fmt.Errorf("cannot join group %s: %w%s; %s", safetext.Name(group), registry.ErrGroupProtocol,
+		member.RefusalDetails(cl.describeWithin(ctx, refusalWait, group)[group]), safetext.Escape(string(refusal)))
+}
+
+// describeWithin returns an entry for each of the groups.
+func (cl *Client) describeWithin(ctx context.Context, limit time.Duration, groups ...string) map[string]groupapi.Classic {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var brokers *groupapi.Client
+	seeds, err := cl.Seeds(ctx)
+	if err == nil {
+		brokers, err = groupapi.OpenWith(cl.Dialer, seeds...)
+	}
+	if err == nil {
+		defer brokers.Close()
+		return brokers.DescribeClassic(ctx, groups...)
+	}
+	failed := map[string]groupapi.Classic{}
+	for _, group := range groups {
+		failed[group] = groupapi.Classic{Err: err}
+	}
+	return failed
+}
+
+// WithBrokers gives f what the brokers know of groups. Both arguments share one client,
+// which waits only once for a silent broker.
+func (cl *Client) WithBrokers(ctx context.Context, c *cli.Context, f func(groups.Topic, groups.Logs) error) error {
+	return cl.blameKafka(ctx, c, func() error {
+		return cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s Stores) error {
+			if s.Brokers == nil {
+				return f(s.Topic, nil)
+			}
+			return f(s.Topic, noticingLogs{s.Brokers, c})
+		})
+	})
+}
+
+// noticingLogs prints why some log ends are unknown.
+type noticingLogs struct {
+	groups.Logs
+	c *cli.Context
+}
+
+func (l noticingLogs) Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
+	ends, err := l.Logs.Ends(ctx, partitions, readers, probes)
+	if err != nil {
+		output.Notice(l.c, "some log ends are unknown: %v", err)
+	}
+	return ends, err
+}
+
+// WarnOfGaps prints why a list or description is incomplete.
+func (cl *Client) WarnOfGaps(c *cli.Context, bad []error) {
+	for _, err := range bad {
+		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) {
+			output.Notice(c, "%v", err)
+		} else {
+			cl.Warn([]error{err})
+		}
+	}
+}
+
+// WithObserved calls look, and returns what the daemons have observed of a group, or of all
+// groups if it is empty. It asks meanwhile, so that a silent daemon is waited for only once.
+func (cl *Client) WithObserved(ctx context.Context, group string, look func() error) (known watch.Observed, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var asking sync.WaitGroup
+	asking.Go(func() { known = watch.Ask(ctx, cl.Store, cl.Root, group) })
+	if err = look(); err != nil {
+		cancel()
+	}
+	asking.Wait()
+	return known, err
+}
+
+// kindWait is how long a command waits for a coordinator to tell a group's kind.
+const kindWait = 5 * time.Second
+
+// FindShare returns one of the groups that is a share group, or "". The registry decides if the
+// coordinator does not answer, because registry groups must work without it.
+func (cl *Client) FindShare(ctx context.Context, names ...string) string {
+	var described map[string]groupapi.Classic
+	switch kv, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(private.ShareStateTopic)); {
+	case err != nil || len(names) == 0: // the command itself reports a registry that fails
+	case kv != nil:
+		described = cl.describeWithin(ctx, kindWait, names...)
+	case len(names) == 1: // no share group has state yet, so no coordinator is worth a wait
+		described = map[string]groupapi.Classic{names[0]: {Err: errors.ErrUnsupported}}
+	}
+	for _, name := range slices.Sorted(maps.Keys(described)) {
+		c := described[name]
+		if c.Err == nil && !c.Share || registry.ValidateGroupName(name) != nil {
+			continue
+		}
+		kvs, _, _ := registry.List(ctx, cl.Store, cl.Root.Group(name).Prefix(), 0)
+		if kafkagroup.ReadTraces(cl.Root, kvs).Kind(c) == groupkind.Share {
+			return name
+		}
+	}
+	return ""
+}
+
+// Why commands refuse a share group.
+const (
+	ShareNoJoin   = "only Kafka's share consumers can join it; use another --group"
+	ShareNoPlan   = "its members own no partitions, so there are no moves to plan"
+	ShareNoMove   = "its state stays with the records, and cannot move to another store"
+	ShareNoExport = "an offset cannot tell which records it has acknowledged; muster offsets show has its start offsets"
+	ShareNoImport = "it has no committed offsets; muster offsets reset --from-file sets its start offsets"
+	ShareNoUndo   = "a reset forgets which records were acknowledged, and cannot be undone; muster offsets reset --to-offset sets a start offset again"
+)
+
+// RefuseShare fails if one of the groups is a share group.
+func (cl *Client) RefuseShare(ctx context.Context, why string, names ...string) error {
+	if name := cl.FindShare(ctx, names...); name != "" {
+		return fmt.Errorf("group %s is a share group: %s", safetext.Name(name), why)
+	}
+	return nil
+}

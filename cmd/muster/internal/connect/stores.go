@@ -1,0 +1,113 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/registry"
+)
+
+// Stores are both stores as far as a command wants them. With the topic comes a
+// client of the brokers for logs, nil if none is alive.
+type Stores struct {
+	transfer.Stores
+	Brokers *groupapi.Client
+	Client  *Client
+}
+
+// OpenStores gives f both stores. If the offsets topic does not exist, f gets it only with
+// toWrite, because any request would create it.
+func (cl *Client) OpenStores(ctx context.Context, want transfer.Which, toWrite bool, f func(s Stores) error) error {
+	s := Stores{Stores: transfer.Stores{Registry: cl.Store, Root: cl.Root}, Client: cl}
+	seeds, err := cl.Seeds(ctx)
+	if err != nil {
+		return err
+	}
+	if len(seeds) > 0 {
+		if s.Brokers, err = groupapi.OpenWith(cl.Dialer, seeds...); err != nil {
+			return err
+		}
+		defer s.Brokers.Close()
+	}
+	if want.Topic {
+		exists, err := kafkaclient.HasOffsetsTopic(ctx, cl.Store, cl.Root)
+		if err != nil {
+			return err
+		}
+		switch {
+		case s.Brokers != nil && (exists || toWrite):
+			s.Topic = s.Brokers
+		case s.Brokers != nil:
+			s.Unborn = true
+		case exists:
+			return fmt.Errorf("%w; --store registry shows the other offsets", transfer.ErrNoTopic)
+		}
+	}
+	return f(s)
+}
+
+// ReadStores is OpenStores for a command that shows the registry even if no broker is alive.
+func (cl *Client) ReadStores(ctx context.Context, want transfer.Which, f func(s Stores) error) error {
+	err := cl.OpenStores(ctx, want, false, f)
+	if errors.Is(err, transfer.ErrNoTopic) {
+		return f(Stores{Stores: transfer.Stores{Registry: cl.Store, Root: cl.Root, Topic: unreachableTopic{}}, Client: cl})
+	}
+	return err
+}
+
+// unreachableTopic fails every read. It cannot be written.
+type unreachableTopic struct{ transfer.Topic }
+
+func (unreachableTopic) Groups(context.Context) ([]groupapi.Group, error) {
+	return nil, registry.ErrNoBroker
+}
+
+func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+	return nil, registry.ErrNoBroker
+}
+
+// LogAsker asks brokers about logs, and says once why some are unknown.
+type LogAsker struct {
+	Command          *cli.Context
+	*groupapi.Client         // nil if no broker is alive
+	cl               *Client // nil if the brokers are no daemons
+	said             bool
+	// LearnLimit is how long a daemon may take to learn of a topic that the registry has.
+	LearnLimit time.Duration
+}
+
+func (s Stores) Logs(c *cli.Context) transfer.EndAsker {
+	return &LogAsker{Command: c, Client: s.Brokers, cl: s.Client, LearnLimit: 5 * time.Second}
+}
+
+func (a *LogAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
+	err := registry.ErrNoBroker
+	if a.Client != nil {
+		found = map[groupapi.Partition]int64{}
+		kafkaclient.Repeat(ctx, a.LearnLimit, func() bool {
+			var more map[groupapi.Partition]int64
+			more, err = a.ListOffsets(ctx, partitions, time)
+			maps.Copy(found, more)
+			return !a.said && errors.Is(err, kerr.UnknownTopicOrPartition)
+		})
+	}
+	if err != nil && !a.said {
+		a.said = true
+		if a.cl != nil {
+			err = a.cl.ExplainKafka(a.Command, err)
+		}
+		output.Notice(a.Command, "the log is unknown for %s: %v", safetext.Count(len(partitions)-len(found), "partition"), err)
+	}
+	return found
+}

@@ -1,0 +1,197 @@
+// Package doctor runs the doctor and its repairs for a command, and prints the findings.
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// Limit bounds an examination: two looks, and up to a minute between them.
+const Limit = 3 * time.Minute
+
+// Flags returns the flags of a command that runs the doctor.
+func Flags() []cli.Flag {
+	return connect.Flags(
+		&cli.BoolFlag{Name: "fix", Usage: "repair what can be repaired without loss, after showing it and asking"},
+		&cli.BoolFlag{Name: "yes", Usage: "with --fix: repair without asking"},
+		&cli.StringSliceFlag{Name: "only", Usage: "with --fix: repair only findings of this `CODE`, even if the repair loses data; may be repeated"},
+		&cli.DurationFlag{Name: "settle", Value: inspect.DefaultSettle, Usage: "how long a possible problem must last unchanged to count as a finding"},
+	)
+}
+
+// Examine runs the doctor, and with --fix its repairs. failed has the errors of those.
+func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code, known []groups.Report,
+	waiting func(int, time.Duration)) (_ *inspect.Report, failed []error, _ error) {
+	d := &inspect.Doctor{Store: cl.Store, Root: cl.Root, Ask: inspect.NetworkWith(cl.Dialer), Settle: c.Duration("settle"), CheckLimits: cl.Store.CheckLimits, Waiting: waiting}
+	if !c.Bool("fix") { // a repair always needs the second look
+		d.Known = func(f inspect.Finding) bool { return slices.ContainsFunc(known, f.IsToldBy) }
+	}
+	limited, cancel := context.WithTimeout(ctx, Limit)
+	defer cancel()
+	report, err := d.Examine(limited)
+	for i := 0; err == nil && i < len(report.Findings); i++ {
+		if f := &report.Findings[i]; f.Record != nil {
+			f.Command = profile.Commands(c).ShareRecord(*f.Record)
+		}
+	}
+	if err == nil && c.Bool("fix") {
+		failed = repair(ctx, c, d, report, inspect.Repairable(report.Findings, only))
+		cl.Repaired = slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.Repaired })
+	}
+	return report, failed, err
+}
+
+func NoticeSecondLook(c *cli.Context, problems int, wait time.Duration) {
+	fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(problems, "possible problem"), wait.Round(time.Second))
+}
+
+// ReadFlags checks the flags and reads the codes of --only.
+func ReadFlags(c *cli.Context) ([]inspect.Code, error) {
+	if err := errors.Join(cmdline.NoArguments(c), output.Check(c)); err != nil {
+		return nil, err
+	}
+	if c.Duration("settle") <= 0 {
+		return nil, cmdline.WrongUse("--settle %s: want more than 0", c.Duration("settle"))
+	}
+	if !c.Bool("fix") && (c.Bool("yes") || c.IsSet("only")) {
+		return nil, cmdline.WrongUse("--yes and --only go with --fix")
+	}
+	var only []inspect.Code
+	for _, text := range c.StringSlice("only") {
+		code := inspect.Code(text)
+		if !slices.Contains(inspect.Codes(), code) {
+			return nil, cmdline.WrongUse("--only %q is not the code of a finding", text)
+		}
+		only = append(only, code)
+	}
+	return only, nil
+}
+
+// Remaining is the error of a registry in which something is still wrong.
+func Remaining(r *inspect.Report) error {
+	if r.Healthy {
+		return nil
+	}
+	n := 0
+	for _, f := range r.Findings {
+		if f.Severity != inspect.Notice && !f.Repaired {
+			n++
+		}
+	}
+	return fmt.Errorf("%s in the registry", safetext.Count(n, "finding"))
+}
+
+// repair shows on stderr what it is about to do, asks, and does it.
+func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.Report, indexes []int) []error {
+	if len(indexes) == 0 {
+		return nil
+	}
+	err := output.PrintTable(c.App.ErrWriter, func(w io.Writer) {
+		fmt.Fprintf(w, "%s:\n", safetext.Count(len(indexes), "repair"))
+		for _, i := range indexes {
+			f := r.Findings[i]
+			action := f.Repair.Action
+			if f.Repair.Loses != "" {
+				action += "; loses " + f.Repair.Loses
+			}
+			output.Row(w, output.Cell(f.Key), f.What, action)
+		}
+	})
+	if err != nil {
+		return []error{err}
+	}
+	if !c.Bool("yes") {
+		fmt.Fprint(c.App.ErrWriter, "type yes to apply them: ")
+		if !terminal.SaysYes(ctx, c.App.Reader) {
+			fmt.Fprintln(c.App.ErrWriter)
+			return []error{errors.New("nothing was repaired")}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	return d.Repair(ctx, r, indexes)
+}
+
+func PrintReport(w io.Writer, r *inspect.Report, fixed bool) {
+	PrintFindings(w, r)
+	word := "healthy"
+	if !r.Healthy {
+		word = "not healthy"
+	}
+	fmt.Fprintf(w, "%s: %s\n", word, ExaminedText(r))
+	PrintRepairs(w, r, fixed)
+}
+
+func ExaminedText(r *inspect.Report) string {
+	return fmt.Sprintf("%s examined at revision %d, %s", safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
+}
+
+// repairState returns how a finding is repaired: none, done, or the flag that it takes.
+func repairState(f inspect.Finding) string {
+	switch {
+	case f.Repaired:
+		return "done"
+	case f.Repair == nil:
+		return "none"
+	case f.Repair.Loses != "":
+		return "--only"
+	}
+	return "--fix"
+}
+
+func PrintFindings(w io.Writer, r *inspect.Report) {
+	if len(r.Findings) > 0 {
+		output.Row(w, "SEVERITY", "CODE", "KEY", "REPAIR", "WHAT")
+	}
+	for _, f := range r.Findings {
+		output.Row(w, f.Severity, f.Code, output.Cell(f.Key), repairState(f), f.What)
+	}
+	explained := map[inspect.Code]bool{}
+	for _, f := range r.Findings {
+		if !explained[f.Code] && !f.Repaired {
+			explained[f.Code] = true
+			fmt.Fprintf(w, "\n%s: %s.\nwhat to do: %s.\n", f.Code, f.Means, f.Do)
+		}
+		if f.Command != "" {
+			output.Say(w, "to see the record of group %s: %s", *f.Group, f.Command)
+		}
+	}
+	if len(explained) > 0 {
+		fmt.Fprintln(w)
+	}
+	if r.Unsettled > 0 {
+		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
+	}
+	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
+		output.Say(w, "daemon %d has %s", id, output.SecurityText(r.Security[id]))
+	}
+}
+
+func PrintRepairs(w io.Writer, r *inspect.Report, fixed bool) {
+	counts := map[string]int{}
+	for _, f := range r.Findings {
+		counts[repairState(f)]++
+	}
+	if counts["--fix"] > 0 && !fixed {
+		fmt.Fprintf(w, "%d of them can be repaired without loss: muster registry doctor --fix\n", counts["--fix"])
+	}
+	if counts["--only"] > 0 {
+		fmt.Fprintf(w, "%d of them can be repaired with loss: muster registry doctor --fix --only CODE\n", counts["--only"])
+	}
+}

@@ -1,0 +1,60 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/membership"
+)
+
+// StandingLimit is how soon a member's loop must come round for it to be healthy.
+const StandingLimit = 10 * time.Second
+
+// Standing is what --http shows.
+type Standing interface {
+	ID() string
+	Standing(ctx context.Context) (membership.Standing, error)
+}
+
+func Pages(log *slog.Logger, m Standing, limit time.Duration, metrics ...prometheus.Collector) http.Handler {
+	r := prometheus.NewRegistry()
+	guard := contain.New(r, log)
+	guard.Registerer(r).MustRegister(append(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
+	ask := func(ctx context.Context) (membership.Standing, monitor.Check) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		s, err := m.Standing(ctx)
+		if err != nil {
+			return s, monitor.Check{Name: "loop", Reason: fmt.Sprintf("has not responded for %.0f s", limit.Seconds())}
+		}
+		return s, monitor.Check{Name: "loop", OK: true, Reason: "responds"}
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", monitor.Metrics(r, log))
+	mux.Handle("GET /healthz", monitor.Probe("healthy", func(ctx context.Context) []monitor.Check {
+		_, loop := ask(ctx)
+		return []monitor.Check{loop}
+	}))
+	mux.Handle("GET /readyz", monitor.Probe("ready", func(ctx context.Context) []monitor.Check {
+		s, loop := ask(ctx)
+		registration := monitor.Check{Name: "registration", OK: s.Registered, Reason: "the member is not registered under a live session"}
+		if s.Registered {
+			registration.Reason = fmt.Sprintf("registered, session has %.1f s left, %s owned", s.Left.Seconds(), safetext.Count(s.Owned, "partition"))
+		}
+		return []monitor.Check{loop, registration}
+	}))
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "muster member "+m.ID()+": /metrics /healthz /readyz\n")
+	})
+	return guard.Handler(mux)
+}

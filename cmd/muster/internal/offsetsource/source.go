@@ -1,0 +1,18 @@
+// Package offsetsource reads the offsets of an import from the old ZooKeeper or from a spout.
+package offsetsource
+
+import (
+	"github.com/muster-io/muster/offsets/transfer"
+)
+
+// Source is what an import has read.
+type Source struct {
+	Lines      []transfer.Line
+	Partitions map[string]int32
+	Bad        []error  // what was left out
+	Running    []string // the groups whose consumers still commit to the source
+	SameLogs   bool     // the offsets are those of the Kafka behind the daemons
+}
+
+// MaxNotes is how many offsets outside the log are named.
+const MaxNotes = 10

@@ -1,0 +1,116 @@
+// Package output prints results as tables, JSON, YAML or CSV. It escapes what comes from clients.
+package output
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+const (
+	Table = "table"
+	Wide  = "wide" // a table that is not fitted to the terminal
+	JSON  = "json"
+	YAML  = "yaml"
+	CSV   = "csv" // of commands that are made with connect.TableFlags and connect.WithTable
+)
+
+// Show prints a result in the format that the user chose: facts as JSON or YAML, or else
+// what table writes.
+func Show(c *cli.Context, facts any, table func(w io.Writer)) error {
+	table = completeTable(c, table)
+	switch c.String("output") {
+	case JSON, YAML:
+		return PrintData(c, facts, false)
+	case CSV:
+		return printCSV(c.App.Writer, table)
+	case Wide:
+		return printFitted(c.App.Writer, 0, table)
+	}
+	return PrintTable(c.App.Writer, table)
+}
+
+// PrintData prints facts as JSON or YAML. In a stream, each value is one line of JSON or
+// one YAML document.
+func PrintData(c *cli.Context, facts any, stream bool) error {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	if !stream {
+		enc.SetIndent("", "  ")
+	}
+	err := enc.Encode(facts)
+	if err != nil {
+		return err
+	}
+	data := completeJSON(c, b.Bytes())
+	text := safetext.EscapeJSON(string(data))
+	if c.String("output") == YAML {
+		if text, err = jsonToYAML(data); err != nil {
+			return err
+		}
+		if stream {
+			text = "---\n" + text
+		}
+	}
+	_, err = io.WriteString(c.App.Writer, text)
+	return err
+}
+
+// Check is called before anything is done. more are formats of this command alone.
+func Check(c *cli.Context, more ...string) error {
+	known := append([]string{Table, Wide, JSON, YAML}, more...)
+	if o := c.String("output"); !slices.Contains(known, o) {
+		last := len(known) - 1
+		return cmdline.WrongUse("--output %q: want %s or %s", o, strings.Join(known[:last], ", "), known[last])
+	}
+	return nil
+}
+
+// Say prints one line of text. It escapes the line, so the arguments may come from clients.
+func Say(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, safetext.Escape(fmt.Sprintf(format, args...)))
+}
+
+// Notice prints one line on stderr, as say does, and wraps it on a terminal.
+func Notice(c *cli.Context, format string, args ...any) {
+	w := c.App.ErrWriter
+	fmt.Fprintln(w, terminal.WrapLine(safetext.Escape(profile.Commands(c).Complete(fmt.Sprintf(format, args...))), terminal.Width(w)))
+}
+
+// IsBrief reports whether a table may leave out its minor columns. In a pipe it is complete.
+func IsBrief(c *cli.Context) bool {
+	return c.String("output") == Table && terminal.Is(c.App.Writer)
+}
+
+// WantsData reports whether show prints facts as JSON or YAML.
+func WantsData(c *cli.Context) bool {
+	return c.String("output") == JSON || c.String("output") == YAML
+}
+
+func Flag() cli.Flag {
+	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, EnvVars: cmdline.Env("output"), Value: "table", Usage: "table, wide, json or yaml"}
+}
+
+func Logger(c *cli.Context) (*slog.Logger, error) {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
+		return nil, cmdline.WrongUse("--log-level %q: want debug, info, warn or error", c.String("log-level"))
+	}
+	// Routine log lines would describe a group that does not exist, or bury the records.
+	if c.Command.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || terminal.Is(c.App.Writer) && terminal.Is(c.App.ErrWriter)) {
+		level = slog.LevelWarn
+	}
+	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level, ReplaceAttr: completeLog(profile.Commands(c))})), nil
+}

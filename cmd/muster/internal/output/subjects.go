@@ -1,0 +1,66 @@
+package output
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// ListenerTexts returns the listeners in the form of --listener, with their advertised addresses.
+func ListenerTexts(s inspect.Security) (texts []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.Listeners.All())) {
+		l := s.Listeners.All()[name]
+		texts = append(texts, fmt.Sprintf("%s=%s://%s", name, l.Protocol, net.JoinHostPort(l.Host, fmt.Sprint(l.Port))))
+	}
+	return texts
+}
+
+func SecurityText(s inspect.Security) string {
+	return strings.Join(append([]string{"--acls " + cmp.Or(s.ACLs, access.ModeOff)}, ListenerTexts(s)...), ", listener ")
+}
+
+func LagText(f *groups.Facts) string {
+	switch {
+	case f.LagPartial && f.Lag == nil:
+		return "unknown"
+	case f.LagPartial:
+		return fmt.Sprintf("%d+", *f.Lag)
+	}
+	return Or(f.Lag, "-")
+}
+
+func PrintShareHeading(w io.Writer, d *groups.Description) {
+	if d.State == groups.StateUnknown {
+		Say(w, "group %s, members unknown, share group", d.Group)
+	} else {
+		Say(w, "group %s, %s, share group, %s", d.Group, safetext.Count(len(d.Members), "member"), d.State)
+	}
+}
+
+func PrintSharePartitions(w io.Writer, d *groups.Description) {
+	fmt.Fprintln(w)
+	Row(w, "TOPIC", "PARTITION", "START", "LOG-END", "LAG", "MEMBERS", "IN-FLIGHT", "AGAIN", "GIVEN-UP", "HOLDER")
+	for _, r := range d.Partitions {
+		s, holder := r.Share, ""
+		if s.Oldest != nil {
+			holder = s.Oldest.Member
+		}
+		if r.OffsetUnknown || s.Error != "" {
+			Row(w, Cell(r.Topic), r.Partition, "unknown", Or(r.LogEnd, "-"), "-", len(s.Members), "-", "-", "-", "-")
+		} else {
+			Row(w, Cell(r.Topic), r.Partition, Or(r.Offset, "none"), Or(r.LogEnd, "-"), Or(r.Lag, "-"), len(s.Members), s.InFlight, s.Redelivered, s.GivenUp, Cell(holder))
+		}
+	}
+}
+
+// Unobserved is what the tools say if no daemon tells them what it has observed.
+const Unobserved = "trends, stalls and problems of groups are unknown, because no daemon observes them"

@@ -1,0 +1,76 @@
+package profile
+
+import (
+	"cmp"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/registry"
+)
+
+// A suggested command that lacked the flags of this one would address another cluster. Errors,
+// notices, logs, tables and JSON therefore pass through the functions of this file.
+
+// Commands returns the commands that reach the registry as this one does.
+func Commands(c *cli.Context) (commands advice.Commands) {
+	if c.String("profile") != os.Getenv(cmdline.Env("profile")[0]) && c.String("etcd-endpoints") != "" {
+		commands = commands.With("profile", c.String("profile"))
+	}
+	if p := Of(c); p != nil {
+		for _, flag := range profileFlags {
+			if value := c.String(flag); value != p[flag] {
+				if flag == "etcd-endpoints" {
+					value = advice.Endpoints(strings.Split(value, ","))
+				}
+				commands = commands.With(flag, value)
+			}
+		}
+		return commands
+	}
+	// A flag that overrides its variable is needed even if it has the default value.
+	add := func(flag, value, byDefault string) {
+		inherited := os.Getenv(cmdline.Env(flag)[0])
+		if value != "" && (value != byDefault || (inherited != "" && inherited != value)) {
+			commands = commands.With(flag, value)
+		}
+	}
+	endpoints := cmp.Or(c.String("etcd-endpoints"), c.String("etcd-external"), c.String("etcd-advertise-client"), c.String("etcd-listen-client"))
+	add("etcd-endpoints", advice.Endpoints(strings.Split(endpoints, ",")), DefaultEndpoint)
+	if root, err := registry.ParseRoot(c.String("registry-root")); err == nil && endpoints != "" {
+		add("registry-root", root.String(), "/")
+	}
+	if c.String("etcd-endpoints") == "" { // a daemon's login is not its operator's
+		return commands
+	}
+	for _, flag := range []string{"etcd-user", "etcd-password-file", "etcd-cacert", "etcd-cert", "etcd-key"} {
+		add(flag, c.String(flag), os.Getenv(cmdline.Env(flag)[0]))
+	}
+	return commands
+}
+
+// The flags by which every client command finds the registry.
+func RegistryFlags(endpoints string) []cli.Flag {
+	flags := []cli.Flag{
+		&cli.StringFlag{Name: "etcd-user", EnvVars: cmdline.Env("etcd-user"), Usage: "user name for etcd"},
+		&cli.StringFlag{Name: "etcd-password-file", EnvVars: cmdline.Env("etcd-password-file"), Usage: "file with the password for etcd"},
+		&cli.StringFlag{Name: "etcd-cacert", EnvVars: cmdline.Env("etcd-cacert"), Usage: "PEM file of the CA that signed etcd's certificate; the embedded etcd verifies clients and peers with it"},
+		&cli.StringFlag{Name: "etcd-cert", EnvVars: cmdline.Env("etcd-cert"), Usage: "PEM file of the client certificate for etcd; the embedded etcd also uses it as its server certificate"},
+		&cli.StringFlag{Name: "etcd-key", EnvVars: cmdline.Env("etcd-key"), Usage: "PEM file of the private key for --etcd-cert"},
+		&cli.StringFlag{Name: "registry-root", EnvVars: cmdline.Env("registry-root"), Value: "/", Usage: "path prefix of all keys in etcd"},
+	}
+	if endpoints != "" {
+		flags = append([]cli.Flag{profileFlag(), &cli.StringFlag{Name: "etcd-endpoints", EnvVars: cmdline.Env("etcd-endpoints"), Value: endpoints,
+			Usage: "`URL,…` of etcd; one is enough, the other members are learned from it"}}, flags...)
+	}
+	return append(flags, logFlag())
+}
+
+func logFlag() cli.Flag {
+	return &cli.StringFlag{Name: "log-level", EnvVars: cmdline.Env("log-level"), Value: "info", Usage: "lowest level logged to stderr: debug, info, warn or error"}
+}
+
+const DefaultEndpoint = advice.DefaultEndpoint

@@ -1,0 +1,35 @@
+package settings
+
+import (
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/internal/monitor"
+)
+
+// MemberHTTPFlag has no environment variable: that of the daemon may be set for both.
+func MemberHTTPFlag() cli.Flag {
+	return &cli.StringFlag{Name: "http", Usage: "`HOST:PORT` where /healthz, /readyz and /metrics are served (default: not served)"}
+}
+
+// ServeMember serves health and metrics of a member, if --http asks for it, until stop.
+func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ...prometheus.Collector) (stop func(), err error) {
+	text := c.String("http")
+	if text == "" {
+		return func() {}, nil
+	}
+	host, port, err := broker.ParseListenAddress(text)
+	if err != nil {
+		return nil, cmdline.WrongUse("--http: %w", err)
+	}
+	ln, err := broker.Listen("--http", host, port)
+	if err != nil {
+		return nil, err
+	}
+	return monitor.Serve(ln, member.Pages(log, m, member.StandingLimit, metrics...), log), nil
+}

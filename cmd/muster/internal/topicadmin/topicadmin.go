@@ -1,0 +1,56 @@
+// Package topicadmin describes topics, and reaches those in Kafka through a daemon.
+package topicadmin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/internal/kafka/admin"
+	"github.com/muster-io/muster/registry"
+)
+
+// Creator returns the function with which an import creates topics in the Kafka behind the daemons.
+func Creator(c *cli.Context, cl *connect.Client) func(context.Context, string, int32) error {
+	return func(_ context.Context, topic string, partitions int32) error {
+		return WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error {
+			_, err := kafka.Create(ctx, kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: partitions, ReplicationFactor: -1})
+			return err
+		})
+	}
+}
+
+// SuitsEtcdStore reports whether a new offsets topic belongs in etcd. If etcd has two members,
+// the loss of either would stop all groups.
+func SuitsEtcdStore(ctx context.Context, cl *connect.Client, brokers map[int32]registry.BrokerRecord) bool {
+	if len(brokers) < 2 || len(registry.OldBrokers(brokers)) > 0 {
+		return false
+	}
+	members, _ := cl.Store.Members(ctx) // an etcd that hides them is external, and has no daemon inside
+	return members != 2
+}
+
+// WithKafka runs f with its own time limit, because Kafka may take longer than the registry.
+func WithKafka(c *cli.Context, cl *connect.Client, f func(context.Context, admin.Client) error) error {
+	ctx, cancel := context.WithTimeout(c.Context, 2*admin.ChangeLimit)
+	defer cancel()
+	report, address, err := cl.AskAboutKafka(ctx)
+	switch {
+	case errors.Is(err, registry.ErrNoBroker):
+		return fmt.Errorf("%w: only a daemon can reach Kafka; start this cluster's daemons", err)
+	case err != nil:
+		return err
+	case report.Trouble != "":
+		return connect.UnreachableKafka(report)
+	}
+	kafka, err := admin.Open(cl.Dialer, address)
+	if err != nil {
+		return err
+	}
+	defer kafka.Close()
+	return f(ctx, kafka)
+}

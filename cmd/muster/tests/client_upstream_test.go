@@ -1,0 +1,316 @@
+package tests
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/registry/registrytest"
+)
+
+// front is a daemon in front of a fake Kafka that has the topic orders. Its etcd outlives it.
+type front struct {
+	t      *testing.T
+	kafka  *kfake.Cluster
+	login  broker.KafkaCredentials
+	direct *kgo.Client
+	etcd   string
+	daemon *upstreamtest.Daemon
+}
+
+func newFront(t *testing.T) *front {
+	parallel(t)
+	f := startFront(t, upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), broker.KafkaCredentials{})
+	f.direct = upstreamtest.Client(t, f.kafka.ListenAddrs(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	return f
+}
+
+func startFront(t *testing.T, kafka *kfake.Cluster, login broker.KafkaCredentials) *front {
+	f := &front{t: t, kafka: kafka, login: login, etcd: registrytest.Start(t).Endpoint}
+	f.daemon = f.startDaemon(1)
+	f.await("topics list", "orders")
+	return f
+}
+
+func (f *front) startDaemon(id int32) *upstreamtest.Daemon {
+	cfg := upstreamtest.Config(f.t, f.kafka)
+	cfg.ID, cfg.Etcd.Endpoints, cfg.KafkaCredentials = id, []string{f.etcd}, f.login
+	return upstreamtest.Start(f.t, cfg)
+}
+
+// call returns stdout and stderr together, with single spaces.
+func (f *front) call(stdin, args string) (status int, out string) {
+	f.t.Helper()
+	words := append(strings.Fields(args), "--etcd-endpoints", f.etcd)
+	status, stdout, stderr := feed(f.t, stdin, words...)
+	return status, strings.Join(strings.Fields(stdout+stderr), " ")
+}
+
+func (f *front) want(status int, args string, parts ...string) string {
+	f.t.Helper()
+	got, out := f.call("", args)
+	if got != status {
+		f.t.Errorf("%s: status %d, want %d: %s", args, got, status, out)
+	}
+	says(f.t, out, parts...)
+	return out
+}
+
+func (f *front) until(what func() (done bool, state string)) {
+	f.t.Helper()
+	wait.For(f.t, func() string {
+		if done, state := what(); !done {
+			return "still: " + state
+		}
+		return ""
+	})
+}
+
+// await repeats a command until it prints text.
+func (f *front) await(args, text string) {
+	f.t.Helper()
+	f.until(func() (bool, string) {
+		_, out := f.call("", args)
+		return strings.Contains(out, text), fmt.Sprintf("%s does not print %q: %s", args, text, out)
+	})
+}
+
+// awaitFindings repeats the doctor until it finds exactly these, and returns what they say.
+func (f *front) awaitFindings(want ...inspect.Code) (texts string) {
+	f.t.Helper()
+	f.until(func() (bool, string) {
+		_, out, _ := feed(f.t, "", "doctor", "--settle", "1ms", "-o", "json", "--etcd-endpoints", f.etcd)
+		var report inspect.Report
+		err := json.Unmarshal([]byte(out), &report)
+		var codes []inspect.Code
+		texts = ""
+		for _, finding := range report.Findings {
+			codes, texts = append(codes, finding.Code), texts+finding.What+"\n"
+		}
+		return err == nil && slices.Equal(codes, want), fmt.Sprintf("want the findings %v: %s", want, out)
+	})
+	return texts
+}
+
+// write gives each partition of orders a record, at Kafka itself.
+func (f *front) write(value string) {
+	f.t.Helper()
+	for p := range int32(2) {
+		if err := f.direct.ProduceSync(f.t.Context(), &kgo.Record{Partition: p, Value: fmt.Append(nil, value, p)}).FirstErr(); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+}
+
+// start runs a command until stop or the end of the test.
+func (f *front) start(args ...string) (stdout, stderr *locked.Buffer, stop func()) {
+	stdout, stderr = &locked.Buffer{}, &locked.Buffer{}
+	cmd := exec.Command(os.Args[0], append([]string{"--etcd-endpoints", f.etcd}, args...)...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), asMuster+"=1", "GORACE=atexit_sleep_ms=1 halt_on_error=1"), stdout, stderr
+	if err := cmd.Start(); err != nil {
+		f.t.Fatal(err)
+	}
+	stop = sync.OnceFunc(func() {
+		_ = cmd.Process.Signal(syscall.SIGTERM)
+		defer time.AfterFunc(upstreamtest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
+		_ = cmd.Wait()
+	})
+	f.t.Cleanup(func() {
+		stop()
+		if f.t.Failed() {
+			f.t.Logf("%v:\n%s", args, stderr)
+		}
+	})
+	return stdout, stderr, stop
+}
+
+func (f *front) awaitText(out *locked.Buffer, parts ...string) {
+	f.t.Helper()
+	for _, text := range parts {
+		f.until(func() (bool, string) {
+			return strings.Contains(out.String(), text), fmt.Sprintf("no %q in %s", text, out)
+		})
+	}
+}
+
+// joinAtKafka starts a client of Kafka itself in a group.
+func (f *front) joinAtKafka(group string) *kgo.Client {
+	client := upstreamtest.Client(f.t, f.kafka.ListenAddrs(), kgo.ClientID("modern"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+	f.until(func() (bool, string) {
+		_, generation := client.GroupMetadata()
+		return generation > 0, "the client of Kafka has not joined"
+	})
+	return client
+}
+
+func TestTopicsInKafka(t *testing.T) {
+	f := newFront(t)
+	f.want(0, "topics create audit --partitions 2 --replication-factor 3 --config remote.storage.enable=false", "created topic audit with 2 partitions, in Kafka")
+	f.want(1, "topics create audit", "create topic audit in Kafka: TOPIC_ALREADY_EXISTS")
+	f.want(2, "topics create more --replication-factor 70000", "want 1 to 32767")
+	f.want(0, "topics create shards --no-log", "no log")
+	f.want(0, "topics alter audit --partitions 3 --config retention.ms=9000 --delete-config remote.storage.enable", "now has 3 partitions, 1 more", "set retention.ms=9000")
+	f.want(1, "topics alter audit --partitions 2", "alter topic audit in Kafka: INVALID_PARTITIONS")
+	f.want(0, "topics list", "audit 3", "kafka orders 2", "kafka shards 1")
+
+	if err := f.kafka.MoveTopicPartition("audit", 2, 2); err != nil {
+		t.Fatal(err)
+	}
+	d := parse[topicadmin.Description](t, f.want(0, "topics describe audit -o json"))
+	if p := d.Partitions[2]; !d.Kafka || d.KafkaError != "" || len(d.Config) != 1 || d.Config["retention.ms"] != "9000" ||
+		*p.Leader != 2 || len(p.Replicas) != 3 || len(p.ISR) != 3 || len(p.Offline) != 0 || *p.Store != "kafka" {
+		t.Errorf("%+v", d)
+	}
+	f.want(0, "brokers list", "ANSWERS REACHES-KAFKA", "yes yes")
+	f.awaitFindings()
+	f.want(1, "topics delete audit --keep-offsets", "is not deleted")
+	f.want(0, "topics delete audit", "deleted topic audit in Kafka: 3 partitions")
+	f.want(1, "topics describe audit", "no topic audit")
+}
+
+func TestConsumeFromKafkaAtAnyDaemon(t *testing.T) {
+	f := newFront(t)
+	if status, out := f.call("first\n", "produce orders"); status != 0 {
+		t.Fatal(out)
+	}
+	f.want(0, "consume orders --exit-at-end", "first")
+	out, _, stop := f.start("consume", "orders", "--group", "shop", "--from-beginning")
+	f.awaitText(out, "first")
+	f.startDaemon(2)
+	f.daemon.Stop()
+	f.write("next")
+	f.awaitText(out, "next0", "next1")
+	stop()
+	if n := strings.Count(out.String(), "\n"); n != 3 {
+		t.Errorf("%d records, want 3: %s", n, out)
+	}
+	f.write("unread")
+	f.want(0, "groups describe shop", "lag 2")
+}
+
+func TestTopicGoneFromKafka(t *testing.T) {
+	soak.Only(t, "starts a daemon, a consumer and many commands")
+	f := newFront(t)
+	f.write("a")
+	out, log, stop := f.start("consume", "orders", "--group", "shop", "--from-beginning")
+	f.awaitText(out, "a0", "a1")
+	if _, err := kadm.NewClient(f.direct).DeleteTopic(t.Context(), "orders"); err != nil {
+		t.Fatal(err)
+	}
+	f.await("topics describe orders", "gone since")
+	f.awaitText(log, "topic no longer exists")
+	if out := f.want(0, "topics list", "gone from Kafka: orders"); strings.Count(out, "orders") != 1 {
+		t.Error("the topic is still listed:", out)
+	}
+	f.await("groups describe shop", "waiting: topic orders does not exist")
+	f.await("registry get /consumers/shop/offsets/orders/0-1", "1")
+	stop()
+	f.awaitFindings(inspect.CodeKafkaTopicGone, inspect.CodeKafkaGroupUnknown)
+	f.want(0, "topics delete orders", "deleted topic orders: 2 partitions", "2 offsets")
+}
+
+func TestGroupInKafka(t *testing.T) {
+	f := newFront(t)
+	f.write("a")
+	f.want(0, "offsets reset shop --topic orders --to-offset 0 --store registry --execute")
+	f.awaitFindings(inspect.CodeKafkaGroupUnknown)
+
+	// Nothing makes a consumer wait that has its offsets in the registry.
+	modern := f.joinAtKafka("shop")
+	_, _, stop := f.start("consume", "orders", "--group", "shop")
+	says(t, f.awaitFindings(inspect.CodeKafkaGroupShared), "modern on ", "read by the offsets in the registry")
+	stop()
+	f.want(0, "groups describe shop", "in Kafka: upstream clients are using the group: modern on ")
+
+	f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
+	says(t, f.awaitFindings(inspect.CodeKafkaGroupTaken), "these members wait")
+	modern.Close()
+	f.await("groups describe shop", "in Kafka: daemon 1 holds the group")
+}
+
+func TestKafkaDeniesRights(t *testing.T) {
+	soak.Only(t, "the consumer and the doctor wait for their retries")
+	parallel(t)
+	describe := kfake.ACL{Resource: kmsg.ACLResourceTypeTopic, Name: "orders", Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: kmsg.ACLOperationDescribe, Allow: true}
+	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders"), kfake.EnableSASL(), kfake.EnableACLs(),
+		kfake.Superuser("PLAIN", "admin", "secret"), kfake.User("PLAIN", "muster", "secret", describe))
+	login := broker.KafkaCredentials{SASL: "plain", User: "muster", PasswordFile: filepath.Join(t.TempDir(), "password")}
+	write(t, login.PasswordFile, "secret\n")
+	f := startFront(t, kafka, login)
+	f.want(0, "topics describe orders", "lacks the right Read", "lacks the right Write", "its settings in Kafka are unknown: TOPIC_AUTHORIZATION_FAILED")
+	f.want(1, "topics create audit", "AUTHORIZATION_FAILED")
+	f.awaitFindings()
+
+	_, log, stop := f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
+	says(t, f.awaitFindings(inspect.CodeKafkaRefuses, inspect.CodeKafkaRefuses), "lacks the right Read on topic orders", "group shop: ", "GROUP_AUTHORIZATION_FAILED")
+	f.awaitText(log, "lacks the right Read on topic orders")
+	stop()
+
+	admin := kadm.NewClient(upstreamtest.Client(t, kafka.ListenAddrs(), kgo.SASL(saslplain.Auth{User: "admin", Pass: "secret"}.AsMechanism())))
+	if _, err := admin.DeleteACLs(t.Context(), kadm.NewACLs().Topics("orders").Allow().AllowHosts().Operations().ResourcePatternType(kadm.ACLPatternLiteral)); err != nil {
+		t.Fatal(err)
+	}
+	f.await("topics describe orders", "Kafka does not describe it: TOPIC_AUTHORIZATION_FAILED")
+	says(t, f.awaitFindings(inspect.CodeKafkaRefuses), "topic orders: TOPIC_AUTHORIZATION_FAILED")
+}
+
+// The groups that exist only in Kafka are missing from the list while Kafka does not list them.
+func TestListWithoutKafkaIsIncomplete(t *testing.T) {
+	f := newFront(t)
+	f.write("a")
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 1, -1)
+	if err := kadm.NewClient(f.direct).CommitAllOffsets(t.Context(), "shop", offsets); err != nil {
+		t.Fatal(err)
+	}
+	f.await("groups list", "shop")
+	f.kafka.ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		f.kafka.KeepControl()
+		resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
+		resp.ErrorCode = kerr.UnknownServerError.Code
+		return resp, nil, true
+	})
+	const cause = "list the groups in Kafka: UNKNOWN_SERVER_ERROR"
+	f.want(1, "offsets export", cause)
+	f.want(0, "groups list", "groups may be missing", cause)
+}
+
+func TestToolsBlameKafka(t *testing.T) {
+	soak.Only(t, "each command waits for a Kafka that is down")
+	f := newFront(t)
+	f.write("a")
+	out, log, _ := f.start("consume", "orders", "--group", "shop", "--from-beginning")
+	f.awaitText(out, "a0", "a1")
+	f.kafka.Close()
+	const cause = "no daemon reaches Kafka: "
+	f.awaitText(log, cause)
+	f.await("groups list", "Kafka blocks 1 group")
+	f.want(1, "topics create audit", cause)
+	f.want(0, "topics describe orders", "its state may be old", cause)
+	f.want(0, "groups describe shop", cause)
+	f.want(0, "groups list", cause)
+	f.want(0, "brokers list", "yes no", "daemon 1 cannot reach Kafka: ")
+	f.awaitFindings(inspect.CodeKafkaUnreachable, inspect.CodeKafkaGroupUnknown)
+}

@@ -1,0 +1,37 @@
+package tests
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// To the command, a daemon that is behind the registry looks like a topic that is created late.
+func TestOffsetsCommandsWaitForADaemonThatLacksATopic(t *testing.T) {
+	parallel(t)
+	d := daemontest.Start(t, daemonConfig(t))
+	brokers, err := groupapi.Open(d.Address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer brokers.Close()
+	a := &connect.LogAsker{Command: cli.NewContext(&cli.App{ErrWriter: io.Discard}, nil, nil), Client: brokers, LearnLimit: time.Minute}
+	found := make(chan map[groupapi.Partition]int64, 1)
+	late := []groupapi.Partition{{Topic: "late"}}
+	go func() { found <- a.Logs(t.Context(), late, groupapi.Earliest) }()
+	for range 2 { // the client by itself gives up meanwhile
+		brokers.Logs(t.Context(), late, groupapi.Earliest)
+	}
+	if status, _, stderr := call(t, "topics", "create", "late", "--etcd-endpoints", d.EtcdEndpoints()[0]); status != 0 {
+		t.Fatal(stderr)
+	}
+	if len(<-found) != 1 {
+		t.Error("the log is unknown")
+	}
+}

@@ -1,0 +1,181 @@
+package tests
+
+import (
+	"fmt"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/inspect/page"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// daemonProcess is a daemon with an embedded etcd, in a process of its own.
+type daemonProcess struct {
+	t                *testing.T
+	args             []string
+	etcd, http, peer string
+	cmd              *exec.Cmd
+}
+
+func startNodes(t *testing.T) (nodes []*daemonProcess) {
+	var cluster []string
+	for id := range 3 {
+		n := &daemonProcess{t: t, etcd: "http://" + daemontest.Address(t), http: daemontest.Address(t), peer: "http://" + daemontest.Address(t)}
+		nodes, cluster = append(nodes, n), append(cluster, fmt.Sprintf("n%d=%s", id+1, n.peer))
+	}
+	for id, n := range nodes {
+		n.args = []string{"server", "--broker-id", fmt.Sprint(id + 1), "--data-dir", t.TempDir(), "--listen", daemontest.Address(t), "--http", n.http,
+			"--etcd-name", fmt.Sprint("n", id+1), "--etcd-listen-client", n.etcd, "--etcd-listen-peer", n.peer,
+			"--etcd-initial-cluster", strings.Join(cluster, ","), "--session-timeout", "60s", "--log-level", "error"}
+		n.start()
+	}
+	return nodes
+}
+
+func (n *daemonProcess) start() {
+	cmd := testedCommand(n.t.Context(), n.args)
+	if err := cmd.Start(); err != nil {
+		n.t.Fatal(err)
+	}
+	n.cmd = cmd
+	n.t.Cleanup(func() { _ = cmd.Wait() })
+}
+
+func (n *daemonProcess) stop(sig syscall.Signal) {
+	_ = n.cmd.Process.Signal(sig)
+	_ = n.cmd.Wait()
+}
+
+func matches(t *testing.T, text string, patterns ...string) {
+	t.Helper()
+	for _, p := range patterns {
+		if !regexp.MustCompile("(?m)" + p).MatchString(text) {
+			t.Errorf("want %s in\n%s", p, text)
+		}
+	}
+}
+
+// The groups of a daemon that is away are held up, and never blamed.
+func TestSituationsOfACluster(t *testing.T) {
+	soak.Only(t, "waits for troubles to last")
+	parallelUnlessSoak(t)
+	nodes := startNodes(t)
+	f, eyes := &front{t: t, etcd: nodes[0].etcd}, witnesses{t, nodes[0].etcd, nodes[0].http}
+	f.await("status --settle 1ms", "healthy: 3 daemons up")
+	f.want(0, "topics create orders --partitions 3")
+	for _, group := range []string{"a", "b"} {
+		_, _, stop := f.start("consume", "-g", group, "-t", "orders", "--set", "zookeeper.session.timeout.ms=60000")
+		defer stop() // while the daemons run
+	}
+	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
+	f.want(0, "status", "0 findings")
+
+	nodes[1].stop(syscall.SIGTERM)
+	matches(t, eyes.await("daemon 2 daemon_down"),
+		`\Adaemon 2 is down, since [\d:]+ \(\S+\): 1 partition waits; it blocks 2 groups: a, b\n  see: muster brokers describe 2 `,
+		`^not healthy: 2 of 3 daemons up; 2 groups, 2 blocked; .* 0 findings$`)
+	f.want(0, "brokers list", "BROKER STATE", " 2 down 127.0.0.1 ", " 3 up ")
+	for args, want := range map[string]int{"brokers list -o json": 2, "brokers list -o json --all": 3} {
+		if out := f.want(0, args); strings.Count(out, `"broker"`) != want {
+			t.Errorf("%s: want %d brokers: %s", args, want, out)
+		}
+	}
+	f.want(1, "brokers describe 2", "daemon 2 is down; it last ran at 127.0.0.1", "orders")
+	f.want(0, "groups list", "a held-up 1", "daemon 2 blocks 2 groups")
+	f.want(1, "brokers forget 2", "stores 1 partition", "(orders)")
+	f.want(1, "doctor --settle 1ms", "leader-not-alive")
+	f.await("groups describe a -o json", `"kind": "unknown"`) // the kind that programs know
+	eyes.await("daemon 2 daemon_down")
+
+	nodes[2].stop(syscall.SIGKILL)
+	matches(t, eyes.await("etcd no_quorum"), `\Aetcd has no quorum: `)
+
+	nodes[1].start()
+	matches(t, eyes.await("daemon 3 daemon_silent"), `\Adaemon 3 does not answer, .* it blocks 2 groups`)
+	nodes[2].start()
+	eyes.await()
+	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
+
+	// A member is added, and never started.
+	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{nodes[0].etcd}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer st.Close()
+	var id string
+	wait.Until(t, "etcd adds a member", func() bool {
+		added, err := st.Client().MemberAdd(t.Context(), []string{"http://" + daemontest.Address(t)})
+		if err == nil {
+			id = strconv.FormatUint(added.Member.ID, 16)
+		}
+		return err == nil
+	})
+	matches(t, eyes.await("etcd etcd_voter_silent"), `\Aetcd has a voter that does not answer, .* muster cluster remove `+id)
+	matches(t, f.want(0, "cluster members"), `- `+id+` voter \S+ no`, `n3 \S+ \w+ `+nodes[2].peer+` yes`)
+	f.want(1, "cluster remove n4", "etcd has 0 members with the name or id")
+	f.want(0, "cluster remove "+id, "removed member")
+	eyes.await()
+
+	nodes[2].stop(syscall.SIGTERM)
+	eyes.await("daemon 3 daemon_down")
+	f.want(1, "cluster remove n2", "would have no quorum; first start or remove n3")
+	nodes[2].start()
+	eyes.await()
+}
+
+// In front of Kafka a daemon has no partitions by which to miss it.
+func TestSituationsInFrontOfKafka(t *testing.T) {
+	parallel(t)
+	kafka, web := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), page.New()
+	cfg := upstreamtest.Config(t, kafka)
+	cfg.HTTP, cfg.Page = "127.0.0.1:0", web
+	first := upstreamtest.Start(t, cfg)
+	web.Start(page.Sources{Observer: first.Observer(), Store: first.Registry(), Dialer: first.Dialer(), Broker: 1})
+	t.Cleanup(web.Close)
+	peer := first.Peer(t, 2)
+	peer.HTTP, peer.Page = "", nil
+	second := upstreamtest.Start(t, peer)
+	f, eyes := &front{t: t, etcd: first.EtcdEndpoints()[0]}, witnesses{t, first.EtcdEndpoints()[0], first.HTTPAddress()}
+	f.want(1, "brokers forget 2", "is running")
+	f.want(1, "brokers forget 3", "no such broker")
+
+	second.Stop()
+	matches(t, eyes.await("daemon 2 daemon_down"), `\Adaemon 2 is down, .*: it stores no partitions$`)
+	f.want(0, "brokers forget 2")
+	eyes.await()
+
+	if soak.Enabled() {
+		f.start("consume", "-g", "shop", "-t", "orders")
+		f.await("groups verify shop --wait 10s", "successful")
+		kafka.Close()
+		eyes.await("Kafka kafka_down")
+		f.await("status --settle 1ms", "it blocks 1 group: shop")
+		eyes.await("Kafka kafka_down")
+	}
+}
+
+func TestStatusSaysWhatNobodyObserves(t *testing.T) {
+	parallel(t)
+	c := startTrio(t, func(*broker.Config) {})
+	c.want(0, "offsets reset shop --topic orders --to-earliest --store registry --execute")
+	var stopping sync.WaitGroup
+	for _, d := range c.daemons {
+		stopping.Go(d.Stop)
+	}
+	stopping.Wait()
+	c.want(1, "status --settle 1ms", "daemon 1 is down: ", "daemon 3 is down: ", "0 of 3 daemons up; groups unknown", "unknown: "+output.Unobserved)
+	c.want(0, "groups list", output.Unobserved)
+}

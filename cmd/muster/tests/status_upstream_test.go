@@ -1,0 +1,78 @@
+package tests
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/registry"
+)
+
+func (f *front) putOffset(group, topic string, offset int64) {
+	f.t.Helper()
+	put := registry.Put(registry.Root("").Group(group).Offset(registry.Partition{Topic: topic}), registry.FormatOffset(offset), 0)
+	if _, err := f.daemon.Registry().Txn(f.t.Context(), registry.Txn{Then: []registry.Op{put}}); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
+	f := newFront(t)
+	f.joinAtKafka("taken")
+	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "new", Err: kerr.GroupAuthorizationFailed, Count: -1})
+	for _, group := range []string{"taken", "new"} {
+		upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ClientID("late"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"))
+	}
+	f.await("groups describe taken", "these members wait: late on ")
+	f.await("groups describe new", "GROUP_AUTHORIZATION_FAILED")
+	f.awaitFindings(inspect.CodeKafkaRefuses, inspect.CodeKafkaGroupTaken)
+	t.Run("status", func(t *testing.T) {
+		soak.Only(t, "the trouble must last for 10 s")
+		f := *f
+		f.t = t
+		f.await("status", "group taken waits for the upstream group")
+		f.await("status", "group new cannot use the upstream group")
+	})
+}
+
+func TestHiddenTopicIsAMissingRight(t *testing.T) {
+	const cause = "lacks the right Describe on topic hr.pay"
+	f := newFront(t)
+	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "hr.pay", Err: kerr.TopicAuthorizationFailed, Count: -1})
+	f.putOffset("listed", "hr.pay", 25)
+	says(t, f.awaitFindings(inspect.CodeKafkaRefuses), cause)
+
+	f.start("consume", "--include", "hr.*|orders", "--group", "listed")
+	f.start("consume", "hr.pay", "--group", "named")
+	for _, group := range []string{"listed", "named"} {
+		f.await("groups describe "+group, cause)
+		f.await("status", "group "+group+" lacks a permission in Kafka")
+	}
+	if out := f.want(1, "doctor --settle 1ms", cause); strings.Contains(out, "does not exist") {
+		t.Error(out)
+	}
+}
+
+func TestForeignCommitIsNotTheGroupsProgress(t *testing.T) {
+	f := newFront(t)
+	for _, value := range []string{"a", "b", "c", "d"} {
+		f.write(value)
+	}
+	f.putOffset("early", "orders", 1)
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 4, -1)
+	if err := kadm.NewClient(f.direct).CommitAllOffsets(t.Context(), "early", offsets); err != nil {
+		t.Fatal(err)
+	}
+	f.await("groups describe early", "IN-TOPIC")
+	f.want(0, "groups describe early", "lag 3", "3 records ahead")
+	says(t, f.awaitFindings(inspect.CodeKafkaOffsetsAhead), "3 records ahead")
+}

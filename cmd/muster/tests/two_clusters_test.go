@@ -1,0 +1,84 @@
+package tests
+
+import (
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/registry"
+)
+
+// The address that a server has registered leads to a laptop's own daemon.
+func TestCommandsRefuseAnotherCluster(t *testing.T) {
+	parallel(t)
+	start := func() *upstreamtest.Daemon {
+		return upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 1,
+			EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t)})
+	}
+	server, laptop := start(), start()
+	at := func(t *testing.T, d *upstreamtest.Daemon, want int, stdin, command string) string {
+		t.Helper()
+		status, out, stderr := feed(t, stdin, append(strings.Fields(command), "--etcd-endpoints="+d.EtcdEndpoints()[0])...)
+		if status != want {
+			t.Errorf("%s: status %d, want %d\n%s%s", command, status, want, out, stderr)
+		}
+		return out + stderr
+	}
+	for d, records := range map[*upstreamtest.Daemon]string{server: "1\n2\n3\n4\n", laptop: "private\n"} {
+		at(t, d, 0, "", "topics create orders --partitions 1")
+		at(t, d, 0, records, "produce orders")
+	}
+	at(t, server, 0, "orders,0,2\n", "offsets import - --group shop --store registry")
+	for command, suggested := range map[string]string{
+		"offsets reset shop --to-offset 3 --execute": "muster offsets undo shop",
+		"offsets migrate status shop":                "muster offsets migrate shop",
+		"offsets migrate status shop -o json":        "muster offsets migrate shop",
+	} {
+		if out := at(t, server, 0, "", command); !strings.Contains(out, suggested+" --etcd-endpoints "+server.EtcdEndpoints()[0]) {
+			t.Errorf("%s does not suggest %q with its cluster:\n%s", command, suggested, out)
+		}
+	}
+	if out := at(t, server, 1, "", "brokers describe 9"); !strings.Contains(out, "muster brokers list --etcd-endpoints ") {
+		t.Errorf("an error suggests a command without its cluster: %s", out)
+	}
+
+	// The server's keys are copied to a root that no daemon repairs.
+	kvs, _, err := registry.List(t.Context(), server.Registry(), "/", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := func(d *upstreamtest.Daemon) string { return `"port":` + strings.TrimPrefix(d.Address(), "127.0.0.1:") }
+	for _, kv := range kvs {
+		plant(t, server.Registry(), "/far"+kv.Key, strings.ReplaceAll(string(kv.Value), port(server), port(laptop)), kv.Lease)
+	}
+	// This runs alone, because a member that is just joining is a reason to check again.
+	if out := at(t, server, 1, "", "doctor --settle 1ms --registry-root /far"); regexp.MustCompile(`checking again in [1-9]`).MatchString(out) {
+		t.Errorf("the doctor waits for the daemon's lease:\n%s", out)
+	}
+	var running sync.WaitGroup
+	for _, command := range []string{"consume orders --from-beginning -e", "consume orders -G reader --from-beginning -e", "produce orders",
+		"offsets reset shop --to-latest --execute", "offsets lag shop", "groups describe shop", "status --settle 1ms"} {
+		running.Go(func() {
+			out := at(t, server, 1, "stray\n", command+" --registry-root /far")
+			if !strings.Contains(out, laptop.Address()+" belongs to another cluster") || strings.Contains(out, "private") {
+				t.Errorf("%s printed:\n%s", command, out)
+			}
+		})
+	}
+	running.Wait()
+	if out := at(t, laptop, 0, "", "consume orders --from-beginning -e"); out != "private\n" {
+		t.Errorf("the laptop's log has %q", out)
+	}
+	if out := at(t, server, 0, "", "registry get /consumers/shop/offsets/orders/1-0 --registry-root /far"); out != "3\n" {
+		t.Errorf("the server's offset is %q, want 3", out)
+	}
+}
+
+// atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
+func atDefaultEndpoint(output string) string {
+	return regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
+}

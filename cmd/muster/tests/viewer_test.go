@@ -1,0 +1,272 @@
+package tests
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+
+	"github.com/muster-io/muster/cmd/muster/internal/app"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/internal/access"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// initialized is a node from muster cluster init, on free ports and in a copy of its folder.
+type initialized struct {
+	dir, kafka, client, peer string
+	admin, viewer            string // flags
+}
+
+func startInitialized(t *testing.T, flags ...string) *initialized {
+	n := &initialized{dir: t.TempDir(), kafka: daemontest.Address(t), client: daemontest.Address(t), peer: daemontest.Address(t)}
+	n.admin = " --profile " + n.dir + "/admin.profile"
+	n.viewer = " --profile " + n.dir + "/viewer.profile"
+	mustCall(t, 0, "cluster init --name prod 127.0.0.1 --dir "+n.dir)
+	edit := strings.NewReplacer("127.0.0.1:9092", n.kafka, "127.0.0.1:2379", n.client, "127.0.0.1:2380", n.peer, ":9093", ":0", ":8080", ":0", "\n", "\r\n")
+	for name, text := range filesBelow(t, n.dir) {
+		write(t, filepath.Join(n.dir, name), "\ufeff"+edit.Replace(text))
+	}
+	folder := filepath.Join(t.TempDir(), "a node")
+	if err := os.Rename(filepath.Join(n.dir, "127.0.0.1"), folder); err != nil {
+		t.Fatal(err)
+	}
+	(&guarded{t: t}).start("ready broker=", append([]string{"server", "--config", folder + "/muster.conf", "--session-timeout", "60s",
+		"--offsets-topic-num-partitions", "1"}, flags...)...)
+	return n
+}
+
+func (n *initialized) open(t *testing.T, who string) *etcd.Store {
+	file := filepath.Join(n.dir, who+".profile")
+	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{n.client}, CACert: file, Cert: file, Key: file})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { st.Close() })
+	return st
+}
+
+func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
+	parallel(t)
+	n := startInitialized(t, "--ignore-groups", ".*")
+	for _, line := range []string{"topics create orders", "produce orders", "users create alice --password-file -",
+		"acls create --user * --operation all --topic * --group * --cluster",
+		"offsets reset shop --topic orders --to-earliest --store registry --execute",
+		"offsets reset moved --topic orders --to-earliest --store registry --execute", "offsets migrate moved",
+		"offsets export --group shop --format json --file " + n.dir + "/export", "registry backup " + n.dir + "/backup",
+		"offsets reset shop --to-latest --execute"} {
+		mustCall(t, 0, line+n.admin)
+	}
+	tried := map[string]bool{}
+	try := func(status int, line string, texts ...string) string {
+		t.Helper()
+		tried[cmdline.Parse(app.Root(), strings.Fields(line)).Command.HelpName] = true
+		return mustCall(t, status, n.viewer+" "+line, texts...)
+	}
+	for _, line := range []string{"topics list", "topics describe orders", "consume orders --from-beginning -e",
+		"groups history shop", "offsets export --group moved --store topic", "offsets reset moved --to-latest", "cluster members",
+		"users list", "users describe alice", "acls list", "acls check --user alice --operation read --topic orders",
+		"registry ls /", "registry get /coordination/access/key", "registry tree /coordination/access"} {
+		if got, want := try(0, line), mustCall(t, 0, line+n.admin); got != want {
+			t.Errorf("%s: the viewer gets\n%s\nand the administrator\n%s", line, got, want)
+		}
+	}
+	for line, says := range map[string]string{"status": "healthy: cluster prod;", "status -o json": `"cluster": "prod"`, "registry doctor": "healthy",
+		"groups list": "moved", "groups describe moved -o json": `"lag": 1`, "offsets lag moved -o json": `"lag": 1`, "offsets show moved": "orders",
+		"offsets migrate status moved": "topic", "brokers list": "yes", "brokers describe 1": "orders", "brokers clients": ""} {
+		try(0, line, says)
+	}
+	try(0, "groups verify shop", "no members")
+	try(1, "groups plan shop --add 1", "no members")
+
+	admin := n.open(t, "admin")
+	plant(t, admin, "/old-app", "x", 0)
+	plant(t, admin, "/config/groups/bad", "{", 0)
+	plant(t, admin, "/cluster/daemons/7", `{"version":1,"host":"gone","port":9092}`, 0)
+	plant(t, admin, "/consumers/dual/offsets/orders/1-0", "0", 0)
+	plant(t, admin, "/consumers/dual/migration", `{"version":1,"phase":"dual","from":"registry","to":"topic","timestamp":"1"}`, 0)
+	state := func() any {
+		kvs, _, err := registry.List(t.Context(), admin, "/", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return []any{kvs, mustCall(t, 0, "topics describe orders"+n.admin), mustCall(t, 0, "offsets export --group moved --store topic"+n.admin)}
+	}
+	before := state()
+	for _, line := range []string{"topics create more", "topics alter orders --partitions 2", "topics delete orders", "produce orders", "produce more",
+		"consume orders --group shop", "run --group shop --topic orders -- true", "groups delete shop", "groups delete moved",
+		"offsets reset shop --to-earliest --execute", "offsets reset moved --to-latest --execute", "offsets undo shop --execute",
+		"offsets import --backwards " + n.dir + "/export", "offsets delete shop --topic orders", "offsets delete moved --topic orders", "offsets migrate shop",
+		"offsets migrate advance dual", "offsets migrate rollback dual", "brokers forget 7", "cluster remove 127.0.0.1",
+		"users create bob --password-file -", "users alter alice --super", "users delete alice",
+		"acls create --user alice --operation all --cluster", "acls delete --user * --all", "registry delete /old-app --execute",
+		"registry repair /config/groups/bad --delete --settle 1ms", "registry backup " + n.dir + "/stolen",
+		"registry compact", "registry rotate-key",
+		"offsets release shop", "cutover take shop", "cutover return shop", "cutover copy-spout /storm/clicks"} {
+		try(1, line, "a viewer may only read")
+	}
+	try(1, "registry restore "+n.dir+"/backup --registry-root /other", "permission denied")
+	if after := state(); !reflect.DeepEqual(before, after) {
+		t.Errorf("the viewer has changed\n%v\nto\n%v", before, after)
+	}
+	mustCall(t, 1, "registry repair /cluster/id --delete --settle 1ms"+n.admin, "no finding")
+	mustCall(t, 0, "registry repair /config/groups/bad --value [ --settle 1ms"+n.admin, `was "{"`)
+	mustCall(t, 0, "registry repair /config/groups/bad --delete --settle 1ms"+n.admin, `was "["`)
+	mustCall(t, 1, "registry get /config/groups/bad"+n.admin)
+
+	mustCall(t, 0, "registry rotate-key"+n.admin)
+	try(0, "consume orders --from-beginning -e", "input")
+
+	// These run until they are stopped, or read the old ZooKeeper. The next test has a watch.
+	others := []string{"muster groups watch", "muster registry watch", "muster cutover status"}
+	var check func(c *cli.Command)
+	check = func(c *cli.Command) {
+		if !cmdline.IsMenu(c) && !c.Hidden && cmdline.FindFlag(c, "profile") != nil && !tried[c.HelpName] && !slices.Contains(others, c.HelpName) {
+			t.Errorf("the viewer has not tried %s", c.HelpName)
+		}
+		for _, sub := range c.Subcommands {
+			check(sub)
+		}
+	}
+	check(app.Root())
+}
+
+// The servers must hold without the help of the command, and also while ACLs are only logged.
+func TestServersRefuseTheViewer(t *testing.T) {
+	parallel(t)
+	n := startInitialized(t, "--acls", "log")
+	for _, line := range []string{"topics create orders", "users create alice --password-file -", "acls create --user viewer --operation all --topic * --cluster",
+		"acls create --user viewer --deny --operation read --topic orders"} {
+		mustCall(t, 0, line+n.admin)
+	}
+	admin, viewer := n.open(t, "admin"), n.open(t, "viewer")
+	ctx, c := t.Context(), viewer.Client()
+	daemon, _, err := registry.GetKey(ctx, viewer, "/brokers/ids/1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	refused := func(_ any, err error) {
+		t.Helper()
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	}
+	put := clientv3.OpPut("/x", "x")
+	refused(c.Put(ctx, "/x", "x"))
+	refused(c.Delete(ctx, "/", clientv3.WithPrefix()))
+	refused(c.Txn(ctx).Else(put).Commit())
+	refused(c.Txn(ctx).Then(clientv3.OpTxn(nil, []clientv3.Op{put}, nil)).Commit())
+	refused(c.Txn(ctx).If(clientv3.Compare(clientv3.Value(access.KeyPath("")), "<", "x")).Commit())
+	refused(c.Txn(ctx).If(clientv3.Compare(clientv3.Value("/co").WithPrefix(), "<", "x")).Commit())
+	refused(c.Get(ctx, "/", clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByValue, clientv3.SortAscend)))
+	refused(c.Grant(ctx, 10))
+	refused(c.Revoke(ctx, clientv3.LeaseID(daemon.Lease)))
+	refused(c.Compact(ctx, 2))
+	refused(c.Defragment(ctx, n.client))
+	refused(c.SnapshotWithVersion(ctx))
+	refused(c.AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: 1}))
+	refused(c.MemberAddAsLearner(ctx, []string{"https://" + daemontest.Address(t)}))
+	refused(c.UserAdd(ctx, "root", "root"))
+	refused(v3lockpb.NewLockClient(c.ActiveConnection()).Unlock(ctx, &v3lockpb.UnlockRequest{Key: []byte(daemon.Key)}))
+
+	for who, admitted := range map[string]bool{"admin": true, "viewer": false} {
+		if err := n.askPeerPort(who); (err == nil) != admitted {
+			t.Errorf("%s at the peer port: %v", who, err)
+		}
+	}
+
+	kafka, err := kafkaclient.NewDialer(viewer, "").NewClient([]string{n.kafka})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer kafka.Close()
+	deletion := kmsg.DeleteTopicsRequest{Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: new("orders")}}}
+	if res, err := deletion.RequestWith(ctx, kafka); err != nil || res.Topics[0].ErrorCode != kerr.TopicAuthorizationFailed.Code {
+		t.Errorf("DeleteTopics: %+v, %v", res, err)
+	}
+	read := kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}
+	if res, err := read.RequestWith(ctx, kafka.SeedBrokers()[0]); err != nil || res.Topics[0].Partitions[0].ErrorCode != kerr.TopicAuthorizationFailed.Code {
+		t.Errorf("a request that needs the denied right to read: %+v, %v", res, err)
+	}
+	checkSecretsHidden(t, admin, c)
+}
+
+func (n *initialized) askPeerPort(who string) error {
+	file := filepath.Join(n.dir, who+".profile")
+	roots, _, err := pemfile.Authorities("", file)
+	if err != nil {
+		return err
+	}
+	config := &tls.Config{RootCAs: roots, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pemfile.Pair("", file, file) }}
+	res, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}).Get("https://" + n.peer + "/members")
+	if err != nil {
+		return err
+	}
+	return res.Body.Close()
+}
+
+// checkSecretsHidden reads all keys by a range, a transaction and a watch.
+func checkSecretsHidden(t *testing.T, admin *etcd.Store, viewer *clientv3.Client) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	table, err := access.Load(ctx, admin, "")
+	key, _, errKey := registry.GetKey(ctx, admin, access.KeyPath(""))
+	if err := errors.Join(err, errKey); err != nil {
+		t.Fatal(err)
+	}
+	secrets := []string{"planted", parse[struct{ Seed string }](t, string(key.Value)).Seed}
+	alice, _ := table.User("alice")
+	for _, c := range alice.Credentials {
+		secrets = append(secrets, base64.StdEncoding.EncodeToString(c.StoredKey), base64.StdEncoding.EncodeToString(c.ServerKey))
+	}
+	plant(t, admin, "/other"+access.UsersPrefix("")+"damaged", "{planted", 0)
+	plant(t, admin, "/zookeeper/stats/a", `{"acl":[{"perms":1,"scheme":"digest","id":"b\"ob:planted"}]}`, 0)
+	plant(t, admin, key.Key, string(key.Value), 0) // for a previous value
+	plant(t, admin, "/end", "the end", 0)
+	read := func(c *clientv3.Client) (all []byte) {
+		list, err := c.Get(ctx, "/", clientv3.WithPrefix())
+		txn, errTxn := c.Txn(ctx).Then(clientv3.OpGet("/", clientv3.WithPrefix())).Commit()
+		if err := errors.Join(err, errTxn); err != nil {
+			t.Fatal(err)
+		}
+		for events := c.Watch(ctx, "/", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithPrevKV()); !bytes.Contains(all, []byte("the end")); {
+			res, ok := <-events
+			if !ok {
+				t.Fatal("the watch has ended")
+			}
+			for _, e := range res.Events {
+				all = fmt.Appendf(all, "%s %s\n", e.Kv.Value, e.PrevKv.GetValue())
+			}
+		}
+		for _, kv := range slices.Concat(list.Kvs, txn.Responses[0].GetResponseRange().Kvs) {
+			all = append(all, kv.Value...)
+		}
+		return all
+	}
+	hidden, whole := read(viewer), read(admin.Client())
+	for _, secret := range secrets {
+		if bytes.Contains(hidden, []byte(secret)) || !bytes.Contains(whole, []byte(secret)) {
+			t.Errorf("want %q only for the administrator; the viewer reads:\n%s", secret, hidden)
+		}
+	}
+}
