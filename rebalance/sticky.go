@@ -92,7 +92,8 @@ func appendText(b []byte, s string) []byte {
 //  2. balanced: the partitions of all topics together are spread over the threads (the
 //     members' streams) as evenly as the subscriptions allow. With equal subscriptions,
 //     threads differ by at most one partition. Otherwise no move or chain of moves could
-//     shift a partition to a thread that has at least two fewer;
+//     shift a partition to a thread that has at least two fewer. Where that leaves a choice, as
+//     with more threads than partitions, the members are as even as possible too;
 //  3. sticky: among those assignments it moves the fewest partitions between members, and
 //     then the fewest between streams;
 //  4. spread: new and moving partitions are dealt out in rounds, by topic and number, and a
@@ -360,40 +361,39 @@ func (st *sticky) components() [][]int {
 
 // balance decides how many of c's partitions each thread gets, when c's members read no other
 // topics. Each thread gets n = partitions/threads, and the remainder goes to some threads, one
-// each. To save moves, balance prefers members that previously had more than n per thread, and
-// then threads that had more than n.
+// each. It goes to the members that have the fewest. To save moves, balance then prefers members
+// that had the partition before, and then threads that had more than n.
 func (c *stickyClass) balance() {
 	n, extra := int32(c.size/len(c.units)), c.size%len(c.units)
-	give := func(u *unit) {
-		u.gets++
-		extra--
+	// An offer is a thread that could take one more, at that cost.
+	type offer struct {
+		cost int64
+		unit int32
 	}
-	keeps := make([]int32, len(c.pairs)) // by member: partitions it had beyond n per thread, less the extras it is given
-	for i, p := range c.pairs {
-		keeps[i] = max(0, p.had-n*(p.end-p.first))
-		for j := p.first; j < p.end; j++ {
-			c.units[j].gets = n
-		}
-	}
-	for _, choice := range []struct{ member, stream bool }{{true, true}, {true, false}, {false, true}} {
-		for i, p := range c.pairs {
-			for j := p.first; j < p.end && extra > 0; j++ {
-				u := &c.units[j]
-				if u.gets == n && (u.had > n) == choice.stream && (keeps[i] > 0) == choice.member {
-					give(u)
-					keeps[i]--
+	offers := make([]offer, 0, len(c.units))
+	for _, p := range c.pairs {
+		load := n * (p.end - p.first) // of the member, if its earlier offers are taken
+		for _, keeps := range []bool{true, false} {
+			for j := p.first; j < p.end; j++ {
+				if (c.units[j].had > n) != keeps {
+					continue
 				}
+				cost := costBalance * int64(load)
+				if load >= p.had {
+					cost += costMember
+				}
+				if !keeps {
+					cost += costStream
+				}
+				offers = append(offers, offer{cost, j})
+				c.units[j].gets = n
+				load++
 			}
 		}
 	}
-	// The rest of the remainder must move whichever thread gets it, so spread it over the
-	// members: one partition to the first stream of each, then one to the second, and so on.
-	for stream := int32(0); extra > 0; stream++ {
-		for _, p := range c.pairs {
-			if j := p.first + stream; j < p.end && extra > 0 && c.units[j].gets == n {
-				give(&c.units[j])
-			}
-		}
+	slices.SortFunc(offers, func(a, b offer) int { return cmp.Or(cmp.Compare(a.cost, b.cost), cmp.Compare(a.unit, b.unit)) })
+	for _, o := range offers[:extra] {
+		c.units[o.unit].gets++
 	}
 }
 

@@ -121,10 +121,10 @@ func (g *stickyGroup) randomTarget() *rebalance.Target {
 }
 
 // worth is what a target is judged by, in this order; less is better.
-type worth struct{ unevenness, members, streams int }
+type worth struct{ unevenness, ofMembers, members, streams int }
 
 func (w worth) better(than worth) bool {
-	return slices.Compare([]int{w.unevenness, w.members, w.streams}, []int{than.unevenness, than.members, than.streams}) < 0
+	return slices.Compare([]int{w.unevenness, w.ofMembers, w.members, w.streams}, []int{than.unevenness, than.ofMembers, than.members, than.streams}) < 0
 }
 
 // places lists the partitions of a snapshot, with the threads that may own each and
@@ -170,7 +170,7 @@ func byRange(s rebalance.Snapshot) *rebalance.Assignment {
 }
 
 func judge(list []place, owners []string) (w worth) {
-	load := map[string]int{}
+	load, total := map[string]int{}, map[string]int{}
 	for i, x := range list {
 		if len(x.may) == 0 {
 			continue
@@ -183,6 +183,8 @@ func judge(list []place, owners []string) (w worth) {
 		}
 		w.unevenness += 2*load[owners[i]] + 1 // their sum is that of the squares of all loads
 		load[owners[i]]++
+		w.ofMembers += 2*total[memberOf(owners[i])] + 1
+		total[memberOf(owners[i])]++
 	}
 	return w
 }
@@ -421,4 +423,22 @@ func TestStickyWithAnotherHome(t *testing.T) {
 	moved := rebalance.Topology{"t": numbers("t", 3)}
 	moved["t"][2].Home--
 	equal(t, threads(follow(before, moved, "a", "b").Assignment), "t/0 b-0, t/1 a-0, t/2 a-0")
+}
+
+func TestStickyBalancesMembersWithSpareStreams(t *testing.T) {
+	s := rebalance.Snapshot{Topology: rebalance.Topology{}}
+	for n := range int32(12) {
+		s.Topology["t"] = append(s.Topology["t"], registry.Partition{Topic: "t", Number: n})
+	}
+	for _, id := range []string{"a", "b", "c"} {
+		s.Members = append(s.Members, rebalance.MemberInfo{ID: id, Subscription: map[string]int32{"t": 12}})
+		s.Target = rebalance.NextTarget(s)
+	}
+	loads := map[string]int{}
+	for _, thread := range s.Target.Assignment.All() {
+		loads[memberOf(thread)]++
+	}
+	if !maps.Equal(loads, map[string]int{"a": 4, "b": 4, "c": 4}) {
+		t.Errorf("the members own %v", loads)
+	}
 }

@@ -11,11 +11,12 @@ import (
 // balances classes that have members in common. It computes a minimum-cost flow of partitions
 // through this graph:
 //
-//	class ──► member in the class ──► thread ──► sink
+//	class ──► member in the class ──► thread ──► member ──► sink
 //
-// There are three costs, each far above the next:
+// There are four costs, each far above the next:
 //
-//   - Imbalance: each partition that a thread gets costs more than the one before.
+//   - Imbalance of threads: each partition that a thread gets costs more than the one before.
+//   - Imbalance of members, in the same way.
 //   - Moves between members: a member pays for each partition of a class beyond the number
 //     it had before.
 //   - Moves between streams: a thread pays in the same way.
@@ -31,15 +32,15 @@ import (
 type flow struct {
 	st      *sticky
 	classes []int
-	edges   []edge  // each edge into a member, followed by the edges to its threads; then the edges to the sink
+	edges   []edge  // each edge into a member, followed by the edges to its threads; then those out of threads; then those to the sink
 	nodes   []node  // first the sets of topics in classes, then members and threads, and last the sink
-	loads   []int32 // index of a thread's node -> index of its edge to the sink
+	loads   []int32 // index of a node with a load -> index of its only outgoing edge
 }
 
 // node is a vertex of the minimum-cost flow graph. It holds the cheapest path to the vertex
 // that the Bellman-Ford search has found so far; label is that path's cost.
 type node struct {
-	label int64
+	label cost
 	by    int32 // the path's last edge: 1+i for edges[i], or -1-i if it is used backwards; 0 for none
 	seen  int32 // marks which walk of the cycle search, flow.follow, has visited the node
 }
@@ -48,16 +49,37 @@ type node struct {
 // sink, where all paths end. The field has counts them now, and had in the previous assignment.
 // Each partition beyond had is a move, whose cost is the field over.
 //
-// An edge to the sink carries all of one thread's partitions, and measures imbalance instead.
-// There had is the average per thread, and the cost grows with the distance from that average.
+// An edge that carries the whole load of a thread or member measures imbalance instead. There
+// had is the average load, and the cost grows with the distance from that average.
 type edge struct {
-	from, to  int32
-	had, has  int32
-	over      int64
-	toTheSink bool
+	from, to int32
+	had, has int32
+	over     int64
+	carries  edgeKind
 }
 
-// The sticky strategy minimizes a weighted sum of three things: imbalance between threads,
+type edgeKind uint8
+
+const (
+	classShare edgeKind = iota
+	threadLoad
+	memberLoad
+)
+
+// cost has the imbalance of threads apart from the weighted sum of the other costs, because all
+// four do not fit into one number.
+type cost struct{ threads, rest int64 }
+
+func (c cost) plus(d cost) cost { return cost{c.threads + d.threads, c.rest + d.rest} }
+
+func (c cost) below(d cost) bool {
+	if c.threads != d.threads {
+		return c.threads < d.threads
+	}
+	return c.rest < d.rest
+}
+
+// Once threads are even, the sticky strategy minimizes a weighted sum of imbalance between members,
 // moves of partitions between members, and moves between streams. These are the weights. They
 // are so far apart that a whole chain of moves of a lighter kind costs less than a single step
 // of the next heavier kind.
@@ -83,20 +105,37 @@ func newFlow(st *sticky, classes []int) *flow {
 				if !found {
 					at = f.addNode()
 					nodeOf[u.thread] = at
-					threads = append(threads, at)
+					threads = append(threads, u.thread)
 				}
 				f.edges = append(f.edges, edge{from: member, to: at, had: u.had, over: costStream})
 			}
 		}
 	}
-	sink := f.addNode()
-	f.loads = make([]int32, len(f.nodes))
-	for _, at := range threads {
-		f.loads[at] = int32(len(f.edges))
-		f.edges = append(f.edges, edge{from: at, to: sink, had: int32(total / len(threads)), toTheSink: true})
-	}
+	f.addLoads(threads, nodeOf, total)
 	f.begin()
 	return f
+}
+
+// addLoads connects the threads to the sink, through one node for each member.
+func (f *flow) addLoads(threads []int32, nodeOf map[int32]int32, total int) {
+	f.loads = make([]int32, len(f.nodes)+len(threads))
+	connect := func(from, to int32, kind edgeKind, among int) {
+		f.loads[from] = int32(len(f.edges))
+		f.edges = append(f.edges, edge{from: from, to: to, had: int32(total / among), carries: kind})
+	}
+	first := int32(len(f.nodes))
+	members := make(map[int32]int32) // member -> node
+	for _, t := range threads {
+		m := f.st.threads[t].Member
+		if _, found := members[m]; !found {
+			members[m] = f.addNode()
+		}
+		connect(nodeOf[t], members[m], threadLoad, len(threads))
+	}
+	sink := f.addNode()
+	for at := first; at < sink; at++ {
+		connect(at, sink, memberLoad, len(members))
+	}
 }
 
 func (f *flow) addNode() int32 {
@@ -132,7 +171,8 @@ func (f *flow) begin() {
 		pours[i] = &pour{rest: int32(f.st.classes[k].size)}
 	}
 	f.units(func(i int, member, thread *edge, u *unit) {
-		w := &way{member: member, thread: thread, load: &f.edges[f.loads[thread.to]]}
+		w := &way{stream: f.st.threads[u.thread].Stream, member: member, thread: thread, load: &f.edges[f.loads[thread.to]]}
+		w.total = &f.edges[f.loads[w.load.to]]
 		w.put(u.had)
 		pours[i].ways = append(pours[i].ways, w)
 		pours[i].rest -= u.had
@@ -155,9 +195,11 @@ func (f *flow) begin() {
 // unevenness measures imbalance: it sums, over all threads, the squared difference between the
 // thread's number of partitions and the average.
 func (f *flow) unevenness() (sum int64) {
-	for i := len(f.edges) - 1; i >= 0 && f.edges[i].toTheSink; i-- {
-		d := int64(f.edges[i].has - f.edges[i].had)
-		sum += d * d
+	for i := len(f.edges) - 1; i >= 0 && f.edges[i].carries != classShare; i-- {
+		if e := &f.edges[i]; e.carries == threadLoad {
+			d := int64(e.has - e.had)
+			sum += d * d
+		}
 	}
 	return sum
 }
@@ -169,18 +211,19 @@ type pour struct {
 	rest int32 // the number of ownerless partitions
 }
 
-// way lets a pour give partitions to one thread and take them back. It holds the three edges
-// whose counts must change together: into the thread's member, into the thread, and from the
-// thread to the sink. poured is how many ownerless partitions the thread has been given.
+// way lets a pour give partitions to one thread and take them back. It holds the four edges
+// whose counts must change together: into the thread's member, into the thread, out of it, and
+// to the sink. poured is how many ownerless partitions the thread has been given.
 type way struct {
-	member, thread, load *edge
-	poured               int32
+	member, thread, load, total *edge
+	stream, poured              int32
 }
 
 func (w *way) put(n int32) {
 	w.member.has += n
 	w.thread.has += n
 	w.load.has += n
+	w.total.has += n
 }
 
 // again hands out p's ownerless partitions, always to the threads that have the fewest. It
@@ -207,6 +250,8 @@ func (p *pour) again() {
 			rise = min(rise, p.ways[under].load.has-level)
 		}
 		if rise == 0 {
+			// Take a stream of each member in turn, or run would have to even out the members.
+			slices.SortStableFunc(p.ways[:under], func(a, b *way) int { return cmp.Compare(a.total.has+a.stream, b.total.has+b.stream) })
 			for _, w := range p.ways[:rest] {
 				give(w, 1)
 			}
@@ -241,7 +286,7 @@ func (f *flow) search() (found bool) {
 		// path.
 		for i := range f.edges {
 			e := &f.edges[i]
-			if label := f.nodes[e.from].label + e.more(); label < f.nodes[e.to].label {
+			if label := f.nodes[e.from].label.plus(e.more()); label.below(f.nodes[e.to].label) {
 				f.nodes[e.to].label, f.nodes[e.to].by = label, int32(1+i)
 				changed = true
 			}
@@ -251,7 +296,7 @@ func (f *flow) search() (found bool) {
 			if e.has == 0 {
 				continue
 			}
-			if label := f.nodes[e.to].label + e.less(); label < f.nodes[e.from].label {
+			if label := f.nodes[e.to].label.plus(e.less()); label.below(f.nodes[e.from].label) {
 				f.nodes[e.from].label, f.nodes[e.from].by = label, int32(-1-i)
 				changed = true
 			}
@@ -265,24 +310,24 @@ func (f *flow) search() (found bool) {
 
 // more returns how the total cost changes if the edge carries one more partition. The method
 // less does the same for one fewer.
-func (e *edge) more() int64 {
-	switch {
-	case e.toTheSink:
-		return costBalance * int64(2*(e.has-e.had)+1)
-	case e.has < e.had:
-		return 0
-	}
-	return e.over
+func (e *edge) more() cost { return e.step(e.has) }
+
+func (e *edge) less() cost {
+	c := e.step(e.has - 1)
+	return cost{-c.threads, -c.rest}
 }
 
-func (e *edge) less() int64 {
-	switch {
-	case e.toTheSink:
-		return -costBalance * int64(2*(e.has-e.had)-1)
-	case e.has <= e.had:
-		return 0
+// step returns the cost of one more partition while the edge carries has.
+func (e *edge) step(has int32) cost {
+	switch growth := int64(2*(has-e.had) + 1); {
+	case e.carries == threadLoad:
+		return cost{threads: growth}
+	case e.carries == memberLoad:
+		return cost{rest: costBalance * growth}
+	case has < e.had:
+		return cost{}
 	}
-	return -e.over
+	return cost{rest: e.over}
 }
 
 // follow walks back along each node's cheapest path to find cycles, each of which is a chain of
@@ -320,13 +365,13 @@ func (f *flow) before(at int32) int32 {
 // save searches, it moves several partitions at once where each of them lowers the cost.
 func (f *flow) move(cycle int32) {
 	room := int32(math.MaxInt32)
-	var up, down *edge // the edges to the sink of the threads that gain and lose partitions
+	var threads, gap int32 // how many threads gain or lose, and how much more the losers have
 	f.cycle(cycle, func(e *edge, sign int32) {
 		switch {
-		case e.toTheSink && sign > 0:
-			up = e
-		case e.toTheSink:
-			down = e
+		case e.carries == memberLoad:
+		case e.carries == threadLoad:
+			threads++
+			gap -= sign * e.has
 		case sign > 0 && e.has < e.had:
 			room = min(room, e.had-e.has)
 		case sign < 0 && e.has > e.had:
@@ -335,8 +380,8 @@ func (f *flow) move(cycle int32) {
 			room = min(room, e.has)
 		}
 	})
-	if up != nil {
-		room = min(room, max(1, (down.has-up.has)/2)) // no more than evens out the two threads
+	if threads > 0 {
+		room = min(room, max(1, gap/threads)) // no more than evens out the threads
 	}
 	f.cycle(cycle, func(e *edge, sign int32) { e.has += sign * room })
 }
