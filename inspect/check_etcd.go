@@ -69,3 +69,44 @@ func (d *Doctor) checkEtcd(ctx context.Context) (list []Finding, open bool, _ er
 	add(CodeEtcdOutdated, version.Warnings()...)
 	return list, h.Open, nil
 }
+
+// checkRoot looks for registries under other spellings of the root: with a slash too many at any
+// place, or without the first one.
+func (d *Doctor) checkRoot(ctx context.Context) (list []Finding, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	if err := d.Root.Check(ctx, d.Store, nil); err != nil {
+		return nil, err
+	}
+	for _, other := range misspellings(d.Root) {
+		// Other programs may share the etcd, so only Muster's own directories count.
+		for _, dir := range []string{other.Key("/brokers/"), other.Groups()} {
+			res, err := d.Store.Range(ctx, registry.RangeRequest{Key: dir, Prefix: true, KeysOnly: true, Limit: 1})
+			if err != nil && !errors.Is(err, registry.ErrPermission) {
+				return nil, fmt.Errorf("look for keys under %q: %w", dir, err)
+			}
+			if len(res.KVs) > 0 {
+				what := fmt.Sprintf("the root %q has keys, with the prefix %q", string(other), other.Prefix())
+				list = append(list, newFinding(CodeRootMisspelled, registry.Location{Path: "/"}, what))
+				break
+			}
+		}
+	}
+	return list, nil
+}
+
+func misspellings(root registry.Root) []registry.Root {
+	if parsed, _ := registry.ParseRoot(root.String()); parsed != root {
+		return []registry.Root{root}
+	}
+	list := []registry.Root{root + "/", root + "//"}
+	if root != "" {
+		list = append(list, root[1:], root[1:]+"/")
+	}
+	for i, c := range root {
+		if c == '/' {
+			list = append(list, root[:i]+"/"+root[i:])
+		}
+	}
+	return list
+}

@@ -44,3 +44,19 @@ func TestEtcdFindings(t *testing.T) {
 		})
 	}
 }
+
+func TestMisspelledRootIsFound(t *testing.T) {
+	for other, root := range map[registry.Root]registry.Root{"/": "", "/a/b/": "/a/b", "a/b": "/a/b", "/a//b": "/a/b", "/c/": "/c/"} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			if _, err := w.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(other.Topic("t"), nil, 0)}}); err != nil {
+				t.Fatal(err)
+			}
+			d := w.doctor()
+			d.Root = root
+			if r := w.examine(d); !strings.Contains(strings.Join(found(r), ", "), "root-misspelled /") || r.Healthy {
+				t.Errorf("keys under %q: found %q, healthy %v", other, found(r), r.Healthy)
+			}
+		})
+	}
+}

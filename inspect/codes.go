@@ -46,6 +46,7 @@ const (
 	CodeUnreadableRecord       Code = "unreadable-record"
 	CodeUnreadableName         Code = "unreadable-name"
 	CodeUnknownKey             Code = "unknown-key"
+	CodeRootMisspelled         Code = "root-misspelled"
 	CodeMemberWithoutTopic     Code = "member-without-topic"
 	CodeTopicAwaited           Code = "topic-awaited"
 	CodeEtcdCorrupt            Code = "etcd-corrupt"
@@ -308,6 +309,9 @@ var codeTable = []codeRow{
 	{CodeDeadLetters, Warning, troubles{groups.TroubleDeadLetters},
 		"a share group has dead-lettered a record in the last 5 minutes, because a member rejected it or it reached the delivery limit",
 		"muster groups describe lists such records; after removing the cause, produce them again"},
+	{CodeRootMisspelled, Warning, nil,
+		"a Go program has keys under another spelling of the root, so a partition can have an owner under each",
+		"stop all its copies, create its topics and offsets under the proper root, and correct its Root; then delete the old keys with etcdctl del --prefix"},
 	{CodeEtcdFilling, Warning, nil,
 		"etcd's database is near its quota, or is never compacted; at the quota etcd refuses writes",
 		"run muster registry compact, and start an external etcd with " + etcdclient.CompactionFlags},

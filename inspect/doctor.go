@@ -82,6 +82,11 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	ofRoot, err := d.checkRoot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = append(found, ofRoot...)
 	report.Findings = append(append(report.Findings, found...), ofAccess...)
 	inOrder(report.Findings)
 	report.settle()

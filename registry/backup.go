@@ -69,6 +69,9 @@ var (
 //
 // A backup has the hashes of the users' passwords, so keep it from other readers.
 func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return BackupHeader{}, err
+	}
 	kvs, revision, err := List(ctx, st, root.Prefix(), 0)
 	if err != nil {
 		return BackupHeader{}, fmt.Errorf("back up %s: %w", root, err)

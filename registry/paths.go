@@ -1,13 +1,16 @@
 package registry
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 )
 
 // Root is the common prefix of a registry's keys, without a trailing slash: "" for the whole
-// key space, "/kc/prod" for a part of it.
+// key space, "/kc/prod" for a part of it. Use [ParseRoot] for text from a user.
 type Root string
 
 // ParseRoot reads the setting registry.root: "/" or a path such as "/kc/prod".
@@ -20,6 +23,35 @@ func ParseRoot(text string) (Root, error) {
 		return "", fmt.Errorf("registry root %q has an empty path element", text)
 	}
 	return Root(root), nil
+}
+
+// Check refuses a root that [ParseRoot] would change or refuse, such as "/kc/". Its keys are apart
+// from those of "/kc", so a partition could have an owner under each. If the spelling has keys
+// already, it keeps them, and Check only warns; log may be nil. A proper root costs no request.
+//
+// Members, daemons, [CreateTopic], [LiveBrokers], [Backup] and [Restore] call it themselves.
+func (r Root) Check(ctx context.Context, st Store, log *slog.Logger) error {
+	var want Root
+	for name := range strings.SplitSeq(strings.ReplaceAll(string(r), "\x00", ""), "/") {
+		if name != "" {
+			want += Root("/" + name)
+		}
+	}
+	if r == want {
+		return nil
+	}
+	res, err := st.Range(ctx, RangeRequest{Key: r.Prefix(), Prefix: true, KeysOnly: true, Limit: 1})
+	switch {
+	case errors.Is(err, ErrPermission): // the user's rights cover only some keys, which may exist
+	case err != nil:
+		return fmt.Errorf("check registry root %q: %w", string(r), err)
+	case len(res.KVs) == 0:
+		return fmt.Errorf("registry root %q is misspelled, so other processes would not see its keys: want %q", string(r), string(want))
+	}
+	if log != nil {
+		log.Warn("the registry root is misspelled; it keeps its keys, which processes with the proper root do not see", "root", string(r), "proper", string(want))
+	}
+	return nil
 }
 
 // String returns the root in the form that [ParseRoot] accepts.

@@ -37,6 +37,9 @@ func restoredAt(root Root, now time.Time) KV {
 // Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
 // may be lower than those from before the restore.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return BackupHeader{}, err
+	}
 	b, err := readBackup(r)
 	if err != nil {
 		return BackupHeader{}, err

@@ -61,6 +61,9 @@ func IsInternal(name string, id uuid.UUID) bool {
 // LiveBrokers reads the broker records. Those that cannot be parsed are left out
 // and returned as errors.
 func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerRecord, []error, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return nil, nil, err
+	}
 	kvs, _, err := List(ctx, st, root.Brokers(), 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list brokers: %w", err)
@@ -89,6 +92,9 @@ func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerReco
 // apart. In a cluster with a [KafkaRecord] it wraps [ErrInKafka], unless the topic is internal or
 // has no log.
 func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return TopicRecord{}, err
+	}
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
 		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
@@ -104,6 +110,9 @@ func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, broke
 
 // ValidateTopic returns what [CreateTopic] would return now, and writes nothing.
 func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return TopicRecord{}, err
+	}
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
 		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
