@@ -121,7 +121,7 @@ type Config struct {
 	// TLS, from clients and for Kafka.
 	Insecure bool
 
-	Root           registry.Root // --registry-root
+	Root           registry.Root // --registry-root; see [registry.Root.Check]
 	SessionTimeout time.Duration // --session-timeout; zero means 6 s
 
 	AutoCreateTopics bool  // --auto-create-topics
@@ -230,6 +230,7 @@ type address struct {
 // check fills in defaults and validates c. It returns the address to listen on and the one to
 // advertise, whose port is 0 if the listener's is to be used.
 func (c *Config) check() (listen, advertise address, err error) {
+	c.Listen = cmp.Or(c.Listen, defaultListen)
 	c.PprofListen = spellWildcard(c.PprofListen)
 	c.Listen, c.HTTP, c.ZooKeeperListen = spellWildcard(c.Listen), spellWildcard(c.HTTP), spellWildcard(c.ZooKeeperListen)
 	listen, advertise, err = parseAddresses("--listen ", c.Listen, "--advertise ", c.Advertise)
@@ -242,6 +243,8 @@ func (c *Config) check() (listen, advertise address, err error) {
 	}
 	return listen, advertise, nil
 }
+
+const defaultListen = "127.0.0.1:9092"
 
 // Validate returns the error that [Start] would return for a setting, without using the network or
 // the data directory. It does not check the settings of etcd.

@@ -2,7 +2,9 @@
 // broker/internal, and starts and stops them in order. No part refers back to this
 // package. docs/architecture.md describes the parts.
 //
-// Importing the package sets the WAL segment size of every etcd in the process to 8 MB.
+// Importing the package sets the WAL segment size of every etcd in the process to 8 MB. etcd's
+// imports also add /debug/pprof/ and other pages below /debug/ to http.DefaultServeMux, so serve
+// your own pages from another mux. For a daemon in a test, use package brokertest.
 package broker
 
 import (
@@ -135,6 +137,7 @@ const (
 
 // Start brings a daemon up; when it returns, clients can connect. Every error
 // says what to do about it. While etcd has an alarm, Start waits until that or ctx ends.
+// Listen and the addresses of the embedded etcd have the defaults of their flags.
 func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	listen, advertise, err := cfg.check()
 	if err != nil {
@@ -185,6 +188,9 @@ func newDaemon(cfg Config) *Daemon {
 // simulations call it too, with a registry and a listener in memory.
 func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.phase.enter(stepIdentify)
+	if err = d.retryStep(ctx, func(ctx context.Context) error { return d.cfg.Root.Check(ctx, d.store, d.log) }); err != nil {
+		return err
+	}
 	if err = d.retryStep(ctx, d.registration.Identify); err != nil {
 		return err
 	}

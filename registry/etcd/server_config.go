@@ -71,6 +71,9 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	if client.Port() == "0" {
+		return nil, fmt.Errorf("--etcd-listen-client %s: choose a port, because etcd tells it to its clients; in a Go test, use package brokertest", o.ListenClient)
+	}
 	peer, err := o.parseListen("--etcd-listen-peer", o.ListenPeer)
 	if err != nil {
 		return nil, err

@@ -22,6 +22,7 @@ const (
 // module are named without its path.
 type layer struct {
 	from, to string
+	except   string // a package that matches from and is free
 	direct   bool   // only direct imports count
 	example  string // an import that the layer must refuse
 }
@@ -31,7 +32,7 @@ var layers = []layer{
 	{from: leaves, to: ours, example: "internal/pause registry"},
 	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
 	{from: `(rebalance|offsets|inspect|vigil|internal/(group|kafka))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
-	{from: `broker/.*`, to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
+	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
@@ -81,7 +82,7 @@ func (l layer) violations(g graph) (chains []string) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(g)) {
-		if from.MatchString(name) {
+		if from.MatchString(name) && name != l.except {
 			walk(name, name)
 		}
 	}
