@@ -1,5 +1,12 @@
-// Package muster is Kafka's consumer coordination on etcd. It has no code of its own: the program is
-// cmd/muster, and Go programs join a group with rebalance/consumer or rebalance/membership.
+// Package muster is Kafka's consumer coordination on etcd. It has no code of its own. The daemon and
+// its tools are cmd/muster, and a Go program needs at most three packages:
+//
+//   - [github.com/muster-io/muster/registry/etcdclient] connects to the registry.
+//   - [github.com/muster-io/muster/rebalance/consumer] reads records in a group, singly or in batches.
+//   - [github.com/muster-io/muster/rebalance/membership] shares out partitions for any other work.
+//
+// Each ownership comes with a fencing token, by which a database can refuse a former owner. For tests,
+// [github.com/muster-io/muster/broker/brokertest] starts a daemon. docs/workers.md has whole programs.
 //
 // To learn how it works, read these files in order:
 //

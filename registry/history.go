@@ -76,6 +76,8 @@ type HistoryRecord struct {
 //   - "key_deleted" or "fenced": an owner key was deleted, or a commit was fenced.
 //   - "unreadable": a member's registration cannot be read.
 //   - "client_chose": a ZooKeeper client released a partition of its own accord.
+//   - "failed" and "failed_with": the member's application returned an error. Names has the
+//     partition and offset in the first, and the error in the second.
 //   - "omitted", which ends a full list. More counts the changes that did not fit.
 //
 // Later versions may add events. In a stored entry, a name of more than 256 bytes is cut

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -68,7 +69,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 	}
 	memory := reservation{all: &d.buffered, o: o}
 	defer memory.release()
-	records, err := d.opener.Open(o.Context(), b, &memory)
+	cursor, err := d.opener.Open(o.Context(), b, &memory)
 	switch {
 	case err != nil && !o.waiting():
 		return stop, nil
@@ -77,6 +78,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 	case err != nil:
 		return skip, err
 	}
+	records := &opened{Cursor: cursor, fetch: fetch}
 	for records.Valid {
 		// The worker waits without the turn, so that the stream's other partitions continue.
 		if o.room(d.c.cfg.MaxBufferedBytes) != nil {
@@ -84,9 +86,12 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 				return v, nil
 			}
 		}
-		if !d.deliverRun(o, &records, fetch) {
+		if !o.outlet.deliverRun(records) {
 			return stop, nil
 		}
+	}
+	if !o.outlet.closeBatch(max(memory.bytes, int64(len(b)))) {
+		return stop, nil
 	}
 	return handOver, nil
 }
@@ -94,9 +99,14 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 // awaitRoom returns handOver when a record may be delivered, wait at the timeout, and stop
 // when the partition is revoked or lost.
 func (o *delivery) awaitRoom(limit int, timeout <-chan time.Time) verdict {
+	if f := o.d.c.cfg.Flush; f != nil && o.holdsMore(limit) {
+		f(o.Context(), o.Partition)
+	}
 	for room := o.room(limit); room != nil; room = o.room(limit) {
 		select {
 		case <-room:
+		case <-time.After(reporting.Patience):
+			o.warnIfFull(limit)
 		case <-timeout:
 			return wait
 		case <-o.Revoked():
@@ -108,9 +118,25 @@ func (o *delivery) awaitRoom(limit int, timeout <-chan time.Time) verdict {
 	return handOver
 }
 
+func (o *delivery) warnIfFull(limit int) {
+	if !o.holdsMore(limit) || time.Since(o.warnedFull) < o.d.c.cfg.ComplaintPause {
+		return
+	}
+	o.warnedFull = time.Now()
+	offset, _ := o.unfinished()
+	o.d.log.Warn("held records exceed MaxBufferedBytes; the partition waits until some are finished",
+		"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", offset, "limit", limit)
+}
+
 // stopAt reports an unreadable batch and waits for a seek or the next attempt. It returns
 // false if the worker must end.
 func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
+	if !o.outlet.flush() {
+		return false
+	}
+	if o.superseded(fetch) { // a listener that seeks to bad.Next would skip records
+		return true
+	}
 	if f := d.c.cfg.Listener.Unreadable; f != nil {
 		f(bad)
 	}

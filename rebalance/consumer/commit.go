@@ -195,6 +195,7 @@ func (c *committer) attemptIn(store offsets.Store, switches uint64, owners []*de
 	ctx, cancel := context.WithTimeout(c.d.ctx, c.d.storage.limit())
 	defer cancel()
 	outcomes, err := store.Commit(ctx, commits)
+	c.d.countCommits(len(commits), outcomes)
 	for i, out := range outcomes {
 		c.enter(owners[i], commits[i], out, switches)
 	}
@@ -239,8 +240,39 @@ type order struct {
 type orderedOffset struct {
 	o                   *delivery
 	offset              int64
+	unlessIn            *extent // if not nil, only a committed offset outside it is replaced
 	err                 error
 	overwrites, retries int
+}
+
+// extent is the offsets at which a reader of a log can start.
+type extent struct{ first, last int64 }
+
+func (e extent) excludes(offset int64) bool {
+	return offset != offsets.None && (offset < e.first || offset > e.last)
+}
+
+// replaceCommit commits offset for a consumer with ManualCommit, if the committed one is outside
+// the log. The next owner would otherwise start elsewhere, and skip records that were delivered and
+// not committed. log is nil if the caller has checked that. It returns false if the delivery ends first.
+func (d *driver) replaceCommit(o *delivery, log *extent, offset int64) bool {
+	if !d.c.cfg.ManualCommit {
+		return true
+	}
+	for backoff := commitBackoff(); o.waiting(); backoff.Wait(o.Context()) {
+		ord := &order{ctx: o.Context(), list: []orderedOffset{{o: o, offset: offset, unlessIn: log}}, done: make(chan struct{})}
+		select {
+		case d.commits.orders <- ord:
+		case <-o.Context().Done():
+			return false
+		}
+		<-ord.done
+		if ord.list[0].err == nil {
+			return true
+		}
+		d.log.Warn("cannot commit the start, trying again", "error", ord.list[0].err)
+	}
+	return false
 }
 
 // orderTries bounds how often an order is tried when another writer keeps changing the
@@ -276,6 +308,10 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 	for _, l := range list {
 		if !l.o.Alive() {
 			l.err = ErrNotOwned
+			continue
+		}
+		if l.unlessIn != nil && !l.unlessIn.excludes(l.o.committed.Offset) {
+			l.err = nil
 			continue
 		}
 		alive, owners = append(alive, l), append(owners, l.o)

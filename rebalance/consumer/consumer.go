@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -40,10 +39,13 @@ const (
 type Config struct {
 	// Store holds the registry. The caller closes it after Run has returned.
 	Store registry.Store
-	Root  registry.Root
+	Root  registry.Root // such as "/kc/prod"; see [registry.Root.Check]
 	Group string
 	// Topics maps each topic to its number of streams, which is how many of its records the
 	// consumer handles at a time. A topic need not exist yet.
+	//
+	// Streams are also the consumer's weight. If the group has more streams than partitions,
+	// range and roundrobin may leave whole members idle, as in Kafka; sticky does not.
 	Topics map[string]int32
 	// Include and Exclude select topics by regular expression, instead of Topics. The
 	// consumer reads the topics that match Include, or all if it is empty, except those that
@@ -75,8 +77,8 @@ type Config struct {
 	// CommitInterval is auto.commit.interval.ms. Zero means 1 s.
 	CommitInterval time.Duration
 	// ManualCommit (auto.commit.enable=false) leaves all commits to [Consumer.Commit]. The
-	// consumer then commits nothing at the interval, at the start of a partition or before
-	// its release.
+	// consumer then commits nothing at the interval or before a release. It does store a start
+	// that Reset has chosen, where the next owner would otherwise skip delivered records.
 	ManualCommit bool
 	// Reset (auto.offset.reset) applies to a partition without a committed offset, or with
 	// one outside the log. Empty means [Largest], so a new group skips the existing records.
@@ -90,8 +92,9 @@ type Config struct {
 	// follows the group's migration record while it runs, and uses the registry if there is
 	// no such record.
 	Storage offsets.Storage
-	// Dual (dual.commit.enabled) applies if Storage is offsets.InTopic, and makes the
-	// consumer commit to the registry too, like offsets.InBoth. Nil means true.
+	// Dual (dual.commit.enabled) applies if Storage is set, and makes the consumer use the
+	// other store too, like offsets.InBoth. Nil means true for offsets.InTopic, and false for
+	// offsets.InRegistry.
 	Dual *bool
 	// ChannelBackoff (offsets.channel.backoff.ms) is the pause before a failed request to the
 	// group's coordinator is retried. Zero means 1 s.
@@ -106,12 +109,22 @@ type Config struct {
 	// LeaveTimeout bounds how long a stop waits for handlers to finish their current records.
 	// After it the partitions are lost. Zero means 30 s.
 	LeaveTimeout time.Duration
+	// ReleaseTimeout bounds how long the release of a partition waits for the application.
+	// After it the partition is lost: the handler's context ends, and the next owner starts at
+	// the last commit. Zero means no limit.
+	ReleaseTimeout time.Duration
+	// Flush, if not nil, tells an application that defers work to finish that of one partition:
+	// to call done for its held records, or [Consumer.Commit]. It is called after the last record
+	// of an ownership, and when held records exceed MaxBufferedBytes. ctx is the handler's, so
+	// it has ended only if the partition is lost. Flush may block, and may run while other
+	// partitions are handled or flushed. [NewBatch] does not need it.
+	Flush func(ctx context.Context, p registry.Partition)
 	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int
 	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. Past
 	// it, only partitions with an empty buffer are fetched, and each stream decompresses one
-	// batch at a time. Zero means 64 MiB.
+	// batch at a time; with [NewBatch], each partition does. Zero means 64 MiB.
 	MaxTotalBytes int
 	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
 	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the
@@ -132,12 +145,14 @@ type Config struct {
 	Logger *slog.Logger // nil discards the log, including warnings about missing topics
 	// Listener receives events. Its functions must not block.
 	Listener Listener
-	// Metrics, if not nil, counts the member's events. All members of a process share one.
+	// Metrics, if not nil, counts rebalances, records and commits, and has the lag. All members
+	// of a process share one.
 	Metrics *membership.Metrics
 }
 
 // A Listener receives a consumer's events. Any of its functions may be nil. They are called
-// from several goroutines, possibly at the same time.
+// from several goroutines, possibly at the same time. They must not call [Consumer.Commit] or
+// [Consumer.WaitEnd], which block; see [Config.Flush].
 type Listener struct {
 	Registered func(id string, lease registry.LeaseID)
 	Rebalanced func(r rebalance.Rebalanced)
@@ -171,51 +186,6 @@ type Assignment struct {
 	Token     int64 // the fencing token, as Record.Token
 }
 
-// A Record is a record that the consumer delivers to the application.
-type Record struct {
-	Partition registry.Partition
-	Offset    int64
-	Timestamp time.Time
-	Key       []byte
-	Value     []byte
-	Headers   []Header
-
-	owner  *delivery
-	ticket *ticket
-	finish func(error) bool
-	held   bool
-}
-
-// Header is a header of a record.
-type Header struct {
-	Key   string
-	Value []byte
-}
-
-// Owned reports whether the consumer still owns the record's partition. It was true just
-// before the delivery. A slow handler should check it again before an action that must not
-// happen twice.
-func (r *Record) Owned() bool { return r.owner.Alive() }
-
-// Token returns the fencing token of the ownership. Each later owner of the partition, in any
-// process, has a higher one.
-func (r *Record) Token() int64 { return r.owner.Token }
-
-// Hold keeps the record unfinished after the handler returns, until some goroutine calls
-// done. The handler must call Hold before it returns. done(nil) marks the record as consumed;
-// an error has the same effect as one from the handler. A handler can thus work on several
-// records of a partition at once and finish them in any order. The committed offset advances
-// only to the first unfinished record.
-//
-// done must be called for every held record, even after the partition is lost. The consumer
-// waits for it, as it does for a handler, before it releases the partition or delivers it
-// again. Config.MaxBufferedBytes bounds the held records of a partition.
-func (r *Record) Hold() (done func(error)) {
-	r.held = true
-	var once sync.Once
-	return func(err error) { once.Do(func() { r.finish(err) }) }
-}
-
 // ErrNotOwned means that the consumer does not own the partition. A Handler may return it for
 // a record that it skipped because [Record.Owned] was false. Once a partition is lost, the
 // consumer ignores its handlers' errors.
@@ -229,12 +199,26 @@ var ErrStop = errors.New("stop consuming")
 // consumer.
 var ErrNoLog = errors.New("the topic has no log, so it has no records to read")
 
+// A HandlerError is the error of a handler or a held record, as [Consumer.Run] returns it. The
+// group's history shows it too, with the start of Err's text.
+type HandlerError struct {
+	Partition registry.Partition
+	Offset    int64 // of the record, or of the first one in the batch
+	Err       error
+}
+
+func (e *HandlerError) Error() string {
+	return fmt.Sprintf("handler failed on %s offset %d: %v", e.Partition, e.Offset, e.Err)
+}
+
+func (e *HandlerError) Unwrap() error { return e.Err }
+
 // A Handler processes one record. Each stream calls it for one record at a time. The record
 // is consumed, and its offset can be committed, only when the handler returns nil. An error
 // stops the consumer, unless the partition has been lost.
 //
-// ctx ends if the partition is lost. It does not end for an orderly release, which waits for
-// the handler to return.
+// ctx has the values of Run's context, and ends if the partition is lost. It does not end for
+// an orderly release, which waits for the handler to return.
 type Handler func(ctx context.Context, r *Record) error
 
 // Defaults of Config.
@@ -251,12 +235,14 @@ const (
 // hundred times in one etcd request of at most 1.5 MiB.
 const maxGroupBytes = 2048
 
-// A Consumer is a member of a group that reads records. Create it with [New], and call Run
-// once. The other methods may be called at any time, from any goroutine.
+// A Consumer is a member of a group that reads records. Create it with [New] or [NewBatch], and
+// call Run once. The other methods may be called at any time, from any goroutine.
 type Consumer struct {
 	cfg      Config
 	group    registry.GroupPaths
-	handler  Handler // nil if the application reads Streams
+	handler  Handler  // nil if the application reads Streams or batches
+	batcher  *batcher // nil unless it reads batches
+	running  atomic.Bool
 	streams  map[streamID]*Stream
 	filtered bool
 	member   *membership.Membership
@@ -334,6 +320,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	}
 	setDefault(&c.ChannelBackoff, offsets.DefaultBackoff)
 	setDefault(&c.ChannelTimeout, offsets.DefaultSocketTimeout)
+	setDefault(&c.ComplaintPause, membership.DefaultComplaintPause)
 	setDefault(&c.CommitRetries, DefaultCommitRetries)
 	setDefault(&c.SessionTimeout, registry.DefaultTTL)
 	setDefault(&c.CommitInterval, DefaultCommitInterval)
@@ -346,7 +333,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	}
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
-		ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
+		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
 		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused, Missing: c.Listener.Missing}}, nil
 }
 
@@ -366,13 +353,22 @@ func (c *Consumer) Standing(ctx context.Context) (membership.Standing, error) {
 
 // Run joins the group and delivers records until ctx ends. It then waits for the current
 // records, commits, releases its partitions, leaves the group, and returns nil. If a handler
-// fails, Run leaves in the same way and returns the handler's error. It also returns an error
+// fails, Run leaves in the same way and returns a [*HandlerError]. It also returns an error
 // if it cannot join or cannot leave cleanly; the consumer's keys then disappear with its
 // lease.
 //
-// A handler that does not return blocks Run, but not the group: after Config.LeaveTimeout
-// other members can take the partitions.
+// A handler that does not return blocks Run and its stream. It also keeps its partition from
+// the next owner, until Config.ReleaseTimeout or, in a stop, Config.LeaveTimeout. The consumer
+// logs the partition and offset after 5 s of that.
+//
+// A consumer that has left its group cannot run again; create a new one.
 func (c *Consumer) Run(ctx context.Context) error {
+	if c.running.Swap(true) {
+		return errors.New("the consumer has already been started; create a new one")
+	}
+	if c.streams == nil { // streams end for good
+		defer c.running.Store(false) // the member decides whether it can try again
+	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	d := newDriver(c, stop)
@@ -385,9 +381,9 @@ func (c *Consumer) Run(ctx context.Context) error {
 	for _, s := range c.streams {
 		close(s.ended)
 	}
-	switch {
-	case d.failure != nil:
-		return d.failure
+	switch failure := d.failure.Load(); {
+	case failure != nil:
+		return *failure
 	case errors.Is(err, membership.ErrLeftBehind):
 		return fmt.Errorf("handlers did not finish their records in time, so those are not committed: %w", err)
 	}

@@ -2,15 +2,14 @@ package consumer
 
 import (
 	"errors"
-	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -18,6 +17,8 @@ import (
 // delivery is the state of one partition while the consumer owns it.
 type delivery struct {
 	*membership.Ownership
+	d      *driver
+	outlet outlet
 
 	starts chan startAt    // receives the start offset
 	done   chan struct{}   // closed when the worker has ended
@@ -34,6 +35,10 @@ type delivery struct {
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
 	losses     atomic.Int64               // how often the broker has lost records
 	awaited    atomic.Int64               // the end that WaitEnd has learned last, or None
+	logEnd     atomic.Int64               // for the lag; None while it is unknown
+	consumed   prometheus.Counter         // nil without Config.Metrics
+	lateError  sync.Once                  // logs the first error after the partition was lost
+	warnedFull time.Time                  // when the worker last warned of too many held records
 
 	// The committer owns the next four fields. ordered is the value that next had at the
 	// application's last Commit, or None if there was a later automatic commit or none at
@@ -50,13 +55,37 @@ type delivery struct {
 	warnAt time.Time // when start next warns of a pending offset
 }
 
-func newDelivery(own *membership.Ownership, turn chan struct{}, former <-chan struct{}, all *budget) *delivery {
-	o := &delivery{Ownership: own, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, turn: turn, queue: newQueue(all),
+func newDelivery(d *driver, own *membership.Ownership, turn chan struct{}, former <-chan struct{}) *delivery {
+	o := &delivery{Ownership: own, d: d, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, turn: turn, queue: newQueue(&d.buffered),
 		committed: offsets.Position{Offset: offsets.None}, ordered: offsets.None, bounds: map[int64]logOffset{}}
 	o.progress.init()
 	o.awaited.Store(offsets.None)
+	o.logEnd.Store(offsets.None)
+	if c := d.counters.Load(); c != nil {
+		o.consumed = c.records.WithLabelValues(own.Partition.Topic)
+	}
 	return o
 }
+
+// An outlet passes a partition's records to the application, singly or in batches. Only the
+// worker calls it, and must end if a method returns false.
+type outlet interface {
+	// deliverRun takes some of the next records.
+	deliverRun(records *opened) bool
+	// closeBatch follows the last run of an opened batch, which takes that much memory.
+	closeBatch(bytes int64) bool
+	// due fires when it is time to flush.
+	due() <-chan time.Time
+	// flush delivers the records that the outlet has kept back.
+	flush() bool
+}
+
+// singly is the outlet for a Handler or a Stream. It keeps nothing back.
+type singly struct{ o *delivery }
+
+func (singly) closeBatch(int64) bool { return true }
+func (singly) due() <-chan time.Time { return nil }
+func (singly) flush() bool           { return true }
 
 // workOn delivers records until the partition is revoked or lost. It then waits until the
 // application has finished the records that it holds.
@@ -107,14 +136,30 @@ func (d *driver) deliverAll(o *delivery) {
 	o.moveTo(at.from)
 	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
+	if at.outside && !d.replaceCommit(o, nil, at.from) {
+		return
+	}
 	d.resets.begun(o)
 	d.log.Info("partition assigned", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "stream", o.Stream, "offset", at.from, "token", o.Token)
 	if f := d.c.cfg.Listener.Assigned; f != nil {
 		f(o.Context(), Assignment{Partition: o.Partition, Stream: o.Stream, Offset: at.from, Token: o.Token})
 	}
+	d.deliverQueued(o)
+	o.outlet.flush()
+	if f := d.c.cfg.Flush; f != nil {
+		f(o.Context(), o.Partition)
+	}
+}
+
+// deliverQueued delivers what the fetcher brings, until the worker must end.
+func (d *driver) deliverQueued(o *delivery) {
 	for {
 		select {
 		case <-o.queue.ready:
+		case <-o.outlet.due():
+			if !o.outlet.flush() {
+				return
+			}
 		case <-o.Revoked():
 			return
 		case <-o.Context().Done():
@@ -126,6 +171,9 @@ func (d *driver) deliverAll(o *delivery) {
 				break
 			}
 			if b.reset {
+				if !o.outlet.flush() {
+					return
+				}
 				o.restart(b)
 				continue
 			}
@@ -144,9 +192,9 @@ const (
 	turnTime    = 5 * time.Millisecond
 )
 
-// deliverRun delivers the next records while it holds the turn. It returns false if the
-// worker must end.
-func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64) bool {
+// deliverRun delivers the next records while it holds the turn.
+func (s singly) deliverRun(records *opened) bool {
+	o, d := s.o, s.o.d
 	select {
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
@@ -162,9 +210,10 @@ func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64)
 			return false
 		default:
 		}
-		t, v := o.progress.begin(records.Offset, records.Size()+recordOverhead, d.c.cfg.MaxBufferedBytes, fetch)
+		t := records.tickets.next(records.Left())
+		v := o.begin(t, records.Offset, records.Size()+recordOverhead, d.c.cfg.MaxBufferedBytes, records.fetch)
 		if v == handOver {
-			v = d.deliverOne(o, &records.Record, &t)
+			v = d.deliverOne(o, records, t)
 		}
 		if v == stop || v == wait {
 			return v == wait
@@ -179,42 +228,40 @@ func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64)
 
 // deliverOne returns handOver if it has delivered the record, wait if the record was put
 // back, and stop if the worker must end.
-func (d *driver) deliverOne(o *delivery, r *rawfetch.Record, t *ticket) verdict {
-	rec := Record{Partition: o.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: r.Key, Value: r.Value, owner: o, ticket: t}
-	rec.Headers = slices.Grow(rec.Headers, r.NumHeaders)
-	for key, value := range r.Headers {
-		rec.Headers = append(rec.Headers, Header{Key: key, Value: value})
-	}
-	rec.finish = func(err error) bool { return d.finished(o, t, err) }
+func (d *driver) deliverOne(o *delivery, from *opened, t *ticket) verdict {
+	rec := from.records.next(from.Left())
+	rec.decode(o.Partition, &from.Cursor, t)
 	// Check the ownership once more, right before the delivery. Alive reads the session's
 	// clock, so a process that was suspended past its deadline delivers no buffered record.
 	if !o.Alive() {
 		t.end(false)
 		return stop
 	}
-	err := d.handle(o, &rec)
+	err := d.handle(t, rec)
 	switch {
-	case err == nil && rec.held: // the application will call done
+	case err == nil && t.held: // the application will call done
 	case errors.Is(err, errPutBack):
-		t.putBack()
+		t.putBack(false)
 		return wait
-	case !d.finished(o, t, err):
+	case !d.finished(t, err):
 		return stop
 	}
 	return handOver
 }
 
 // handle passes the record to the handler or, without one, to its Stream.
-func (d *driver) handle(o *delivery, r *Record) error {
+func (d *driver) handle(t *ticket, r *Record) error {
+	o := t.o
 	if d.c.handler != nil {
 		return d.c.handler(o.Context(), r)
 	}
-	return d.c.streams[d.streamOf(o.Ownership)].hand(o.Context(), r)
+	return d.c.streams[d.streamOf(o.Ownership)].hand(o.Context(), t, r)
 }
 
 // finished records the application's result for a record. It returns false if the worker must
 // end.
-func (d *driver) finished(o *delivery, t *ticket, err error) bool {
+func (d *driver) finished(t *ticket, err error) bool {
+	o := t.o
 	switch {
 	case err == nil:
 		t.end(true)
@@ -225,9 +272,11 @@ func (d *driver) finished(o *delivery, t *ticket, err error) bool {
 		d.stop()
 	case !o.Alive():
 		// Ignore the error: the record now belongs to another owner.
-		d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
+		o.lateError.Do(func() {
+			d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
+		})
 	default:
-		d.fail(fmt.Errorf("handler failed on %s offset %d: %w", o.Partition, t.offset, err))
+		d.fail(&HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})
 	}
 	t.end(false)
 	return false

@@ -163,8 +163,8 @@ func TestHandlerErrorCountsWhileOwned(t *testing.T) {
 				if !o.ended() || o.next.Load() != 0 {
 					t.Errorf("ended %v, next is %d", o.ended(), o.next.Load())
 				}
-				if leaves := b.stops.Load() == 1; leaves == past || (b.d.failure != nil) == past {
-					t.Errorf("leaving %v: %v", leaves, b.d.failure)
+				if leaves := b.stops.Load() == 1; leaves == past || (b.d.failure.Load() != nil) == past {
+					t.Errorf("leaving %v: %v", leaves, b.d.failure.Load())
 				}
 			})
 		})

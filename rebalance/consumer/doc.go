@@ -10,7 +10,7 @@
 //  1. Open a registry.Store with package registry/etcdclient. The consumer finds the daemons
 //     through it.
 //  2. Fill in a [Config]. Store, Group and either Topics or a filter are required.
-//  3. Call [New] with a [Handler], and then [Consumer.Run].
+//  3. Call [New] with a [Handler], or [NewBatch], and then [Consumer.Run].
 //  4. To stop, cancel Run's context. Run waits for the current records, commits, and leaves
 //     the group. Close the Store after Run has returned.
 //
@@ -31,10 +31,11 @@
 // may then be committed. An error stops the consumer, and Run returns it. Return [ErrStop] to
 // stop without an error.
 //
-// Make the handler safe for concurrent use if the consumer has several topics or streams.
+// Make the handler safe for concurrent use if the consumer has several topics or streams, or
+// reads batches.
 //
-// Do not block forever. A partition cannot move while a handler has one of its records, and
-// the functions of [Listener] must not block at all.
+// Do not block forever. A partition cannot move while a handler has one of its records, unless
+// [Config.ReleaseTimeout] is set. The functions of [Listener] must not block at all.
 //
 // Start no work that outlives the process. A consumer always sets [membership.Config.Watched],
 // so a daemon on the same host lets the other members take over as soon as the process dies.
@@ -45,4 +46,6 @@
 // [Consumer.Pause], [Consumer.Resume] and [Consumer.Seek] control the position.
 // [Config.ManualCommit] leaves all commits to [Consumer.Commit]. [Consumer.WaitEnd] waits
 // until the consumer has caught up. [BatchError] describes a batch that cannot be read.
+//
+// For tests, [NewRecord] makes a record, and package broker/brokertest starts a daemon.
 package consumer

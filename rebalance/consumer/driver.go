@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -9,10 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -31,8 +34,8 @@ type driver struct {
 	work   sync.WaitGroup
 	stop   context.CancelFunc // makes the member leave the group
 	// failure is the first error of a handler; it is set once, by whoever fails first.
-	failure error
-	failing sync.Once
+	failure  atomic.Pointer[error]
+	counters atomic.Pointer[counters] // nil without Config.Metrics
 
 	view       atomic.Pointer[registry.Snapshot] // the newest
 	requests   atomic.Pointer[registry.View]     // of follow, once it is open
@@ -135,8 +138,31 @@ func (d *driver) follow() {
 
 // fail makes the consumer leave the group in order, and Run return err.
 func (d *driver) fail(err error) {
-	d.failing.Do(func() { d.failure = err })
+	d.failure.CompareAndSwap(nil, &err)
 	d.stop()
+}
+
+var (
+	_ reporting.Fallible = (*driver)(nil)
+	_ reporting.Reader   = (*driver)(nil)
+)
+
+// Failure implements reporting.Fallible.
+func (d *driver) Failure() []history.Cause {
+	if err := d.failure.Load(); err != nil {
+		if e, ok := errors.AsType[*HandlerError](*err); ok {
+			return history.OfFailure(e.Partition, e.Offset, e.Err)
+		}
+	}
+	return nil
+}
+
+// Unfinished implements reporting.Reader.
+func (d *driver) Unfinished(p registry.Partition) (int64, bool) {
+	if o := d.table.get(p); o != nil {
+		return o.unfinished()
+	}
+	return 0, false
 }
 
 // Narrow implements membership.NarrowWork.
@@ -241,8 +267,13 @@ func (d *driver) deliver(own *membership.Ownership) *delivery {
 	if former == nil {
 		former = closedChannel()
 	}
-	o := newDelivery(own, d.turns[l], former, &d.buffered)
+	o := newDelivery(d, own, d.turns[l], former)
 	o.earlier, o.overdraft = d.starting[own.Partition], d.overdrafts[l]
+	o.outlet = singly{o}
+	if b := d.c.batcher; b != nil {
+		o.outlet = &gatherer{batcher: b, o: o}
+		o.overdraft = make(chan struct{}, 1) // its partitions do not wait for each other
+	}
 	d.starting[own.Partition] = o.settled
 	left := make(chan struct{})
 	d.workers[own.Partition] = left
@@ -297,8 +328,28 @@ func (d *driver) Lost(own *membership.Ownership, reason string) {
 		return
 	}
 	d.end(o)
+	left := d.workers[o.Partition]
+	d.work.Go(func() { d.warnUntilFinished(o, left) })
 	if f := d.c.cfg.Listener.Lost; f != nil {
 		f(own.Partition, reason)
+	}
+}
+
+// warnUntilFinished logs a record that the application keeps after its partition was lost. A
+// handler that does so blocks the other partitions of its stream.
+func (d *driver) warnUntilFinished(o *delivery, left <-chan struct{}) {
+	for delay := reporting.Patience; ; delay = d.c.cfg.ComplaintPause {
+		select {
+		case <-left:
+			return
+		case <-time.After(delay):
+		}
+		offset, ok := o.unfinished()
+		if !ok {
+			return
+		}
+		d.log.Warn("a record of a lost partition is still unfinished; the consumer waits for it",
+			"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", offset)
 	}
 }
 

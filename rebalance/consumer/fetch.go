@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -187,6 +188,7 @@ func (f *fetcher) goBack(was source, loss *kgo.ErrDataLoss) {
 		offset := min(loss.ResetTo, o.next.Load())
 		o.floor = max(o.floor, f.add(o, offset))
 		o.moveTo(offset)
+		f.d.work.Go(func() { f.d.replaceCommit(o, &extent{0, loss.ResetTo}, offset) })
 	}
 }
 
@@ -341,7 +343,23 @@ func (r *reading) dispatchAll(ctx context.Context, fetches kgo.Fetches) {
 			r.f.goBack(s, loss)
 		}
 	})
+	detachSmall(fetches)
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) { r.dispatch(ctx, p) })
+}
+
+// detachSmall copies the envelopes that are a small part of their response. Otherwise each record
+// of a quiet partition that waits in a batch would keep megabytes of the busy ones in memory.
+func detachSmall(fetches kgo.Fetches) {
+	const smallPart = 16
+	for i := range fetches {
+		response, total := fetches[i:i+1], 0
+		response.EachRecord(func(r *kgo.Record) { total += len(r.Value) })
+		response.EachRecord(func(r *kgo.Record) {
+			if len(r.Value) < total/smallPart {
+				r.Value = bytes.Clone(r.Value)
+			}
+		})
+	}
 }
 
 // dispatch takes what one poll brought of one partition.
@@ -358,6 +376,11 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 		return
 	}
 	if len(p.Records) > 0 {
+		end := p.HighWatermark
+		if r.f.d.c.cfg.Isolation == ReadCommitted {
+			end = p.LastStableOffset
+		}
+		s.o.logEnd.Store(end)
 		r.push(s, p.Records[len(p.Records)-1].Value)
 	}
 	_, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)

@@ -100,7 +100,7 @@ func TestTable(t *testing.T) {
 		defer b.close()
 		fresh := func() (*delivery, func()) {
 			own, _, end := membership.NewOwnership(b.s, rebalance.Want{Partition: part(3)}, 5, nil)
-			return newDelivery(own, nil, nil, &budget{limit: 1 << 30}), end
+			return newDelivery(b.d, own, nil, nil), end
 		}
 		old, endOld := fresh()
 		defer endOld()

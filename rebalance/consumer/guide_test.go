@@ -1,6 +1,7 @@
 package consumer_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"go/format"
@@ -11,6 +12,16 @@ import (
 	"testing"
 )
 
+// aroundFragments declares what the guide's single functions leave to the reader.
+const aroundFragments = `package fragment
+import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/registry")
+var _ registry.Store
+var save func(context.Context, int64, []*consumer.Record) error
+var write func(context.Context, []*consumer.Record) error
+var isBadData func(error) bool
+var setAside func(context.Context, *consumer.Record, error) error
+`
+
 // The programs of the guide compile as they are printed.
 func TestProgramsOfTheGuide(t *testing.T) {
 	t.Parallel()
@@ -18,6 +29,11 @@ func TestProgramsOfTheGuide(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page = append(page, readme...)
 	dir := t.TempDir()
 	write := func(name string, data []byte) string {
 		path := filepath.Join(dir, name)
@@ -34,6 +50,11 @@ func TestProgramsOfTheGuide(t *testing.T) {
 		if formatted, err := format.Source(source); err != nil || string(formatted) != string(source) {
 			t.Errorf("%s is not as gofmt writes it: %v", name, err)
 		}
+		if !bytes.HasPrefix(source, []byte("package ")) {
+			source = append([]byte(aroundFragments), source...)
+		}
+		// This module has no database driver. conformance/ runs that program with it.
+		source = regexp.MustCompile(`(?m)^\t_ ".*"$`).ReplaceAll(source, nil)
 		files[filepath.Join(name, "main.go")] = write(name+".go", source)
 		packages = append(packages, "./"+name)
 	}

@@ -14,24 +14,18 @@ type progress struct {
 	// It is None until the start is known. Writers hold mu.
 	next atomic.Int64
 
-	mu       sync.Mutex
-	position int64     // the offset of the next record to deliver
-	passed   int64     // end of the last delivered batch
-	skipped  int64     // how far next has moved since the last finished record or seek
-	open     []handout // delivered since the last seek, from the first unfinished one on; by offset
-	inHand   int       // records that the application has, including those from before a seek
-	bytes    int       // their size
-	seeks    uint64
-	floor    uint64        // batches from a fetcher.add with a lower number are skipped
-	paused   bool          // by the application
-	held     bool          // paused by a reset request
-	changed  chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
-}
-
-// handout is a delivered record.
-type handout struct {
-	offset   int64
-	finished bool
+	mu             sync.Mutex
+	position       int64   // the offset of the next record to deliver
+	passed         int64   // end of the last delivered batch
+	skipped        int64   // how far next has moved since the last finished record or seek
+	oldest, newest *ticket // ends of the list of unfinished tickets since the last seek, by offset
+	inHand         int     // tickets that have not ended, including those from before a seek
+	bytes          int     // their size
+	seeks          uint64
+	floor          uint64        // batches from a fetcher.add with a lower number are skipped
+	paused         bool          // by the application
+	held           bool          // paused by a reset request
+	changed        chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
 }
 
 func (p *progress) init() { p.next.Store(offsets.None) }
@@ -39,7 +33,10 @@ func (p *progress) init() { p.next.Store(offsets.None) }
 // moveTo sets the position; mu must be held. Finishing a record that was delivered earlier no
 // longer advances next.
 func (p *progress) moveTo(offset int64) {
-	p.position, p.open = offset, nil
+	for p.oldest != nil {
+		p.unlink(p.oldest)
+	}
+	p.position = offset
 	p.seeks++
 	p.next.Store(offset)
 	p.passed, p.skipped = offset, 0
@@ -62,7 +59,7 @@ func (p *progress) passBatch(fetch uint64, next int64) {
 		return
 	}
 	p.passed, p.position = next, max(p.position, next)
-	if len(p.open) == 0 {
+	if p.oldest == nil {
 		p.skipped += p.position - p.next.Swap(p.position)
 	}
 }
@@ -79,16 +76,21 @@ func (p *progress) nextSince(was int64) (next int64, idle bool) {
 func (p *progress) reached(end int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.held && p.passed >= end && (len(p.open) == 0 || p.open[0].offset >= end)
+	return !p.held && p.passed >= end && (p.oldest == nil || p.oldest.offset >= end)
 }
 
-// ticket tracks one record from just before its delivery until it is finished.
+// ticket tracks one record, or one batch of NewBatch, from just before its delivery until it is
+// finished. o.mu guards the fields that change.
 type ticket struct {
-	p      *progress
-	offset int64
-	bytes  int
-	seeks  uint64
-	ended  bool // guarded by p.mu
+	o            *delivery
+	older, newer *ticket
+	offset, last int64 // of its first and last record
+	bytes        int
+	seeks        uint64
+	records      int32
+	listed       bool // in the list of unfinished tickets
+	ended        bool
+	held         bool // the handler has called Hold; only the handler and then the worker use it
 }
 
 type verdict int
@@ -100,77 +102,117 @@ const (
 	stop             // the worker must end
 )
 
-// begin records that a record is being delivered, or returns the reason why it must not be.
-func (p *progress) begin(offset int64, bytes, limit int, fetch uint64) (ticket, verdict) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// begin fills in t for a record that is being delivered, or returns the reason why it must not be.
+func (o *delivery) begin(t *ticket, offset int64, bytes, limit int, fetch uint64) verdict {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	switch {
-	case fetch < p.floor || offset < p.position:
-		return ticket{}, skip
-	case p.full(limit):
-		return ticket{}, wait
+	case fetch < o.floor || offset < o.position:
+		return skip
+	case o.full(limit):
+		return wait
 	}
-	p.position = offset + 1
-	p.open = append(p.open, handout{offset: offset})
-	p.inHand++
-	p.bytes += bytes
-	return ticket{p: p, offset: offset, bytes: bytes, seeks: p.seeks}, handOver
+	o.issue(t, offset)
+	t.last, t.records, t.bytes = offset, 1, bytes
+	o.position = offset + 1
+	o.bytes += bytes
+	return handOver
 }
 
-func (p *progress) full(limit int) bool { return p.paused || p.held || p.inHand > 0 && p.bytes > limit }
+// issue appends a new ticket to the unfinished ones; mu must be held.
+func (o *delivery) issue(t *ticket, offset int64) {
+	t.o, t.offset, t.seeks = o, offset, o.seeks
+	t.listed = true
+	if o.newest == nil {
+		o.oldest = t
+	} else {
+		t.older, o.newest.newer = o.newest, t
+	}
+	o.newest = t
+	o.inHand++
+}
+
+// unlink removes t from the unfinished tickets; mu must be held.
+func (p *progress) unlink(t *ticket) {
+	if t.older == nil {
+		p.oldest = t.newer
+	} else {
+		t.older.newer = t.newer
+	}
+	if t.newer == nil {
+		p.newest = t.older
+	} else {
+		t.newer.older = t.older
+	}
+	t.older, t.newer = nil, nil
+	t.listed = false
+}
+
+func (p *progress) full(limit int) bool { return p.paused || p.held || p.bytes > limit }
+
+// holdsMore reports whether the application's records take more than limit bytes.
+func (p *progress) holdsMore(limit int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.bytes > limit
+}
 
 // end records that the application no longer has the record. Only the first call counts,
 // because a handler may both hold a record and return an error. The offset advances only over
 // records that are finished without a gap.
 func (t *ticket) end(finished bool) {
-	p := t.p
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	o := t.o
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	if t.ended {
 		return
 	}
 	t.ended = true
-	p.inHand--
-	p.bytes -= t.bytes
-	if finished && t.seeks == p.seeks {
-		p.finish(t.offset, t.offset+1)
+	o.inHand--
+	o.bytes -= t.bytes
+	if finished && o.consumed != nil {
+		o.consumed.Add(float64(t.records))
 	}
-	p.signal()
+	if finished && t.listed {
+		o.finish(t)
+	}
+	o.signal()
 }
 
 // stands reports whether the record may still be delivered: there was no seek, and there is
 // no pause.
 func (t *ticket) stands() bool {
-	t.p.mu.Lock()
-	defer t.p.mu.Unlock()
-	return t.seeks == t.p.seeks && !t.p.paused && !t.p.held
+	t.o.mu.Lock()
+	defer t.o.mu.Unlock()
+	return t.seeks == t.o.seeks && !t.o.paused && !t.o.held
 }
 
-// putBack makes the record the next one to deliver, unless there was a seek. It must be the
-// last record that was begun.
-func (t *ticket) putBack() {
+// putBack makes the ticket's first record the next one to deliver, unless there was a seek. It
+// must be the newest ticket. With refetch, the worker no longer has the records.
+func (t *ticket) putBack(refetch bool) {
 	t.end(false)
-	p := t.p
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	// If the record is no longer open, the application's Commit has finished it.
-	if last := len(p.open) - 1; t.seeks == p.seeks && last >= 0 && p.open[last].offset == t.offset {
-		p.position, p.open = t.offset, p.open[:last]
+	o := t.o
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !t.listed { // there was a seek, or the application's Commit has finished it
+		return
+	}
+	o.unlink(t)
+	o.position = t.offset
+	if refetch {
+		o.passed = min(o.passed, t.offset)
+		o.floor = max(o.floor, o.d.fetch.add(o, t.offset))
 	}
 }
 
-// finish marks the records in [from, to) as finished; mu must be held.
-func (p *progress) finish(from, to int64) {
-	for i := range p.open {
-		if at := p.open[i].offset; from <= at && at < to {
-			p.open[i].finished = true
-		}
+// finish marks a listed ticket as finished; mu must be held.
+func (p *progress) finish(t *ticket) {
+	if t == p.oldest {
+		p.skipped = 0
 	}
-	for len(p.open) > 0 && p.open[0].finished {
-		p.open, p.skipped = p.open[1:], 0
-	}
-	if len(p.open) > 0 {
-		p.next.Store(p.open[0].offset)
+	p.unlink(t)
+	if p.oldest != nil {
+		p.next.Store(p.oldest.offset)
 	} else {
 		p.next.Store(p.position)
 	}
@@ -180,9 +222,19 @@ func (p *progress) finish(from, to int64) {
 func (p *progress) finishBelow(offset int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.next.Load() != offsets.None {
-		p.finish(0, offset)
+	for p.oldest != nil && p.oldest.last < offset {
+		p.finish(p.oldest)
 	}
+}
+
+// unfinished returns the offset of the first unfinished record, and whether the application has any.
+func (p *progress) unfinished() (int64, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.oldest != nil {
+		return p.oldest.offset, p.inHand > 0
+	}
+	return p.next.Load(), p.inHand > 0
 }
 
 func (p *progress) signal() {

@@ -16,7 +16,8 @@ func TestOffsetPassesMarkersOnlyBehindFinishedRecords(t *testing.T) {
 	}
 	o.passBatch(0, 2)
 	want(2, true)
-	held, _ := o.begin(2, 1, 10, 0)
+	held := new(ticket)
+	o.begin(held, 2, 1, 10, 0)
 	o.passBatch(0, 5)
 	want(2, true)
 	held.end(true)
@@ -26,7 +27,8 @@ func TestOffsetPassesMarkersOnlyBehindFinishedRecords(t *testing.T) {
 	o.ordered, o.committed.Offset = 5, 1
 	o.passBatch(0, 7)
 	want(7, false)
-	held, _ = o.begin(7, 1, 10, 0)
+	held = new(ticket)
+	o.begin(held, 7, 1, 10, 0)
 	held.end(true)
 	want(8, true)
 

@@ -110,6 +110,7 @@ type startAt struct {
 	from      int64
 	epoch     int32 // of the leader when from was compared with the log
 	committed offsets.Position
+	outside   bool // the committed offset is not in the log
 }
 
 // startOld starts partitions at their committed offsets. It first compares each offset with
@@ -147,6 +148,7 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 			d.log.Warn("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
 		}
+		at.outside = !kept
 		if fallback {
 			at.committed = offsets.Position{Offset: offsets.None}
 		}
@@ -282,7 +284,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		ready, epochs = append(ready, o), append(epochs, resolved[i].epoch)
 		commits = append(commits, offsets.Commit{Partition: o.Partition, Offset: resolved[i].offset, Token: o.Token})
 	}
-	if d.c.cfg.ManualCommit {
+	if d.c.cfg.ManualCommit && d.c.cfg.Reset == Smallest { // the next owner will start here too
 		for i, o := range ready {
 			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}}
 		}
@@ -291,6 +293,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 	limited, cancel := context.WithTimeout(d.ctx, d.storage.limit())
 	defer cancel()
 	outcomes, err := d.storage.Commit(limited, commits)
+	d.countCommits(len(commits), outcomes)
 	if err != nil && d.ctx.Err() == nil {
 		d.log.Warn("cannot commit the start, trying again", "error", err)
 	}
@@ -440,9 +443,19 @@ func timestampOf(r Reset) int64 {
 // log.
 func (d *driver) restart(was source) {
 	o := was.o
+	ask := func(level Isolation, timestamp int64) logOffset {
+		return d.listOffsets(o.Context(), level, []*delivery{o}, []int64{timestamp})[0]
+	}
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for o.waiting() {
-		r := d.listOffsets(o.Context(), d.c.cfg.Isolation, []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
+		r := ask(d.c.cfg.Isolation, timestampOf(d.c.cfg.Reset))
+		if r.err == nil && d.c.cfg.ManualCommit {
+			first, last := ask(ReadUncommitted, timestampEarliest), ask(ReadUncommitted, timestampLatest)
+			r.err = cmp.Or(first.err, last.err)
+			if r.err == nil && !d.replaceCommit(o, &extent{first.offset, last.offset}, r.offset) {
+				return
+			}
+		}
 		if r.err == nil {
 			d.log.Warn("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", o.next.Load(), "reset", d.c.cfg.Reset, "offset", r.offset)

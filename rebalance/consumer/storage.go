@@ -71,9 +71,14 @@ func (s *storage) begin(mode offsets.Storage) {
 }
 
 // storage returns the configured stores, or "" if the group's migration record decides. As in
-// Kafka 0.8, dual commit is on by default and applies only to offsets in the topic.
+// Kafka 0.8, dual commit is on by default only for offsets in the topic. Kafka ignores the setting
+// for the registry, so the rollback in its manual repeats records. Here it applies to both.
 func (c *Config) storage() offsets.Storage {
-	if c.Storage == offsets.InTopic && (c.Dual == nil || *c.Dual) {
+	dual := c.Storage == offsets.InTopic
+	if c.Dual != nil {
+		dual = *c.Dual
+	}
+	if dual && c.Storage != "" {
 		return offsets.InBoth
 	}
 	return c.Storage

@@ -135,8 +135,9 @@ func TestStorageAndDual(t *testing.T) {
 	}{
 		{offsets.InRegistry, nil, 100, 150, 100, "100 150", "registry"},
 		{offsets.InRegistry, &off, 100, none, 100, "100 none", "registry"},
-		{offsets.InRegistry, &on, 100, none, 100, "100 none", "registry"},  // the flag means nothing
-		{offsets.InRegistry, &on, none, 150, none, "none 150", "registry"}, // __consumer_offsets is not registered
+		{offsets.InRegistry, &on, 100, none, 100, "100 100", "dual"},
+		{offsets.InRegistry, &on, 100, 150, 150, "150 150", "dual"},        // the rollback of Kafka's manual
+		{offsets.InRegistry, nil, none, 150, none, "none 150", "registry"}, // __consumer_offsets is not registered
 		{offsets.InTopic, nil, 100, none, 100, "100 100", "dual"},          // F-20: without a record
 		{offsets.InTopic, &on, 100, 150, 150, "150 150", "dual"},
 		{offsets.InTopic, &on, 150, 100, 150, "150 150", "dual"},

@@ -30,6 +30,7 @@ type Stream struct {
 // offer is a record that waits to be taken, and then to be finished.
 type offer struct {
 	record   *Record
+	ticket   *ticket
 	finished chan bool // receives false if the record was returned unfinished
 }
 
@@ -69,14 +70,15 @@ func (c *Consumer) Streams() []*Stream {
 }
 
 // Next finishes the record that it returned last, and waits for the next one. It
-// returns io.EOF once the consumer has stopped, and the error of ctx when that ends.
+// returns io.EOF once the consumer has stopped, and the error of ctx when that ends. A caller
+// that may leave its loop with a record should defer [Stream.Unread].
 func (s *Stream) Next(ctx context.Context) (*Record, error) {
 	s.answer(true)
 	for {
 		select {
 		case o := <-s.offers:
 			// The partition may have been lost, paused or moved while the record waited.
-			if !o.record.Owned() || !o.record.ticket.stands() {
+			if !o.record.Owned() || !o.ticket.stands() {
 				o.finished <- false
 				continue
 			}
@@ -101,12 +103,16 @@ func (s *Stream) All(ctx context.Context) iter.Seq[*Record] {
 				return
 			}
 			if !yield(r) {
-				s.answer(false)
+				s.Unread()
 				return
 			}
 		}
 	}
 }
+
+// Unread gives back the record that Next returned last, unless it is finished. The record is
+// delivered again, and no longer delays a release or a stop.
+func (s *Stream) Unread() { s.answer(false) }
 
 func (s *Stream) answer(finished bool) {
 	if s.inHand != nil {
@@ -116,15 +122,15 @@ func (s *Stream) answer(finished bool) {
 }
 
 // hand offers a record to the stream's reader, and returns when the record is finished.
-func (s *Stream) hand(ctx context.Context, r *Record) error {
+func (s *Stream) hand(ctx context.Context, t *ticket, r *Record) error {
 	for {
-		if !r.ticket.stands() {
+		if !t.stands() {
 			return errPutBack
 		}
-		o := &offer{record: r, finished: make(chan bool, 1)}
+		o := &offer{record: r, ticket: t, finished: make(chan bool, 1)}
 		select {
 		case s.offers <- o:
-		case <-r.owner.Revoked():
+		case <-t.o.Revoked():
 			return errNotTaken
 		case <-ctx.Done():
 			return ErrNotOwned

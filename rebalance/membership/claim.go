@@ -159,7 +159,7 @@ func (m *Membership) noteWait(p registry.Partition, holder *registry.HeldError) 
 	w.holder = holder
 	m.log.Debug("waiting for the owner to release", "topic", p.Topic, "partition", p.Name(), "owner", string(holder.KV.Value))
 	if f := m.cfg.Listener.Waiting; f != nil {
-		f(p, string(holder.KV.Value))
+		m.callBack(func() { f(p, string(holder.KV.Value)) })
 	}
 }
 

@@ -24,7 +24,7 @@
 // # The caller's duties
 //
 // Return from the work function soon after its context ends. The partition's next owner
-// waits until then.
+// waits until then, or until [Config.ReleaseTimeout].
 //
 // Fence writes to other systems with [Ownership.Token]. A suspended or disconnected process
 // loses its partitions, and may notice that too late. Where fencing is impossible, check

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"hash/fnv"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -35,6 +38,18 @@ func (m *Membership) note(action, reason string, causes []history.Cause, snapsho
 			Reason: reason, Causes: causes, Strategy: strategy, Snapshot: snapshot}, time.Now().UnixMilli(), n)
 		return op.Key, op.Value
 	}
+}
+
+// explainRelease returns the causes and the reason of a release, with the error that has stopped
+// the Work, if any.
+func (m *Membership) explainRelease(a rebalance.Release) ([]history.Cause, string) {
+	if w, ok := m.work.(reporting.Fallible); ok {
+		if failure := w.Failure(); failure != nil {
+			causes := slices.Concat(a.Causes, failure)
+			return causes, history.Reason(m.cfg.ID, causes)
+		}
+	}
+	return a.Causes, a.Reason
 }
 
 // departure returns the write of the entry which says how this member's session ends. A group

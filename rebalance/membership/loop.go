@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
 )
@@ -36,6 +38,9 @@ func (m *Membership) post(f func()) bool {
 
 func (m *Membership) run(ctx context.Context) error {
 	if err := m.awaitCalm(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	if err := m.checkRoot(ctx); err != nil {
 		return err
 	}
 	// Watch the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
@@ -111,6 +116,16 @@ func (m *Membership) run(ctx context.Context) error {
 	return m.err
 }
 
+// checkRoot refuses a misspelled root that has no keys yet. A stop meanwhile is no error.
+func (m *Membership) checkRoot(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, m.patience())
+	defer cancel()
+	if err := m.cfg.Root.Check(limited, m.store, m.log); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
 // admissible returns an error if the group could not be divided with this member in it. The
 // check comes before the registration, so that the other members release nothing in vain.
 func (m *Membership) admissible() error {
@@ -138,7 +153,7 @@ func (m *Membership) takeSnapshot() {
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
 	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
-	m.work.Snapshot(snapshot, keys)
+	m.callBack(func() { m.work.Snapshot(snapshot, keys) })
 	m.step(snapshot)
 }
 
@@ -176,7 +191,7 @@ func (m *Membership) step(e rebalance.Event) {
 	var begun []*Ownership
 	begin := func() {
 		if len(begun) > 0 {
-			m.work.Begin(begun)
+			m.callBack(func() { m.work.Begin(begun) })
 			begun = nil
 		}
 	}
@@ -204,7 +219,8 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		s, note := m.session, m.note(registry.ActionClaimed, a.Reason, a.Causes, a.Snapshot)
 		m.tasks.Go(func() { m.claim(s, a, note) })
 	case rebalance.Release:
-		s, note := m.session, m.note(registry.ActionReleased, a.Reason, a.Causes, m.revision)
+		causes, reason := m.explainRelease(a)
+		s, note := m.session, m.note(registry.ActionReleased, reason, causes, m.revision)
 		m.tasks.Go(func() { m.release(s, a, note) })
 	case rebalance.Propose:
 		s := m.session
@@ -215,6 +231,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		if o := m.owned[a.Partition]; o != nil && o.Token == a.Token {
 			o.revoke()
 			m.tasks.Go(func() { m.drain(o) })
+			m.tasks.Go(func() { m.superviseDrain(o) })
 		}
 	case rebalance.Lose:
 		m.lose(a)
@@ -233,7 +250,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		m.log.Debug("rebalanced", "rev", a.Revision, "strategy", a.Strategy, "members", a.Members, "share", a.Share, "reason", a.Reason)
 		m.meter.rebalanced(m.store.Now(), a)
 		if f := m.cfg.Listener.Rebalanced; f != nil {
-			f(a)
+			m.callBack(func() { f(a) })
 		}
 	case rebalance.Refused:
 		if a.Reason != "" {
@@ -242,7 +259,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 			m.log.Info("the group can be assigned again")
 		}
 		if f := m.cfg.Listener.Refused; f != nil {
-			f(a.Reason)
+			m.callBack(func() { f(a.Reason) })
 		}
 	case rebalance.Left:
 		s, departure := m.session, m.departure(history.Left)
@@ -256,7 +273,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 }
 
 func (m *Membership) own(a rebalance.Deliver) *Ownership {
-	o := newOwnership(m.session, a.Want, a.Token)
+	o := newOwnership(context.WithoutCancel(m.ctx), m.session, a.Want, a.Token)
 	o.fenced = func() {
 		m.post(func() { m.step(rebalance.Fenced{Partition: o.Partition, Token: o.Token}) })
 	}
@@ -269,11 +286,12 @@ func (m *Membership) lose(a rebalance.Lose) {
 	if o == nil || o.Token != a.Token {
 		return
 	}
+	log := m.logOf(o) // before the work sees the end of its context
 	o.cancel()
 	delete(m.owned, o.Partition)
-	m.log.Warn("partition lost", "topic", a.Partition.Topic, "partition", a.Partition.Name(), "reason", a.Reason)
+	log.Warn("partition lost", "reason", a.Reason)
 	m.meter.lost()
-	m.work.Lost(o, a.Reason)
+	m.callBack(func() { m.work.Lost(o, a.Reason) })
 }
 
 // drain waits until the Work has finished with the partition, and only then lets the member
@@ -287,10 +305,54 @@ func (m *Membership) drain(o *Ownership) {
 			return
 		}
 		delete(m.owned, o.Partition)
-		m.work.Revoked(o)
+		m.callBack(func() { m.work.Revoked(o) })
 		o.cancel()
 		m.step(rebalance.Drained{Partition: o.Partition, Token: o.Token})
 	})
+}
+
+// superviseDrain warns of a Drain that takes long, and ends its ownership after ReleaseTimeout.
+func (m *Membership) superviseDrain(o *Ownership) {
+	began := time.Now()
+	var timeout <-chan time.Time
+	if m.cfg.ReleaseTimeout > 0 {
+		timeout = time.After(m.cfg.ReleaseTimeout)
+	}
+	for delay := min(reporting.Patience, m.cfg.ComplaintPause); ; delay = m.cfg.ComplaintPause {
+		select {
+		case <-o.ctx.Done():
+			return
+		case <-time.After(delay):
+			m.logOf(o).Warn("unfinished work delays the release of the partition", "since", time.Since(began).Round(time.Second))
+		case <-timeout:
+			m.post(func() { m.forceRelease(o) })
+			return
+		}
+	}
+}
+
+// forceRelease reports the partition as lost before it deletes the owner key, so that the Work
+// commits nothing more.
+func (m *Membership) forceRelease(o *Ownership) {
+	if !o.Alive() {
+		return
+	}
+	if m.leaving && m.err == nil {
+		m.err = ErrLeftBehind
+	}
+	m.lose(rebalance.Lose{Partition: o.Partition, Token: o.Token, Reason: fmt.Sprintf("work did not finish within the release timeout of %s", m.cfg.ReleaseTimeout)})
+	m.step(rebalance.Drained{Partition: o.Partition, Token: o.Token})
+}
+
+// logOf returns a logger that names the partition, and its first unfinished record if there is one.
+func (m *Membership) logOf(o *Ownership) *slog.Logger {
+	log := m.log.With("topic", o.Partition.Topic, "partition", o.Partition.Name())
+	if r, reads := m.work.(reporting.Reader); reads {
+		if offset, ok := r.Unfinished(o.Partition); ok {
+			return log.With("offset", offset)
+		}
+	}
+	return log
 }
 
 // warnOfSilence logs that the registry does not answer. It changes nothing: the member owns

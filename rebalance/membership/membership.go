@@ -23,7 +23,7 @@ import (
 type Config struct {
 	// Store holds the registry. The caller closes it after Run has returned.
 	Store registry.Store
-	Root  registry.Root
+	Root  registry.Root // such as "/kc/prod"; see [registry.Root.Check]
 	Group string
 	// ID names this member in the group; it must be unique. Empty means
 	// <hostname>:<uuid>.
@@ -39,6 +39,10 @@ type Config struct {
 	// LeaveTimeout bounds how long a stop waits for Work.Drain. After it the partitions are
 	// lost. Zero means 30 s.
 	LeaveTimeout time.Duration
+	// ReleaseTimeout bounds how long the release of one partition waits for Work.Drain. After
+	// it that partition is lost, and its next owner can start. Zero means no limit. In any case
+	// the member logs a warning after 5 s.
+	ReleaseTimeout time.Duration
 	// ComplaintPause is the interval between repeated warnings about the same wait, for a
 	// partition or for the registry. Zero means one minute.
 	ComplaintPause time.Duration
@@ -168,8 +172,10 @@ type Membership struct {
 	waits   map[registry.Partition]*wait
 	silence time.Duration // when warnOfSilence last logged
 
-	looping    atomic.Bool // the loop is running and receives posts
-	registered bool        // under the current session
+	started    atomic.Bool              // Run is running, or the member has left
+	callback   atomic.Pointer[callback] // set while the loop calls the application
+	looping    atomic.Bool              // the loop is running and receives posts
+	registered bool                     // under the current session
 	// wasRegistered is set by the first registration, and cleared if another process takes
 	// the id. The goroutines that register read it too.
 	wasRegistered atomic.Bool
@@ -233,6 +239,9 @@ func (c *Config) complete() error {
 	}
 	if c.LeaveTimeout < 0 || c.ComplaintPause < 0 {
 		return fmt.Errorf("leave timeout %s, complaint pause %s: want 0 or more", c.LeaveTimeout, c.ComplaintPause)
+	}
+	if c.ReleaseTimeout < 0 {
+		return fmt.Errorf("release timeout %s: want 0 or more", c.ReleaseTimeout)
 	}
 	setDefault(&c.SessionTimeout, registry.DefaultTTL)
 	setDefault(&c.LeaveTimeout, DefaultLeaveTimeout)
@@ -302,17 +311,17 @@ type Standing struct {
 
 // Standing returns the member's status. It may be called from any goroutine. Before Run
 // starts and after it returns, the status is zero. Standing fails only if ctx ends before Run
-// answers.
+// answers. A [Listener] or [Work] may call it too.
 func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 	answer := make(chan Standing, 1)
-	ask := func() {
-		s := Standing{Owned: len(m.owned)}
-		if m.session != nil && m.session.Alive() {
-			s.Registered, s.Left = m.registered, m.session.Left()
-		}
-		answer <- s
-	}
+	ask := func() { answer <- m.state().standing() }
+	_, limited := ctx.Deadline()
 	for m.looping.Load() {
+		// The caller may be the callback itself. Only one with a deadline, such as a health
+		// check, can afford to wait for a callback that hangs.
+		if c := m.callback.Load(); c != nil && (!limited || time.Since(c.began) < maxCallback) {
+			return c.standing(), nil
+		}
 		select {
 		case m.posts <- ask:
 			return <-answer, nil
@@ -324,11 +333,43 @@ func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 	return Standing{}, nil
 }
 
+// state is the part of the loop's fields from which a Standing follows.
+type state struct {
+	session    *registry.Session
+	registered bool
+	owned      int
+}
+
+func (m *Membership) state() state { return state{m.session, m.registered, len(m.owned)} }
+
+func (s state) standing() Standing {
+	if s.session == nil || !s.session.Alive() {
+		return Standing{Owned: s.owned}
+	}
+	return Standing{Registered: s.registered, Left: s.session.Left(), Owned: s.owned}
+}
+
+// callback is a call of the Listener or the Work, during which the loop cannot answer.
+type callback struct {
+	state
+	began time.Time
+}
+
+// maxCallback is the time after which a callback counts as hung.
+const maxCallback = time.Second
+
+// callBack runs f, which calls the application from the loop.
+func (m *Membership) callBack(f func()) {
+	m.callback.Store(&callback{m.state(), time.Now()})
+	defer m.callback.Store(nil)
+	f()
+}
+
 // standingRetry is how often Standing checks whether Run has returned.
 const standingRetry = 100 * time.Millisecond
 
-// ErrLeftBehind means that a stop took longer than Config.LeaveTimeout. The work that was
-// still running has lost its partitions.
+// ErrLeftBehind means that a stop took longer than Config.LeaveTimeout or ReleaseTimeout. The
+// work that was still running has lost its partitions.
 var ErrLeftBehind = errors.New("stopped before all work had finished; its partitions were lost")
 
 // Run joins the group and drives w until ctx ends. It then drains and releases all
@@ -340,11 +381,16 @@ var ErrLeftBehind = errors.New("stopped before all work had finished; its partit
 // member registers, at the start or after a lost session, unless it is in phase dual and admits it.
 //
 // When Run returns, each ownership has ended with a call of Revoked or Lost, and w gets no
-// more calls.
+// more calls. A member that has left its group cannot run again; create a new one.
 func (m *Membership) Run(ctx context.Context, w Work) error {
+	if m.started.Swap(true) {
+		return errors.New("the member has already been started; create a new one")
+	}
+	defer func() { m.started.Store(m.finished) }() // an error before the join leaves it unused
 	m.work = w
-	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	m.timer = time.NewTimer(time.Hour)
+	m.meter.opened(w)
 	defer m.close()
 	return m.run(ctx)
 }

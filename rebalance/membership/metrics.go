@@ -1,11 +1,14 @@
 package membership
 
 import (
+	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -17,6 +20,12 @@ type Metrics struct {
 	took       *prometheus.HistogramVec
 	claims     *prometheus.CounterVec
 	losses     *prometheus.CounterVec
+	records    *prometheus.CounterVec
+	commits    *prometheus.CounterVec
+
+	mu      sync.Mutex
+	lag     *prometheus.GaugeVec // Collect fills it from readers
+	readers map[*meter]reporting.Reader
 }
 
 // Outcomes of a claimed partition.
@@ -43,11 +52,18 @@ func NewMetrics() *Metrics {
 			"Partitions that members tried to claim, by outcome.")), []string{"group", "outcome"}),
 		losses: prometheus.NewCounterVec(prometheus.CounterOpts(opts("partitions_lost_total",
 			"Partitions that members lost without a release.")), []string{"group"}),
+		records: prometheus.NewCounterVec(prometheus.CounterOpts(opts("records_total",
+			"Records that consumers have finished.")), []string{"group", "topic"}),
+		commits: prometheus.NewCounterVec(prometheus.CounterOpts(opts("commits_total",
+			"Offsets that consumers tried to commit, by outcome.")), []string{"group", "outcome"}),
+		lag: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
+			"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
+		readers: map[*meter]reporting.Reader{},
 	}
 }
 
 func (m *Metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.owned, m.rebalances, m.took, m.claims, m.losses}
+	return []prometheus.Collector{m.owned, m.rebalances, m.took, m.claims, m.losses, m.records, m.commits, m.lag}
 }
 
 // Describe implements prometheus.Collector.
@@ -59,6 +75,14 @@ func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lag.Reset()
+	for t, r := range m.readers {
+		for p, lag := range r.Lags {
+			m.lag.WithLabelValues(t.group, p.Topic, strconv.Itoa(int(p.Number))).Set(float64(lag))
+		}
+	}
 	for _, c := range m.all() {
 		c.Collect(to)
 	}
@@ -76,6 +100,19 @@ type meter struct {
 	since   time.Duration
 	kind    rebalance.CauseKind
 	moved   bool // more than one step was needed
+}
+
+// opened connects a Work that reads records to the metrics.
+func (t *meter) opened(w Work) {
+	r, reads := w.(reporting.Reader)
+	if t.metrics == nil || !reads {
+		return
+	}
+	group := prometheus.Labels{"group": t.group}
+	r.Count(t.metrics.records.MustCurryWith(group), t.metrics.commits.MustCurryWith(group))
+	t.metrics.mu.Lock()
+	defer t.metrics.mu.Unlock()
+	t.metrics.readers[t] = r
 }
 
 func (t *meter) rebalanced(now time.Duration, r rebalance.Rebalanced) {
@@ -150,9 +187,15 @@ func (t *meter) lost() {
 	}
 }
 
-// closed subtracts the member's partitions from the gauge.
+// closed subtracts the member's partitions from the gauges.
 func (t *meter) closed() {
-	if t.metrics != nil && t.shown != 0 {
+	if t.metrics == nil {
+		return
+	}
+	t.metrics.mu.Lock()
+	defer t.metrics.mu.Unlock()
+	delete(t.metrics.readers, t)
+	if t.shown != 0 {
 		t.metrics.owned.WithLabelValues(t.group).Sub(float64(t.shown))
 		t.shown = 0
 	}

@@ -52,6 +52,6 @@ func (m *Membership) reportTopics(s rebalance.Snapshot) {
 	}
 	m.presence = now
 	if f := m.cfg.Listener.Missing; f != nil && !slices.Equal(before.missing, now.missing) {
-		f(slices.Clone(now.missing))
+		m.callBack(func() { f(slices.Clone(now.missing)) })
 	}
 }

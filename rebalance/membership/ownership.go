@@ -29,19 +29,19 @@ type Ownership struct {
 // NewOwnership returns an ownership that depends on s, for tests of a [Work]. revoke closes
 // its Revoked channel, end cancels its context, and its Fenced method calls fenced.
 func NewOwnership(s *registry.Session, w rebalance.Want, token int64, fenced func()) (o *Ownership, revoke, end func()) {
-	o = newOwnership(s, w, token)
+	o = newOwnership(context.Background(), s, w, token)
 	o.fenced = fenced
 	return o, o.revoke, o.cancel
 }
 
-func newOwnership(s *registry.Session, w rebalance.Want, token int64) *Ownership {
+func newOwnership(ctx context.Context, s *registry.Session, w rebalance.Want, token int64) *Ownership {
 	o := &Ownership{Partition: w.Partition, Stream: w.Stream, Token: token, session: s, revoked: make(chan struct{})}
-	o.ctx, o.cancel = s.Context(context.Background())
+	o.ctx, o.cancel = s.Context(ctx)
 	return o
 }
 
 // Context returns a context that ends with the ownership. In an orderly release it ends only
-// after Work.Drain has returned.
+// after Work.Drain has returned. It has the values of Run's context.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
 // Alive reports whether the member owns the partition now. It checks the session's clock, so

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,8 +24,9 @@ import (
 //     and another member may own it already. [Ownership.Token] can fence late writes.
 //
 // If work returns nil earlier, the partition stays owned and idle; its next owner calls work
-// again. If work returns an error, Run leaves the group and returns the first one. It ignores
-// the error of work's own context, and only logs errors of lost partitions.
+// again. If work returns an error, Run leaves the group and returns the first one. Once work's
+// context has ended, an error is only logged, because many libraries report a cancellation with
+// an error of their own.
 //
 // Two calls for one partition never overlap within a Run, and Run returns only after all
 // calls have. It returns nil if ctx has ended and the member has left cleanly. If that takes
@@ -37,10 +41,11 @@ func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Owne
 	w := &workers{ctx: ctx, leave: leave, work: work, log: m.log}
 	err = m.Run(ctx, w)
 	w.running.Wait()
-	if w.err == nil {
+	f := w.failure.Load()
+	if f == nil {
 		return err
 	}
-	return errors.Join(w.err, err)
+	return errors.Join(fmt.Errorf("work on %s: %w", f.partition, f.err), err)
 }
 
 // workers is the Work of Run.
@@ -51,9 +56,22 @@ type workers struct {
 	log   *slog.Logger
 
 	running sync.WaitGroup
-	latest  sync.Map // registry.Partition -> *worker, until it is done
-	failing sync.Once
-	err     error
+	latest  sync.Map                // registry.Partition -> *worker, until it is done
+	failure atomic.Pointer[failure] // the first
+}
+
+type failure struct {
+	partition registry.Partition
+	err       error
+}
+
+var _ reporting.Fallible = (*workers)(nil)
+
+func (w *workers) Failure() []history.Cause {
+	if f := w.failure.Load(); f != nil {
+		return history.OfFailure(f.partition, -1, f.err)
+	}
+	return nil
 }
 
 type worker struct {
@@ -88,8 +106,10 @@ func (w *workers) callWork(ctx context.Context, o *Ownership) {
 	case err == nil, ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))):
 	case !o.Alive():
 		w.log.Warn("work failed after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
+	case ctx.Err() != nil:
+		w.log.Warn("work returned an error after it was canceled", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
 	default:
-		w.failing.Do(func() { w.err = fmt.Errorf("work on %s: %w", o.Partition, err) })
+		w.failure.CompareAndSwap(nil, &failure{o.Partition, err})
 		w.leave()
 	}
 }

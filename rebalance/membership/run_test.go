@@ -3,20 +3,27 @@ package membership_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
 // runWork starts Run as the member "a". stop ends it and returns its error.
-func (a *arena) runWork(work func(context.Context, *membership.Ownership) error) (stop func() error) {
+func (a *arena) runWork(work func(context.Context, *membership.Ownership) error, changes ...func(*membership.Config)) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	cfg := membership.Config{Store: a.st, Group: "g", ID: "a", Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}
+	for _, change := range changes {
+		change(&cfg)
+	}
 	go func() { done <- membership.Run(ctx, cfg, work) }()
 	return func() error {
 		cancel()
@@ -92,5 +99,104 @@ func TestRunLeavesAfterAnError(t *testing.T) {
 		if err := stop(); !errors.Is(err, errCut) {
 			t.Errorf("got %v", err)
 		}
+		entries, _, err := registry.ReadHistory(t.Context(), a.st, a.group)
+		a.must(err)
+		if got := entries[1].Reason; !strings.HasPrefix(got, "leaving; work failed on t:0; error ") {
+			t.Errorf("the history says %s", got)
+		}
+	})
+}
+
+func loggingTo(log *locked.Buffer) func(*membership.Config) {
+	return func(c *membership.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) }
+}
+
+func TestRunSurvivesADriversOwnErrorForCancellation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 2)
+		var log locked.Buffer
+		stop := a.runWork(func(ctx context.Context, _ *membership.Ownership) error {
+			<-ctx.Done()
+			return errors.New("canceling statement")
+		}, loggingTo(&log))
+		a.ownedAs(time.Second, "t/0:a-0 t/1:a-0")
+		b := a.join(membership.Config{ID: "b"}, nil)
+		time.Sleep(time.Minute)
+		a.ownedAs(0, "t/0:a-0 t/1:b-0")
+		b.leave()
+		if err := stop(); err != nil || !log.HasLine("WARN", "canceling statement") {
+			t.Errorf("error %v; log:\n%s", err, log.String())
+		}
+	})
+}
+
+func TestHungWorkIsLoggedAndEndsAfterReleaseTimeout(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 2)
+		var log locked.Buffer
+		stop := a.runWork(func(_ context.Context, o *membership.Ownership) error {
+			<-o.Context().Done()
+			return nil
+		}, loggingTo(&log), func(c *membership.Config) { c.ReleaseTimeout = 10 * time.Second })
+		a.ownedAs(time.Second, "t/0:a-0 t/1:a-0")
+		b := a.join(membership.Config{ID: "b"}, nil)
+		time.Sleep(9 * time.Second)
+		a.ownedAs(0, "t/0:a-0 t/1:a-0")
+		if !log.HasLine("delays the release", "partition=") {
+			t.Errorf("no warning in:\n%s", log.String())
+		}
+		a.ownedAs(2*time.Second, "t/0:a-0 t/1:b-0")
+		b.leave()
+		if err := stop(); err != membership.ErrLeftBehind {
+			t.Errorf("a stop that lost its partitions returned %v", err)
+		}
+	})
+}
+
+func TestMisspelledRootIsRefusedUnlessItHasKeys(t *testing.T) {
+	for _, root := range []registry.Root{"/", "/m/", "m", "/m//n", "/m\x00"} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			var log locked.Buffer
+			var calls atomic.Int64
+			try := func() (created, ran error) {
+				_, created = registry.CreateTopic(t.Context(), a.st, root, registry.TopicSpec{Name: "t", Partitions: 1, NoLog: true}, nil)
+				stop := a.runWork(func(context.Context, *membership.Ownership) error { calls.Add(1); return nil },
+					loggingTo(&log), func(c *membership.Config) { c.Root = root })
+				time.Sleep(time.Second)
+				return created, stop()
+			}
+			if created, ran := try(); created == nil || ran == nil || len(a.list(root.Prefix())) > 0 {
+				t.Errorf("%q without keys: %v, %v", root, created, ran)
+			}
+			a.write(registry.Put(root.ClusterID(), []byte("id"), 0))
+			if err := errors.Join(try()); err != nil || calls.Load() != 1 || !log.HasLine("WARN", "misspelled") {
+				t.Errorf("%q with keys: %d calls, error %v; log:\n%s", root, calls.Load(), err, log.String())
+			}
+		})
+	}
+}
+
+func TestListenerCanAskForTheStanding(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 1)
+		var self *membership.Membership
+		known := make(chan struct{})
+		m := a.join(membership.Config{ID: "a", Listener: membership.Listener{Rebalanced: func(rebalance.Rebalanced) {
+			<-known
+			for range 2 {
+				if s, err := self.Standing(t.Context()); err != nil || !s.Registered {
+					t.Errorf("%+v, error %v", s, err)
+				}
+				time.Sleep(time.Second)
+			}
+		}}}, nil)
+		self = m.Membership
+		close(known)
+		a.ownedAs(5*time.Second, "t/0:a-0")
+		m.leave()
 	})
 }

@@ -42,7 +42,7 @@ func TestStanding(t *testing.T) {
 			t.Errorf("after Run: %+v", s)
 		}
 		stuck := a.join(membership.Config{ID: "c2", Listener: membership.Listener{Rebalanced: func(rebalance.Rebalanced) { <-hang }}}, nil)
-		synctest.Wait()
+		time.Sleep(2 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if s, err := stuck.Standing(ctx); !errors.Is(err, context.DeadlineExceeded) {

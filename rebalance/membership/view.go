@@ -59,6 +59,9 @@ type seat struct {
 // OpenView opens a View of the group, which the caller must close. ctx bounds only the first
 // list of the keys. o.Listener and o.Narrow are ignored.
 func OpenView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions) (*View, error) {
+	if err := root.Check(ctx, st, o.Logger); err != nil {
+		return nil, err
+	}
 	return openView(ctx, st, root, group, o, registry.Selection{})
 }
 

@@ -10,9 +10,11 @@ package history
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,6 +53,8 @@ const (
 	Fenced              = "fenced"
 	Unreadable          = "unreadable"
 	ClientChose         = "client_chose"
+	Failed              = "failed"
+	FailedWith          = "failed_with"
 	Omitted             = "omitted" // the entry had no room for More further sentences
 )
 
@@ -68,6 +72,19 @@ func Of(member, event string) []Cause { return []Cause{{Event: event, Member: me
 
 // About returns the single cause that is any other event.
 func About(event string, names ...string) []Cause { return []Cause{{Event: event, Names: names}} }
+
+// OfFailure returns the causes for an error of a member's application. offset is negative if the
+// work is not on records.
+func OfFailure(p registry.Partition, offset int64, err error) []Cause {
+	const most = 200 // bytes of a text, so that a stored entry has all of it
+	where := fmt.Sprintf("%s:%d", safetext.Abridge(p.Topic, most), p.Number)
+	if offset >= 0 {
+		where += fmt.Sprint(" at offset ", offset)
+	}
+	// Older readers split a reason at the separator.
+	text := strings.ReplaceAll(strings.ToValidUTF8(err.Error(), "?"), separator, ", ")
+	return append(About(Failed, where), About(FailedWith, safetext.Abridge(text, most))...)
+}
 
 // mostNames is how many names of a list an entry has. It counts the others.
 const mostNames = 2

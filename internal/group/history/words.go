@@ -31,6 +31,8 @@ var phrases = map[string]phrase{
 	Fenced:              {one: "commit was fenced"},
 	Unreadable:          {one: "registration cannot be read"},
 	ClientChose:         {one: "its client chose to"},
+	Failed:              {one: "work failed on @"},
+	FailedWith:          {one: `error "@"`},
 	Omitted:             {one: "and @"},
 	LostKey:             {one: "@ lost its owner key"},
 	OwnersChanged:       {one: "owner keys changed"},

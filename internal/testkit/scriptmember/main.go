@@ -148,7 +148,7 @@ func consume(ctx context.Context, o options) error {
 		return err
 	}
 	defer done()
-	dual := o.storage != string(offsets.InTopic)
+	dual := o.storage == string(offsets.InBoth)
 	c, err := consumer.New(consumer.Config{Store: st, Group: o.group, ID: o.id, Topics: o.subscription(), Strategies: o.list(),
 		SessionTimeout: o.session, CommitInterval: 200 * time.Millisecond, Reset: consumer.Smallest,
 		Storage: offsets.Storage(o.storage), Dual: &dual, Logger: log},

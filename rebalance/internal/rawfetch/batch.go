@@ -56,62 +56,112 @@ func (b Batch) Verify() error {
 	return nil
 }
 
-// Record is a decoded record. It refers to the memory of its batch.
-type Record struct {
+// Cursor decodes the records of a batch one at a time, so their number takes no memory. Keys,
+// values and headers refer to the memory of the batch.
+type Cursor struct {
+	Valid      bool // there is a current record
 	Offset     int64
-	Timestamp  time.Time
-	Key, Value []byte
 	NumHeaders int
-	headers    []byte
+
+	timeDelta           int64
+	key, value, headers span
+
+	header recordbatch.Header
+	data   []byte // all records
+	next   int    // where the next record begins in data
+	passed int    // how many records precede next
+}
+
+// span is a part of Cursor.data. A negative size stands for null.
+type span struct{ at, size int }
+
+func (s span) end() int { return s.at + max(s.size, 0) }
+
+func (c *Cursor) bytes(s span) []byte {
+	if s.size < 0 {
+		return nil
+	}
+	return c.data[s.at:][:s.size:s.size]
+}
+
+// Key returns the key of the current record.
+func (c *Cursor) Key() []byte { return c.bytes(c.key) }
+
+// Value returns the value of the current record.
+func (c *Cursor) Value() []byte { return c.bytes(c.value) }
+
+// Timestamp returns the time of the current record.
+func (c *Cursor) Timestamp() time.Time {
+	if c.header.Attributes&recordbatch.LogAppendTime != 0 {
+		return time.UnixMilli(c.header.MaxTimestamp)
+	}
+	return time.UnixMilli(c.header.FirstTimestamp + c.timeDelta)
 }
 
 // Size returns the bytes that the key, the value and the decoded headers take.
-func (r *Record) Size() int {
-	return len(r.Key) + len(r.Value) + len(r.headers) + r.NumHeaders*headerOverhead
+func (c *Cursor) Size() int {
+	return max(c.key.size, 0) + max(c.value.size, 0) + c.headers.size + c.NumHeaders*headerOverhead
 }
 
 // Headers iterates over the keys and values of the headers.
-func (r *Record) Headers(yield func(string, []byte) bool) {
-	in := kbin.Reader{Src: r.headers}
-	for range r.NumHeaders {
+func (c *Cursor) Headers(yield func(string, []byte) bool) {
+	in := kbin.Reader{Src: c.bytes(c.headers)}
+	for range c.NumHeaders {
 		if !yield(in.VarintString(), in.VarintBytes()) {
 			return
 		}
 	}
 }
 
-// Cursor decodes the records of a batch one at a time, so their number takes no memory.
-type Cursor struct {
-	Record // the current one, if Valid
-	Valid  bool
-
-	header recordbatch.Header
-	rest   []byte
-}
+// Left returns the number of records from the current one on.
+func (c *Cursor) Left() int { return int(c.header.NumRecords) - c.passed + 1 }
 
 // Advance moves to the next record.
 func (c *Cursor) Advance() {
-	length, n := kbin.Varint(c.rest)
-	c.Valid = n > 0 && length >= 0 && int(length) <= len(c.rest)-n
+	record := fieldAt(c.data, c.next)
+	c.Valid = record.size >= 0 && record.end() <= len(c.data)
 	if !c.Valid {
 		return
 	}
-	in := kbin.Reader{Src: c.rest[n:][:length]}
-	c.rest = c.rest[n:][length:]
-	in.Int8() // attributes
-	ms := c.header.FirstTimestamp + in.Varlong()
-	if c.header.Attributes&recordbatch.LogAppendTime != 0 {
-		ms = c.header.MaxTimestamp
+	c.next = record.end()
+	c.passed++
+	data := c.data[:c.next]
+	timeDelta, at := varintAt(data, record.at+1) // after the attributes
+	offsetDelta, at := varintAt(data, at)
+	c.timeDelta, c.Offset = timeDelta, c.header.BaseOffset+offsetDelta
+	c.key = fieldAt(data, at)
+	c.value = fieldAt(data, c.key.end())
+	count := fieldAt(data, c.value.end()) // like a length, it cannot exceed the remaining bytes
+	at = count.at
+	c.NumHeaders, c.headers = max(count.size, 0), span{at, len(data) - at}
+	for i := 0; i < c.NumHeaders && at <= len(data); i++ {
+		at = fieldAt(data, fieldAt(data, at).end()).end()
 	}
-	c.Timestamp = time.UnixMilli(ms)
-	c.Offset = c.header.BaseOffset + int64(in.Varint())
-	c.Key, c.Value = in.VarintBytes(), in.VarintBytes()
-	c.NumHeaders = int(max(in.VarintArrayLen(), 0))
-	c.headers = in.Src
-	for i := 0; i < 2*c.NumHeaders && in.Ok(); i++ {
-		in.VarintBytes()
+	c.Valid = at <= len(data)
+}
+
+// varintAt decodes the number at data[at:], and returns where it ends. After an error that is
+// beyond data, so all later calls fail too.
+func varintAt(data []byte, at int) (int64, int) {
+	var u uint64
+	for shift := 0; at < len(data) && shift < 64; shift += 7 {
+		b := data[at]
+		at++
+		u |= uint64(b&0x7f) << shift
+		if b < 0x80 {
+			return int64(u>>1) ^ -int64(u&1), at
+		}
 	}
-	c.Valid = in.Ok()
+	return 0, len(data) + 1
+}
+
+// fieldAt locates the bytes whose length is at data[at:]. After an error they begin beyond data.
+func fieldAt(data []byte, at int) span {
+	size, at := varintAt(data, at)
+	if size > int64(len(data)-at) {
+		return span{at: len(data) + 1}
+	}
+	return span{at, int(max(size, -1))}
 }
 
 // validate checks all records against the header, on a copy of the cursor. A wrong offset
@@ -130,8 +180,8 @@ func (c Cursor) validate(limit int) error {
 		}
 		previous = c.Offset
 	}
-	if len(c.rest) > 0 {
-		return fmt.Errorf("%d bytes follow its last record", len(c.rest))
+	if c.next < len(c.data) {
+		return fmt.Errorf("%d bytes follow its last record", len(c.data)-c.next)
 	}
 	return nil
 }

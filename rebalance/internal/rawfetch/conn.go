@@ -10,6 +10,7 @@ package rawfetch
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -38,6 +39,7 @@ const maxResponse = 100 << 20
 // With committed, the client fetches with read_committed, and aborted batches have no records.
 // franz-go's own option would also move a start beyond the last stable offset back to it.
 func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.Opt {
+	frames := &sync.Pool{New: func() any { return new([]byte) }}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -45,7 +47,7 @@ func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.O
 		if err != nil {
 			return nil, err
 		}
-		return &conn{Conn: nc, committed: committed}, nil
+		return &conn{Conn: nc, committed: committed, frames: frames, placeholder: []byte(rand.Text())}, nil
 	}
 	// Envelopes have no CRC, and add to the size of a response.
 	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
@@ -56,8 +58,14 @@ func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.O
 type conn struct {
 	net.Conn
 	fetches   sync.Map // correlation ID -> version, of unanswered Fetch requests
-	unread    []byte
 	committed bool
+
+	unread net.Buffers // the rest of the current response; it refers to frame
+	frame  *[]byte     // goes back to frames when the client has copied the response
+	frames *sync.Pool
+	// placeholder stands for a partition's batches while a response is encoded, so that only
+	// Read copies them. It is random, and so occurs nowhere else.
+	placeholder []byte
 }
 
 func (c *conn) Write(request []byte) (int, error) {
@@ -96,20 +104,20 @@ func withReadCommitted(request []byte, r kbin.Reader, version int16) []byte {
 }
 
 func (c *conn) Read(p []byte) (n int, err error) {
-	if c.unread == nil {
+	if len(c.unread) == 0 {
 		if c.unread, err = c.readResponse(); err != nil {
 			return 0, err
 		}
 	}
-	n = copy(p, c.unread)
-	c.unread = c.unread[n:]
+	n, _ = c.unread.Read(p) // its only error is the end of this response
 	if len(c.unread) == 0 {
-		c.unread = nil
+		c.frames.Put(c.frame)
+		c.unread, c.frame = nil, nil
 	}
 	return n, nil
 }
 
-func (c *conn) readResponse() ([]byte, error) {
+func (c *conn) readResponse() (net.Buffers, error) {
 	var prefix [4]byte
 	if _, err := io.ReadFull(c.Conn, prefix[:]); err != nil {
 		return nil, err
@@ -118,7 +126,11 @@ func (c *conn) readResponse() ([]byte, error) {
 	if size > maxResponse {
 		return nil, fmt.Errorf("response of %d bytes: the limit is %d", size, maxResponse)
 	}
-	frame := make([]byte, 4+size)
+	c.frame = c.frames.Get().(*[]byte)
+	if len(*c.frame) < int(4+size) {
+		*c.frame = make([]byte, 4+size+size/8) // the next response may be a little larger
+	}
+	frame := (*c.frame)[:4+size]
 	copy(frame, prefix[:])
 	if _, err := io.ReadFull(c.Conn, frame[4:]); err != nil {
 		return nil, err
@@ -126,7 +138,7 @@ func (c *conn) readResponse() ([]byte, error) {
 	r := kbin.Reader{Src: frame[4:]}
 	version, ok := c.fetches.LoadAndDelete(r.Int32())
 	if !ok {
-		return frame, nil
+		return net.Buffers{frame}, nil
 	}
 	res := kmsg.FetchResponse{Version: version.(int16)}
 	if res.IsFlexible() {
@@ -135,7 +147,7 @@ func (c *conn) readResponse() ([]byte, error) {
 	if err := res.ReadFrom(r.Src); err != nil {
 		return nil, fmt.Errorf("decode a fetch response: %w", err)
 	}
-	room := len(frame)
+	var envelopes []net.Buffers
 	for _, t := range res.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -145,13 +157,42 @@ func (c *conn) readResponse() ([]byte, error) {
 			if c.committed && len(p.AbortedTransactions) > 0 {
 				p.RecordBatches = emptyAborted(p.RecordBatches, client.NewAborts(p.AbortedTransactions))
 			}
-			p.RecordBatches = envelope(p.RecordBatches)
-			room += envelopeOverhead
+			if e := envelope(p.RecordBatches); e != nil {
+				envelopes = append(envelopes, e)
+				p.RecordBatches = c.placeholder
+			}
 		}
 	}
-	out := res.AppendTo(append(make([]byte, 0, room), frame[:len(frame)-len(r.Src)]...))
-	binary.BigEndian.PutUint32(out, uint32(len(out)-4))
-	return out, nil
+	header := bytes.Clone(frame[:len(frame)-len(r.Src)])
+	return c.insertEnvelopes(res.AppendTo(header), res.IsFlexible(), envelopes), nil
+}
+
+// insertEnvelopes replaces the placeholders in an encoded response, and corrects its size.
+func (c *conn) insertEnvelopes(rest []byte, flexible bool, envelopes []net.Buffers) (out net.Buffers) {
+	length := func(n int) []byte {
+		if flexible {
+			return kbin.AppendCompactArrayLen(nil, n)
+		}
+		return kbin.AppendArrayLen(nil, n)
+	}
+	field := append(length(len(c.placeholder)), c.placeholder...)
+	for _, e := range envelopes {
+		var before []byte
+		before, rest, _ = bytes.Cut(rest, field)
+		out = append(append(out, before, length(sizeOf(e))), e...)
+	}
+	if len(rest) > 0 {
+		out = append(out, rest)
+	}
+	binary.BigEndian.PutUint32(out[0], uint32(sizeOf(out)-4))
+	return out
+}
+
+func sizeOf(parts net.Buffers) (n int) {
+	for _, part := range parts {
+		n += len(part)
+	}
+	return n
 }
 
 // emptyAborted removes the records of the aborted batches, in place. Their headers stay, so that
@@ -171,31 +212,29 @@ func emptyAborted(data []byte, aborts *client.Aborts) []byte {
 	return append(out, rest...)
 }
 
-// envelopeOverhead is the most that envelope adds.
-const envelopeOverhead = 2 * (recordbatch.HeaderSize + recordbatch.RecordOverhead)
-
-// envelope packs the whole batches in data.
-func envelope(data []byte) []byte {
+// envelope packs the whole batches in data. It returns nil if there is none.
+func envelope(data []byte) (out net.Buffers) {
 	first, rest := Cut(data)
 	if first == nil {
-		return data
+		return nil
 	}
 	last := first
 	for b, after := Cut(rest); b != nil; b, after = Cut(after) {
 		last, rest = b, after
 	}
-	out := make([]byte, 0, len(data)+envelopeOverhead)
 	if first.First() < last.Next()-1 {
 		out = appendBatch(out, first.First(), first.header().LeaderEpoch, nil)
 	}
 	return appendBatch(out, last.Next()-1, last.header().LeaderEpoch, data[:len(data)-len(rest)])
 }
 
-// appendBatch appends a batch of one record, without a CRC.
-func appendBatch(out []byte, offset int64, epoch int32, value []byte) []byte {
-	start := len(out)
-	out = append(out, make([]byte, recordbatch.HeaderSize)...)
-	out = (&recordbatch.Record{Value: value}).Append(out)
-	(&recordbatch.Header{BaseOffset: offset, LeaderEpoch: epoch, NumRecords: 1}).Put(out[start:])
-	return out
+// appendBatch appends a batch of one record, without a CRC. It does not copy the value.
+func appendBatch(out net.Buffers, offset int64, epoch int32, value []byte) net.Buffers {
+	fields := kbin.AppendVarint([]byte{0, 0, 0, 1}, int32(len(value))) // no attributes, deltas or key
+	record := net.Buffers{fields, value, {0}}                          // no headers
+	head := kbin.AppendVarint(make([]byte, recordbatch.HeaderSize), int32(sizeOf(record)))
+	h := recordbatch.Header{BaseOffset: offset, LeaderEpoch: epoch, NumRecords: 1}
+	h.Put(head)
+	binary.BigEndian.PutUint32(head[recordbatch.LengthPrefix-4:], uint32(int(h.Length)+sizeOf(record)))
+	return append(append(out, head), record...)
 }

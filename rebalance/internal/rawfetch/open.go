@@ -60,11 +60,11 @@ func (o *Opener) Open(ctx context.Context, b Batch, memory Memory) (c Cursor, er
 	}
 	switch body, codec := b[recordbatch.HeaderSize:], c.header.Codec(); codec {
 	case recordbatch.None:
-		c.rest = body
+		c.data = body
 	case recordbatch.Snappy:
-		c.rest, err = o.decompressSnappy(body, memory)
+		c.data, err = o.decompressSnappy(body, memory)
 	default:
-		c.rest, err = o.decompressStream(ctx, codec, body, memory)
+		c.data, err = o.decompressStream(ctx, codec, body, memory)
 	}
 	if err == nil {
 		err = c.validate(o.limit)

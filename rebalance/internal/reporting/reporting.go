@@ -1,0 +1,32 @@
+// Package reporting has what Muster's own kinds of Work tell their membership, beyond the
+// released interface membership.Work.
+package reporting
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/registry"
+)
+
+// Patience is how long a member waits for the application before it logs a warning.
+const Patience = 5 * time.Second
+
+// Fallible is a Work that leaves the group after an error of the application.
+type Fallible interface {
+	// Failure returns that error for the group's history, or nil if there is none.
+	Failure() []history.Cause
+}
+
+// Reader is a Work that reads records. Any goroutine may call its methods.
+type Reader interface {
+	// Unfinished returns the offset of the partition's first unfinished record, if the application has any.
+	Unfinished(p registry.Partition) (offset int64, ok bool)
+	// Count is called before the first ownership, if the member has metrics. The label of
+	// records is the topic, and that of commits the outcome.
+	Count(records, commits *prometheus.CounterVec)
+	// Lags iterates over the owned partitions whose lag is known.
+	Lags(yield func(registry.Partition, int64) bool)
+}
