@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -71,14 +72,17 @@ func (d *Doctor) checkEtcd(ctx context.Context) (list []Finding, open bool, _ er
 }
 
 // checkRoot looks for registries under other spellings of the root: with a slash too many at any
-// place, or without the first one.
-func (d *Doctor) checkRoot(ctx context.Context) (list []Finding, _ error) {
+// place, or without the first one. It looks outside the root only in an open etcd, which has no roles.
+func (d *Doctor) checkRoot(ctx context.Context, open bool) (list []Finding, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	if err := d.Root.Check(ctx, d.Store, nil); err != nil {
 		return nil, err
 	}
 	for _, other := range misspellings(d.Root) {
+		if !open && !strings.HasPrefix(other.Prefix(), d.Root.Prefix()) {
+			continue
+		}
 		// Other programs may share the etcd, so only Muster's own directories count.
 		for _, dir := range []string{other.Key("/brokers/"), other.Groups()} {
 			res, err := d.Store.Range(ctx, registry.RangeRequest{Key: dir, Prefix: true, KeysOnly: true, Limit: 1})

@@ -53,7 +53,7 @@ func TestMisspelledRootIsFound(t *testing.T) {
 				t.Fatal(err)
 			}
 			d := w.doctor()
-			d.Root = root
+			d.Root, d.Store = root, storeWithHealth{w.st, etcdclient.Health{Open: true}}
 			if r := w.examine(d); !strings.Contains(strings.Join(found(r), ", "), "root-misspelled /") || r.Healthy {
 				t.Errorf("keys under %q: found %q, healthy %v", other, found(r), r.Healthy)
 			}

@@ -82,7 +82,7 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	ofRoot, err := d.checkRoot(ctx)
+	ofRoot, err := d.checkRoot(ctx, open)
 	if err != nil {
 		return nil, err
 	}
