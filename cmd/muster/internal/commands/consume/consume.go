@@ -38,7 +38,7 @@ func Command() *cli.Command {
 		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e, else none",
 			Usage: "give up with status 1 after this long without progress; 0 means never"},
-		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
+		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; also the member's weight"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
 		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
