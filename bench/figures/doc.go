@@ -30,6 +30,7 @@
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
+//	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
 //	baseline.go    commits, produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests
 //	transactions_load.go  their producers and their reader
@@ -147,6 +148,13 @@
 //
 // With -baseline, two standard errors are up to 0.1, so a run cannot show a loss of 2 %.
 // To see the noise, pass the same file to -binary and -baseline.
+//
+// # The Go consumer
+//
+// Each reading is a new process, internal/testkit/readcost, in a new group with default settings and
+// a handler that only counts. Its processor time, with the kernel's, runs from the assignment to the
+// last record. Records are uncompressed, and the ways take turns. The way held finishes the first
+// record last. "on 8" means eight partitions. The largest topic takes 1 GB of disk.
 //
 // # Share groups
 //

@@ -1,0 +1,174 @@
+// Command readcost fills a topic, or reads it once in a new group and prints what that cost this
+// process. bench/figures runs it.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"runtime"
+	"runtime/pprof"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/registry/etcdclient"
+)
+
+// reading is one run. It measures from the assignment to the last record, so the join does not count.
+type reading struct {
+	kafka, etcd, topic, group string
+	records                   int64
+
+	seen  atomic.Int64
+	first sync.Once
+	began time.Duration // processor time at the assignment
+	stop  context.CancelFunc
+	cost  struct {
+		Micros  float64 // of processor time for a record
+		HeapMiB float64 // live at the last record
+	}
+}
+
+func main() {
+	if err := run(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run() error {
+	r := &reading{group: fmt.Sprint("readcost-", time.Now().UnixNano())}
+	flag.StringVar(&r.kafka, "kafka", "", "host:port of the daemon")
+	flag.StringVar(&r.etcd, "etcd", "", "URL of its etcd")
+	flag.StringVar(&r.topic, "topic", "", "the topic")
+	flag.Int64Var(&r.records, "records", 0, "how many records the topic has")
+	size := flag.Int("size", 100, "bytes of a value, for fill")
+	way := flag.String("way", "", "fill, franz-go, batches, singly or held")
+	profile := flag.String("cpuprofile", "", "write a profile to this file")
+	flag.Parse()
+	if *profile != "" {
+		f, err := os.Create(*profile)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		if err := pprof.StartCPUProfile(f); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	r.stop = stop
+	var err error
+	switch *way {
+	case "fill":
+		return r.fill(ctx, *size)
+	case "franz-go":
+		err = r.readWithFranz(ctx)
+	default:
+		err = r.readWithMuster(ctx, *way)
+	}
+	if err != nil {
+		return err
+	}
+	if seen := r.seen.Load(); seen != r.records {
+		return fmt.Errorf("read %d records, want %d", seen, r.records)
+	}
+	return json.NewEncoder(os.Stdout).Encode(r.cost)
+}
+
+func (r *reading) fill(ctx context.Context, size int) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(r.kafka), kgo.DefaultProduceTopic(r.topic),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	value, results := make([]byte, size), kgo.AbortingFirstErrPromise(client)
+	for range r.records {
+		client.Produce(ctx, kgo.SliceRecord(value), results.Promise())
+	}
+	return results.Err()
+}
+
+func processorTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for bad arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+// begin starts the measurement, when the first partition is assigned.
+func (r *reading) begin() { r.first.Do(func() { r.began = processorTime() }) }
+
+// count notes n records, and reports whether they were the last.
+func (r *reading) count(n int) bool {
+	if r.seen.Add(int64(n)) != r.records {
+		return false
+	}
+	r.cost.Micros = float64((processorTime() - r.began).Microseconds()) / float64(r.records)
+	var memory runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&memory)
+	r.cost.HeapMiB = float64(memory.HeapAlloc) / (1 << 20)
+	r.stop()
+	return true
+}
+
+func (r *reading) readWithFranz(ctx context.Context) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(r.kafka), kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { r.begin() }))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for {
+		fetches := client.PollFetches(ctx)
+		if err := fetches.Err(); err != nil || r.count(fetches.NumRecords()) {
+			return err
+		}
+	}
+}
+
+func (r *reading) readWithMuster(ctx context.Context, way string) error {
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{r.etcd}})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	cfg := consumer.Config{Store: store, Group: r.group, Topics: map[string]int32{r.topic: 1}, Reset: consumer.Smallest}
+	cfg.Listener.Assigned = func(context.Context, consumer.Assignment) { r.begin() }
+	var c *consumer.Consumer
+	switch way {
+	case "batches":
+		c, err = consumer.NewBatch(cfg, consumer.Batching{}, func(_ context.Context, batch []*consumer.Record) error {
+			r.count(len(batch))
+			return nil
+		})
+	case "singly", "held":
+		hold, done := way == "held", func(error) {}
+		c, err = consumer.New(cfg, func(_ context.Context, record *consumer.Record) error {
+			if hold {
+				hold, done = false, record.Hold()
+			}
+			if r.count(1) {
+				done(nil)
+			}
+			return nil
+		})
+	default:
+		err = errors.New("-way: want fill, franz-go, batches, singly or held")
+	}
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
+}
