@@ -6,13 +6,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
-
-	"github.com/tidwall/btree"
 )
-
-// keyMap holds the keys under one prefix, in byte order. Copying it is cheap, because the
-// copies share their nodes until one of them changes.
-type keyMap = btree.Map[string, KV]
 
 // A Snapshot holds the keys under a View's prefixes at one revision. It is immutable.
 // The cost of taking one does not depend on the number of keys.
@@ -99,7 +93,7 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	m.parts = nil
 	for i, list := range lists {
 		if i == len(m.keys) {
-			m.keys = append(m.keys, &keyMap{})
+			m.keys = append(m.keys, newKeyMap())
 		}
 		events = append(events, m.replace(i, revision, list)...)
 		m.parts = append(m.parts, viewPart{keys: m.keys[i], reached: revision})
@@ -120,9 +114,9 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 // restart the watches.
 func (m *viewMachine) replace(i int, revision int64, list []KV) []Event {
 	events := appendDifference(nil, revision, m.keys[i], list)
-	m.keys[i], m.copies = &keyMap{}, nil
+	m.keys[i], m.copies = newKeyMap(), nil
 	for _, kv := range list {
-		m.keys[i].Load(kv.Key, kv)
+		treeOf(m.keys[i]).Load(kv.Key, kv)
 	}
 	return events
 }
@@ -147,7 +141,7 @@ func appendDifference(events []Event, revision int64, old *keyMap, now []KV) []E
 	gone := func(was KV) {
 		events = append(events, Event{KV: KV{Key: was.Key, ModRevision: revision}, Deleted: true, Previous: &was})
 	}
-	before := old.Iter()
+	before := treeOf(old).Iter()
 	more := before.First()
 	for _, is := range now {
 		for more && before.Key() < is.Key {
@@ -234,9 +228,9 @@ func (p *viewPart) put(e Event) Event {
 	var was KV
 	var there bool
 	if e.Deleted {
-		was, there = p.keys.Delete(e.Key)
+		was, there = treeOf(p.keys).Delete(e.Key)
 	} else {
-		was, there = p.keys.Set(e.Key, e.KV)
+		was, there = treeOf(p.keys).Set(e.Key, e.KV)
 	}
 	e.Previous = nil
 	if there {
