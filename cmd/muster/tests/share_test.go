@@ -218,6 +218,21 @@ func TestShareGroupWhileDaemonsAreDown(t *testing.T) {
 	c.want(1, "groups plan jobs", "is a share group")
 }
 
+// A share group that has never had a member has left nothing in the registry.
+func TestUnknownKindIsNotTakenForAnother(t *testing.T) {
+	c := startQueue(t, "a")
+	c.want(0, "offsets reset plain --topic orders --to-earliest --store registry --execute")
+	for _, d := range c.daemons {
+		d.Stop()
+	}
+	for _, args := range []string{"offsets show jobs", "offsets lag jobs", "offsets export jobs", "offsets migrate jobs", "groups plan jobs"} {
+		c.want(1, args, "group jobs may be a share group")
+	}
+	c.want(0, "offsets migrate status plain")
+	c.want(0, "offsets export plain --store registry", "/consumers/plain/")
+	c.want(1, "offsets show new --store registry", "nothing is committed")
+}
+
 func TestShareGroupIsBlocked(t *testing.T) {
 	soak.Only(t, "its troubles take 20 s to show")
 	c := startQueue(t, append([]string{"poison"}, slices.Repeat([]string{"a"}, 120)...)...)

@@ -111,31 +111,67 @@ func (cl *Client) WithObserved(ctx context.Context, group string, look func() er
 	return known, err
 }
 
-// kindWait is how long a command waits for a coordinator to tell a group's kind.
-const kindWait = 5 * time.Second
+// How long a command waits for a coordinator to tell a group's kind: at first, and then again if the
+// registry cannot tell either.
+const kindWait, longKindWait = 5 * time.Second, 30 * time.Second
 
 // FindShare returns one of the groups that is a share group, or "". The registry decides if the
-// coordinator does not answer, because registry groups must work without it.
-func (cl *Client) FindShare(ctx context.Context, names ...string) string {
+// coordinator does not answer, because registry groups must work without it. If neither can tell,
+// FindShare fails, unless the command needs only the registry.
+func (cl *Client) FindShare(ctx context.Context, c *cli.Context, names ...string) (string, error) {
+	share, err := cl.findShareWithin(ctx, kindWait, names)
+	// A member waits for a registry that fails, and the protocol key keeps it from share consumers.
+	joins := c.Command.Name == "consume" || c.Command.Name == "run"
+	switch {
+	case joins, errors.Is(err, errUnknownKind) && c.String("store") == "registry":
+		return share, nil
+	case errors.Is(err, errUnknownKind):
+		return cl.findShareWithin(ctx, longKindWait, names)
+	}
+	return share, err
+}
+
+var errUnknownKind = errors.New("may be a share group, and its coordinator does not tell")
+
+func (cl *Client) findShareWithin(ctx context.Context, limit time.Duration, names []string) (share string, unknown error) {
+	if len(names) == 0 {
+		return "", nil
+	}
 	var described map[string]groupapi.Classic
-	switch kv, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(private.ShareStateTopic)); {
-	case err != nil || len(names) == 0: // the command itself reports a registry that fails
-	case kv != nil:
-		described = cl.describeWithin(ctx, kindWait, names...)
+	states, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(private.ShareStateTopic))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("look for share groups: %w", err)
+	case states != nil:
+		if deadline, ok := ctx.Deadline(); ok { // the registry needs time afterwards
+			limit = min(limit, time.Until(deadline)*3/4)
+		}
+		described = cl.describeWithin(ctx, limit, names...)
 	case len(names) == 1: // no share group has state yet, so no coordinator is worth a wait
 		described = map[string]groupapi.Classic{names[0]: {Err: errors.ErrUnsupported}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(described)) {
 		c := described[name]
-		if c.Err == nil && !c.Share || registry.ValidateGroupName(name) != nil {
+		isOther := c.Err == nil && !c.Share
+		if isOther || registry.ValidateGroupName(name) != nil {
 			continue
 		}
-		kvs, _, _ := registry.List(ctx, cl.Store, cl.Root.Group(name).Prefix(), 0)
-		if kafkagroup.ReadTraces(cl.Root, kvs).Kind(c) == groupkind.Share {
-			return name
+		kvs, _, err := registry.List(ctx, cl.Store, cl.Root.Group(name).Prefix(), 0)
+		switch {
+		case err != nil:
+			return "", fmt.Errorf("read group %s: %w", safetext.Name(name), err)
+		case kafkagroup.ReadTraces(cl.Root, kvs).Kind(c) == groupkind.Share:
+			return name, nil
+		case states != nil && c.Err != nil && !slices.ContainsFunc(kvs, cl.showsKind):
+			unknown = fmt.Errorf("group %s %w: %w", safetext.Name(name), errUnknownKind, c.Err)
 		}
 	}
-	return ""
+	return "", unknown
+}
+
+// showsKind reports whether a key is evidence of its group's kind. All Kafka groups have the protocol key.
+func (cl *Client) showsKind(kv registry.KV) bool {
+	return cl.Root.Locate(kv.Key).Kind != registry.KindProtocol
 }
 
 // Why commands refuse a share group.
@@ -148,10 +184,11 @@ const (
 	ShareNoUndo   = "a reset forgets which records were acknowledged, and cannot be undone; muster offsets reset --to-offset sets a start offset again"
 )
 
-// RefuseShare fails if one of the groups is a share group.
-func (cl *Client) RefuseShare(ctx context.Context, why string, names ...string) error {
-	if name := cl.FindShare(ctx, names...); name != "" {
+// RefuseShare fails if one of the groups is a share group, or if FindShare fails.
+func (cl *Client) RefuseShare(ctx context.Context, c *cli.Context, why string, names ...string) error {
+	name, err := cl.FindShare(ctx, c, names...)
+	if name != "" {
 		return fmt.Errorf("group %s is a share group: %s", safetext.Name(name), why)
 	}
-	return nil
+	return err
 }

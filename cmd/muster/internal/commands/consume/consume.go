@@ -88,7 +88,7 @@ func consume(c *cli.Context) error {
 			}
 			defer closeCopy()
 			cfg.Ignore = place.Ignores
-		} else if err := cl.RefuseShare(ctx, connect.ShareNoJoin, cfg.Group); err != nil {
+		} else if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Group); err != nil {
 			return err
 		}
 		if !watchesReading(c) {

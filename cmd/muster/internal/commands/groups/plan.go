@@ -44,7 +44,7 @@ func planGroup(c *cli.Context) error {
 		return cmdline.WrongUse("--strategy %q is not known", change.Strategy)
 	}
 	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
-		if err := cl.RefuseShare(ctx, connect.ShareNoPlan, name); err != nil {
+		if err := cl.RefuseShare(ctx, c, connect.ShareNoPlan, name); err != nil {
 			return err
 		}
 		p, bad, err := groups.MakePlan(ctx, cl.Store, cl.Root, name, change)

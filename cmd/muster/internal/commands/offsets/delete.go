@@ -41,7 +41,11 @@ func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
 }
 
 func deleteOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d transfer.Deletion) error {
-	if s.Client.FindShare(ctx, d.Group) != "" {
+	share, err := s.Client.FindShare(ctx, c, d.Group)
+	if err != nil {
+		return err
+	}
+	if share != "" {
 		return deleteShareOffsets(ctx, c, s, d)
 	}
 	out, err := s.Delete(ctx, d)

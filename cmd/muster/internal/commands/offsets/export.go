@@ -73,7 +73,7 @@ func exportOffsets(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			if err := cl.RefuseShare(ctx, connect.ShareNoExport, groups...); err != nil {
+			if err := cl.RefuseShare(ctx, c, connect.ShareNoExport, groups...); err != nil {
 				return err
 			}
 			lines, bad, err := s.Export(ctx, from, groups...)

@@ -173,7 +173,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 	for _, l := range from.Lines {
 		names[l.Group] = true
 	}
-	if err := cl.RefuseShare(ctx, connect.ShareNoImport, slices.Collect(maps.Keys(names))...); err != nil {
+	if err := cl.RefuseShare(ctx, c, connect.ShareNoImport, slices.Collect(maps.Keys(names))...); err != nil {
 		return err
 	}
 	routed := in.Into == (transfer.Which{})

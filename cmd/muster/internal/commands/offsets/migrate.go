@@ -111,7 +111,7 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 		if to := c.String("to"); to != "" {
 			names = append(names, to)
 		}
-		if err := cl.RefuseShare(ctx, connect.ShareNoMove, names...); err != nil {
+		if err := cl.RefuseShare(ctx, c, connect.ShareNoMove, names...); err != nil {
 			return err
 		}
 		m := &migrate.Migrator{Store: cl.Store, Root: cl.Root, Topic: noBrokers{}, Logger: cl.Log}

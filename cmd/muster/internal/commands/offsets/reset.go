@@ -102,7 +102,7 @@ func undoReset(c *cli.Context) error {
 		return err
 	}
 	return connect.WithLimit(c, max(0, c.Duration("wait"))+connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
-		if err := cl.RefuseShare(ctx, connect.ShareNoUndo, group); err != nil {
+		if err := cl.RefuseShare(ctx, c, connect.ShareNoUndo, group); err != nil {
 			return err
 		}
 		return cl.OpenStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s connect.Stores) error {

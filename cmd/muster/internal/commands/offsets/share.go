@@ -53,7 +53,15 @@ func showShareOffsets(ctx context.Context, c *cli.Context, cl *connect.Client, g
 
 // planReset plans the reset of a group of any kind.
 func planReset(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset) (*transfer.Plan, []error, error) {
-	if !c.Bool("share") && s.Client.FindShare(ctx, r.Group) == "" {
+	isShare := c.Bool("share")
+	if !isShare {
+		name, err := s.Client.FindShare(ctx, c, r.Group)
+		if err != nil {
+			return nil, nil, err
+		}
+		isShare = name != ""
+	}
+	if !isShare {
 		return s.PlanReset(ctx, r, s.Logs(c))
 	}
 	if err := refuseStoreFlag(c); err != nil {

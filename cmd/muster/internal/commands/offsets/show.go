@@ -28,7 +28,11 @@ func showOffsets(c *cli.Context) error {
 		return err
 	}
 	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
-		if cl.FindShare(ctx, group) != "" {
+		share, err := cl.FindShare(ctx, c, group)
+		if err != nil {
+			return err
+		}
+		if share != "" {
 			return showShareOffsets(ctx, c, cl, group)
 		}
 		return cl.ReadStores(ctx, want, func(s connect.Stores) error {
@@ -137,7 +141,11 @@ func showLag(c *cli.Context) error {
 		return err
 	}
 	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
-		if cl.FindShare(ctx, group) != "" {
+		share, err := cl.FindShare(ctx, c, group)
+		if err != nil {
+			return err
+		}
+		if share != "" {
 			return showShareOffsets(ctx, c, cl, group)
 		}
 		return cl.ReadStores(ctx, want, func(s connect.Stores) error {

@@ -107,7 +107,7 @@ func runChildren(c *cli.Context) error {
 		return cmdline.WrongUse("%w", err)
 	}
 	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
-		if err := cl.RefuseShare(ctx, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
+		if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
 			return err
 		}
 		cfg.Membership.Store, cfg.Membership.Root, cfg.Membership.Logger = cl.Store, cl.Root, cl.Log
