@@ -408,6 +408,9 @@ func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
 	cfg := r.daemon.Peer(t, 2)
 	cfg.ZooKeeperListen, cfg.SessionTimeout = "", upstreamtest.Patience
 	second := upstreamtest.Start(t, cfg) // before there are coordinators, so that it gets some
+	wait.Until(r, "daemon 1 to know daemon 2", func() bool {
+		return len(r.once(2, kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers) == 2
+	})
 	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 4, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
 	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1, 2})
 	r.must(err)

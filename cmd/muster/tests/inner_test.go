@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 )
@@ -87,7 +88,7 @@ func wantNoDeath(t *testing.T, log *locked.Buffer) {
 
 // startRelay runs a TCP proxy until stop or the end of the test.
 func startRelay(t *testing.T, from, to string) (stop func()) {
-	ln, err := net.Listen("tcp", from)
+	ln, err := forksafe.Listen("tcp", from)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,6 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
-	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -41,32 +40,19 @@ func TestReleasedFormat4(t *testing.T) {
 		if *releasedWriter != "" {
 			dir := t.TempDir()
 			t.Run("write "+kind, func(t *testing.T) { startArchived(t, *releasedWriter, dir, kind).write(kind) })
-			// etcd reserves zeros in its WAL file, and as many in a .tmp file for the next one.
-			const pack = `cp -a --sparse=always "$0" "$0.sparse" &&
-				tar -c -C "$0.sparse" --sparse --exclude='*.tmp' --exclude=reserve --sort=name --owner=0 --group=0 --numeric-owner . | gzip -9n >"$1"`
-			if out, err := exec.Command("sh", "-c", pack, dir, archive).CombinedOutput(); err != nil {
-				t.Fatal(err, string(out))
-			}
+			packArchive(t, dir, archive)
 		}
-		t.Run(kind, func(t *testing.T) {
-			awaitArchivedPort(t, kind)
-			startArchived(t, os.Args[0], unpackArchive(t, archive), kind).check(kind)
-		})
+		t.Run(kind, func(t *testing.T) { startArchived(t, os.Args[0], unpackArchive(t, archive), kind).check(kind) })
 	}
 }
 
-// awaitArchivedPort waits while another test has drawn the port that an archive's daemon last
-// registered. The daemon would take its directory for a copy of one in use.
-func awaitArchivedPort(t *testing.T, kind string) {
-	address := "127.0.0.1:" + map[string]string{"disk": "20946", "etcd": "12559", "kafka": "21199"}[kind]
-	wait.Within(t, 10*time.Minute, func() string {
-		conn, err := net.Dial("tcp", address)
-		if err != nil {
-			return ""
-		}
-		conn.Close()
-		return address + " is in use"
-	})
+func packArchive(t *testing.T, dir, archive string) {
+	// etcd reserves zeros in its WAL file, and as many in a .tmp file for the next one.
+	const pack = `cp -a --sparse=always "$0" "$0.sparse" &&
+		tar -c -C "$0.sparse" --sparse --exclude='*.tmp' --exclude=reserve --sort=name --owner=0 --group=0 --numeric-owner . | gzip -9n >"$1"`
+	if out, err := exec.Command("sh", "-c", pack, dir, archive).CombinedOutput(); err != nil {
+		t.Fatal(err, string(out))
+	}
 }
 
 // archived is a daemon's process, of the release or of this version.
@@ -78,28 +64,41 @@ type archived struct {
 	kill                            func()
 }
 
-func startArchived(t *testing.T, binary, dir, kind string) *archived {
+func newArchived(t *testing.T, binary, dir string) *archived {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
-	a := &archived{T: t, ctx: ctx, binary: binary, dir: dir,
+	return &archived{T: t, ctx: ctx, binary: binary, dir: dir,
 		etcd: "http://" + daemontest.Address(t), address: daemontest.Address(t), login: daemontest.Address(t), zookeeper: daemontest.Address(t)}
+}
+
+func startArchived(t *testing.T, binary, dir, kind string) *archived {
+	a := newArchived(t, binary, dir)
 	// Retention is a century, so that the archives do not expire.
 	server := a.command("server --session-timeout 60s --offsets-retention-minutes 52560000 --offsets-topic-num-partitions 2 --group-initial-rebalance-delay-ms 0 --acls enforce")
 	server.Args = append(server.Args, "--data-dir", filepath.Join(dir, "muster"), "--listen", a.address, "--zookeeper-listen", a.zookeeper,
 		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+daemontest.Address(t))
 	if kind == "kafka" {
-		kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")),
-			kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"}))
-		server.Args = append(server.Args, "--kafka", kafka.ListenAddrs()[0])
+		server.Args = append(server.Args, "--kafka", a.startKafka())
 	}
-	server.Stderr = t.Output()
+	a.serve(server)
+	return a
+}
+
+// startKafka returns the address of a fake Kafka whose data is in the archive.
+func (a *archived) startKafka() string {
+	return upstreamtest.Kafka(a, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(a.dir, "kafka")),
+		kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"})).ListenAddrs()[0]
+}
+
+// serve starts the daemon, and waits until it is ready.
+func (a *archived) serve(server *exec.Cmd) {
+	server.Stderr = a.Output()
 	out, err := server.StdoutPipe()
 	a.must(err, server.Start())
 	a.kill = sync.OnceFunc(func() { server.Process.Kill(); server.Wait() })
-	t.Cleanup(a.kill)
+	a.Cleanup(a.kill)
 	_, err = bufio.NewReader(out).ReadString('\n')
 	a.must(err)
-	return a
 }
 
 func (a *archived) must(errs ...error) {

@@ -187,7 +187,7 @@ func unpackArchive(t *testing.T, name string) (dir string) {
 	defer file.Close()
 	unzipped, err := gzip.NewReader(file)
 	check(err)
-	dir = t.TempDir()
+	dir = daemontest.Dir(t)
 	for archive := tar.NewReader(unzipped); ; {
 		h, err := archive.Next()
 		if err == io.EOF {
@@ -199,7 +199,7 @@ func unpackArchive(t *testing.T, name string) (dir string) {
 			check(os.MkdirAll(path, 0o700))
 			continue
 		}
-		out, err := os.Create(path)
+		out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, h.FileInfo().Mode())
 		check(err)
 		_, err = io.Copy(out, archive)
 		check(errors.Join(err, out.Close()))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -67,13 +68,14 @@ func (d Dialer) NewClient(seeds []string, opts ...kgo.Opt) (*kgo.Client, error) 
 	return client, nil
 }
 
-// newestVersions returns the newest version of each request that a client may send.
-func newestVersions() *kversion.Versions {
+// newestVersions returns the newest version of each request that a client may send. Callers
+// share the table, which is costly to build, and must not change it.
+var newestVersions = sync.OnceValue(func() *kversion.Versions {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), Version)
 	versions.SetMaxKeyVersion(kmsg.OffsetFetch.Int16(), Version)
 	return versions
-}
+})
 
 // connect opens the connection of a Channel.
 func (d Dialer) connect(ctx context.Context, address string) (*conn, error) {
