@@ -1,0 +1,186 @@
+package tests
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"flag"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/internal/testkit/zktest"
+)
+
+// The archives stand for data that users have. Never write them with a newer binary.
+var writer0b359920 = flag.String("write-0b359920", "", "write the archives of that commit with this `binary` of it; needs GNU tar")
+
+// unpack0b359920 returns a directory with what that release's binary left after write and kill -9.
+func unpack0b359920(t *testing.T, name string, write func(*archived)) *archived {
+	archive := "testdata/data-0b359920-" + name + ".tar.gz"
+	if *writer0b359920 != "" {
+		dir := t.TempDir()
+		t.Run("write", func(t *testing.T) {
+			a := newArchived(t, *writer0b359920, dir)
+			a.address = "127.0.0.1:9492" // no other test draws it
+			write(a)
+		})
+		packArchive(t, dir, archive)
+	}
+	parallel(t)
+	return newArchived(t, os.Args[0], unpackArchive(t, archive))
+}
+
+// serveWith starts the daemon at a's addresses.
+func (a *archived) serveWith(flags ...string) {
+	scheme, _, _ := strings.Cut(a.etcd, ":")
+	peer := scheme + "://" + daemontest.Address(a)
+	server := a.command("server --session-timeout 60s --offsets-retention-minutes 52560000 --offsets-topic-num-partitions 2")
+	server.Args = append(server.Args, "--listen", a.address, "--advertise", a.address,
+		"--etcd-listen-client", a.etcd, "--etcd-listen-peer", peer, "--etcd-initial-cluster", "muster-1="+peer)
+	server.Args = append(server.Args, flags...)
+	a.serve(server)
+}
+
+// await runs a command until it prints a text, whatever its status and spacing.
+func (a *archived) await(words, text string) {
+	a.Helper()
+	wait.For(a, func() string {
+		out, _ := a.command(words).CombinedOutput()
+		if strings.Contains(strings.Join(strings.Fields(string(out)), " "), text) {
+			return ""
+		}
+		return words + " lacks " + text + ":\n" + string(out)
+	})
+}
+
+// TestReleasedCutover goes on with a cut-over that has groups in ZooKeeper, at Muster and at Kafka.
+func TestReleasedCutover(t *testing.T) {
+	a := unpack0b359920(t, "cutover", (*archived).writeCutover)
+	old := a.serveCutover(daemontest.Address(t))
+	for _, row := range []string{"running zookeeper", "returned zookeeper", "taken muster", "dual muster", "finished kafka"} {
+		a.await("cutover status --all", row)
+	}
+	a.run("offsets export taken --store registry", "", "-0:5\n") // not ZooKeeper's older offset
+	for _, args := range []string{"dual --store registry", "dual --store topic", "finished --store topic"} {
+		a.run("offsets export "+args, "", "-0:3\n")
+	}
+	old.Must(zktest.GetData("/old/consumers/taken/ids/"+cutover.BlockerID("taken"), false))
+
+	a.run("cutover return taken", "")
+	if got := old.Must(zktest.GetData("/old/consumers/taken/offsets/orders/0", false)); string(got.Data) != "5" {
+		t.Errorf("the group has returned with offset %s, want 5", got.Data)
+	}
+	old.Must(zktest.Delete("/old/consumers/running/ids/"+jvmID("running", "web"), -1))
+	for group, offset := range map[string]string{"running": "3", "returned": "5"} {
+		old.Must(zktest.Delete("/old/consumers/"+group+"/ids", -1)) // the stand-in cannot replace a node in one multi
+		a.run("cutover take "+group, "")
+		a.run("offsets export "+group+" --store registry", "", "-0:"+offset+"\n")
+	}
+	a.run("offsets migrate advance dual", "", "dual -> topic")
+}
+
+// serveCutover starts the daemon with --zookeeper-from, and returns a client of the old ZooKeeper.
+// A chroot at a second daemon, which listens at address, stands in for that.
+func (a *archived) serveCutover(address string) *zktest.Client {
+	second := newArchived(a.T, a.binary, a.dir)
+	second.address = address
+	second.serveWith("--data-dir", filepath.Join(a.dir, "zookeeper"), "--zookeeper-listen", second.zookeeper)
+	old := second.connectZooKeeper(zktest.Session{TimeoutMs: 60_000})
+	for path, value := range map[string]string{"/cluster/id": `{"version":"1","id":"kfake"}`, "/brokers/ids/0": "{}",
+		"/brokers/topics/orders": `{"partitions":{"0":[0]}}`} {
+		setOld(old, path, value)
+	}
+	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"), "--zookeeper-listen", a.zookeeper,
+		"--kafka", a.startKafka(), "--zookeeper-from", second.zookeeper+"/old")
+	return old
+}
+
+func setOld(old *zktest.Client, path, value string) {
+	old.MkdirAll("/old" + path)
+	old.Must(zktest.SetData("/old"+path, value, -1))
+}
+
+func (a *archived) writeCutover() {
+	old := a.serveCutover("127.0.0.1:9493")
+	a.run("topics create orders --config retention.ms=-1", "")
+	a.run("produce orders", strings.Repeat("record\n", 10))
+	setOld(old, "/consumers/running/ids/"+jvmID("running", "web"), jvmRegistration)
+	for _, group := range []string{"running", "returned", "taken", "dual", "finished"} {
+		setOld(old, "/consumers/"+group+"/offsets/orders/0", "3")
+	}
+	for _, command := range []string{"cutover take returned taken dual finished",
+		"consume orders --group returned -c 2", "consume orders --group taken -c 2", "cutover return returned",
+		"offsets migrate finished"} {
+		a.run(command, "")
+	}
+	// Only a group with a member stops in phase dual.
+	member, id := a.connectZooKeeper(zktest.Session{TimeoutMs: 60_000}), "/consumers/dual/ids/"+jvmID("dual", "web")
+	member.MkdirAll("/consumers/dual/ids")
+	member.Must(zktest.Create(id, jvmRegistration, zktest.Ephemeral))
+	member.Must(zktest.SetData("/consumers/dual/offsets/orders/0", "3", -1))
+	a.run("offsets migrate dual", "")
+	member.Must(zktest.Delete(id, -1))
+}
+
+// TestReleasedClusterInit uses the folder, the profiles and a node's data from muster cluster init.
+// Their certificates last until December 2036, which is the longest that the release allows.
+func TestReleasedClusterInit(t *testing.T) {
+	a := unpack0b359920(t, "cluster", (*archived).writeCluster)
+	a.serveNode()
+	for _, name := range []string{"admin", "viewer", "127.0.0.1/node"} {
+		for group, offset := range map[string]string{"registry": "1", "topic": "2"} {
+			a.run("offsets export in-"+group+" --store "+group+a.profile(name), "", "-0:"+offset+"\n")
+		}
+	}
+	a.await("topics create other"+a.profile("viewer"), "viewer")
+	a.run("topics create other"+a.profile("admin"), "")
+	a.run("produce jobs"+a.profile("admin"), "2\n")
+
+	ca, err := os.ReadFile(filepath.Join(a.dir, "ca.pem"))
+	a.must(err)
+	trusted := &tls.Config{RootCAs: x509.NewCertPool()}
+	trusted.RootCAs.AppendCertsFromPEM(ca)
+	billing := a.client(kgo.SeedBrokers(a.login), kgo.DialTLSConfig(trusted), kgo.ConsumeTopics("jobs"), kgo.DisableIdempotentWrite(),
+		kgo.SASL(scram.Auth{User: "billing", Pass: "the password"}.AsSha512Mechanism()))
+	a.read(billing, "0", "1", "2")
+	if err := billing.ProduceSync(a.ctx, &kgo.Record{Topic: "jobs"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		t.Errorf("a user that may only read has produced: %v", err)
+	}
+
+	a.run("cluster renew --dir "+a.dir, "")
+	for _, name := range []string{"admin", "viewer"} {
+		a.run("topics list"+a.profile(name), "", "jobs")
+	}
+	a.run("cluster add 127.0.0.2 --dir "+a.dir, "", "daemon 2")
+}
+
+// serveNode starts the node from its file of settings, but at free ports.
+func (a *archived) serveNode() {
+	a.etcd = strings.Replace(a.etcd, "http:", "https:", 1)
+	a.serveWith("--config", filepath.Join(a.dir, "127.0.0.1/muster.conf"), "--http", "127.0.0.1:0", "--listener", "apps=SASL_SSL://"+a.login)
+}
+
+func (a *archived) profile(name string) string {
+	return " --etcd-endpoints " + a.etcd + " --profile " + filepath.Join(a.dir, name+".profile")
+}
+
+func (a *archived) writeCluster() {
+	a.run("cluster init 127.0.0.1 --name prod --valid-for 3650d --dir "+a.dir, "")
+	a.serveNode()
+	admin := a.profile("admin")
+	a.run("users create billing --password-file -"+admin, "the password\n")
+	a.run("acls create --user billing --operation read --topic jobs"+admin, "")
+	a.run("topics create jobs --config retention.ms=-1"+admin, "")
+	a.run("produce jobs"+admin, "0\n1\n")
+	a.run("offsets import - --group in-registry --store registry"+admin, "jobs,0,1\n")
+	a.run("offsets import - --group in-topic --store topic"+admin, "jobs,0,2\n")
+}
