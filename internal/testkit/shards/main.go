@@ -4,6 +4,7 @@
 //	shards names [MODULE]   print the shards, or those of one module
 //	shards plan SHARD       print a line "MODULE PATTERN PACKAGE..." for each run of go test
 //	shards fuzz             print a line "MODULE PACKAGE TARGET" for each fuzz target
+//	shards virtual          print a line "PACKAGE PATTERN" for go test -skip, which leaves the tests in virtual time
 //	shards skips            read "go test -json" from stdin, and fail at a skip without a listed reason
 package main
 
@@ -54,10 +55,12 @@ func run(args []string, in io.Reader, out io.Writer) error {
 				fmt.Fprintln(out, t.module, "./"+t.pkg, t.name)
 			}
 		}
+	case "virtual":
+		return printVirtual(out, tests)
 	case "skips":
 		return table.checkSkips(in)
 	default:
-		return errors.New("usage: shards names [MODULE] | plan SHARD | fuzz | skips")
+		return errors.New("usage: shards names [MODULE] | plan SHARD | fuzz | virtual | skips")
 	}
 	return nil
 }

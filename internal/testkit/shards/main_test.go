@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -54,5 +55,18 @@ func TestOnlyListedSkipsPass(t *testing.T) {
 		if err := listed.checkSkips(strings.NewReader(events)); (err == nil) != passes {
 			t.Errorf("skip with %q: %v", reason, err)
 		}
+	}
+}
+
+func TestVirtualTimeIsFoundThroughHelpers(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const source = `package p; func TestDirect() { bubble.Test() }; func TestHelped() { r.play() }; func (rig) play() { bubble.Test() }; func TestReal() {}`
+	if err := os.WriteFile("p_test.go", []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	err := printVirtual(&out, []test{{".", ".", "TestDirect"}, {".", ".", "TestHelped"}, {".", ".", "TestReal"}, {".", "other", "TestReal"}})
+	if want := "./. ^(TestReal)$\n"; err != nil || out.String() != want {
+		t.Errorf("got %q and %v, want %q", &out, err, want)
 	}
 }
