@@ -8,10 +8,10 @@ package contain
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
-	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -76,7 +76,7 @@ func (g *Guard) Do(part Part, f func()) bool {
 	if p == nil {
 		return true
 	}
-	if testing.Testing() && p.value != Drill {
+	if inTestBinary() && p.value != Drill {
 		fmt.Fprintf(os.Stderr, "panic in part %s: %v\n", part, p)
 		os.Exit(2) // net/http would recover another panic
 	}
@@ -86,6 +86,9 @@ func (g *Guard) Do(part Part, f func()) bool {
 	g.panics.WithLabelValues(string(part)).Inc()
 	return false
 }
+
+// inTestBinary is like testing.Testing, which would link that package into users' programs.
+func inTestBinary() bool { return flag.Lookup("test.run") != nil }
 
 // Run calls run again after each panic, until it returns or ctx ends. Each call must build
 // its state anew.

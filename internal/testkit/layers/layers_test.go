@@ -15,6 +15,7 @@ const (
 	root   = "../../.."
 	leaves = `internal/(atomicfile|diskspace|freeport|linger|monitor|pause|safetext|textfile|watchstream)`
 	coord  = `broker/internal/coord/`
+	cli    = `cmd/muster/internal/`
 	ours   = `(broker|cmd|inspect|internal|offsets|rebalance|registry|vigil)(/.*)?`
 )
 
@@ -31,7 +32,7 @@ var layers = []layer{
 	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
 	{from: leaves, to: ours, example: "internal/pause registry"},
 	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
-	{from: `(rebalance|offsets|inspect|vigil|internal/(group|kafka))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
+	{from: `(rebalance|offsets|inspect|vigil|internal/(browse|group|kafka|observe|zkpath))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
 	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
@@ -41,6 +42,14 @@ var layers = []layer{
 	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
 	{from: `(registry|offsets|rebalance|inspect|vigil)(/.*)?`, example: "internal/kafka/client internal/login",
 		to: `internal/login|github\.com/jcmturner/.*|.*/sasl/(kerberos|oauth)|golang\.org/x/oauth2.*|.*/go-pkcs12|.*/keystore-go/.*`},
+	{from: `cmd/muster|registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `testing`, example: "internal/monitor/contain testing"},
+	{from: `internal/group/.*`, to: `rebalance/groups|internal/observe/.*`, example: "internal/group/keys rebalance/groups"},
+	// Only package app knows the commands. What two of them share has a package beside them.
+	{from: cli + `.*`, except: cli + `app`, to: cli + `(app|commands/.*)`, example: cli + "commands/groups " + cli + "commands/offsets"},
+	{from: `cmd/muster`, to: cli + `commands/.*|github\.com/urfave/.*`, direct: true, example: "cmd/muster " + cli + "commands/groups"},
+	{from: cli + `(cmdline|terminal)`, to: cli + `(output|profile)`, example: cli + "cmdline " + cli + "output"},
+	// These have tests of their own, which link quickly without the daemon and etcd.
+	{from: cli + `(cmdline|member|output|process|records|terminal)`, to: `broker|registry/etcd`, example: cli + "output " + cli + "connect"},
 	// State machines do no I/O.
 	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
