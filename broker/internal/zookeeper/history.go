@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -61,7 +62,7 @@ func (t *tree) latestCause(s *session, group string) trigger {
 	} else if last.kv.Lease == s.id {
 		member = t.member(group, s.id) // a session may have several registrations
 	}
-	return trigger{history.Of(wireName(member), event), ids.pzxid, ids.lastChildMs}
+	return trigger{history.Of(zkpath.WireName(member), event), ids.pzxid, ids.lastChildMs}
 }
 
 // mayRead reports whether a member subscribes to a topic. It runs under the replica's lock, so it
@@ -119,12 +120,12 @@ func (t *tree) departures(s *session, how string, now time.Time) (ops []registry
 			continue
 		}
 		name, _ := registry.UnescapeName(group)
-		op := history.Departure(t.root.Group(name), wireName(member), how, now)
+		op := history.Departure(t.root.Group(name), zkpath.WireName(member), how, now)
 		if partitions := owned[group]; how == history.Left && len(partitions) > 0 {
 			for _, names := range partitions {
 				slices.Sort(names)
 			}
-			op = t.historyEntry(s, group, registry.ActionReleased, history.Of(wireName(member), how), how, partitions, now.UnixMilli())
+			op = t.historyEntry(s, group, registry.ActionReleased, history.Of(zkpath.WireName(member), how), how, partitions, now.UnixMilli())
 		}
 		ops, groups = append(ops, op), append(groups, name)
 	}
@@ -133,7 +134,7 @@ func (t *tree) departures(s *session, how string, now time.Time) (ops []registry
 
 func (t *tree) historyEntry(s *session, group, action string, causes []history.Cause, departure string, partitions map[string][]string, nowMs int64) registry.Op {
 	name, _ := registry.UnescapeName(group)
-	member := wireName(t.member(group, s.id))
+	member := zkpath.WireName(t.member(group, s.id))
 	s.entries++
 	return history.Put(t.root.Group(name), registry.HistoryRecord{Member: member, Action: action, Partitions: partitions,
 		Reason: history.ZooKeeperReason(member, causes), Causes: causes, Departure: departure, Snapshot: t.revision, ZooKeeper: true}, nowMs, s.entries)

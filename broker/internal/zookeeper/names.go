@@ -2,11 +2,11 @@ package zookeeper
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -48,7 +48,7 @@ func (l layout) inGroup(path string) (g groupPath) {
 
 // isPartition reports whether the path is an owner key or an offset.
 func (g groupPath) isPartition() bool {
-	return (g.dir == "owners" || g.dir == "offsets") && g.rest != "" && !strings.Contains(g.rest, "/")
+	return zkpath.IsPartition(g.dir, g.rest)
 }
 
 // key returns where a node is stored. Other readers of /consumers expect only the documented
@@ -64,19 +64,9 @@ func (l layout) key(path string) string {
 // is unknown before the topic exists.
 func (l layout) watchName(path string) string {
 	if g := l.inGroup(path); g.isPartition() {
-		return strings.TrimSuffix(path, g.rest) + partitionNumber(g.rest)
+		return strings.TrimSuffix(path, g.rest) + zkpath.PartitionNumber(g.rest)
 	}
 	return path
-}
-
-// partitionNumber returns "3" for both "3" and "1-3".
-func partitionNumber(name string) string {
-	if broker, number, ok := strings.Cut(name, "-"); ok {
-		if _, err := strconv.ParseUint(broker, 10, 31); err == nil {
-			return number
-		}
-	}
-	return name
 }
 
 func split(path string) (parent, name string) {
@@ -84,69 +74,23 @@ func split(path string) (parent, name string) {
 	return path[:max(i, 0)], path[i+1:]
 }
 
-func validName(name string) bool {
-	return name != "" && name != "." && name != ".." && !strings.ContainsFunc(name, func(r rune) bool {
-		return r < 0x20 || r == '/' || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0
-	})
-}
-
-func validPath(wirePath string) bool {
-	rest, absolute := strings.CutPrefix(wirePath, "/")
-	for name := range strings.SplitSeq(rest, "/") {
-		if !validName(name) {
-			return wirePath == "/"
-		}
-	}
-	return absolute
-}
-
-// wireName unescapes an element, unless the result is no name in ZooKeeper.
-func wireName(element string) string {
-	if strings.Contains(element, "%") {
-		if name, err := registry.UnescapeName(element); err == nil && validName(name) {
-			return name
-		}
-	}
-	return element
-}
-
 // resolve returns the path of the node that a wire path names, whether or not it exists.
 func (t *tree) resolve(wirePath string) string {
 	if wirePath == "/" {
 		return ""
 	}
-	rest, ok := strings.CutPrefix(wirePath, t.groups)
-	if !ok || !validPath(wirePath) {
-		return wirePath
-	}
-	b := append(make([]byte, 0, 128), t.groups[:len(t.groups)-1]...)
-	for name := range strings.SplitSeq(rest, "/") {
-		b = append(b, '/')
-		// pykafka on Python 3 spells a topic as a bytes literal. No topic has a quote.
-		if topic, ok := strings.CutPrefix(name, "b'"); ok {
-			if g := t.inGroup(string(b)); g.dir == "owners" && g.name == "" {
-				name = strings.TrimSuffix(topic, "'")
-			}
-		}
-		element, _ := registry.EscapeName(name) // a valid path has no NUL
-		if element != name && wireName(name) == name && t.nodes[string(b)+element] == nil && t.nodes[string(b)+name] != nil {
-			element = name
-		}
-		b = append(b, element...)
-	}
-	path := string(b)
-	if g := t.inGroup(path); g.isPartition() {
-		number := partitionNumber(g.rest)
-		if name, ok := t.partitions[g.name][number]; ok && (number == g.rest || t.nodes[path] == nil) {
-			return strings.TrimSuffix(path, g.rest) + name
-		}
-	}
-	return path
+	return zkpath.Resolve(t, t.groups, wirePath)
 }
+
+// Has implements zkpath.Tree.
+func (t *tree) Has(path string) bool { return t.nodes[path] != nil }
+
+// PartitionName implements zkpath.Tree.
+func (t *tree) PartitionName(topic, number string) string { return t.partitions[topic][number] }
 
 // hasPartition reports whether the partition of an owner key or offset exists.
 func (t *tree) hasPartition(g groupPath) bool {
-	return t.partitions[g.name][partitionNumber(g.rest)] == g.rest
+	return t.partitions[g.name][zkpath.PartitionNumber(g.rest)] == g.rest
 }
 
 // list returns the sorted wire names of the children of an existing node.
@@ -161,10 +105,10 @@ func (t *tree) list(path string) []string {
 		case !deep && g.name != "" && g.isPartition() && t.hasPartition(g):
 			name = t.znode(path + "/" + name).Name
 			if name == "" {
-				name = partitionNumber(g.rest)
+				name = zkpath.PartitionNumber(g.rest)
 			}
 		case escaped:
-			name = wireName(name)
+			name = zkpath.WireName(name)
 		}
 		names = append(names, name)
 	}

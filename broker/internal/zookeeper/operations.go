@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,7 +24,7 @@ func (p *plan) operation(s *session, o operation) (r result, err error) {
 		r.node, err = p.create(s, &o)
 	case o.op == opDelete:
 		err = p.delete(s, o)
-	case !validPath(o.wirePath):
+	case !zkpath.Valid(o.wirePath):
 		err = errBadArguments
 	case o.op == opSetData:
 		r.node, err = p.setData(s, o)
@@ -67,7 +68,7 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	if o.mode == modeSequential || o.mode == modeEphemeralSequential || o.mode == modeTTLSequential {
 		o.wirePath += fmt.Sprintf("%010d", int32(parent.Creations))
 	}
-	if !validPath(o.wirePath) || len(o.wirePath) > maxPathBytes {
+	if !zkpath.Valid(o.wirePath) || len(o.wirePath) > maxPathBytes {
 		return znode{}, errBadArguments
 	}
 	d := p.get(p.tree.resolve(o.wirePath))
@@ -89,7 +90,7 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	if !d.Container && (o.mode == modeEphemeral || o.mode == modeEphemeralSequential) {
 		d.lease = s.id
 	}
-	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != partitionNumber(name) {
+	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != zkpath.PartitionNumber(name) {
 		d.Name = name
 	}
 	if p.tree.takesPosition(d.znode) {

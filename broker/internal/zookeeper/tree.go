@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -152,7 +153,7 @@ func leaseOf(key string) registry.LeaseID {
 
 func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	if n := t.nodes[path]; n == nil || n.kv.Key != e.Key {
-		if e.Deleted || !t.keep(path) || path == "/" || !validPath(path) || t.key(path) != e.Key {
+		if e.Deleted || !t.keep(path) || path == "/" || !zkpath.Valid(path) || t.key(path) != e.Key {
 			return
 		}
 	}
@@ -204,7 +205,7 @@ func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) registry.T
 		record = registry.TopicRecord{}
 	}
 	for _, p := range record.List(topic) {
-		setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
+		setNested(t.partitions, topic, zkpath.PartitionNumber(p.Name()), p.Name())
 	}
 	t.nodes[path].gone = record.Gone != ""
 	t.nodes[path].noLog = record.NoLog

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -195,7 +196,7 @@ func (t *tree) spell(path string) string {
 	}
 	names := strings.Split(rest, "/")
 	for i, name := range names {
-		names[i] = wireName(name)
+		names[i] = zkpath.WireName(name)
 	}
 	return t.groups + strings.Join(names, "/")
 }
