@@ -1,11 +1,15 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	registrycmd "github.com/muster-io/muster/cmd/muster/internal/commands/registry"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -90,4 +94,60 @@ func TestRegistryEscapesForeignText(t *testing.T) {
 	if _, out, _ := ask(t, "", "registry", "get", "/foreign/plain"); out != value+"\n" {
 		t.Errorf("get into a pipe: %q", out)
 	}
+}
+
+func TestRegistryTakesZooKeepersPaths(t *testing.T) {
+	parallel(t)
+	cfg := daemonConfig(t)
+	cfg.Root, cfg.ZooKeeperListen = "/kafka", daemontest.Address(t)
+	d, st := startDaemon(t, cfg)
+	cluster := []string{"--etcd-endpoints", d.EtcdEndpoints()[0], "--registry-root", "/kafka"}
+	want := func(status int, text string, args ...string) {
+		t.Helper()
+		got, out, stderr := call(t, append(args, cluster...)...)
+		if got != status || !strings.Contains(out+stderr, text) {
+			t.Errorf("%q: status %d, want %d and %q in\n%s%s", args, got, status, text, out, stderr)
+		}
+	}
+	const group, escaped = "/consumers/50% off", "/consumers/50%25%20off"
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	// Neither the topic nor the group exists yet.
+	watches := map[string]<-chan string{}
+	for _, path := range []string{group + "/offsets/orders/1", escaped + "/offsets/orders/1-1", group + "/app/state"} {
+		lines, ended := startWatch(t, ctx, append(cluster, path, "--count", "1", "-o", "json")...)
+		defer ended()
+		watches[path] = lines
+	}
+	want(0, "created", "topics", "create", "orders", "--partitions", "2")
+	c := zk.Dial(t, d.ZooKeeperAddress())
+	for _, n := range [][2]string{{""}, {"/ids"}, {"/app"}, {"/app/state", "4711"}, {"/offsets"}, {"/offsets/orders"}, {"/offsets/orders/0", "42"}, {"/offsets/orders/1", "4711"}} {
+		c.Must(zk.Create("/kafka"+group+n[0], n[1], zk.Persistent))
+	}
+	for path, lines := range watches {
+		if line := <-lines; !strings.Contains(line, "4711") {
+			t.Errorf("watch %s: %q", path, line)
+		}
+	}
+	for _, g := range []string{group, escaped, "/kafka" + group} {
+		for _, partition := range []string{"0", "1-0", "7-0"} {
+			want(0, "42\n", "registry", "get", g+"/offsets/orders/"+partition)
+		}
+		want(0, "1-0 = 42\n", "registry", "tree", g+"/offsets/orders/0")
+		want(0, "offsets/\nZooKeeper clients also see: app/, ids\n", "registry", "ls", g)
+		want(0, "", "registry", "ls", g+"/ids")
+		want(0, "state\n", "registry", "ls", g+"/app")
+		want(0, "4711\n", "registry", "get", g+"/app/state")
+		want(1, "only children: 1-0, 1-1\n", "registry", "get", g+"/offsets/orders")
+		want(1, "no key "+g+"/offsets/orders/2", "registry", "get", g+"/offsets/orders/2")
+	}
+	want(1, "consumers/", "registry", "get", "/")
+	want(0, "  50%25%20off/\n    offsets/  (2 keys)\n", "registry", "tree", "/consumers", "--depth", "2")
+	want(0, "\nconsumers/  (2 keys)\n", "registry", "tree", "--depth", "1")
+	want(0, `"keys": 2`, "registry", "tree", group, "--depth", "2", "-o", "json")
+	want(0, "1-0 = 42", "registry", "tree", group, "--depth", "3")
+	want(2, "--depth -1", "registry", "tree", "--depth", "-1")
+
+	plant(t, st, "/kafka"+escaped+"/offsets/orders/0", "literal", 0)
+	want(0, "literal\n", "registry", "get", escaped+"/offsets/orders/0")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/browse"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/textfile"
@@ -204,3 +205,6 @@ func noticeExpiringProfile(c *cli.Context) {
 		}
 	}
 }
+
+// Tree returns the registry as a tree of paths.
+func (cl *Client) Tree() browse.Registry { return browse.Registry{Store: cl.Store, Root: cl.Root} }

@@ -2,6 +2,7 @@ package registry
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/browse"
 )
 
 func watchCommand() *cli.Command {
@@ -31,21 +33,24 @@ func watchEvents(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if at == "/" {
-		at = ""
-	}
 	offsets := c.Bool("offsets") || strings.Contains(at+"/", "/offsets/")
 	return connect.PrintChanges(c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
-		f := inspect.Follower{Store: cl.Store, Root: cl.Root, Path: at, Started: started}
+		limited, cancel := context.WithTimeout(ctx, connect.CallLimit)
+		defer cancel()
+		scope, err := cl.Tree().ScopeOf(limited, at)
+		if err != nil {
+			return fmt.Errorf("read the registry: %w", err)
+		}
+		f := inspect.Follower{Store: cl.Store, Root: cl.Root, Path: scope.Path, Started: started}
 		return f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
-			l.Detail = l.Detail && !strings.HasPrefix(at+"/", "/zookeeper/")
-			return !wanted(c, offsets, l) || emit(when, l)
+			l.Detail = l.Detail && !strings.HasPrefix(scope.Path+"/", "/zookeeper/")
+			return !wanted(c, scope, offsets, l) || emit(when, l)
 		})
 	})
 }
 
 // wanted applies the filters. What is about the watch itself passes them all.
-func wanted(c *cli.Context, offsets bool, l inspect.Line) bool {
+func wanted(c *cli.Context, scope browse.Scope, offsets bool, l inspect.Line) bool {
 	is := func(flag string, v *string) bool { return !c.IsSet(flag) || v != nil && *v == c.String(flag) }
 	switch {
 	case l.Path == "":
@@ -53,5 +58,5 @@ func wanted(c *cli.Context, offsets bool, l inspect.Line) bool {
 	case l.Detail && !c.Bool("all") && !(l.Kind == inspect.KindCommitted && offsets):
 		return false
 	}
-	return is("group", l.Group) && is("topic", l.Topic)
+	return scope.Includes(l.Path) && is("group", l.Group) && is("topic", l.Topic)
 }
