@@ -216,7 +216,7 @@ func (c *treeCheck) broker(id int, address string) (lease int64) {
 	}
 	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n)})
 	return c.record("/brokers/ids/"+strconv.Itoa(id), true, map[string]any{"version": 1.0, "host": host, "port": float64(n),
-		"jmx_port": -1.0, "timestamp": millis, "format": 4.0}).Lease
+		"jmx_port": -1.0, "timestamp": millis, "format": 4.0, "muster_version": matches(regexp.MustCompile(`^\S+$`))}).Lease
 }
 
 // topic checks the keys of a topic, given the leases of the brokers.

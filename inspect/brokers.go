@@ -37,6 +37,8 @@ type Broker struct {
 	Security
 	// Down reports that the broker is not registered, although the cluster expects it. Only AllBrokers returns such ones.
 	Down bool `json:"down"`
+	// Version is that of the daemon's program. Early releases do not tell theirs.
+	Version *string `json:"version"`
 }
 
 // BrokerTopic is what a broker has of a topic.
@@ -195,6 +197,9 @@ func (m *model) broker(id int32) Broker {
 	out := Broker{ID: id, Host: b.rec.Host, Port: b.rec.Port, Revision: b.kv.CreateRevision, Security: securityOf(b.rec)}
 	if at := millis.Parse(b.rec.Timestamp); at != nil && at.UnixMilli() > 0 {
 		out.Registered = at
+	}
+	if b.rec.MusterVersion != "" {
+		out.Version = &b.rec.MusterVersion
 	}
 	if b.kv.Lease != 0 {
 		text := registry.LeaseText(b.kv.Lease)

@@ -42,6 +42,8 @@ type BrokerRecord struct {
 	Keyed bool `json:"keyed,omitempty"`
 	// Inner is the host:port that Muster's own processes try before Host and Port; empty for none.
 	Inner string `json:"inner,omitempty"`
+	// MusterVersion is the version of the daemon's program. Early releases leave it empty.
+	MusterVersion string `json:"muster_version,omitempty"`
 }
 
 // Listeners holds a daemon's listeners by name. Structs point to it, so that they stay comparable.

@@ -43,6 +43,8 @@
 //
 // # JSON of groups
 //
+// For several groups, "describe" prints a list of "group", "result" and "error".
+//
 //   - state: One of the states of "describe".
 //   - ownerless: Partitions that the members subscribe to and nobody owns.
 //   - lag, "topics": The records between the committed offsets and the ends of the logs, in the

@@ -210,3 +210,20 @@ func Forget(ctx context.Context, st registry.Store, root registry.Root, id int32
 	}
 	return nil
 }
+
+// DescribeVersions says which of the daemons runs which version, or returns "" if all tell the same.
+func DescribeVersions(live map[int32]registry.BrokerRecord) string {
+	ids := map[string][]int32{}
+	for _, id := range slices.Sorted(maps.Keys(live)) {
+		version := cmp.Or(live[id].MusterVersion, "an earlier release")
+		ids[version] = append(ids[version], id)
+	}
+	if len(ids) < 2 {
+		return ""
+	}
+	var parts []string
+	for _, version := range slices.Sorted(maps.Keys(ids)) {
+		parts = append(parts, fmt.Sprintf("%.80s on daemon %s", version, safetext.Ranges(ids[version])))
+	}
+	return "the daemons' versions differ: " + strings.Join(parts, "; ")
+}

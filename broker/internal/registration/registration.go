@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/buildinfo"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
@@ -191,6 +192,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	rec := r.opts.Record
 	rec.Version, rec.Host, rec.Port, rec.JMXPort = 1, r.opts.Host, r.opts.Port, -1
 	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), registry.FormatShareGroups, r.kafkaTopics
+	rec.MusterVersion, _ = buildinfo.Read()
 	return registry.Encode(rec)
 }
 

@@ -176,7 +176,7 @@ func TestUsageHints(t *testing.T) {
 		"topics --bootstrap-server b:1 --list":  "--etcd-endpoints",
 		"groups list --zookeeper z:1":           "--etcd-endpoints",
 		"topics --topic x":                      "want a command",
-		"groups describe shop --group billing":  "want one argument",
+		"groups history shop --group billing":   "want one argument",
 		"groups --delete --group g --topic one": "no flag --topic",
 		"produce a -t b":                        "one topic",
 		"topics list --\x1b[2J":                 `--\x1b[2J`,

@@ -27,7 +27,7 @@ func TestListingsWithSilentBroker(t *testing.T) {
 		plant(t, s.st, s.root.Broker(int32(i+1)), fmt.Sprintf(`{"version":1,"host":%q,"port":%s}`, host, port), s.lease)
 	}
 	for line, want := range map[string]string{
-		"topics list": "orders", "topics describe orders": "\n0 ", "brokers list": "no\n2 ",
+		"topics list": "orders", "topics describe orders": "\n0 ", "brokers list": "no       unknown\n2 ",
 		"brokers describe 1": "\norders ", "brokers clients -o json": `"broker": 2`,
 	} {
 		if _, out, stderr := ask(t, "", strings.Fields(line+" --registry-root /listings-silent")...); !strings.Contains(out, want) {

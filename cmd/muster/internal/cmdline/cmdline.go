@@ -142,3 +142,12 @@ func StartError(err error) error {
 
 // ListItems splits text at commas and spaces.
 func ListItems(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+// SomeGroups is GroupArguments for a command that needs at least one.
+func SomeGroups(c *cli.Context) ([]string, error) {
+	if c.NArg() > 1 {
+		return GroupArguments(c)
+	}
+	name, err := GroupArgument(c)
+	return []string{name}, err
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/browse"
+	"github.com/muster-io/muster/internal/daemons"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/textfile"
@@ -89,7 +90,8 @@ func (cl *Client) RootIsEmpty(ctx context.Context) (bool, error) {
 
 // runsLong reports whether the command is one that people start along with the daemons.
 func runsLong(c *cli.Context) bool {
-	return slices.Contains([]string{"consume", "produce", "run", "watch"}, c.Command.Name) || c.IsSet("wait")
+	waits := c.IsSet("wait") && c.Command.Name != "status" // which connects anew for each check
+	return waits || slices.Contains([]string{"consume", "produce", "run", "watch"}, c.Command.Name)
 }
 
 // WithStore is WithClient for a command that needs no cluster at the root.
@@ -208,3 +210,11 @@ func noticeExpiringProfile(c *cli.Context) {
 
 // Tree returns the registry as a tree of paths.
 func (cl *Client) Tree() browse.Registry { return browse.Registry{Store: cl.Store, Root: cl.Root} }
+
+// MixedVersions returns a sentence if the live daemons run different versions, or else "".
+func (cl *Client) MixedVersions(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, CallLimit)
+	defer cancel()
+	live, _, _ := registry.LiveBrokers(ctx, cl.Store, cl.Root) // the command's own reads report errors
+	return daemons.DescribeVersions(live)
+}

@@ -46,6 +46,9 @@ func listBrokers(c *cli.Context) error {
 		return err
 	}
 	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+		if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
+			defer output.Notice(c, "%s", text)
+		}
 		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
 		if err != nil {
 			return err
@@ -91,6 +94,7 @@ func printBrokers(w io.Writer, list []inspect.Broker, brief bool) {
 		{"REACHES-KAFKA", withKafka, func(b inspect.Broker) any { return reachesKafka(b) }},
 		{"ACLS", secured, func(b inspect.Broker) any { return aclsText(b) }},
 		{"LISTENERS", secured, func(b inspect.Broker) any { return strings.Join(output.ListenerTexts(b.Security), ",") }},
+		{"VERSION", true, func(b inspect.Broker) any { return output.Cell(output.Or(b.Version, "unknown")) }},
 	}
 	rows := make([][]any, 1+len(list))
 	for _, column := range columns {
@@ -229,6 +233,9 @@ func printLiveBroker(w io.Writer, b inspect.Broker) {
 	}
 	if b.Security != (inspect.Security{}) {
 		output.Say(w, "has %s", output.SecurityText(b.Security))
+	}
+	if b.Version != nil {
+		output.Say(w, "runs version %s", *b.Version)
 	}
 	switch k := b.Kafka; {
 	case k == nil:

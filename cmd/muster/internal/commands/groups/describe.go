@@ -16,47 +16,70 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-func describeGroup(c *cli.Context) error {
-	name, err := cmdline.GroupArgument(c)
-	if err != nil {
+// describedGroup is the result of describe for one group.
+type describedGroup struct {
+	*groups.Description
+	lagFacts
+
+	facts *groups.Facts
+}
+
+func describeGroups(c *cli.Context) error {
+	names, err := cmdline.SomeGroups(c)
+	if err := cmp.Or(err, output.Check(c, output.CSV)); err != nil {
 		return err
 	}
-	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
+	if c.NArg() > 1 && c.String("output") == output.CSV {
+		return cmdline.WrongUse("--output csv takes one group, because the columns depend on the group; use json for several")
+	}
+	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		rounds := 1 + (len(names)-1)/several.AtOnce
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(rounds)*connect.CallLimit)
+		defer cancel()
 		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
-			var d *groups.Description
-			hold := cl.AskHold(ctx, name)
-			known, err := cl.WithObserved(ctx, name, func() (err error) {
-				var bad []error
-				d, bad, err = groups.DescribeWith(ctx, cl.Store, cl.Root, name, ends, topic)
-				cl.WarnOfGaps(c, bad)
-				return err
-			})
-			h, inKafka := hold()
-			if err != nil {
-				return err
-			}
-			if inKafka {
-				d.SetHold(h)
-				d.SetDenials(cl.AskDenials(ctx, d.DoubtedTopics()))
-			}
-			f := d.Facts()
-			f.Adopt(known.Groups[name])
-			if c.String("output") == output.CSV { // which has only the partitions
-				printKafkaTroubles(c.App.ErrWriter, d)
-				printWaiting(c.App.ErrWriter, d.Waiting)
-			}
-			return output.Show(c, struct {
-				*groups.Description
-				lagFacts
-			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, profile.Commands(c), output.IsBrief(c), time.Now()) })
+			return several.Work[describedGroup]{
+				Do: func(ctx context.Context, name string) (*describedGroup, error) {
+					return describeGroup(ctx, c, cl, name, topic, ends)
+				},
+				Print: func(w io.Writer, g *describedGroup) {
+					printGroup(w, g.facts, profile.Commands(c), output.IsBrief(c), time.Now())
+				},
+			}.Run(ctx, c, names)
 		})
 	})
+}
+
+func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name string, topic groups.Topic, ends groups.Logs) (*describedGroup, error) {
+	var d *groups.Description
+	hold := cl.AskHold(ctx, name)
+	known, err := cl.WithObserved(ctx, name, func() (err error) {
+		var bad []error
+		d, bad, err = groups.DescribeWith(ctx, cl.Store, cl.Root, name, ends, topic)
+		cl.WarnOfGaps(c, bad)
+		return err
+	})
+	h, inKafka := hold()
+	if err != nil {
+		return nil, err
+	}
+	if inKafka {
+		d.SetHold(h)
+		d.SetDenials(cl.AskDenials(ctx, d.DoubtedTopics()))
+	}
+	f := d.Facts()
+	f.Adopt(known.Groups[name])
+	if c.String("output") == output.CSV { // which has only the partitions
+		printKafkaTroubles(c.App.ErrWriter, d)
+		printWaiting(c.App.ErrWriter, d.Waiting)
+	}
+	return &describedGroup{d, newLagFacts(f), f}, nil
 }
 
 func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {

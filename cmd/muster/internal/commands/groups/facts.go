@@ -132,9 +132,9 @@ func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Ro
 func stateText(f *groups.Facts) string {
 	switch {
 	case len(f.Reports()) > 0:
-		return "needs-you"
+		return stateNeedsYou
 	case len(f.WaitsFor) > 0:
-		return "held-up"
+		return stateHeldUp
 	}
 	return string(f.State)
 }

@@ -13,7 +13,7 @@ func Command() *cli.Command {
 		Usage: "show who owns which partition of a group and why, and delete groups",
 		Subcommands: []*cli.Command{
 			listCommand(),
-			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME", Flags: connect.TableFlags(), Action: describeGroup},
+			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME…", Flags: connect.TableFlags(), Action: describeGroups},
 			verifyCommand(),
 			planCommand(),
 			historyCommand(),

@@ -38,8 +38,12 @@ func listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "list groups with their state and lag",
 		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both.",
-		Flags:       connect.TableFlags(&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"}),
-		Action:      listGroups,
+		Flags: connect.TableFlags(
+			&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"},
+			&cli.StringSliceFlag{Name: "topic", Usage: "only groups that subscribe to `TOPIC,…` or have offsets there"},
+			&cli.StringSliceFlag{Name: "state", Usage: "only groups in `STATE,…`: " + strings.Join(stateNames(), ", ")},
+		),
+		Action: listGroups,
 	}
 }
 
@@ -50,6 +54,10 @@ func listGroups(c *cli.Context) error {
 	order := strings.ToLower(c.String("sort"))
 	if order != "name" && order != "lag" {
 		return cmdline.WrongUse("--sort %q: want name or lag", c.String("sort"))
+	}
+	filter, err := readFilter(c)
+	if err != nil {
+		return err
 	}
 	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, listLimit)
@@ -72,6 +80,7 @@ func listGroups(c *cli.Context) error {
 			for i := range found {
 				list[i] = newListedGroup(&found[i], known.Groups)
 			}
+			list = filter.apply(c, list)
 			if order == "lag" {
 				slices.SortStableFunc(list, func(a, b listedGroup) int { return cmp.Compare(b.sortedLag(), a.sortedLag()) })
 			}
@@ -86,7 +95,7 @@ func listGroups(c *cli.Context) error {
 			if err != nil || output.WantsData(c) {
 				return err
 			}
-			if known.Groups == nil && len(list) > 0 {
+			if known.Groups == nil && len(found) > 0 {
 				output.Notice(c, output.Unobserved)
 			}
 			noticeSlowness(c, known.Status)

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/observe/mixing"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -96,7 +97,7 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 				}
 				return m.Run(ctx, group, command, o)
 			}
-			return groupWork[migrate.Result]{step, printMigration}.run(ctx, c, names)
+			return several.Work[migrate.Result]{Do: step, Print: printMigration}.Run(ctx, c, names)
 		})
 	}
 }
@@ -205,7 +206,7 @@ func migrateStatus(c *cli.Context) error {
 		read := func(ctx context.Context, group string) (*migrationStatus, error) {
 			return readMigrationStatus(ctx, m, group)
 		}
-		return groupWork[migrationStatus]{read, printMigrationStatus}.run(ctx, c, names)
+		return several.Work[migrationStatus]{Do: read, Print: printMigrationStatus}.Run(ctx, c, names)
 	})
 }
 

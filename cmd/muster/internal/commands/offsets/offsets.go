@@ -113,3 +113,13 @@ func selections(c *cli.Context) ([]transfer.Selection, error) {
 	}
 	return list, nil
 }
+
+// someGroups is cmdline.SomeGroups, but refuses a verb among the groups.
+func someGroups(c *cli.Context) ([]string, error) {
+	for _, word := range []string{"status", "advance", "rollback"} { // "migrate billing rollback" must not migrate
+		if c.Command.Name == "migrate" && c.NArg() > 1 && slices.Contains(c.Args().Slice(), word) {
+			return nil, cmdline.WrongUse("%s must come before the groups; see: %s --help", word, c.Command.HelpName)
+		}
+	}
+	return cmdline.SomeGroups(c)
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -37,7 +38,7 @@ func releaseGroup(c *cli.Context) error {
 	}
 	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
 		release := func(ctx context.Context, group string) (*migrate.Released, error) { return m.Release(ctx, group, o) }
-		err := groupWork[migrate.Released]{release, printRelease}.run(ctx, c, names)
+		err := several.Work[migrate.Released]{Do: release, Print: printRelease}.Run(ctx, c, names)
 		if errors.Is(err, groupapi.ErrNoKafka) {
 			return fmt.Errorf("%w, so there is no Kafka to hand it to; Kafka clients join the group at the daemons once its consumers have stopped", err)
 		}

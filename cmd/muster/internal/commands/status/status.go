@@ -27,12 +27,13 @@ import (
 const shownStatusTroubles = 20
 
 func Command() *cli.Command {
+	wait := &cli.DurationFlag{Name: "wait", Usage: "repeat the check for this long until it passes, and print the last result"}
 	return &cli.Command{
 		Name:  "status",
 		Usage: "check the health of daemons, etcd and groups; the exit status is 1 if there is a problem",
 		Description: `The first line names the most severe problem. The findings of muster registry doctor follow,
 except those already reported. With a name, this is muster groups describe.`,
-		Flags:  doctor.Flags(),
+		Flags:  append([]cli.Flag{wait}, doctor.Flags()...),
 		Action: showStatus,
 	}
 }
@@ -49,21 +50,31 @@ func showStatus(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.IsSet("wait") {
+		return awaitHealth(c)
+	}
+	return check(c, only, output.Show)
+}
+
+// A showFunc is output.Show, or keeps its arguments for later.
+type showFunc func(c *cli.Context, facts any, table func(io.Writer)) error
+
+func check(c *cli.Context, only []inspect.Code, show showFunc) error {
 	opened := false
-	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	err := connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
 		opened = true
-		return reportStatus(ctx, c, cl, only)
+		return reportStatus(ctx, c, cl, only, show)
 	})
 	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
 		return err
 	}
 	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c)}
-	return errors.Join(output.Show(c, r, func(w io.Writer) {
+	return errors.Join(show(c, r, func(w io.Writer) {
 		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 	}), err)
 }
 
-func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code) error {
+func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code, show showFunc) error {
 	empty, _ := cl.RootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
 	status, late, err := askStatus(ctx, cl)
 	if err != nil {
@@ -76,7 +87,7 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 	// The doctor may take a while, and an operator should not wait for it.
 	early := len(status.Troubles) > 0 && !output.WantsData(c)
 	if early {
-		if err := output.Show(c, nil, func(w io.Writer) { printTroubles(cl, w, c, status) }); err != nil {
+		if err := show(c, nil, func(w io.Writer) { printTroubles(w, c, status) }); err != nil {
 			return err
 		}
 	}
@@ -98,12 +109,15 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 	if n := len(status.Troubles); n > 0 {
 		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
-	err = output.Show(c, clusterReport{report, status, profile.ClusterName(c)}, func(w io.Writer) {
+	err = show(c, clusterReport{report, status, profile.ClusterName(c)}, func(w io.Writer) {
 		if !early {
-			printTroubles(cl, w, c, status)
+			printTroubles(w, c, status)
 		}
 		printStatus(w, profile.ClusterName(c), status, report, c.Bool("fix"))
 	})
+	if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
+		output.Notice(c, "%s", text)
+	}
 	return errors.Join(err, cmdline.OneLine(failed), verdict)
 }
 
@@ -126,7 +140,7 @@ func lateObserver() groups.Report {
 		Why: "it has not answered in time, so the state of the groups is unknown; check its processors", Since: time.Now()}}
 }
 
-func printTroubles(cl *connect.Client, w io.Writer, c *cli.Context, s groups.Status) {
+func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 	now := time.Now()
 	for i, t := range s.Troubles {
 		if i == shownStatusTroubles && c.String("output") != output.Wide {

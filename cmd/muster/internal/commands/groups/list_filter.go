@@ -1,0 +1,93 @@
+package groups
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// The table shows these in place of the state of a group that has a problem.
+const (
+	stateNeedsYou = "needs-you"
+	stateHeldUp   = "held-up"
+)
+
+// stateSynonyms are the words of muster status and of the web page.
+var stateSynonyms = map[string]string{"unhealthy": stateNeedsYou, "blocked": stateHeldUp}
+
+func stateNames() (names []string) {
+	for _, s := range []groups.State{
+		groups.StateStable, groups.StateEmpty, groups.StateMoving, groups.StateOwnerless, groups.StateShared,
+		groups.StateRefused, groups.StateWaiting, groups.StateUnknown, stateNeedsYou, stateHeldUp,
+	} {
+		names = append(names, string(s))
+	}
+	return names
+}
+
+// A listFilter selects the groups with one of its topics and one of its states. An empty list admits all.
+type listFilter struct{ topics, states []string }
+
+func readFilter(c *cli.Context) (listFilter, error) {
+	f := listFilter{topics: cmdline.CommaValues(c, "topic")}
+	for _, topic := range f.topics {
+		if err := registry.ValidateTopicName(topic); err != nil {
+			return f, cmdline.WrongUse("--topic: %w", err)
+		}
+	}
+	for _, text := range cmdline.CommaValues(c, "state") {
+		state := strings.ToLower(text)
+		state = cmp.Or(stateSynonyms[state], state)
+		if !slices.Contains(stateNames(), state) {
+			return f, cmdline.WrongUse("--state %q: want one of %s", text, strings.Join(stateNames(), ", "))
+		}
+		f.states = append(f.states, state)
+	}
+	return f, nil
+}
+
+// apply returns the groups that match, and names those of which that is unknown.
+func (f listFilter) apply(c *cli.Context, all []listedGroup) []listedGroup {
+	list := []listedGroup{}
+	var doubted []string
+	for _, g := range all {
+		hasState, hasTopic := f.admitsState(g.facts), f.admitsTopics(g.facts.Description)
+		mayHaveOffsets := hasState && g.facts.Description.TopicError != nil
+		switch {
+		case hasState && hasTopic:
+			list = append(list, g)
+		case g.State == groups.StateUnknown || mayHaveOffsets:
+			doubted = append(doubted, safetext.Name(g.Group))
+		}
+	}
+	if len(doubted) > 0 {
+		output.Notice(c, "these groups may match too, but their coordinator does not answer: %s", safetext.List(doubted, output.ShownTroubles))
+	} else if len(list) == 0 && len(all) > 0 && !output.WantsData(c) {
+		output.Notice(c, "no match among %s", safetext.Count(len(all), "group"))
+	}
+	return list
+}
+
+// admitsState takes both the state in the table and the one in JSON.
+func (f listFilter) admitsState(g *groups.Facts) bool {
+	return len(f.states) == 0 || slices.Contains(f.states, stateText(g)) || slices.Contains(f.states, string(g.State))
+}
+
+func (f listFilter) admitsTopics(d *groups.Description) bool {
+	for _, topic := range f.topics {
+		for _, m := range d.Members {
+			if _, subscribes := m.Subscription[topic]; subscribes {
+				return true
+			}
+		}
+	}
+	return len(f.topics) == 0 || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return slices.Contains(f.topics, r.Topic) })
+}

@@ -1,0 +1,99 @@
+// Package several runs a command for each of several groups, and prints the results together.
+package several
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// AtOnce is how many groups a command works on at a time. Most of that time it waits.
+const AtOnce = 8
+
+// A Work is what a command does with each of its groups.
+type Work[T any] struct {
+	Do    func(ctx context.Context, group string) (*T, error) // it may return both
+	Print func(io.Writer, *T)
+}
+
+// Outcome is an element of the list that a command prints for several groups.
+type Outcome[T any] struct {
+	Group  string  `json:"group"`
+	Result *T      `json:"result"` // what the command prints for one group
+	Error  *string `json:"error"`
+
+	err error
+}
+
+// Run does the work and shows the results. One group that fails does not stop the others.
+func (work Work[T]) Run(ctx context.Context, c *cli.Context, names []string) error {
+	if c.Args().Len() == 1 {
+		result, err := work.Do(ctx, names[0])
+		if result == nil {
+			return err
+		}
+		return errors.Join(err, output.Show(c, result, func(w io.Writer) { work.Print(w, result) }))
+	}
+	outcomes := work.doAll(ctx, c, names)
+	var errs []error
+	var failed []string
+	for _, o := range outcomes {
+		if o.err != nil {
+			errs, failed = append(errs, o.err), append(failed, safetext.Name(o.Group))
+		}
+	}
+	if len(failed) > 0 {
+		errs = append(errs, fmt.Errorf("%d of %s failed: %s", len(failed), safetext.Count(len(names), "group"), safetext.List(failed, output.ShownTroubles)))
+	}
+	return errors.Join(append(errs, output.Show(c, outcomes, func(w io.Writer) { work.printAll(w, outcomes) }))...)
+}
+
+func (work Work[T]) printAll(w io.Writer, outcomes []Outcome[T]) {
+	for i, o := range outcomes {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		if o.Result == nil {
+			output.Say(w, "group %s: %v", safetext.Name(o.Group), o.err)
+		} else {
+			work.Print(w, o.Result)
+		}
+	}
+}
+
+// doAll reports its progress on stderr.
+func (work Work[T]) doAll(ctx context.Context, c *cli.Context, names []string) []Outcome[T] {
+	outcomes := make([]Outcome[T], len(names))
+	var done atomic.Int64
+	stop := output.ShowProgress(ctx, c, func() string { return fmt.Sprintf("%d of %s done", done.Load(), safetext.Count(len(names), "group")) })
+	defer stop()
+	var workers sync.WaitGroup
+	tokens := make(chan struct{}, AtOnce)
+	for i, name := range names {
+		tokens <- struct{}{}
+		workers.Go(func() {
+			outcomes[i] = work.doOne(ctx, name)
+			done.Add(1)
+			<-tokens
+		})
+	}
+	workers.Wait()
+	return outcomes
+}
+
+func (work Work[T]) doOne(ctx context.Context, group string) Outcome[T] {
+	o := Outcome[T]{Group: group}
+	o.Result, o.err = work.Do(ctx, group)
+	if o.err != nil {
+		o.Error = new(o.err.Error())
+	}
+	return o
+}
