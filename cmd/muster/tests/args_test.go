@@ -130,7 +130,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 }
 
 func TestCompletion(t *testing.T) {
-	parallel(t)
+	t.Setenv("MUSTER_REGISTRY_ROOT", "invalid") // no line may reach the default endpoint
 	offers := func(line string) []string {
 		_, out, _ := call(t, strings.Split("__complete -- "+line, " ")...)
 		return strings.Fields(out)

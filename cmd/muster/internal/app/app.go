@@ -30,6 +30,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/commands/status"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/topics"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/users"
+	"github.com/muster-io/muster/cmd/muster/internal/complete"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/safetext"
@@ -65,7 +66,7 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 // dispatch runs the command that words name.
 func dispatch(ctx context.Context, words []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	root := Root()
-	l := cmdline.Parse(root, oldCompletion(words))
+	l := cmdline.Parse(root, complete.TranslateOld(words))
 	switch {
 	case l.Version:
 		l = cmdline.Parse(root, []string{"version", "--output", output.Wide})
@@ -137,8 +138,8 @@ func Root() *cli.Command {
 			users.Command(),
 			acls.Command(),
 			registry.Command(),
-			completionCommand(),
-			candidatesCommand(),
+			complete.ScriptCommand(),
+			complete.CandidatesCommand(Root),
 			manCommand(),
 			versionCommand(),
 		},

@@ -62,26 +62,35 @@ func Apply(l *cmdline.Line) (Profile, error) {
 	return p, nil
 }
 
-// findProfile returns the file for a value of --profile.
-func findProfile(name string) (string, error) {
-	if strings.ContainsRune(name, filepath.Separator) || strings.HasSuffix(name, profileSuffix) {
-		return name, nil
-	}
+// directory returns where profiles are found by name.
+func directory() string {
 	home, _ := os.UserHomeDir()
-	dir := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(cmp.Or(home, "/"), ".config")), cmdline.ProgramName)
-	for _, file := range []string{filepath.Join(dir, name+profileSuffix), name} {
-		if info, err := os.Stat(file); err == nil && !info.IsDir() {
-			return file, nil
-		}
-	}
-	var names []string
-	entries, _ := os.ReadDir(dir) // it need not exist
+	return filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(cmp.Or(home, "/"), ".config")), cmdline.ProgramName)
+}
+
+// Names returns the names of the user's profiles.
+func Names() (names []string) {
+	entries, _ := os.ReadDir(directory()) // it need not exist
 	for _, e := range entries {
 		if name, ok := strings.CutSuffix(e.Name(), profileSuffix); ok {
 			names = append(names, name)
 		}
 	}
-	if len(names) > 0 {
+	return names
+}
+
+// findProfile returns the file for a value of --profile.
+func findProfile(name string) (string, error) {
+	if strings.ContainsRune(name, filepath.Separator) || strings.HasSuffix(name, profileSuffix) {
+		return name, nil
+	}
+	dir := directory()
+	for _, file := range []string{filepath.Join(dir, name+profileSuffix), name} {
+		if info, err := os.Stat(file); err == nil && !info.IsDir() {
+			return file, nil
+		}
+	}
+	if names := Names(); len(names) > 0 {
 		return "", fmt.Errorf("no profile %.80q in %s, which has %s", name, dir, safetext.List(names, 10))
 	}
 	return "", fmt.Errorf("no profile %.80q: copy one to %s, or give the path of its file", name, filepath.Join(dir, name+profileSuffix))
