@@ -85,7 +85,8 @@ func (r debianRoot) checkInstall(deb, version string) {
 		"usr/share/muster/prometheus.yaml":                "scrape_configs:",
 		"usr/share/muster/dashboard.json":                 "panels",
 		"usr/share/doc/muster/copyright":                  "Apache License",
-		"etc/passwd":                                      "muster:",
+		"usr/share/doc/muster/docs/troubleshoot.md":       "# Troubleshoot",
+		"etc/passwd": "muster:",
 	} {
 		r.wantText(name, text)
 	}

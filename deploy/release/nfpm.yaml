@@ -35,4 +35,5 @@ contents:
   - {dst: /usr/share/muster/prometheus.yaml, src: deploy/prometheus/prometheus.yaml, file_info: *plain}
   - {dst: /usr/share/muster/dashboard.json, src: deploy/grafana/dashboard.json, file_info: *plain}
   - {dst: /usr/share/doc/muster/README.md, src: README.md, file_info: *plain}
+  - {dst: /usr/share/doc/muster/docs/, src: "${WORK}/files/docs/*", expand: true, file_info: *plain}
   - {dst: /usr/share/doc/muster/copyright, src: LICENSE, file_info: *plain}
