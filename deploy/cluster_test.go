@@ -140,7 +140,9 @@ for node in node{1,2,3}; do until kcat -F billing.conf -b $node:9093 -L >/dev/nu
 
 	stopCheckout()
 	step(slices.Concat(w.next("Remove a user"), w.next("Replace the cluster key"))...)
-	w.next("Compose") // the rest has its own tests
+	if len(w.unread) > 0 {
+		t.Errorf("the chapter %q has not run", w.unread[0].title)
+	}
 	w.step(script("node3", "systemctl stop muster"), script("here", `./muster cluster remove 10.90.2.23 --dir prod
 ./muster brokers forget 3
 test -z "$(grep -l 10.90.2.23 prod/*.profile prod/node[12]/*)"`), script("here", healthy))

@@ -60,7 +60,7 @@ func TestSecureManifest(t *testing.T) {
 
 func TestSecureCompose(t *testing.T) {
 	soakOnly(t, "builds the image")
-	checkout := runChapter(t, securePage, "Compose")
+	checkout := runChapter(t, deployPage, "Compose")
 	up := startServices(t, loadCompose(t, "secure.yaml"), checkout)
 	checkSecured(t, &nodes{ids: []int{1, 2, 3}, tool: up.containers[0].tool}, checkout+"/secrets/compose/ca.pem", "172.30.92.11",
 		"172.30.92.11", "172.30.92.12", "172.30.92.13")

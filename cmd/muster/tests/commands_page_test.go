@@ -2,6 +2,7 @@ package tests
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,11 +25,12 @@ func TestGeneratedCommands(t *testing.T) {
 	pages.Section(t, page, "common flags", strings.Join(common, ""))
 
 	var b strings.Builder
+	explained := map[string]string{}
 	var describe func(parent *cli.Command)
 	describe = func(parent *cli.Command) {
 		for _, c := range parent.VisibleCommands() {
 			if !cmdline.IsMenu(c) {
-				b.WriteString(commandSection(c, common))
+				b.WriteString(commandSection(c, common, explained))
 			}
 			describe(c)
 		}
@@ -37,8 +39,9 @@ func TestGeneratedCommands(t *testing.T) {
 	pages.Section(t, page, "commands", b.String()[1:])
 }
 
-// commandSection describes c. It omits the common flags, and links to the server's.
-func commandSection(c *cli.Command, common []string) string {
+// commandSection describes c. It omits the common flags, and links to the server's. explained
+// has the command under which each item stands, so that no flag is explained twice.
+func commandSection(c *cli.Command, common []string, explained map[string]string) string {
 	form := strings.TrimSpace(c.HelpName + " " + c.ArgsUsage)
 	text := fmt.Sprintf("\n### `%s`\n\n%s%s.", form, strings.ToUpper(c.Usage[:1]), pages.Prose(c.Usage[1:]))
 	if len(c.Aliases) > 0 {
@@ -49,7 +52,24 @@ func commandSection(c *cli.Command, common []string) string {
 		common = flagItems(servercmd.Command().Flags, nil)
 	}
 	text += "\n"
-	if own := flagItems(c.VisibleFlags(), common); own != nil {
+	var own []string
+	repeated := map[string][]string{}
+	for _, f := range c.VisibleFlags() {
+		items := flagItems([]cli.Flag{f}, common)
+		if _, isArgument := f.(cmdline.ArgumentFlag); isArgument || items == nil {
+			continue
+		}
+		if first, ok := explained[items[0]]; ok {
+			repeated[first] = append(repeated[first], "`--"+f.Names()[0]+"`")
+		} else {
+			explained[items[0]] = strings.TrimPrefix(c.HelpName, "muster ")
+			own = append(own, items[0])
+		}
+	}
+	for _, first := range slices.Sorted(maps.Keys(repeated)) {
+		own = append(own, fmt.Sprintf("- %s: see `%s`\n", strings.Join(repeated[first], ", "), first))
+	}
+	if own != nil {
 		text += "\n" + strings.Join(own, "")
 	}
 	return text

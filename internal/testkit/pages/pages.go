@@ -127,7 +127,7 @@ func AnnotatedTable(t testing.TB, page, name string, rows [][]string) {
 var (
 	cell = regexp.MustCompile(`\|((?:\\\||[^|\n])+)`)
 	// code matches text in backquotes, flags, and words that Markdown would take for markup.
-	code = regexp.MustCompile("`[^`]*`" + `|\B--[a-z][a-z0-9-]*(?:=\w+)?|\b__\w+|[^\s(]*<[^>]+>|[^\s(]*\*[^\s),;]*`)
+	code = regexp.MustCompile("`[^`]*`" + `|\B--[a-z][a-zA-Z0-9-]*(?:=\w+)?|\b__\w+|[^\s(]*<[^>]+>|[^\s(]*\*[^\s),;]*`)
 )
 
 // Prose turns a plain text of the program, such as the help of a flag, into Markdown.

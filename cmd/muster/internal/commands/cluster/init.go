@@ -102,7 +102,7 @@ func initCluster(c *cli.Context) error {
 		output.Notice(c, "the folders have a copy of --kafka-config, but not of the stores or keytabs that it names; install those on each node")
 	}
 	if c.IsSet("zookeeper-listen") {
-		output.Notice(c, "old consumers need a user for their network, and ACLs; see docs/secure.md")
+		output.Notice(c, "old consumers need a user for their network, and ACLs; see docs/secure.md#admit-old-consumers")
 	}
 	noticeEvenSize(c, d)
 	return nil
