@@ -113,3 +113,31 @@ func (cl *Client) NoticeUnknownUser(c *cli.Context, principal string) {
 		output.Notice(c, "there is %v", NoUser(name))
 	}
 }
+
+// RemoveUser deletes the user that text names. It also takes the last part of an unreadable
+// record's key, because such a key may be that of no name.
+func (cl *Client) RemoveUser(ctx context.Context, text string) error {
+	if key := access.UsersPrefix(cl.Root) + text; cl.Table.Unreadable()[key] != nil {
+		if _, err := cl.Client.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}); err != nil {
+			return fmt.Errorf("delete %s: %w", key, err)
+		}
+		return nil
+	}
+	return cl.ChangeUser(ctx, UserName(text), func(u *access.User, exists bool) (bool, error) {
+		if !exists {
+			return false, cl.ExplainNoUser(u.Name)
+		}
+		return false, nil
+	})
+}
+
+func (cl *Client) ExplainNoUser(name string) error {
+	if n := cl.CountACLs(name); n > 0 {
+		return fmt.Errorf("no user %q, but the name has %s; see: muster acls list --user %s", name, safetext.Count(n, "ACL"), safetext.ShellWord(name))
+	}
+	return NoUser(name)
+}
+
+func (cl *Client) CountACLs(name string) int {
+	return len(cl.Table.ACLs(func(a access.ACL) bool { return a.Principal == access.UserPrefix+name }))
+}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -20,6 +21,7 @@ import (
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // Limit bounds an examination: two looks, and up to a minute between them.
@@ -194,4 +196,34 @@ func PrintRepairs(w io.Writer, r *inspect.Report, fixed bool) {
 	if counts["--only"] > 0 {
 		fmt.Fprintf(w, "%d of them can be repaired with loss: muster registry doctor --fix --only CODE\n", counts["--only"])
 	}
+}
+
+// RepairKey gives kv a new value, or deletes it if value is nil. It refuses unless a finding calls for that.
+func RepairKey(ctx context.Context, cl *connect.Client, report *inspect.Report, kv registry.KV, value *string) (err error) {
+	at := strings.TrimPrefix(kv.Key, string(cl.Root))
+	has := func(code inspect.Code) bool {
+		return slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.Code == code && f.Key == at })
+	}
+	switch {
+	case value != nil && has(inspect.CodeUnreadableRecord):
+		err = changeKey(ctx, cl, kv, registry.Put(kv.Key, []byte(*value), kv.Lease))
+	case value == nil && (has(inspect.CodeUnreadableRecord) || has(inspect.CodeUnreadableName)):
+		err = changeKey(ctx, cl, kv, registry.Delete(kv.Key))
+	case value == nil && has(inspect.CodeStandInsUnattended):
+		err = cl.Store.Revoke(ctx, kv.Lease)
+	default:
+		return fmt.Errorf("the doctor has no finding about %q that calls for this repair; see: muster registry doctor", at)
+	}
+	if err != nil {
+		return fmt.Errorf("repair %q: %w", at, err)
+	}
+	return nil
+}
+
+func changeKey(ctx context.Context, cl *connect.Client, seen registry.KV, op registry.Op) error {
+	res, err := cl.Store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(seen.Key, seen.ModRevision)}, Then: []registry.Op{op}})
+	if err == nil && !res.Succeeded {
+		return fmt.Errorf("it has changed since revision %d", seen.ModRevision)
+	}
+	return err
 }

@@ -89,13 +89,13 @@ func produce(c *cli.Context) error {
 		if before > 0 && partition >= before {
 			return fmt.Errorf("--partition %d: topic %s has %s", partition, topics[0], safetext.Count(before, "partition"))
 		}
-		sent := newSentLines(topics[0])
+		sent := waits.NewSentLines(topics[0])
 		k, err := cl.Dialer.NewClient(seeds, append(options, kgo.WithHooks(sent))...)
 		if err != nil {
 			return err
 		}
 		defer k.Close()
-		w.Follow(sent.awaited())
+		w.Follow(sent.Stage())
 		err = produceLines(ctx, c, k, s, template, sent)
 		if before == 0 { // its name may be a typo
 			if now := countPartitions(context.WithoutCancel(ctx), cl, topics[0]); now > 0 {
@@ -129,7 +129,7 @@ func countPartitions(ctx context.Context, cl *connect.Client, topic string) int 
 const MetadataMinAge = 250 * time.Millisecond
 
 // produceLines returns when every line is acknowledged, or at the first that is not.
-func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *records.LineSplitter, template kgo.Record, sent *sentLines) error {
+func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *records.LineSplitter, template kgo.Record, sent *waits.SentLines) error {
 	sending, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var unread error
@@ -156,13 +156,13 @@ func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *records
 		}
 		r := s.Record(line.Data)
 		r.Partition, r.Headers = template.Partition, template.Headers
-		sent.add(r, n)
+		sent.Add(r, n)
 		k.Produce(sending, r, func(_ *kgo.Record, err error) {
 			switch {
 			case err == nil:
-				sent.acknowledge(r)
+				sent.Acknowledge(r)
 			case errors.Is(err, kerr.UnknownTopicOrPartition):
-				stop(fmt.Errorf("line %d: topic %s does not exist or has no log; see: muster topics list: %w", n, sent.topic, err))
+				stop(fmt.Errorf("line %d: topic %s does not exist or has no log; see: muster topics list: %w", n, sent.Topic, err))
 			default:
 				stop(fmt.Errorf("line %d: %w", n, err))
 			}
@@ -178,7 +178,7 @@ func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *records
 		output.Notice(c, "%s", warning)
 	}
 	if err := cmp.Or(context.Cause(sending), unread); err != nil {
-		return fmt.Errorf("produce: %w (%s)", err, sent.summary(allRead || sending.Err() == nil))
+		return fmt.Errorf("produce: %w (%s)", err, sent.Summary(allRead || sending.Err() == nil))
 	}
 	return nil
 }

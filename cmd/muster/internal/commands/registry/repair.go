@@ -2,8 +2,6 @@ package registry
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -13,7 +11,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/doctor"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -53,31 +50,14 @@ func registryRepair(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		has := func(code inspect.Code) bool {
-			return slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.Code == code && f.Key == at })
+		var value *string
+		if c.IsSet("value") {
+			value = new(c.String("value"))
 		}
-		switch {
-		case c.IsSet("value") && has(inspect.CodeUnreadableRecord):
-			err = changeKey(ctx, cl, *kv, registry.Put(kv.Key, []byte(c.String("value")), kv.Lease))
-		case c.Bool("delete") && (has(inspect.CodeUnreadableRecord) || has(inspect.CodeUnreadableName)):
-			err = changeKey(ctx, cl, *kv, registry.Delete(kv.Key))
-		case c.Bool("delete") && has(inspect.CodeStandInsUnattended):
-			err = cl.Store.Revoke(ctx, kv.Lease)
-		default:
-			return fmt.Errorf("the doctor has no finding about %q that calls for this repair; see: muster registry doctor", at)
-		}
-		if err != nil {
-			return fmt.Errorf("repair %q: %w", at, err)
+		if err := doctor.RepairKey(ctx, cl, report, *kv, value); err != nil {
+			return err
 		}
 		output.Say(c.App.Writer, "repaired %q, whose value was %.2000q", at, kv.Value)
 		return nil
 	})
-}
-
-func changeKey(ctx context.Context, cl *connect.Client, seen registry.KV, op registry.Op) error {
-	res, err := cl.Store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(seen.Key, seen.ModRevision)}, Then: []registry.Op{op}})
-	if err == nil && !res.Succeeded {
-		return fmt.Errorf("it has changed since revision %d", seen.ModRevision)
-	}
-	return err
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/registry"
 )
 
 // userChange is what the flags of users create and alter ask for.
@@ -83,7 +82,7 @@ func createUser(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if n := countACLs(cl, name); n > 0 {
+		if n := cl.CountACLs(name); n > 0 {
 			defer output.Notice(c, "the name already has %s; see: muster acls list --user %s", safetext.Count(n, "ACL"), safetext.ShellWord(name))
 		}
 		return showWrittenUser(c, "created", u)
@@ -151,31 +150,14 @@ func deleteUser(c *cli.Context) error {
 		return err
 	}
 	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
-		if err := removeUser(ctx, cl, text); err != nil {
+		if err := cl.RemoveUser(ctx, text); err != nil {
 			return err
 		}
-		d := deletedUser{accessclient.UserName(text), countACLs(cl, accessclient.UserName(text))}
+		d := deletedUser{accessclient.UserName(text), cl.CountACLs(accessclient.UserName(text))}
 		if d.ACLsLeft > 0 {
 			defer output.Notice(c, "kept %s, which any user or certificate of that name gets; to delete them, run: muster acls delete --all --user %s",
 				safetext.Count(d.ACLsLeft, "ACL"), safetext.ShellWord(d.Name))
 		}
 		return output.Show(c, d, func(w io.Writer) { output.Say(w, "deleted user %s", safetext.Name(d.Name)) })
-	})
-}
-
-// removeUser deletes the user that text names. It also takes the last part of an unreadable
-// record's key, because such a key may be that of no name.
-func removeUser(ctx context.Context, cl *accessclient.Client, text string) error {
-	if key := access.UsersPrefix(cl.Root) + text; cl.Table.Unreadable()[key] != nil {
-		if _, err := cl.Client.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}); err != nil {
-			return fmt.Errorf("delete %s: %w", key, err)
-		}
-		return nil
-	}
-	return cl.ChangeUser(ctx, accessclient.UserName(text), func(u *access.User, exists bool) (bool, error) {
-		if !exists {
-			return false, explainNoUser(cl, u.Name)
-		}
-		return false, nil
 	})
 }

@@ -136,7 +136,7 @@ func describeUser(c *cli.Context) error {
 		}
 		u, exists := cl.Table.User(name)
 		if !exists {
-			return explainNoUser(cl, name)
+			return cl.ExplainNoUser(name)
 		}
 		acls := cl.Table.ACLs(func(a access.ACL) bool {
 			return a.Principal == access.UserPrefix+name || a.Principal == access.Everybody
@@ -158,15 +158,4 @@ func checkReadable(cl *accessclient.Client, name string) error {
 		return fmt.Errorf("cannot read user %q (%w); to remove it, run: %s", name, damages[0].Err, damages[0].Remedy)
 	}
 	return err
-}
-
-func countACLs(cl *accessclient.Client, name string) int {
-	return len(cl.Table.ACLs(func(a access.ACL) bool { return a.Principal == access.UserPrefix+name }))
-}
-
-func explainNoUser(cl *accessclient.Client, name string) error {
-	if n := countACLs(cl, name); n > 0 {
-		return fmt.Errorf("no user %q, but the name has %s; see: muster acls list --user %s", name, safetext.Count(n, "ACL"), safetext.ShellWord(name))
-	}
-	return accessclient.NoUser(name)
 }

@@ -1,4 +1,4 @@
-package produce
+package waits
 
 import (
 	"fmt"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/cmd/muster/internal/waits"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -17,9 +16,9 @@ import (
 // shownLineRuns is how many runs of unacknowledged lines an error names.
 const shownLineRuns = 20
 
-// sentLines tracks the lines that are not acknowledged. The client's buffer bounds their number.
-type sentLines struct {
-	topic string
+// SentLines tracks the lines that are not acknowledged. The client's buffer bounds their number.
+type SentLines struct {
+	Topic string
 
 	mu      sync.Mutex
 	pending map[*kgo.Record]sentLine
@@ -31,18 +30,18 @@ type sentLine struct {
 	partition int32 // -1 until the client knows the topic
 }
 
-func newSentLines(topic string) *sentLines {
-	return &sentLines{topic: topic, pending: map[*kgo.Record]sentLine{}}
+func NewSentLines(topic string) *SentLines {
+	return &SentLines{Topic: topic, pending: map[*kgo.Record]sentLine{}}
 }
 
-func (s *sentLines) add(r *kgo.Record, number int) {
+func (s *SentLines) Add(r *kgo.Record, number int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pending[r], s.last = sentLine{number, -1}, number
 }
 
 // OnProduceRecordPartitioned implements kgo.HookProduceRecordPartitioned.
-func (s *sentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
+func (s *SentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if line, ok := s.pending[r]; ok {
@@ -50,16 +49,16 @@ func (s *sentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 	}
 }
 
-func (s *sentLines) acknowledge(r *kgo.Record) {
+func (s *SentLines) Acknowledge(r *kgo.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pending, r)
 }
 
-// awaited measures progress by the oldest line, so that healthy partitions cannot hide one that
+// Stage measures progress by the oldest line, so that healthy partitions cannot hide one that
 // stands still.
-func (s *sentLines) awaited() *waits.Stage {
-	return &waits.Stage{
+func (s *SentLines) Stage() *Stage {
+	return &Stage{
 		Progress: func() (int64, bool) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -74,7 +73,7 @@ func (s *sentLines) awaited() *waits.Stage {
 			defer s.mu.Unlock()
 			set := map[groupapi.Partition]bool{}
 			for _, line := range s.pending {
-				set[groupapi.Partition{Topic: s.topic, Number: line.partition}] = true
+				set[groupapi.Partition{Topic: s.Topic, Number: line.partition}] = true
 			}
 			return slices.SortedFunc(maps.Keys(set), groupapi.ComparePartitions)
 		},
@@ -82,8 +81,8 @@ func (s *sentLines) awaited() *waits.Stage {
 	}
 }
 
-// summary says what became of the lines. Unless whole is set, the input may have more.
-func (s *sentLines) summary(whole bool) string {
+// Summary says what became of the lines. Unless whole is set, the input may have more.
+func (s *SentLines) Summary(whole bool) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	text := safetext.Count(s.last-len(s.pending), "record") + " acknowledged"

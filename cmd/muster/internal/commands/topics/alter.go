@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -16,33 +15,11 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
+	"github.com/muster-io/muster/internal/kafka/admin"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
-
-// topicConfig reads --config.
-func topicConfig(c *cli.Context, topic string) (map[string]string, error) {
-	config := map[string]string{}
-	for _, setting := range c.StringSlice("config") {
-		k, v, ok := strings.Cut(setting, "=")
-		if !ok || k == "" {
-			return nil, cmdline.WrongUse("--config %q: want NAME=VALUE", setting)
-		}
-		config[k] = v
-	}
-	if err := registry.ValidateTopicConfig(config); err != nil {
-		return config, checkUnlessKafka(c, topic, cmdline.WrongUse("--config: %w", err))
-	}
-	return config, nil
-}
-
-// unhonoured says which settings are only stored.
-func unhonoured(cl *connect.Client, config map[string]string) {
-	for _, name := range registry.UnhonouredConfig(config) {
-		cl.Log.Warn("setting is stored, but no daemon honours it yet", "setting", name)
-	}
-}
 
 type alteredTopic struct {
 	Topic      string            `json:"topic"`
@@ -155,77 +132,35 @@ func printAltered(w io.Writer, out alteredTopic, set map[string]string, remove [
 	}
 }
 
-type DeletedTopic struct {
-	Topic       string `json:"topic"`
-	TopicID     string `json:"topic_id"`
-	Partitions  int    `json:"partitions"`
-	Groups      int    `json:"groups"`
-	Owners      int64  `json:"owners"`
-	Offsets     int64  `json:"offsets"`
-	OffsetsKept bool   `json:"offsets_kept"`
-	Resumed     bool   `json:"resumed"` // the deletion had been begun before
-	// Kafka reports that Kafka has deleted the topic. The daemon does not count groups, owners and offsets.
-	Kafka bool `json:"kafka,omitempty"`
-}
-
-// deletionLimit bounds the deletion of one topic: it visits every group.
-const deletionLimit = 2 * time.Minute
-
-func deleteTopics(c *cli.Context) error {
-	names := c.Args().Slice()
-	if len(names) == 0 {
-		return cmdline.WrongUse("want the names of topics; see: %s --help", c.Command.HelpName)
-	}
-	if err := output.Check(c); err != nil {
-		return err
-	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
-		list := []DeletedTopic{}
-		var failed error
-		for _, name := range names {
-			d, err := deleteTopic(ctx, c, cl, name)
-			if err != nil {
-				// What was deleted before is told all the same.
-				failed = err
-				break
+// alterKafkaTopic notes in out what it has done. A total of 0 adds no partitions.
+func alterKafkaTopic(c *cli.Context, cl *connect.Client, out *alteredTopic, total int, set map[string]string, remove []string) error {
+	err := topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error {
+		if total > 0 {
+			if err := kafka.Grow(ctx, out.Topic, int32(total)); err != nil {
+				return err
 			}
-			list = append(list, d)
+			out.Partitions, out.Added = total, total-out.Partitions
 		}
-		err := output.Show(c, list, func(w io.Writer) {
-			for _, d := range list {
-				printDeleted(w, d)
+		if len(set)+len(remove) > 0 {
+			if err := kafka.AlterConfig(ctx, out.Topic, set, remove); err != nil {
+				return err
 			}
-		})
-		return errors.Join(failed, err)
+		}
+		config, err := kafka.Config(ctx, out.Topic)
+		if err != nil {
+			output.Notice(c, "the other settings of topic %s are unknown: %v", out.Topic, err)
+		}
+		// The broker that has answered may not have the change yet.
+		maps.Copy(out.Config, config)
+		maps.Copy(out.Config, set)
+		maps.DeleteFunc(out.Config, func(name, _ string) bool { return slices.Contains(remove, name) })
+		return nil
 	})
-}
-
-func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
-	ctx, cancel := context.WithTimeout(ctx, deletionLimit)
-	defer cancel()
-	d, err := registry.DeleteTopic(ctx, cl.Store, cl.Root, name, registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")})
-	if errors.Is(err, registry.ErrInKafka) {
-		return deleteKafkaTopic(ctx, c, cl, name)
+	switch {
+	case err == nil:
+		return nil
+	case out.Added > 0:
+		return fmt.Errorf("added %s; alter topic %s in Kafka: %w", safetext.Count(out.Added, "partition"), out.Topic, err)
 	}
-	if errors.Is(err, registry.ErrNoTopic) {
-		return DeletedTopic{}, fmt.Errorf("no topic %s: list the topics with: muster topics list", name)
-	}
-	return DeletedTopic{Topic: d.Topic, TopicID: d.TopicID, Partitions: d.Partitions, Groups: d.Groups, Owners: d.Owners,
-		Offsets: d.Offsets, OffsetsKept: d.OffsetsKept, Resumed: d.Resumed}, err
-}
-
-func printDeleted(w io.Writer, d DeletedTopic) {
-	if d.Kafka {
-		fmt.Fprintf(w, "deleted topic %s in Kafka: %s, with their owners and offsets\n", d.Topic, safetext.Count(d.Partitions, "partition"))
-		return
-	}
-	what := "deleted topic"
-	if d.Resumed {
-		what = "finished the deletion of topic"
-	}
-	offsets := safetext.Count(d.Offsets, "offset")
-	if d.OffsetsKept {
-		offsets = "no offsets (they are kept)"
-	}
-	fmt.Fprintf(w, "%s %s: %s, and in %s %s and %s\n", what, d.Topic, safetext.Count(d.Partitions, "partition"), safetext.Count(d.Groups, "group"), safetext.Count(d.Owners, "owner"), offsets)
+	return fmt.Errorf("alter topic %s in Kafka: %w", out.Topic, err)
 }
