@@ -53,6 +53,7 @@ func soleResult[T any](results []T, status func(T) (code int16, message *string)
 	return results[0], err
 }
 
+// Create creates a topic, and returns its id.
 func (a Client) Create(ctx context.Context, t kmsg.CreateTopicsRequestTopic) (uuid.UUID, error) {
 	req := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{t}, TimeoutMillis: int32(ChangeLimit.Milliseconds())}
 	res, err := req.RequestWith(ctx, a)
@@ -63,6 +64,7 @@ func (a Client) Create(ctx context.Context, t kmsg.CreateTopicsRequestTopic) (uu
 	return created.TopicID, err
 }
 
+// Grow adds partitions until the topic has total.
 func (a Client) Grow(ctx context.Context, topic string, total int32) error {
 	req := kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: total}}, TimeoutMillis: int32(ChangeLimit.Milliseconds())}
 	res, err := req.RequestWith(ctx, a)
@@ -72,6 +74,7 @@ func (a Client) Grow(ctx context.Context, topic string, total int32) error {
 	return err
 }
 
+// Delete deletes a topic.
 func (a Client) Delete(ctx context.Context, topic string) error {
 	req := kmsg.DeleteTopicsRequest{TopicNames: []string{topic}, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}, TimeoutMillis: int32(ChangeLimit.Milliseconds())}
 	res, err := req.RequestWith(ctx, a)
@@ -81,6 +84,7 @@ func (a Client) Delete(ctx context.Context, topic string) error {
 	return err
 }
 
+// AlterConfig sets and removes settings of a topic, and leaves the others.
 func (a Client) AlterConfig(ctx context.Context, topic string, set map[string]string, remove []string) error {
 	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
 	for _, name := range slices.Sorted(maps.Keys(set)) {

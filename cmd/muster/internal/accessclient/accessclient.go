@@ -50,6 +50,7 @@ type Enforcement struct {
 	Brokers  map[string][]int32 `json:"brokers"`  // by their --acls
 }
 
+// ReadEnforcement reads the --acls of the live daemons.
 func ReadEnforcement(ctx context.Context, cl *connect.Client) (Enforcement, error) {
 	brokers, bad, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
 	cl.Warn(bad)
@@ -62,6 +63,7 @@ func ReadEnforcement(ctx context.Context, cl *connect.Client) (Enforcement, erro
 	return e, err
 }
 
+// NoticeGaps names the daemons that do not enforce ACLs.
 func (e Enforcement) NoticeGaps(c *cli.Context) {
 	if len(e.Brokers) == 0 {
 		output.Notice(c, "no daemon is running; only daemons with --acls enforce apply ACLs")
@@ -102,6 +104,7 @@ func NeedsNoRecord(name string) bool {
 	return name == access.Wildcard || name == UserName(access.Anonymous) || strings.Contains(name, "=")
 }
 
+// NoUser returns the error for a user that does not exist.
 func NoUser(name string) error {
 	return fmt.Errorf("no user %q; see: muster users list", name)
 }
@@ -131,6 +134,7 @@ func (cl *Client) RemoveUser(ctx context.Context, text string) error {
 	})
 }
 
+// ExplainNoUser is NoUser, with a hint where there is one.
 func (cl *Client) ExplainNoUser(name string) error {
 	if n := cl.CountACLs(name); n > 0 {
 		return fmt.Errorf("no user %q, but the name has %s; see: muster acls list --user %s", name, safetext.Count(n, "ACL"), safetext.ShellWord(name))
@@ -138,6 +142,7 @@ func (cl *Client) ExplainNoUser(name string) error {
 	return NoUser(name)
 }
 
+// CountACLs counts the ACLs that name a user.
 func (cl *Client) CountACLs(name string) int {
 	return len(cl.Table.ACLs(func(a access.ACL) bool { return a.Principal == access.UserPrefix+name }))
 }

@@ -16,6 +16,7 @@ type ACLFacts struct {
 	*access.ACL        // nil if it is unreadable
 }
 
+// FactsOfACLs returns the entries as they are printed.
 func (cl *Client) FactsOfACLs(entries ...access.Entry) []ACLFacts {
 	facts := make([]ACLFacts, len(entries))
 	for i, e := range entries {
@@ -51,6 +52,7 @@ func (a ACLFacts) String() string {
 	return fmt.Sprintf("%s %s %s on %s", a.permission(), safetext.Name(a.Principal), a.Operation, on)
 }
 
+// ResourceText names r in a sentence.
 func ResourceText(r access.Resource) string {
 	if r == access.Cluster() {
 		return "the cluster"
@@ -58,6 +60,7 @@ func ResourceText(r access.Resource) string {
 	return r.Type.String() + " " + safetext.Name(r.Name)
 }
 
+// PrintACLs prints a table of acls.
 func PrintACLs(w io.Writer, acls []ACLFacts) {
 	output.Row(w, "PRINCIPAL", "PERMISSION", "OPERATION", "TYPE", "NAME", "PATTERN", "HOSTS")
 	for _, a := range acls {

@@ -193,6 +193,7 @@ func checkFlagValue(f cli.Flag, value string) (want string, err error) {
 
 func isFlag(word string) bool { return len(word) > 1 && word[0] == '-' }
 
+// TakesValue reports whether f, which may be nil, needs a value.
 func TakesValue(f cli.Flag) bool {
 	doc, ok := f.(cli.DocGenerationFlag)
 	return ok && doc.TakesValue()

@@ -64,6 +64,7 @@ func OneLine(errs []error) error {
 	return errors.New(strings.Join(text, "; "))
 }
 
+// ProgramName is the name of the root command.
 const ProgramName = "muster"
 
 // Exit statuses.
@@ -94,10 +95,12 @@ func (e *UsageError) Error() string { return e.err.Error() }
 
 func (e *UsageError) Unwrap() error { return e.err }
 
+// WrongUse returns an error that ends the program with ExitWrongUse.
 func WrongUse(format string, args ...any) error {
 	return &UsageError{fmt.Errorf(format, args...), ExitWrongUse}
 }
 
+// OnUsageError points from a mistake to the command's help.
 func OnUsageError(c *cli.Context, err error, _ bool) error {
 	return WrongUse("%w; see: %s --help", err, c.Command.HelpName)
 }
@@ -110,6 +113,7 @@ func OneArgument(c *cli.Context, what string) (string, error) {
 	return c.Args().First(), nil
 }
 
+// NoArguments refuses any argument.
 func NoArguments(c *cli.Context) error {
 	if c.Args().Present() {
 		return WrongUse("unexpected argument %q; see: %s --help", c.Args().First(), c.Command.HelpName)

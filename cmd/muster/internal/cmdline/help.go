@@ -74,6 +74,7 @@ func PrintHelp(out io.Writer, c *cli.Command) error {
 	return err
 }
 
+// Synopsis returns the usage line of c.
 func Synopsis(c *cli.Command) string {
 	if IsMenu(c) {
 		return c.HelpName + " COMMAND [options]"

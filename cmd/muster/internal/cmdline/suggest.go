@@ -34,6 +34,7 @@ func unknownFlag(c *cli.Command, typed string) error {
 	return fmt.Errorf("no flag %s%s", typed, DidYouMean("--", likelyNames(name, FlagNames(c))))
 }
 
+// DidYouMean returns a suggestion to append to an error, or "" without names.
 func DidYouMean(prefix string, names []string) string {
 	if len(names) == 0 {
 		return ""
@@ -68,6 +69,7 @@ func ClosestNames(typed string, names []string) (found []string) {
 	return found
 }
 
+// CommandNames returns the commands and shortcuts that may follow c.
 func CommandNames(c *cli.Command) (names []string) {
 	for _, sub := range c.VisibleCommands() {
 		names = append(names, sub.Name)

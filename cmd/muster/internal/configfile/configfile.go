@@ -48,6 +48,7 @@ func Settings(flags []cli.Flag) map[string]Setting {
 	return names
 }
 
+// SettingName spells a key of a file as a flag.
 func SettingName(key string) string {
 	return strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(key))
 }
@@ -102,6 +103,7 @@ func Error(name string, problems []Problem) error {
 	return fmt.Errorf("%s has %d lines that Muster cannot use:\n%s", name, len(problems), safetext.More(strings.Join(lines, "\n"), len(problems)-len(lines)))
 }
 
+// Parse returns the lines that set one of names, and why it refuses the others.
 func Parse(text string, names map[string]Setting) (lines []Line, problems []Problem) {
 	for _, p := range textfile.Properties(text, func(line, next textfile.Property) bool { return endsInOwnBackslash(line, next, names) }) {
 		key, _ := textfile.Unescape(p.Key) // a bad escape makes it unknown

@@ -29,6 +29,7 @@ func Flags(more ...cli.Flag) []cli.Flag {
 	return append(append(more, output.Flag()), profile.RegistryFlags(profile.DefaultEndpoint)...)
 }
 
+// EtcdOptions returns the command's login for endpoints, a list with commas.
 func EtcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
 	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
@@ -140,6 +141,7 @@ func WithTool(c *cli.Context, f func(ctx context.Context, cl *Client) error) err
 	return WithinCallLimit(c, f)
 }
 
+// WithinCallLimit is WithTool for a command without --output.
 func WithinCallLimit(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
 	return WithClient(c, func(ctx context.Context, cl *Client) error {
 		ctx, cancel := context.WithTimeout(ctx, CallLimit)

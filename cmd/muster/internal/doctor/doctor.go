@@ -59,6 +59,7 @@ func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []ins
 	return report, failed, err
 }
 
+// NoticeSecondLook tells the user why the doctor waits.
 func NoticeSecondLook(c *cli.Context, problems int, wait time.Duration) {
 	fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(problems, "possible problem"), wait.Round(time.Second))
 }
@@ -130,6 +131,7 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 	return d.Repair(ctx, r, indexes)
 }
 
+// PrintReport prints the findings, the verdict and the possible repairs.
 func PrintReport(w io.Writer, r *inspect.Report, fixed bool) {
 	PrintFindings(w, r)
 	word := "healthy"
@@ -140,6 +142,7 @@ func PrintReport(w io.Writer, r *inspect.Report, fixed bool) {
 	PrintRepairs(w, r, fixed)
 }
 
+// ExaminedText counts the keys and findings of r.
 func ExaminedText(r *inspect.Report) string {
 	return fmt.Sprintf("%s examined at revision %d, %s", safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
 }
@@ -157,6 +160,7 @@ func repairState(f inspect.Finding) string {
 	return "--fix"
 }
 
+// PrintFindings prints a table of the findings, and explains each code once.
 func PrintFindings(w io.Writer, r *inspect.Report) {
 	if len(r.Findings) > 0 {
 		output.Row(w, "SEVERITY", "CODE", "KEY", "REPAIR", "WHAT")
@@ -185,6 +189,7 @@ func PrintFindings(w io.Writer, r *inspect.Report) {
 	}
 }
 
+// PrintRepairs names the commands that would repair findings.
 func PrintRepairs(w io.Writer, r *inspect.Report, fixed bool) {
 	counts := map[string]int{}
 	for _, f := range r.Findings {

@@ -26,6 +26,7 @@ type Standing interface {
 	Standing(ctx context.Context) (membership.Standing, error)
 }
 
+// Pages serves the metrics and probes of m, whose loop must answer within limit.
 func Pages(log *slog.Logger, m Standing, limit time.Duration, metrics ...prometheus.Collector) http.Handler {
 	r := prometheus.NewRegistry()
 	guard := contain.New(r, log)

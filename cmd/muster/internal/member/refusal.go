@@ -11,6 +11,7 @@ import (
 // refusalMembers is how many members a refusal names.
 const refusalMembers = 3
 
+// RefusalDetails names the members that keep a consumer out of g, and the way out.
 func RefusalDetails(g groupapi.Classic) string {
 	switch {
 	case g.Err != nil:

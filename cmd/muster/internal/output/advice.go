@@ -26,6 +26,7 @@ func (e completedError) Error() string { return e.commands.Complete(e.error.Erro
 
 func (e completedError) Unwrap() error { return e.error }
 
+// CompleteErrors adds this command's cluster to the commands that an error of action suggests.
 func CompleteErrors(action cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := action(c); err != nil {

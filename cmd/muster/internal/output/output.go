@@ -99,10 +99,12 @@ func WantsData(c *cli.Context) bool {
 	return c.String("output") == JSON || c.String("output") == YAML
 }
 
+// Flag returns --output.
 func Flag() cli.Flag {
 	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, EnvVars: cmdline.Env("output"), Value: "table", Usage: "table, wide, json or yaml"}
 }
 
+// Logger returns the command's log on stderr.
 func Logger(c *cli.Context) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {

@@ -24,10 +24,12 @@ func ListenerTexts(s inspect.Security) (texts []string) {
 	return texts
 }
 
+// SecurityText names a daemon's --acls and listeners.
 func SecurityText(s inspect.Security) string {
 	return strings.Join(append([]string{"--acls " + cmp.Or(s.ACLs, access.ModeOff)}, ListenerTexts(s)...), ", listener ")
 }
 
+// LagText shows a group's lag, with "+" if a part of it is unknown.
 func LagText(f *groups.Facts) string {
 	switch {
 	case f.LagPartial && f.Lag == nil:
@@ -38,6 +40,7 @@ func LagText(f *groups.Facts) string {
 	return Or(f.Lag, "-")
 }
 
+// PrintShareHeading prints the first line about a share group.
 func PrintShareHeading(w io.Writer, d *groups.Description) {
 	if d.State == groups.StateUnknown {
 		Say(w, "group %s, members unknown, share group", d.Group)
@@ -46,6 +49,7 @@ func PrintShareHeading(w io.Writer, d *groups.Description) {
 	}
 }
 
+// PrintSharePartitions prints the table of a share group.
 func PrintSharePartitions(w io.Writer, d *groups.Description) {
 	fmt.Fprintln(w)
 	Row(w, "TOPIC", "PARTITION", "START", "LOG-END", "LAG", "MEMBERS", "IN-FLIGHT", "AGAIN", "GIVEN-UP", "HOLDER")

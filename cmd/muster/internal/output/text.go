@@ -7,6 +7,7 @@ import (
 	"time"
 )
 
+// When shows a time that may be unknown.
 func When(t *time.Time) string {
 	if t == nil {
 		return "-"
@@ -14,6 +15,7 @@ func When(t *time.Time) string {
 	return t.Format(time.RFC3339)
 }
 
+// Seconds shows a duration that may be unknown.
 func Seconds(s *float64) string {
 	if s == nil {
 		return "-"
@@ -21,6 +23,7 @@ func Seconds(s *float64) string {
 	return strconv.FormatFloat(*s, 'f', 0, 64) + "s"
 }
 
+// YesNo shows b in a table.
 func YesNo(b bool) string {
 	if b {
 		return "yes"
@@ -68,6 +71,7 @@ func Or[T any](v *T, none string) string {
 	return fmt.Sprint(*v)
 }
 
+// Ints joins numbers with commas.
 func Ints(list []int32) string {
 	text := make([]string, len(list))
 	for i, n := range list {

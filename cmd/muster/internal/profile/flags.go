@@ -73,4 +73,5 @@ func logFlag() cli.Flag {
 	return &cli.StringFlag{Name: "log-level", EnvVars: cmdline.Env("log-level"), Value: "info", Usage: "lowest level logged to stderr: debug, info, warn or error"}
 }
 
+// DefaultEndpoint is the etcd of a daemon without settings.
 const DefaultEndpoint = advice.DefaultEndpoint

@@ -111,6 +111,7 @@ func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
 	return place, nil
 }
 
+// Ignores reports whether the user has left p out.
 func (place *Place) Ignores(p registry.Partition) bool {
 	return place != nil && place.partitions != nil && !slices.Contains(place.partitions, p.Number)
 }
@@ -176,6 +177,7 @@ func (place *Place) partitionsOf(ctx context.Context, cl *connect.Client, topic 
 	return slices.DeleteFunc(rec.List(topic), place.Ignores), nil
 }
 
+// ErrNoTopics returns the error for topics that do not exist.
 func ErrNoTopics(names ...string) error {
 	return fmt.Errorf("no such topic: %s; see: muster topics list", strings.Join(names, ", "))
 }
@@ -232,4 +234,5 @@ func askBounds(ctx context.Context, cl *connect.Client, partitions []groupapi.Pa
 	return firsts, ends, err
 }
 
+// OutputText is the output format in which --format applies.
 const OutputText = "text"

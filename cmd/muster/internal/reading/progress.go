@@ -48,6 +48,7 @@ func NewProgress(cfg *consumer.Config, output *Output) *Progress {
 	return r
 }
 
+// Of returns the stage in which cons reads.
 func (r *Progress) Of(cons *consumer.Consumer) *waits.Stage {
 	r.cons = cons
 	return &waits.Stage{Progress: r.progress, Partitions: r.partitions, Otherwise: r.otherwise, Summary: r.summary}

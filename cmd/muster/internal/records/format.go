@@ -20,6 +20,7 @@ import (
 // partition is owned.
 type Format []func(b []byte, r *consumer.Record) []byte
 
+// ParseFormat parses the value of --format.
 func ParseFormat(text string) (Format, error) {
 	var f Format
 	for i := 0; i < len(text); i++ {
@@ -137,6 +138,7 @@ func newJSONPair(key, value []byte) (p JSONPair) {
 	return p
 }
 
+// AppendRecordJSON appends r as a line of JSON.
 func AppendRecordJSON(b []byte, r *consumer.Record) []byte {
 	headers := make([]JSONPair, len(r.Headers))
 	for i, h := range r.Headers {

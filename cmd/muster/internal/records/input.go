@@ -143,6 +143,7 @@ func (t *lineTally) add(line int, found bool) {
 	}
 }
 
+// Record returns the record for the next line.
 func (s *LineSplitter) Record(line []byte) *kgo.Record {
 	s.Lines++
 	r := &kgo.Record{Value: line}

@@ -78,6 +78,7 @@ func WithKafka(c *cli.Context, f func(*groupapi.Client) error) error {
 	return dialer.ExplainHangUp(err)
 }
 
+// KafkaFlag returns the --kafka of a tool.
 func KafkaFlag(usage string) cli.Flag {
 	return &cli.StringFlag{Name: "kafka", Usage: usage}
 }

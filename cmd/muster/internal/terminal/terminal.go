@@ -49,6 +49,7 @@ func TextWidth(text string) (n int) {
 	return n
 }
 
+// PadRight fills text with spaces to that many columns.
 func PadRight(text string, columns int) string {
 	return text + strings.Repeat(" ", max(columns-TextWidth(text), 0))
 }
@@ -93,6 +94,7 @@ const continuation = ` \`
 
 var commandWithCluster = regexp.MustCompile(`muster .*?( --(etcd-[a-z-]+|registry-root) \S+)+`)
 
+// SaysYes reads an answer, and reports whether it is "yes".
 func SaysYes(ctx context.Context, from io.Reader) bool { return ReadAnswer(ctx, from) == "yes" }
 
 // ReadAnswer reads a line. A terminal that nobody types at does not hold up a signal:

@@ -30,6 +30,7 @@ type partitionRow struct {
 	LogEnd   *int64 `json:"log_end"`
 }
 
+// Description is a topic with its settings and partitions.
 type Description struct {
 	Topic       string            `json:"topic"`
 	TopicID     string            `json:"topic_id"`
@@ -91,6 +92,7 @@ func newPartitionRow(p registry.Partition, state registry.PartitionState, replic
 	return r
 }
 
+// Read returns what the registry has of a topic.
 func Read(ctx context.Context, cl *connect.Client, name string) (*Description, error) {
 	if err := registry.ValidateTopicName(name); err != nil {
 		return nil, err

@@ -30,10 +30,12 @@ type sentLine struct {
 	partition int32 // -1 until the client knows the topic
 }
 
+// NewSentLines returns a SentLines without lines.
 func NewSentLines(topic string) *SentLines {
 	return &SentLines{Topic: topic, pending: map[*kgo.Record]sentLine{}}
 }
 
+// Add notes that the line with that number is sent as r.
 func (s *SentLines) Add(r *kgo.Record, number int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,6 +51,7 @@ func (s *SentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 	}
 }
 
+// Acknowledge notes that r is written.
 func (s *SentLines) Acknowledge(r *kgo.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

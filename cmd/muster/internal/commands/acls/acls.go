@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 )
 
+// Command returns muster acls.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "acls",

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
+// Command returns muster brokers.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:        "brokers",

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
+// Command returns muster cluster.
 func Command() *cli.Command {
 	dir := &cli.StringFlag{Name: "dir", Usage: "also take a retired node out of the settings in this `DIR` of muster cluster init"}
 	return &cli.Command{

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
+// Command returns muster consume.
 func Command() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: cmdline.Env("group"), Usage: "group to join; without one, read all partitions from the beginning and store nothing"},

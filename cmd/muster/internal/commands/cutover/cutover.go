@@ -30,6 +30,7 @@ const (
 	shownHosts = 2
 )
 
+// Command returns muster cutover.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:        "cutover",

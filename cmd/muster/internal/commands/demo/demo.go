@@ -27,6 +27,7 @@ const (
 	demoLabelWidth = 10
 )
 
+// Command returns muster demo.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:      "demo",
@@ -44,6 +45,7 @@ func Command() *cli.Command {
 	}
 }
 
+// ChildCommand returns the hidden command that the demo's processes run.
 func ChildCommand() *cli.Command {
 	return &cli.Command{Name: demo.ChildCommand, Hidden: true, Usage: "a process of muster demo, which starts it",
 		Action: func(c *cli.Context) error { return demo.Child(c.Context, c.Args().First(), c.App.Reader, c.App.Writer) }}

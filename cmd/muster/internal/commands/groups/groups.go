@@ -7,6 +7,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 )
 
+// Command returns muster groups.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "groups",

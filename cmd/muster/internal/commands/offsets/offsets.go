@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// Command returns muster offsets.
 func Command() *cli.Command {
 	cmd := &cli.Command{
 		Name:  "offsets",

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// Command returns muster produce.
 func Command() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "topic", Aliases: []string{"t"}, Usage: "same as the argument `TOPIC`"},

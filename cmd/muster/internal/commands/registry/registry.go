@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// Command returns muster registry.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "registry",

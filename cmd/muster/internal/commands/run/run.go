@@ -28,6 +28,7 @@ const WatchdogCommandName = "run-watchdog"
 // defaultGrace is --grace.
 const defaultGrace = 10 * time.Second
 
+// Command returns muster run.
 func Command() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: cmdline.Env("group"), Usage: "group to join"},
@@ -50,6 +51,7 @@ func Command() *cli.Command {
 	}
 }
 
+// WatchdogCommand returns the hidden command that muster run starts beside its children.
 func WatchdogCommand() *cli.Command {
 	return &cli.Command{
 		Name:   WatchdogCommandName,

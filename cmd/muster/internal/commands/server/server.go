@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// Command returns muster server.
 func Command() *cli.Command {
 	flags := []cli.Flag{&cli.StringFlag{Name: "config", EnvVars: cmdline.Env("config"), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
 	for _, s := range new(broker.Config).Settings() {
@@ -116,6 +117,7 @@ func awaitEnd(ctx context.Context, d *broker.Daemon, room uint64, log *slog.Logg
 	}
 }
 
+// Config returns the daemon's configuration from the flags.
 func Config(c *cli.Context) (broker.Config, error) {
 	var cfg broker.Config
 	if err := cmdline.NoArguments(c); err != nil {

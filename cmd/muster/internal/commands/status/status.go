@@ -26,6 +26,7 @@ import (
 // shownStatusTroubles is how many troubles muster status prints without -o wide.
 const shownStatusTroubles = 20
 
+// Command returns muster status.
 func Command() *cli.Command {
 	wait := &cli.DurationFlag{Name: "wait", Usage: "repeat the check for this long until it passes, and print the last result"}
 	return &cli.Command{

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// DeletedTopic is the result of deleting one topic.
 type DeletedTopic struct {
 	Topic       string `json:"topic"`
 	TopicID     string `json:"topic_id"`

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// Command returns muster topics.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "topics",

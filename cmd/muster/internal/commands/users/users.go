@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 )
 
+// Command returns muster users.
 func Command() *cli.Command {
 	settings := func(more ...cli.Flag) []cli.Flag {
 		return connect.Flags(append([]cli.Flag{
