@@ -18,7 +18,7 @@ import (
 func TestGeneratedSettings(t *testing.T) {
 	first, rest := cmdline.SplitFlags(servercmd.Command())
 	var b strings.Builder
-	for _, section := range append([]cmdline.FlagSection{{"most daemons", first}}, rest...) {
+	for _, section := range append([]cmdline.FlagSection{{Title: "most daemons", Flags: first}}, rest...) {
 		rows := [][]string{{"flag", "default", "meaning"}}
 		for _, f := range section.Flags {
 			name, doc := f.Names()[0], f.(cli.DocGenerationFlag)
