@@ -41,7 +41,7 @@ func (m *machine) batch(now time.Time) action {
 	}
 	for len(m.queue) > 0 {
 		r := m.queue[0]
-		if r.Kind != kind || r.needsHold() && (!m.held || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
+		if r.Kind != kind || r.needsHold() && (!m.held() || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
 			break
 		}
 		if len(m.sent) > 0 && (r.alone || m.sent[0].alone) {

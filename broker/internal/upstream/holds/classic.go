@@ -40,7 +40,9 @@ func (m *machine) offer(assignor string) {
 	case strings.HasPrefix(assignor, private.HolderPrefix): // holders of earlier releases rely on a refusal
 	default:
 		m.assignors = append(m.assignors, strings.Clone(assignor))
-		m.rebalance = m.member != ""
+		if m.member != "" {
+			m.genState = max(m.genState, rebalancing)
+		}
 	}
 }
 
@@ -70,11 +72,11 @@ func (m *machine) applyRejoin(now time.Time) {
 		m.joined(a, res, now)
 	case res.member != "" && errors.Is(res.err, kerr.RebalanceInProgress):
 		// The next rebalance has begun before the sync. Commits need the generation in between.
-		m.generation, m.stale = res.generation, false
-		m.rebalance, m.check = true, true
+		m.generation, m.genState = res.generation, rebalancing
+		m.doubtMembers(true)
 	default:
-		stale := m.stale
+		before := m.genState
 		m.failed(a, res.err, now)
-		m.stale = stale && m.member != "" // a heartbeat tells whether the generation has changed
+		m.genState = min(m.genState, max(before, rebalancing)) // a heartbeat tells whether the generation has changed
 	}
 }

@@ -68,8 +68,8 @@ func TestHolderLeavesAGroupThatItDoesNotLead(t *testing.T) {
 	w.kafka.strangerJoins(classicStranger)
 	join := d.next(w.now)
 	d.finish(join, w.kafka.perform(join, w.now), w.now)
-	if a := d.next(w.now); a.step != leave || d.held || !d.taken {
-		t.Errorf("the next action is %+v; held: %v, taken: %v", a, d.held, d.taken)
+	if a := d.next(w.now); a.step != leave || d.held() || !d.taken {
+		t.Errorf("the next action is %+v; held: %v, taken: %v", a, d.held(), d.taken)
 	}
 }
 

@@ -274,7 +274,7 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 func (h *Holds) List(ctx context.Context) (names []string, err error) {
 	h.mu.Lock()
 	for name, g := range h.groups {
-		if g.held || len(g.waiting) > 0 {
+		if g.held() || len(g.waiting) > 0 {
 			names = append(names, name)
 		}
 	}

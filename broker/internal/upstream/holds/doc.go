@@ -6,7 +6,8 @@
 // instance id, so a daemon that takes over fences the former holder.
 //
 //	request.go   what the coordinator asks
-//	machine.go   the state of one group, and its next action
+//	state.go     the state of one group
+//	machine.go   its next action
 //	classic.go   how clients of the classic protocol wait
 //	batch.go     how commits are decided and merged
 //	results.go   how the result of an action changes that state
@@ -14,6 +15,25 @@
 //	member.go    the requests of a member to Kafka
 //	session.go   the search for a session timeout that Kafka allows
 //	describe.go  the questions that need no membership
+//
+// # States
+//
+// A leave, a lapse or Kafka's word that the member is gone sets the first three back to their start.
+//
+//	standing   unproven -> holding          the member has read the offsets
+//	           any -> outvoted              a join shows that others have the group; a leave follows
+//	genState   upToDate -> rebalancing      a heartbeat says so, an action fails, or an assignor is added
+//	           any -> stale                 Kafka refuses the generation, or a commit may still arrive
+//	           any -> upToDate              a join succeeds
+//	doubt      noDoubt <-> aboutMembers     a heartbeat suggests a change; a look succeeds or fails
+//	           any -> aboutPartitions       a join ends without the lead; a successful look ends it
+//	protocol   any -> newer, converted      a look shows the newer protocol to an outsider, or to a member
+//	           converted -> reverted        a look shows classic clients; their eviction leads to classic
+//	           any -> classic               any other look
+//	local      any -> noMembers             a survey finds none, or the group is released
+//	           noMembers -> someMembers     a survey finds some
+//	           any -> kafkaMembers          they use Kafka, have committed to it, or the group is held
+//	           any -> orphaned              another daemon coordinates; a request or survey ends it
 //
 // # When a hold begins and ends
 //

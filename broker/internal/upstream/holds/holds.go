@@ -88,9 +88,9 @@ func New(o Options) *Holds {
 		h.senders[i] = o.Kafka.NewClient()
 	}
 	metric.GaugeFunc(o.Metrics, "kafka_groups_held", "Groups that this daemon holds in Kafka.",
-		func() int { return h.count(func(g *group) bool { return g.held }) })
+		func() int { return h.count(func(g *group) bool { return g.held() }) })
 	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which an upstream client waits for the release.",
-		func() int { return h.count(func(g *group) bool { return g.held && len(g.others) > 0 }) })
+		func() int { return h.count(func(g *group) bool { return g.held() && len(g.others) > 0 }) })
 	return h
 }
 
@@ -216,8 +216,8 @@ func (h *Holds) advance(g *group, now time.Time) {
 
 func (h *Holds) logChange(g *group, at time.Time) {
 	trouble := g.trouble(at)
-	needed := g.keep || g.used.After(g.released) // groups in the registry get a look too
-	was, now := g.logged, status{held: g.held, wanted: g.held && len(g.others) > 0, taken: needed && g.taken, failing: needed && trouble != nil}
+	needed := g.local == kafkaMembers || g.used.After(g.released) // groups in the registry get a look too
+	was, now := g.logged, status{held: g.held(), wanted: g.held() && len(g.others) > 0, taken: needed && g.taken, failing: needed && trouble != nil}
 	if now == was {
 		return
 	}
@@ -339,7 +339,7 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		} else {
 			h.advance(g, now)
 		}
-		if g.keep && g.taken {
+		if g.local == kafkaMembers && g.taken {
 			lost = append(lost, name)
 		}
 	}
@@ -352,7 +352,7 @@ func (h *Holds) Wanted() (names []string) {
 	defer h.mu.Unlock()
 	now := time.Now()
 	for name, g := range h.groups {
-		if g.held && !g.orphan && len(g.others) > 0 && !now.Before(g.keepUntil) {
+		if g.held() && g.local != orphaned && len(g.others) > 0 && !now.Before(g.keepUntil) {
 			names = append(names, name)
 		}
 	}
@@ -378,7 +378,7 @@ func (h *Holds) State(name string) (held, taken bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[name]
-	return g != nil && g.held && !g.orphan, g != nil && g.taken
+	return g != nil && g.held() && g.local != orphaned, g != nil && g.taken
 }
 
 // Covers reports whether this daemon holds a group with the partitions of list. It does not ask Kafka.
@@ -386,7 +386,7 @@ func (h *Holds) Covers(name string, list []Offset) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[name]
-	return g != nil && g.held && g.covered.covers(&Request{Offsets: list})
+	return g != nil && g.held() && g.covered.covers(&Request{Offsets: list})
 }
 
 // Awaited reports whether clients that are no members wait for the hold of a group.

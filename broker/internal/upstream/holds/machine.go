@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-
-	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 const (
@@ -56,54 +54,19 @@ type machine struct {
 	partitions func(topic string) int32 // as Kafka's metadata has them
 	timeout    time.Duration            // of a request
 
-	queue   []*Request
-	sent    []*Request // wait for the action under way
-	busy    bool
-	joining bool      // the last action is a join
-	began   time.Time // when the last action began
+	queue []*Request
+	sent  []*Request // wait for the action under way
+	busy  bool
+	last  step      // the last action
+	began time.Time // when it began
 
-	// The membership in Kafka.
-	member     string // empty if there is none
-	generation int32
-	session    time.Duration
-	held       bool       // the membership is proven, and its offsets were read
-	wanted     topicSizes // what the assignment should have
-	covered    topicSizes // what no other member can get
-	offsets    map[Partition]stored
-	beat       time.Time // of the last heartbeat or join
-	confirmed  time.Time // when Kafka last accepted the member
-	check      bool      // the members may have changed
-	claimed    bool      // covered has partitions that only a look can confirm
-	rebalance  bool      // Kafka waits for a join
-	stale      bool      // the generation is out of date, or must be replaced
-	newcomer   bool      // the group was last seen without this cluster's instance
-	leader     bool      // the last join has made the member the leader of a classic group
-	outvoted   bool      // it has shown that clients of Kafka have the group
+	// These outlast a membership.
+	wanted    topicSizes // what the assignment should have
+	assignors []string   // that joins offer besides the standard ones
 
-	assignors []string // that joins offer besides the standard ones
-	rejoin    *rejoining
-
-	// What the last look has shown.
-	seen      *view // only until the next action
-	others    []client.KafkaMember
-	classic   bool // the group has the classic protocol
-	converted bool // it has had the newer one under this member, so its leader may be anybody
-	taken     bool // clients of Kafka have the group, or may have it after the hold has lapsed
-	denied    bool // a consumer has asked for partitions that a waiting client has got
-
-	// The clients here.
-	present   bool      // the group has members
-	keep      bool      // they need the hold even if they commit nothing
-	committed bool      // a commit has come lately, so the members use Kafka even if it was refused
-	orphan    bool      // this daemon no longer coordinates the group
-	used      time.Time // by the last request that needs the hold
-	memberAt  time.Time // when a member was last seen
-	keepUntil time.Time // for outsiders
-	lookUntil time.Time // until when Kafka may have an instance that nobody looks after
-	released  time.Time // the AsOf of the last release
-
-	// waiting has the clients that have asked while the group was not held, and until when they count.
-	waiting map[string]time.Time
+	membership
+	upstreamGroup
+	localClients
 
 	problem error     // of the last action
 	failing time.Time // since when there is a problem; zero for a refusal
@@ -121,44 +84,36 @@ func (m *machine) submit(r *Request, now time.Time) {
 		m.used = now
 		m.committed = m.committed || r.Kind == Commit
 	}
-	if _, known := m.waiting[r.Client]; r.Client != "" && !m.held && (known || len(m.waiting) < maxWaiting) {
+	if _, known := m.waiting[r.Client]; r.Client != "" && !m.held() && (known || len(m.waiting) < maxWaiting) {
 		if m.waiting == nil {
 			m.waiting = map[string]time.Time{}
 		}
 		m.waiting[r.Client] = now.Add(m.timeout + retryWithin)
 	}
-	r.deadline, m.orphan, m.queue = now.Add(m.timeout), false, append(m.queue, r)
+	m.local = max(m.local, noMembers)
+	r.deadline, m.queue = now.Add(m.timeout), append(m.queue, r)
 }
-
-// presence is what a survey has found of a group's members here.
-type presence int
-
-const (
-	noMembers presence = iota
-	// someMembers may keep their offsets in the registry alone.
-	someMembers
-	// kafkaMembers keep their offsets in Kafka.
-	kafkaMembers
-)
 
 // survey takes in a search for the group's members that began at asOf.
 func (m *machine) survey(found presence, asOf, now time.Time) {
 	if asOf.Before(m.released) {
 		return
 	}
-	if found != noMembers && !m.present {
+	if found != noMembers && !m.hasMembers() {
 		m.lookUntil = now.Add(sessionTimeout) // a former coordinator may have held the group
 	}
-	m.orphan, m.present = false, found != noMembers
-	m.keep = found == kafkaMembers || m.present && (m.keep || m.held || m.committed)
+	if found == someMembers && (m.local == kafkaMembers || m.held() || m.committed) {
+		found = kafkaMembers
+	}
+	m.local = found
 	m.committed = m.committed && !m.used.Before(asOf) // the search may have missed its sender
-	if m.present {
+	if m.hasMembers() {
 		m.memberAt, m.keepUntil = now, time.Time{}
 		return
 	}
 	// A member registers before its first request, so the search has seen those who came before it.
 	idle := m.used.Before(asOf) && len(m.queue)+len(m.sent) == 0 && !now.Before(m.keepUntil)
-	if m.held && idle && (len(m.others) > 0 || now.Sub(m.memberAt) >= memberGrace) {
+	if m.held() && idle && (len(m.others) > 0 || now.Sub(m.memberAt) >= memberGrace) {
 		m.submit(&Request{Kind: Release, AsOf: asOf, done: make(chan struct{})}, now)
 	}
 }
@@ -174,7 +129,7 @@ func (m *machine) inherit(memberAt, now time.Time) {
 
 // yielding reports whether the hold would end for a client of Kafka at the next survey.
 func (m *machine) yielding(now time.Time) bool {
-	return m.held && !m.orphan && !m.present && !now.Before(m.keepUntil)
+	return m.held() && m.local == noMembers && !now.Before(m.keepUntil)
 }
 
 // abandon tells that this daemon no longer coordinates the group. It does not leave, which would let
@@ -183,8 +138,8 @@ func (m *machine) abandon() {
 	for _, r := range slices.Concat(m.sent, m.queue) {
 		r.end(errMoved)
 	}
-	m.queue, m.orphan, m.present, m.keep, m.lookUntil = nil, true, false, false, time.Time{}
-	m.waiting = nil
+	m.local = orphaned
+	m.queue, m.waiting, m.lookUntil = nil, nil, time.Time{}
 	m.newcomer = false // the next instance that it sees may be its successor's
 }
 
@@ -194,10 +149,10 @@ func (m *machine) unused(now time.Time) bool {
 	if m.busy || len(m.queue) > 0 {
 		return false
 	}
-	if m.orphan {
-		return !m.held || !now.Before(m.keepUntil)
+	if m.local == orphaned {
+		return !m.held() || !now.Before(m.keepUntil)
 	}
-	return m.member == "" && !m.present && len(m.waiting) == 0 && !now.Before(m.lookUntil)
+	return m.member == "" && !m.hasMembers() && len(m.waiting) == 0 && !now.Before(m.lookUntil)
 }
 
 // next returns the action to start, if any.
@@ -216,15 +171,16 @@ func (m *machine) next(now time.Time) action {
 	}
 	if m.seen != nil && now.Sub(m.began) > actionTimeout {
 		// The daemon has stood still, and may have a successor. A join would take that one's place.
-		m.seen, m.check = nil, m.member != ""
+		m.seen = nil
+		m.doubtMembers(m.member != "")
 	}
 	var a action
 	switch seen := m.seen; {
-	case m.orphan:
-		if m.held && now.Sub(m.beat) >= m.beatInterval() {
+	case m.local == orphaned:
+		if m.held() && now.Sub(m.beat) >= m.beatInterval() {
 			a.step = heartbeat
 		}
-	case m.outvoted:
+	case m.standing == outvoted:
 		a = m.leave(now)
 	case seen != nil && m.member == "":
 		a = m.enter(seen, now)
@@ -234,7 +190,7 @@ func (m *machine) next(now time.Time) action {
 		a = m.serve(now)
 	case m.offsets != nil && len(m.queue) > 0 && m.queue[0].Kind == Commit && !m.queue[0].needsHold():
 		a = m.commitUnheld(now)
-	case len(m.queue) > 0 || m.keep || now.Before(m.lookUntil):
+	case len(m.queue) > 0 || m.local == kafkaMembers || now.Before(m.lookUntil):
 		a.step = look
 	case now.Sub(m.used) >= memberGrace: // no look will bring these up to date
 		m.problem, m.taken = nil, false
@@ -245,9 +201,9 @@ func (m *machine) next(now time.Time) action {
 	if a.member == "" {
 		a.member, a.generation = m.member, m.generation
 	}
-	a.confirm = !m.held && (a.step == look || a.step == read)
+	a.confirm = !m.held() && (a.step == look || a.step == read)
 	a.limit = m.limitOf(a.step, now)
-	m.joining = a.step == join
+	m.last = a.step
 	m.seen, m.busy, m.began = nil, a.step != wait && a.step != rejoin, now
 	return a
 }
@@ -275,7 +231,7 @@ func (m *machine) limitOf(s step, now time.Time) time.Duration {
 
 // expire ends the requests whose time is over.
 func (m *machine) expire(now time.Time) {
-	maps.DeleteFunc(m.waiting, func(_ string, until time.Time) bool { return m.held || !now.Before(until) })
+	maps.DeleteFunc(m.waiting, func(_ string, until time.Time) bool { return m.held() || !now.Before(until) })
 	for _, r := range m.sent {
 		if !now.Before(r.deadline) {
 			r.end(errUnanswered)
@@ -318,7 +274,7 @@ func (m *machine) enter(v *view, now time.Time) action {
 			return action{step: read}
 		}
 	}
-	if m.keep && !m.taken {
+	if m.local == kafkaMembers && !m.taken {
 		return m.join(v, now)
 	}
 	if m.taken {
@@ -335,17 +291,17 @@ func (m *machine) stay(v *view, now time.Time) action {
 	}
 	maps.DeleteFunc(m.covered, func(_ string, n int32) bool { return n == 0 })
 	alone := len(v.others) == 0
-	if m.classic && !alone && !m.leader {
-		m.stale = true // the group has turned classic, and only a join tells who leads it
+	if m.isClassic() && !alone && !m.leader {
+		m.genState = stale // the group has turned classic, and only a join tells who leads it
 	}
-	outdated := m.rebalance || !maps.Equal(m.wanted, m.covered)
+	outdated := m.genState != upToDate || !maps.Equal(m.wanted, m.covered)
 	switch {
 	case !alone && m.newcomer && !m.leader, len(v.lowest) > 0 && len(m.covered) == 0: // the others were faster
 		return m.leave(now)
 	case m.rejoin != nil:
-	case m.converted && m.classic && m.held:
+	case m.protocol == reverted && m.held():
 		return action{step: evict, members: v.otherIDs}
-	case m.stale:
+	case m.genState == stale:
 		return m.join(v, now)
 	case !alone && m.yielding(now) && len(m.queue) == 0: // its leave completes the rebalance, and saves the client a second one
 	case outdated && m.mayGrow():
@@ -356,7 +312,7 @@ func (m *machine) stay(v *view, now time.Time) action {
 
 // mayGrow reports whether a join can get more partitions. In the newer protocol, Kafka gives them to a
 // client that waits. In the classic one, the leader decides.
-func (m *machine) mayGrow() bool { return len(m.others) == 0 || m.classic }
+func (m *machine) mayGrow() bool { return len(m.others) == 0 || m.isClassic() }
 
 // join enters the group, takes the place of a former holder, or renews the membership.
 func (m *machine) join(v *view, now time.Time) action {
@@ -374,7 +330,7 @@ func (m *machine) join(v *view, now time.Time) action {
 		}
 		m.wantAll(r)
 	}
-	if m.member == "" && v.own != "" && m.classic && len(v.topics) == 0 {
+	if m.member == "" && v.own != "" && m.isClassic() && len(v.topics) == 0 {
 		// A rebalance hides the former holder's topics. The instance keeps what the join claims of them.
 		m.covered = maps.Clone(m.wanted)
 	}
@@ -383,7 +339,7 @@ func (m *machine) join(v *view, now time.Time) action {
 	if !m.mayGrow() {
 		a.topics = maps.Clone(m.covered)
 	}
-	if m.held && m.classic && a.topics.includes(m.covered) {
+	if m.held() && m.isClassic() && a.topics.includes(m.covered) {
 		a.step = rejoin
 		m.rejoin = &rejoining{}
 	}
@@ -418,16 +374,14 @@ func (m *machine) mayRelease(r *Request) bool {
 	if !m.used.Before(r.AsOf) {
 		return false
 	}
-	r.WasHeld, m.released, m.present, m.keep = true, r.AsOf, false, false
+	r.WasHeld, m.released, m.local = true, r.AsOf, noMembers
 	return true
 }
 
 // lose forgets the membership, and with it all that is known of the offsets.
 func (m *machine) lose() {
-	m.member, m.held, m.covered, m.offsets, m.others = "", false, nil, nil, nil
-	m.check, m.claimed, m.rebalance, m.stale, m.keepUntil = false, false, false, false, time.Time{}
-	m.leader, m.outvoted, m.rejoin = false, false, nil
-	m.converted = false
+	m.membership = membership{}
+	m.others, m.keepUntil = nil, time.Time{}
 	clear(m.wanted)
 	m.queue = slices.DeleteFunc(m.queue, func(r *Request) bool {
 		if r.unsure {
@@ -442,9 +396,9 @@ func (m *machine) serve(now time.Time) action {
 	switch {
 	case now.Sub(m.beat) >= m.beatInterval():
 		return action{step: heartbeat}
-	case m.check || m.claimed:
+	case m.doubt != noDoubt:
 		return action{step: look}
-	case m.offsets == nil && !m.stale:
+	case m.offsets == nil && m.genState != stale:
 		return action{step: read}
 	}
 	return m.serveQueue(now)
@@ -458,7 +412,7 @@ func (m *machine) serveQueue(now time.Time) action {
 				return m.leave(now)
 			}
 			m.pop().end(errUsed)
-		case m.stale:
+		case m.genState == stale:
 			return m.lookToJoin(now)
 		case r.Kind == DeleteOffsets:
 			if !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return m.covered[o.Topic] > 0 }) {
@@ -484,7 +438,7 @@ func (m *machine) serveQueue(now time.Time) action {
 			m.pop().end(ErrTaken)
 		}
 	}
-	if m.stale {
+	if m.genState == stale {
 		return m.lookToJoin(now)
 	}
 	return m.watch(now)
@@ -518,11 +472,11 @@ func (m *machine) delete() action {
 // trouble returns what keeps the holder from its work, unless that may be a single failure.
 func (m *machine) trouble(now time.Time) error {
 	switch {
-	case m.joining && now.Sub(m.began) >= actionTimeout:
+	case m.last == join && now.Sub(m.began) >= actionTimeout:
 		return errSlowJoin
 	case m.problem != nil && now.Sub(m.failing) >= heartbeatInterval:
 		return m.problem
-	case m.denied && m.held:
+	case m.denied && m.held():
 		return errDenied
 	}
 	return nil

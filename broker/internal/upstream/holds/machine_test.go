@@ -63,7 +63,7 @@ func TestShortSessionIsKeptAliveAndLapsesInTime(t *testing.T) {
 	for d.busy {
 		w.step(time.Millisecond)
 	}
-	for a := d.next(w.now); d.held; a = d.next(w.now) {
+	for a := d.next(w.now); d.held(); a = d.next(w.now) {
 		if d.busy {
 			w.now = w.now.Add(a.limit)
 			d.finish(a, result{err: errUnanswered}, w.now)
@@ -155,8 +155,8 @@ func TestHoldLapsesBeforeKafkaEndsTheSession(t *testing.T) {
 			d.finish(a, result{err: errUnanswered}, w.now)
 		}
 	}
-	if d.held || !d.taken {
-		t.Errorf("held: %v, taken: %v", d.held, d.taken)
+	if d.held() || !d.taken {
+		t.Errorf("held: %v, taken: %v", d.held(), d.taken)
 	}
 }
 

@@ -373,7 +373,7 @@ func TestRandomRuns(t *testing.T) {
 		w.kafka.strangerLeaves()
 		w.registered, w.reading = true, false
 		w.settle(2 * time.Minute)
-		if d := w.daemons[w.lead]; !d.held || d.member != w.kafka.member || len(w.pending) > 0 {
+		if d := w.daemons[w.lead]; !d.held() || d.member != w.kafka.member || len(w.pending) > 0 {
 			w.failf("the group of an idle member is not held, or %d requests have not ended", len(w.pending))
 		}
 		w.daemons[w.lead].submit(&Request{Sender: Member, Offsets: []Offset{{Partition: Partition{"t", 0}}}, done: make(chan struct{})}, w.now)

@@ -85,7 +85,7 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	if a.step == heartbeat {
 		m.beat = now
 		if errors.Is(res.err, kerr.RebalanceInProgress) {
-			m.rebalance, res.err = true, nil // the member keeps its partitions, and may commit
+			m.genState, res.err = max(m.genState, rebalancing), nil // the member keeps its partitions, and may commit
 		}
 	}
 	if res.err != nil {
@@ -99,7 +99,7 @@ func (m *machine) finish(a action, res result, now time.Time) {
 		m.beat, m.confirmed = now, now
 		m.joined(a, res, now)
 	case evict:
-		m.converted, m.stale = false, true
+		m.protocol, m.genState = classic, stale
 	case read:
 		m.wasRead(res.offsets, now)
 	case heartbeat:
@@ -110,8 +110,8 @@ func (m *machine) finish(a action, res result, now time.Time) {
 		m.separateOversized(res.errs)
 	}
 	// A look or a heartbeat may succeed while the join or the read between them keeps failing.
-	working := m.held && m.offsets != nil && !m.stale
-	idle := m.member == "" && !m.keep && len(m.queue) == 0 && len(m.waiting) == 0
+	working := m.held() && m.offsets != nil && m.genState != stale
+	idle := m.member == "" && m.local != kafkaMembers && len(m.queue) == 0 && len(m.waiting) == 0
 	if a.step != look && a.step != heartbeat || working || idle || m.taken {
 		m.problem, m.pause = nil, 0
 	}
@@ -125,9 +125,9 @@ func (m *machine) looked(v view) {
 	if v.own == "" {
 		m.newcomer, m.lookUntil = true, time.Time{}
 	}
-	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
-	m.classic = v.lowest == nil
-	m.converted = m.member != "" && (!m.classic || m.converted && len(v.others) > 0)
+	m.seen, m.others, m.doubt = &v, v.others, noDoubt
+	m.taken = v.own == "" && len(v.others) > 0
+	m.protocol = m.protocol.after(v, m.member != "")
 	m.denied = m.denied && !m.mayGrow()
 }
 
@@ -135,16 +135,18 @@ func (m *machine) joined(a action, res result, now time.Time) {
 	m.member, m.generation, m.session = res.member, res.generation, res.session
 	m.leader = res.leader
 	if res.outvoted {
-		m.outvoted, m.taken, m.held = true, true, false
+		m.standing, m.taken = outvoted, true
 		return
 	}
 	had := m.covered
-	m.covered, m.stale = res.assignment, false
-	m.rebalance = len(a.assignors) < len(standardAssignors())+len(m.assignors)
+	m.covered, m.genState = res.assignment, upToDate
+	if len(a.assignors) < len(standardAssignors())+len(m.assignors) {
+		m.genState = rebalancing
+	}
 	if !res.leader {
 		// Kafka has converted the group to its newer protocol, for a client that came meanwhile or
 		// waits. The response lacks the partitions that the holder is told to give up.
-		m.claimed = true
+		m.doubt = aboutPartitions
 		for topic, n := range had {
 			if a.topics[topic] > 0 {
 				m.covered[topic] = max(m.covered[topic], n)
@@ -161,20 +163,20 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 	for _, o := range list {
 		m.offsets[o.Partition] = stored{o.Offset, -1, o.TopicID}
 	}
-	if m.member == "" || m.held {
+	if m.member == "" || m.held() {
 		return
 	}
-	m.held, m.newcomer, m.lookUntil = true, false, time.Time{}
+	m.standing, m.newcomer, m.lookUntil = holding, false, time.Time{}
 	// A hold that was found after its members had gone serves nobody. Any other may serve an outsider.
 	deserted := now.Sub(m.memberAt) < SightingLasts && m.used.Before(m.memberAt)
-	if !m.present && !deserted {
+	if !m.hasMembers() && !deserted {
 		m.keepUntil = now.Add(memberGrace)
 	}
 	// Offsets outside the subscription would expire, and a member that is idle may be reading them.
 	for _, o := range list {
 		m.want(o.Topic, 0)
 	}
-	m.check = !maps.Equal(m.wanted, m.covered)
+	m.doubtMembers(!maps.Equal(m.wanted, m.covered))
 }
 
 // beaten looks for new partitions and new members.
@@ -182,7 +184,7 @@ func (m *machine) beaten() {
 	for topic := range m.wanted {
 		m.want(topic, 0)
 	}
-	m.check = m.check || m.rebalance || len(m.others) > 0 || !maps.Equal(m.wanted, m.covered)
+	m.doubtMembers(m.doubt != noDoubt || m.genState != upToDate || len(m.others) > 0 || !maps.Equal(m.wanted, m.covered))
 }
 
 // apply notes the offsets that Kafka has stored or deleted.
@@ -234,7 +236,7 @@ func (m *machine) answer(errs map[Partition]error, now time.Time) {
 		}
 		switch {
 		case !r.needsHold():
-		case r.Sender == Member || m.present: // consumers of 0.8 do not name their member id
+		case r.Sender == Member || m.hasMembers(): // consumers of 0.8 do not name their member id
 			m.memberAt = now
 		case r.Kind == Commit:
 			m.keepUntil = now.Add(commitGrace)
@@ -271,13 +273,13 @@ func (m *machine) failed(a action, err error, now time.Time) {
 	case m.member == "":
 	case outdated, a.step == join, unsure && !answered:
 		// A request without a response may still arrive, after later ones. A new generation refuses it.
-		m.stale = true
-	case a.step == look && m.held:
-		m.check = false // commits go on, and the next heartbeat asks again
+		m.genState = stale
+	case a.step == look && m.held():
+		m.doubtMembers(false) // commits go on, and the next heartbeat asks again
 	}
 	if m.member != "" && a.step != look {
 		// A coordinator that loads the group knows only its chosen assignor, and refuses clients with another.
-		m.rebalance = true
+		m.genState = max(m.genState, rebalancing)
 	}
 	for refused && len(m.queue) > 0 {
 		m.pop().end(err)
