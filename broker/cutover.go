@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
@@ -17,7 +18,7 @@ func (d *Daemon) assembleCutover() {
 	if d.kafka == nil {
 		return
 	}
-	d.gate = cutovercoord.NewGate(d.store, d.cfg.Root)
+	d.gate = cutover.NewGate(d.store, d.cfg.Root)
 	d.cutover = cutovercoord.New(cutovercoord.Options{
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
 		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {

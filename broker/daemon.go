@@ -44,6 +44,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -104,7 +105,7 @@ type Daemon struct {
 	lanes          *lanes.Lanes
 	windows        *windows.Windows
 	holds          *holds.Holds
-	gate           *cutovercoord.Gate
+	gate           *cutover.Gate
 	cutover        *cutovercoord.Coordinator
 	cutoverStore   connectedStore
 	zooKeeperLogin oldzk.Login

@@ -18,6 +18,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -196,6 +198,14 @@ type Estate struct {
 
 // Active reports whether groups wait for their take.
 func (e Estate) Active() bool { return len(e.Sources) > 0 }
+
+// Source returns the --zookeeper-from of the daemon with the lowest id, or "".
+func (e Estate) Source() string {
+	if !e.Active() {
+		return ""
+	}
+	return e.Sources[slices.Min(slices.Collect(maps.Keys(e.Sources)))]
+}
 
 // Parse returns the Estate that kvs show. It ignores other keys.
 func (p Paths) Parse(kvs []registry.KV) Estate {

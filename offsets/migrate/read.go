@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
@@ -28,7 +28,7 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 	if err := m.readMembers(ctx, &f); err != nil {
 		return f, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
-	side, err := sides.Read(ctx, m.Store, m.Root, group)
+	side, err := cutover.ReadGroup(ctx, m.Store, m.Root, group)
 	if err != nil {
 		return f, err
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 )
 
 // Cutover says which side has a group while daemons run with --zookeeper-from.
@@ -20,7 +19,7 @@ type Cutover struct {
 	Hosts       []string `json:"hosts"`
 	Blocked     *string  `json:"blocked"` // why the group cannot change sides
 
-	group *sides.Group
+	group *cutover.Group
 }
 
 // StateWaiting is the state of a group whose members get no partitions, because the old ZooKeeper
@@ -31,7 +30,7 @@ const (
 )
 
 // setCutover takes nil if there is no cut-over. It writes to the rows.
-func (d *Description) setCutover(g *sides.Group) {
+func (d *Description) setCutover(g *cutover.Group) {
 	if g == nil || d.Kind == KindShare {
 		return
 	}
@@ -81,7 +80,7 @@ func judgesProgress(kind TroubleKind) bool {
 }
 
 // cutoverProblem returns the group's problem of a kind of trouble, or the zero Problem.
-func (f *Facts) cutoverProblem(kind TroubleKind) sides.Problem {
+func (f *Facts) cutoverProblem(kind TroubleKind) cutover.Problem {
 	if c := f.Description.Cutover; c != nil {
 		for _, p := range c.group.Problems() {
 			if cutoverTroubles[p.Kind] == kind {
@@ -89,13 +88,13 @@ func (f *Facts) cutoverProblem(kind TroubleKind) sides.Problem {
 			}
 		}
 	}
-	return sides.Problem{}
+	return cutover.Problem{}
 }
 
 var cutoverTroubles = [...]TroubleKind{
-	sides.Split:   TroubleCutoverSplit,
-	sides.Stray:   TroubleCutoverStray,
-	sides.Blocked: TroubleCutoverBlocked,
+	cutover.Split:   TroubleCutoverSplit,
+	cutover.Stray:   TroubleCutoverStray,
+	cutover.Blocked: TroubleCutoverBlocked,
 }
 
 // unexplainedAfter is how long members may wait for a move of which the coordinator reports nothing.
@@ -126,7 +125,7 @@ func (s *observerState) setEstate(now time.Time, e cutover.Estate) {
 		}
 	}
 	for name, g := range s.groups {
-		if g.facts != nil && !reflect.DeepEqual(sides.Of(before, name), sides.Of(e, name)) {
+		if g.facts != nil && !reflect.DeepEqual(before.Group(name), e.Group(name)) {
 			s.judge(now, g, false)
 		}
 	}

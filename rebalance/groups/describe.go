@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -193,7 +193,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	side, err := sides.Read(ctx, st, root, group)
+	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}

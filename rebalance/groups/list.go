@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/offload"
@@ -116,7 +116,7 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
-	estate, err := sides.ReadAll(ctx, st, root)
+	estate, err := cutover.ReadVisible(ctx, st, root)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,7 +144,7 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	logEnds := ends(ctx, slices.Collect(maps.Keys(logs)), readers...)
 	list := make([]Surveyed, len(described))
 	for i, d := range described {
-		d.setCutover(sides.Of(estate, d.Group))
+		d.setCutover(estate.Group(d.Group))
 		d.setEnds(index, logEnds, readers[i].pending)
 		f := d.Facts()
 		if what, why := findTooCostly(f); what != "" { // it qualifies the state, so it cannot wait for an Observer

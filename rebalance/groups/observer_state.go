@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -415,7 +414,7 @@ func sameAnswer(a, b groupapi.Classic) bool {
 
 // judge renews the facts of a group, after a poll or else after a change of its layout.
 func (s *observerState) judge(now time.Time, g *observed, polled bool) {
-	side := sides.Of(s.estate, g.name)
+	side := s.estate.Group(g.name)
 	if !g.hasKeys && !g.listed && !side.Reported() && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !s.outdated(g) {
 		s.drop(g)
 		return

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/monitor/contain"
@@ -284,7 +283,7 @@ func (w *watcher) readEstate(s registry.Snapshot) {
 	estate := paths.Parse(s.WithPrefix(paths.Prefix()))
 	w.estateAt = time.Now()
 	w.state.setEstate(w.estateAt, estate)
-	w.out.setZooKeeperOutage(sides.Outage(estate))
+	w.out.setZooKeeperOutage(estate.Standstill())
 }
 
 // read reads the groups that have changed, if it is time to. For subscribers it also makes

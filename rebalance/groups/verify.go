@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover/sides"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -40,7 +40,7 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	side, err := sides.Read(ctx, st, root, group)
+	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
@@ -159,7 +159,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	defer coordinator.Close()
 	var last groupapi.Classic
 	var topics *keys.Topics
-	var side *sides.Group
+	var side *cutover.Group
 	for {
 		s := view.Snapshot()
 		var poll <-chan time.Time
@@ -173,7 +173,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			poll = time.After(pollInterval)
 		}
 		// A read that fails does not replace an earlier one.
-		current, sideErr := sides.Read(ctx, st, root, group)
+		current, sideErr := cutover.ReadGroup(ctx, st, root, group)
 		if sideErr == nil {
 			side = current
 		}

@@ -47,19 +47,19 @@ func (f facts) relevant() bool {
 type step int
 
 const (
-	stepNone     step = iota
-	stepAdopt         // record that a group is here, without a take
-	stepTake          // begin a take
-	stepOvertake      // begin a take for members that have not waited
-	stepShut          // create the blocker, copy the offsets, and finish the take
-	stepUndo          // begin a return without offsets
-	stepForget        // stepUndo for a group of which nothing is left
-	stepBlock         // bring the blocker up to date
-	stepRefresh       // copy the offsets that an unregistered reader has committed since the take
-	stepReturn        // begin a return
-	stepOpen          // copy the offsets back, delete the blocker, and finish the return
-	stepCancel        // give up a return that has changed nothing yet
-	stepAnswer        // end the operator's request
+	stepNone         step = iota
+	stepAdopt             // record that a group is here, without a take
+	stepBeginTake         // begin a take
+	stepOvertake          // begin a take for members that have not waited
+	stepFinishTake        // create the blocker, copy the offsets, and finish the take
+	stepUndo              // begin a return without offsets
+	stepForgetGroup       // stepUndo for a group of which nothing is left
+	stepRenewBlocker      // bring the blocker up to date
+	stepRefresh           // copy the offsets that an unregistered reader has committed since the take
+	stepBeginReturn       // begin a return
+	stepFinishReturn      // copy the offsets back, delete the blocker, and finish the return
+	stepCancelReturn      // give up a return that has changed nothing yet
+	stepAnswer            // end the operator's request
 )
 
 // decide returns the next step. A refusal is for the operator's request, if there is one.
@@ -74,7 +74,7 @@ func decide(f facts) (next step, refusal string) {
 	case f.impossible && (f.request != "" || f.wanted):
 		return stepAnswer, ""
 	case f.impossible && f.idle >= unusedLimit:
-		return stepForget, ""
+		return stepForgetGroup, ""
 	case !f.known:
 		return stepNone, ""
 	case state == cutover.There:
@@ -93,13 +93,13 @@ func decideThere(f facts) (step, string) {
 	waiting := f.members > 0 || f.wanted
 	switch {
 	case f.blocker: // the registry has lost the record
-		return stepTake, ""
+		return stepBeginTake, ""
 	case f.request == cutover.ActionReturn:
 		return stepAnswer, ""
 	case f.request == cutover.ActionTake && f.consumers > 0 && !waiting:
 		return stepAnswer, "it runs in ZooKeeper and has no member at Muster, so nothing would read; start one first"
 	case f.request == cutover.ActionTake, waiting && f.consumers == 0:
-		return stepTake, ""
+		return stepBeginTake, ""
 	}
 	return stepNone, ""
 }
@@ -112,7 +112,7 @@ func decideTaking(f facts) (step, string) {
 	case f.inState >= moveLimit:
 		return stepUndo, "its consumers in ZooKeeper have not released their partitions within a minute; stop them"
 	}
-	return stepShut, ""
+	return stepFinishTake, ""
 }
 
 func decideHere(f facts) (step, string) {
@@ -122,22 +122,22 @@ func decideHere(f facts) (step, string) {
 	case !f.blocker && mayLeave:
 		return stepUndo, ""
 	case !f.blocker || f.record.Adopted:
-		return stepBlock, ""
+		return stepRenewBlocker, ""
 	case f.request == cutover.ActionReturn:
 		if refusal := refuseReturn(f); refusal != "" {
 			return stepAnswer, refusal
 		}
-		return stepReturn, ""
+		return stepBeginReturn, ""
 	case (f.request != "" || f.wanted) && mayLeave:
 		return stepRefresh, ""
 	case f.request != "" || f.wanted:
 		return stepAnswer, ""
 	case f.consumers > 0 && mayLeave:
-		return stepReturn, ""
+		return stepBeginReturn, ""
 	case f.record.New && mayLeave && f.idle >= unusedLimit:
-		return stepForget, ""
+		return stepForgetGroup, ""
 	}
-	return stepBlock, ""
+	return stepRenewBlocker, ""
 }
 
 func refuseReturn(f facts) string {
@@ -155,9 +155,9 @@ func refuseReturn(f facts) string {
 func decideReturning(f facts) (step, string) {
 	switch {
 	case f.record.Undo || !f.owners:
-		return stepOpen, ""
+		return stepFinishReturn, ""
 	case f.inState >= moveLimit:
-		return stepCancel, "its members at Muster have not released their partitions within a minute; stop them"
+		return stepCancelReturn, "its members at Muster have not released their partitions within a minute; stop them"
 	}
 	return stepNone, ""
 }

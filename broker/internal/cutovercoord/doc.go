@@ -2,7 +2,7 @@
 //
 // One side has a group. When that side has no members and the other has some, the group changes
 // sides with its offsets. One elected daemon, the coordinator, does this for all groups. Package
-// cutover has the keys.
+// cutover has the keys, and the ways to ask for a move.
 //
 //	decide.go       the facts of a group, and its next step
 //	steps.go        the steps
@@ -11,7 +11,6 @@
 //	term.go         the driver: watches and workers
 //	turn.go         how a worker gathers the facts, and reports on the group
 //	coordinator.go  the election, and the session in the old ZooKeeper
-//	gate.go         how a daemon makes its Kafka clients and unregistered readers wait
 //
 // # Taking a group
 //

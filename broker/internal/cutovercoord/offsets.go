@@ -88,27 +88,34 @@ func (t *turn) readOffsetKeys() (map[string]registry.KV, error) {
 	return byKey, nil
 }
 
-// storeOffsets writes offsets to the registry, and returns how many it has changed. It keeps larger
-// ones unless replace is set.
-func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Cond) (int, error) {
+// A choice decides between a group's offsets at Muster and those in the old ZooKeeper.
+type choice struct {
+	returned   bool  // ZooKeeper has got Muster's offsets, so its own are the later ones
+	migratedMs int64 // when the group began to use the topic, in which it may have been reset since; or 0
+}
+
+// replaces reports whether o takes the place of an offset at Muster.
+func (c choice) replaces(have int64, o oldOffset) bool {
+	if o.offset > have {
+		return o.stat.Mtime > c.migratedMs
+	}
+	return o.offset < have && c.returned && c.migratedMs == 0
+}
+
+// storeOffsets writes offsets to the registry, and returns how many it has changed.
+func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) (int, error) {
 	stored, err := t.readOffsetKeys()
 	if err != nil {
 		return 0, err
 	}
-	if err := t.storePositions(list, replace, conds); err != nil {
+	if err := t.storePositions(list, choice{returned: c.returned}, conds); err != nil {
 		return 0, err
 	}
 	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		key := t.keys.Offset(o.partition)
 		have, err := registry.ParseOffset(stored[key])
-		if premature(key) {
-			return false
-		}
-		if t.migrating { // the group may have been reset in the topic since an older commit
-			return err == nil && (have >= o.offset || o.stat.Mtime <= t.migratedMs)
-		}
-		return err == nil && (have == o.offset || have > o.offset && !replace)
+		return err == nil && !premature(key) && !c.replaces(have, o)
 	})
 	for part := range slices.Chunk(list, registry.MaxNested/2) {
 		txn := registry.Txn{If: slices.Clone(conds)}
@@ -132,14 +139,14 @@ func (t *turn) storeOffsets(list []oldOffset, replace bool, conds ...registry.Co
 
 // storePositions does the same for the positions that the ZooKeeper port shows in place of some offsets.
 // They are left from an earlier time at Muster.
-func (t *turn) storePositions(list []oldOffset, replace bool, conds []registry.Cond) error {
+func (t *turn) storePositions(list []oldOffset, c choice, conds []registry.Cond) error {
 	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
 	if err != nil {
 		return err
 	}
 	for _, o := range list {
 		n := u.Nodes[o.partition]
-		if n.Position == nil || *n.Position == o.offset || *n.Position > o.offset && !replace {
+		if n.Position == nil || !c.replaces(*n.Position, o) {
 			continue
 		}
 		unchanged := append(slices.Clone(conds), registry.ModifiedAt(n.Stat.Key, n.Stat.ModRevision))

@@ -149,7 +149,7 @@ var mutants = []mutate.Mutant{
 	{"no owner nodes", "blocker.go", "range topics[topic]", "range 0"},
 	{"take beside an owner", "blocker.go", "	return foreign", "	_ = foreign\n	return nil"},
 	{"offsets from before the blocker", "steps.go", "if nodes, err = t.readOffsetNodes(); err != nil {", "if err != nil {"},
-	{"keep larger offsets after a return", "steps.go", "t.storeOffsets(list, t.record.Returned)", "t.storeOffsets(list, false)"},
+	{"keep larger offsets after a return", "steps.go", "returned: t.record.Returned, m", "m"},
 	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, nil)"},
 	{"return without offsets", "offsets.go", "	return t.writeOld(w.ops)", "	return nil"},
 	{"owner nodes stay", "blocker.go", "if string(n.Value) == cutover.BlockerThread(t.name) {", "if string(n.Value) == t.name {"},

@@ -38,7 +38,7 @@ type turn struct {
 	recordAt, requestAt, wantedAt int64 // the last revisions of those keys, or 0
 	requestLease                  registry.LeaseID
 	reported                      registry.KV
-	migratedMs                    int64 // the time of the migration record
+	migratedMs                    int64 // see choice
 	registrations                 []registry.KV
 	topics                        *keys.Topics
 
@@ -51,26 +51,26 @@ func (t *turn) run(next step, refusal string) error {
 	switch next {
 	case stepAdopt:
 		return t.adopt()
-	case stepTake:
+	case stepBeginTake:
 		return t.beginTake()
 	case stepOvertake:
 		t.log.Warn("a member reads before its group has moved, so the group moves now; upgrade that member, and let its etcd user read /cluster/", "group", t.name)
 		return t.setTaking(true)
-	case stepShut:
+	case stepFinishTake:
 		return t.finishTake()
 	case stepUndo:
 		return t.undo(refusal)
-	case stepForget:
+	case stepForgetGroup:
 		return t.forgetGroup()
-	case stepBlock:
+	case stepRenewBlocker:
 		return t.renewBlocker()
 	case stepRefresh:
 		return t.refresh()
-	case stepReturn:
+	case stepBeginReturn:
 		return t.beginReturn()
-	case stepOpen:
+	case stepFinishReturn:
 		return t.finishReturn()
-	case stepCancel:
+	case stepCancelReturn:
 		return t.cancelReturn(refusal)
 	case stepAnswer:
 		return t.answer(refusal)
@@ -232,7 +232,7 @@ func (t *turn) finishTake() error {
 	if err != nil {
 		return err
 	}
-	copied, err := t.storeOffsets(list, t.record.Returned)
+	copied, err := t.storeOffsets(list, choice{returned: t.record.Returned, migratedMs: t.migratedMs})
 	if err != nil {
 		return err
 	}
@@ -306,7 +306,7 @@ func (t *turn) refresh() error {
 		return err
 	}
 	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.stat.Mzxid <= rec.Zxid })
-	copied, err := t.storeOffsets(list, false, t.unused()...)
+	copied, err := t.storeOffsets(list, choice{}, t.unused()...)
 	if err != nil {
 		return err
 	}

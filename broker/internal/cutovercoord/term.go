@@ -21,9 +21,7 @@ const (
 	minRetry, maxRetry = 50 * time.Millisecond, 2 * time.Second
 	// reportAfter is how long a step may fail before the group counts as blocked.
 	reportAfter = 3 * time.Second
-	// wantedFor is how long a client is thought to wait after it has last asked.
-	wantedFor = 15 * time.Second
-	maxReason = 1024
+	maxReason   = 1024
 )
 
 // The prefixes of a term's view.
@@ -241,7 +239,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 		_, errExpire := u.commit(registry.Txn{Then: []registry.Op{ifUnchanged(registry.Delete(t.paths.Wanted(g.name)), u.wantedAt)}})
 		err = errors.Join(err, errExpire)
 	}
-	if next == stepForget && err == errChanged {
+	if next == stepForgetGroup && err == errChanged {
 		err = nil // the group still has keys
 	}
 	if err == nil {

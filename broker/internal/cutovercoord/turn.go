@@ -36,7 +36,7 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	record, errRecord := cutover.ParseRecord(kv)
 	u.record, u.recordAt, u.inState = record, kv.ModRevision, g.record.age(kv.ModRevision)
 	if kv, exists := s.Get(viewCutover, t.paths.Wanted(g.name)); exists {
-		u.wantedAt, u.wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < wantedFor
+		u.wantedAt, u.wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < cutover.WantedFor
 	}
 	var request cutover.Request
 	kv, _ = s.Get(viewCutover, t.paths.Request(g.name))
@@ -57,7 +57,9 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	if kv, exists := s.Get(viewGroups, u.keys.Migration()); exists {
 		migration, err := registry.ParseMigration(kv)
 		u.migrating = err != nil || migration.Phase != registry.StorageRegistry
-		u.migratedMs, _ = strconv.ParseInt(migration.Time, 10, 64)
+		if u.migrating {
+			u.migratedMs, _ = strconv.ParseInt(migration.Time, 10, 64)
+		}
 	}
 	if u.runsHere() || u.wanted {
 		g.used = time.Time{}

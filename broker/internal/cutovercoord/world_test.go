@@ -42,7 +42,7 @@ type world struct {
 	t     *testing.T
 	ctx   context.Context
 	store *memory.Store
-	gate  *cutovercoord.Gate
+	gate  *cutover.Gate
 	log   locked.Buffer
 	work  sync.WaitGroup
 
@@ -80,7 +80,7 @@ func newWorld(t *testing.T, seed uint64, partitions int) *world {
 		w.committed[p] = int64(100 + p)
 		w.old.put(offsetPath(p), fmt.Sprint(w.committed[p]), 0)
 	}
-	w.gate = cutovercoord.NewGate(w.store, root)
+	w.gate = cutover.NewGate(w.store, root)
 	run, err := w.gate.Open(ctx, registry.ViewOptions{Stall: time.Minute})
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 
 const noPartitions = `{"version":1,"partitions":{}}`
 
-// Cutover asks for the groups of readers that do not register; see cutovercoord.Gate.
+// Cutover asks for the groups of readers that do not register; see cutover.Gate.
 type Cutover interface {
 	// AwaitOffsets returns when the registry has the group's offsets. It fails after a few seconds
 	// if the old ZooKeeper keeps the group, or its later commits have not been copied yet.

@@ -312,7 +312,7 @@ func TestCutoverRequests(t *testing.T) {
 	parallel(t)
 	e := startOldEstate(t)
 	e.pretendCoordinator()
-	const idle = cutovercmd.OpenRequests + 5
+	const idle = cutover.OpenRequests + 5
 	for i := range idle {
 		e.set(fmt.Sprint("/consumers/idle-", i), "")
 	}
@@ -348,7 +348,7 @@ func TestCutoverRequests(t *testing.T) {
 			}
 		}
 	})
-	if moved := parse[[]cutovercmd.MovedGroup](t, e.muster(0, "cutover take --all-idle -o json ETCD")); len(moved) != idle || slices.ContainsFunc(moved, func(g cutovercmd.MovedGroup) bool {
+	if moved := parse[[]cutover.Move](t, e.muster(0, "cutover take --all-idle -o json ETCD")); len(moved) != idle || slices.ContainsFunc(moved, func(g cutover.Move) bool {
 		return !g.Moved || !strings.HasPrefix(g.Group, "idle-")
 	}) {
 		t.Errorf("--all-idle has moved %+v", moved)

@@ -2,6 +2,7 @@ package spout
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
@@ -157,4 +158,20 @@ func CopyCommand(path, zooKeeper string) string {
 		command += " --zookeeper " + safetext.ShellWord(zooKeeper)
 	}
 	return command
+}
+
+// SearchAt looks at the ZooKeeper of an import for what is not a group. groups is empty for all.
+func SearchAt(ctx context.Context, address string, login oldzk.Login, groups []string) (Found, error) {
+	conn, err := oldzk.Dial(ctx, address, login)
+	if err != nil {
+		return Found{}, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, conn.Close)()
+	if len(groups) == 0 {
+		if groups, err = conn.Children("/consumers"); err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return Found{}, err
+		}
+	}
+	return Search(conn, groups)
 }

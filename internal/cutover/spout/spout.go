@@ -18,9 +18,12 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -255,4 +258,90 @@ func Copy(ctx context.Context, st registry.Store, root registry.Root, old *Spout
 		}
 	}
 	return result, nil
+}
+
+// ErrNoAddress means that ReadAllOld does not know the old ZooKeeper.
+var ErrNoAddress = errors.New("no daemon has --zookeeper-from; name the ZooKeeper with --zookeeper")
+
+// ReadAllOld fails unless all spouts exist, and their offsets are of the logs that the daemons serve.
+func ReadAllOld(ctx context.Context, st registry.Store, root registry.Root, address string, login oldzk.Login, paths []string) (spouts []*Spout, _ error) {
+	behind, err := registry.KafkaClusterID(ctx, st, root)
+	if err != nil {
+		return nil, err
+	}
+	if behind == "" {
+		return nil, errors.New("the daemons have no --kafka, so a spout's old offsets would name other records; without a copy it begins at its startOffsetTime")
+	}
+	estate, err := cutover.Read(ctx, st, root)
+	if err != nil {
+		return nil, err
+	}
+	if address = cmp.Or(address, estate.Source()); address == "" {
+		return nil, ErrNoAddress
+	}
+	conn, err := oldzk.Dial(ctx, address, login)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, conn.Close)() // the library's calls take no context
+	// Storm may have a ZooKeeper of its own, without any Kafka.
+	if id, err := conn.ClusterID(); err != nil || id != "" && id != behind {
+		return nil, fmt.Errorf("ZooKeeper %s: %w", address, cmp.Or(err, conn.CheckKafka(behind)))
+	}
+	for _, path := range paths {
+		s, err := ReadOld(conn, path)
+		if err != nil {
+			return nil, fmt.Errorf("read ZooKeeper %s: %w", address, err)
+		}
+		if len(s.Nodes)+len(s.Bad) == 0 {
+			return nil, fmt.Errorf("ZooKeeper %s has no offsets of a spout at %s; muster cutover status lists the paths", address, safetext.Name(path))
+		}
+		spouts = append(spouts, s)
+	}
+	return spouts, nil
+}
+
+// Lines returns the offsets at which a group goes on after the spout at Muster. The partitions that it
+// names as unread get their log starts: without an offset, Kafka's consumers would begin at the end.
+func Lines(ctx context.Context, st registry.Store, root registry.Root, path, group string, logs transfer.Asker) (lines []transfer.Line, unread []string, _ error) {
+	s, err := ReadMuster(ctx, st, root, path)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case len(s.Bad) > 0:
+		return nil, nil, fmt.Errorf("%w; correct or delete that node", s.Bad[0])
+	case len(s.Nodes) == 0:
+		return nil, nil, fmt.Errorf("spout %s has no offsets at Muster; if they are in the old ZooKeeper, run %s first", safetext.Name(s.Path), CopyCommand(path, ""))
+	}
+	records, _, err := registry.List(ctx, st, root.Topics(), 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	topics, committed := keys.IndexTopics(root, records, nil), map[groupapi.Partition]bool{}
+	add := func(p groupapi.Partition, offset int64) {
+		committed[p] = true
+		lines = append(lines, transfer.Line{Group: group, Topic: p.Topic, Partition: p.Number, Offset: offset, Store: registry.StorageTopic, Source: "spout " + safetext.Name(s.Path)})
+	}
+	for _, n := range s.Nodes {
+		add(groupapi.Partition{Topic: n.Topic, Number: n.Partition}, n.Offset)
+	}
+	var others []groupapi.Partition
+	for _, topic := range s.Topics() {
+		for number := range topics.Logs[topic] { // the import refuses or skips a topic without logs
+			if p := (groupapi.Partition{Topic: topic, Number: number}); !committed[p] {
+				others = append(others, p)
+			}
+		}
+	}
+	if len(others) > 0 {
+		for p, start := range logs.Logs(ctx, others, groupapi.Earliest) {
+			add(p, start)
+			unread = append(unread, p.String())
+		}
+	}
+	if len(unread) < len(others) {
+		return nil, nil, errors.New("the spout has no offset for some partitions, and the start of their logs is unknown")
+	}
+	return lines, unread, nil
 }

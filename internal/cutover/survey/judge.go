@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -163,7 +162,7 @@ func (s standing) addSides(g *Group) {
 		g.ZooKeeper.Unregistered = s.unregisteredThere()
 	}
 	for _, m := range s.membersHere() {
-		host, inID := sides.Host(s.name, m.ID)
+		host, inID := cutover.Host(s.name, m.ID)
 		if !inID || m.ZooKeeperClient == "" {
 			host = m.Host
 		}

@@ -37,7 +37,7 @@ func (f *facts) readSpoutCopies(ctx context.Context, o Options) (err error) {
 
 func (f *facts) judgeSpouts(o Options) []Spout {
 	address := o.ZooKeeper
-	if address == SourceOf(f.estate) {
+	if address == f.estate.Source() {
 		address = ""
 	}
 	spouts := []Spout{}

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
@@ -209,7 +208,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		if f.estate, err = cutover.Read(ctx, o.Store, o.Root); err != nil {
 			return nil, err
 		}
-		o.ZooKeeper = cmp.Or(o.ZooKeeper, SourceOf(f.estate))
+		o.ZooKeeper = cmp.Or(o.ZooKeeper, f.estate.Source())
 	}
 	conn, err := dialZooKeeper(ctx, o)
 	if err != nil {
@@ -234,16 +233,6 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	f.now = time.Now()
 	return f.result(o)
-}
-
-// SourceOf returns the address that the daemon with the lowest id has, or "".
-func SourceOf(e cutover.Estate) string {
-	for _, id := range slices.Sorted(maps.Keys(e.Sources)) {
-		if e.Sources[id] != "" {
-			return e.Sources[id]
-		}
-	}
-	return ""
 }
 
 func dialZooKeeper(ctx context.Context, o Options) (*oldzk.Conn, error) {
@@ -341,7 +330,7 @@ func (f *facts) firstSteps(o Options) []string {
 	if why := f.tooOld(); why != "" {
 		steps = append(steps, upgradeFirst+": "+why)
 	}
-	if why := sides.Outage(f.estate); why != "" {
+	if why := f.estate.Standstill(); why != "" {
 		steps = append(steps, "no group can change sides: "+why)
 	}
 	mayHaveFlag := f.estate.Active() || o.Store == nil && f.old != nil && f.old.hasBlocker()

@@ -14,7 +14,6 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -242,7 +241,7 @@ func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
 			return unlessGone(err)
 		}
 		m := &oldMember{created: stat.Czxid, createdAt: time.UnixMilli(stat.Ctime)}
-		m.host, _ = sides.Host(group, ids[i])
+		m.host, _ = cutover.Host(group, ids[i])
 		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: value})
 		found[i] = m
 		return nil

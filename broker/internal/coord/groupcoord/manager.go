@@ -24,10 +24,10 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/standin"
-	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/observe/watch"
@@ -80,7 +80,7 @@ type Options struct {
 	// Holds, if set, keeps the offsets in Kafka's groups in place of the topic.
 	Holds *holds.Holds
 	// Gate, if set, makes the clients of groups wait that the old ZooKeeper has.
-	Gate *cutovercoord.Gate
+	Gate *cutover.Gate
 
 	Retention        time.Duration // offsets.retention.minutes
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms

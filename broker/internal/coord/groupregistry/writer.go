@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/cutovercoord"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 )
@@ -37,8 +37,8 @@ type Options struct {
 	// Lead, if set, returns the conditions under which the caller coordinates a group. A former
 	// coordinator must not touch the protocol key of its successor.
 	Lead   func(group string) []registry.Cond
-	Gate   *cutovercoord.Gate // refuses the claims of groups that the old ZooKeeper has
-	Guard  *contain.Guard     // of the history
+	Gate   *cutover.Gate  // refuses the claims of groups that the old ZooKeeper has
+	Guard  *contain.Guard // of the history
 	Logger *slog.Logger
 }
 

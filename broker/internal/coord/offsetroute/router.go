@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/broker/internal/cutovercoord"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/observe/watch"
@@ -59,7 +59,7 @@ type Options struct {
 	Topic TopicStore
 	// InKafka says that Topic keeps the offsets in Kafka, which may have some before the topic exists.
 	InKafka bool
-	Gate    *cutovercoord.Gate
+	Gate    *cutover.Gate
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters

@@ -1,9 +1,7 @@
 package cutover
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,17 +16,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/sides"
 	"github.com/muster-io/muster/internal/cutover/survey"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/registry"
-)
-
-const (
-	// OpenRequests is how many moves a command has asked for at a time. One transaction reads them all.
-	OpenRequests = registry.MaxTxnOps / 4
-	requestPoll  = 50 * time.Millisecond
 )
 
 func moveTimeoutFlag() cli.Flag {
@@ -69,7 +58,7 @@ func takeGroups(c *cli.Context) error {
 		return cmdline.WrongUse("want either the groups' names or --all-idle; see: muster cutover status")
 	}
 	return withCutover(c, func(ctx context.Context, cl *connect.Client, estate cutover.Estate) error {
-		unknown := func(name string) bool { return estate.Records[name].Version == 0 && !sides.Of(estate, name).Reported() }
+		unknown := func(name string) bool { return estate.Records[name].Version == 0 && !estate.Group(name).Reported() }
 		if len(o.Groups) > 0 && !slices.ContainsFunc(o.Groups, unknown) { // this host need not reach ZooKeeper
 			return moveGroups(ctx, c, cl, cutover.ActionTake, o.Groups)
 		}
@@ -126,36 +115,28 @@ func withCutover(c *cli.Context, f func(context.Context, *connect.Client, cutove
 	})
 }
 
-// MovedGroup is the result for one group.
-type MovedGroup struct {
-	Group string `json:"group"`
-	Moved bool   `json:"moved"`
-	// State is that of the group after its move; nil if it has not moved.
-	State *cutover.State `json:"state"`
-	Error *string        `json:"error"`
-}
-
 func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action string, names []string) error {
-	m := &mover{Client: cl, paths: cutover.In(cl.Root), action: action, timeout: c.Duration("timeout"), results: make([]MovedGroup, len(names))}
+	moves := make([]cutover.Move, len(names))
+	var done atomic.Int64
 	for i, name := range names {
-		m.results[i].Group = name
+		moves[i].Group = name
 	}
 	var err error
 	if !c.Bool("dry-run") {
 		stop := output.ShowProgress(ctx, c, func() string {
-			return fmt.Sprintf("waiting for the daemons: %d of %s done", m.done.Load(), safetext.Count(len(names), "group"))
+			return fmt.Sprintf("waiting for the daemons: %d of %s done", done.Load(), safetext.Count(len(names), "group"))
 		})
-		err = m.run(ctx)
+		err = cutover.Request{Action: action}.Send(ctx, cl.Store, cl.Root, moves, c.Duration("timeout"), &done)
 		stop()
 	}
 	var refusals []error
-	for _, r := range m.results {
+	for _, r := range moves {
 		if r.Error != nil {
 			refusals = append(refusals, fmt.Errorf("group %s has not moved: %s", safetext.Name(r.Group), *r.Error))
 		}
 	}
-	printErr := output.Show(c, m.results, func(w io.Writer) {
-		for _, r := range m.results {
+	printErr := output.Show(c, moves, func(w io.Writer) {
+		for _, r := range moves {
 			switch name := safetext.Name(r.Group); {
 			case c.Bool("dry-run"):
 				output.Say(w, "group %s would move to Muster (dry run, nothing was changed)", name)
@@ -169,140 +150,4 @@ func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action 
 		}
 	})
 	return errors.Join(append(refusals, err, printErr)...)
-}
-
-// A mover asks the coordinator to move groups, and waits for its answers. Its requests end with its session.
-type mover struct {
-	*connect.Client
-	paths   cutover.Paths
-	action  string
-	timeout time.Duration
-	results []MovedGroup
-	done    atomic.Int64
-
-	session *registry.Session
-	open    []*MovedGroup
-}
-
-func (m *mover) run(ctx context.Context) (err error) {
-	opening, cancel := context.WithTimeout(ctx, connect.CallLimit)
-	defer cancel()
-	if m.session, err = registry.OpenSession(opening, m.Store, registry.SessionOptions{TTL: 2 * connect.CallLimit}); err != nil {
-		return err
-	}
-	defer func() {
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), connect.CallLimit)
-		defer cancel()
-		_ = m.session.Close(closing) // otherwise the lease expires
-	}()
-	for asked, deadline := 0, time.Now().Add(m.timeout); asked < len(m.results) || len(m.open) > 0; {
-		before, more := m.done.Load(), min(OpenRequests-len(m.open), len(m.results)-asked)
-		if err := m.ask(ctx, m.results[asked:asked+more]); err != nil {
-			return fmt.Errorf("ask the daemons for the move: %w", err)
-		}
-		asked += more
-		pause.Sleep(ctx, requestPoll) // the next call reports the end of ctx
-		if err := m.collect(ctx); err != nil {
-			return m.giveUp(err.Error())
-		}
-		if m.done.Load() > before {
-			deadline = time.Now().Add(m.timeout)
-		} else if time.Now().After(deadline) {
-			return m.giveUp(m.explainWait(ctx))
-		}
-	}
-	return nil
-}
-
-func (m *mover) ask(ctx context.Context, list []MovedGroup) error {
-	if len(list) == 0 {
-		return nil
-	}
-	value, err := registry.Encode(cutover.Request{Version: 1, Action: m.action})
-	if err != nil {
-		return err
-	}
-	var txn registry.Txn
-	for _, g := range list {
-		key := m.paths.Request(g.Group)
-		txn.Then = append(txn.Then, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, value, m.session.Lease())}}))
-	}
-	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
-	defer cancel()
-	res, err := m.Store.Txn(ctx, txn)
-	for i, item := range res.Items {
-		if item.Txn.Succeeded {
-			m.open = append(m.open, &list[i])
-		} else {
-			list[i].Error = new("another command is moving it")
-			m.done.Add(1)
-		}
-	}
-	return err
-}
-
-// collect removes the requests from m.open that the coordinator has answered.
-func (m *mover) collect(ctx context.Context) error {
-	var reads, deletions registry.Txn
-	for _, g := range m.open {
-		reads.Then = append(reads.Then, registry.Op{Kind: registry.OpGet, Key: m.paths.Request(g.Group)}, registry.Op{Kind: registry.OpGet, Key: m.paths.Record(g.Group)})
-	}
-	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
-	defer cancel()
-	res, err := m.Store.Txn(ctx, reads)
-	if err != nil {
-		return err
-	}
-	if !m.session.Alive() { // a request that has expired would pass for one that is done
-		return cmp.Or(m.session.Err(), errors.New("the session with etcd has ended"))
-	}
-	for i, g := range m.open {
-		request, record := firstKey(res.Items[2*i].KVs), firstKey(res.Items[2*i+1].KVs)
-		var answer cutover.Request
-		if request.Lease != m.session.Lease() {
-			rec, _ := cutover.ParseRecord(record) // the coordinator has just written it
-			g.Moved, g.State = true, &rec.State
-		} else if json.Unmarshal(request.Value, &answer) == nil && answer.Refused != "" {
-			g.Error = &answer.Refused
-			deletions.Then = append(deletions.Then, registry.Delete(request.Key))
-		}
-	}
-	open := len(m.open)
-	m.open = slices.DeleteFunc(m.open, func(g *MovedGroup) bool { return g.Moved || g.Error != nil })
-	m.done.Add(int64(open - len(m.open)))
-	if len(deletions.Then) > 0 {
-		_, _ = m.Store.Txn(ctx, deletions) // otherwise they end with the session
-	}
-	return nil
-}
-
-func firstKey(kvs []registry.KV) registry.KV {
-	if len(kvs) == 0 {
-		return registry.KV{}
-	}
-	return kvs[0]
-}
-
-func (m *mover) explainWait(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
-	defer cancel()
-	why := "no answer within " + m.timeout.String()
-	if g, _ := sides.Read(ctx, m.Store, m.Root, m.open[0].Group); g != nil { // the cause is only an addition
-		why += ": " + g.Summary()
-		if g.Here() && g.Outage != "" {
-			why += "; " + g.Outage
-		}
-	}
-	return why
-}
-
-// giveUp returns the error for the groups that have no answer.
-func (m *mover) giveUp(why string) error {
-	var names []string
-	for _, g := range m.results {
-		if !g.Moved && g.Error == nil {
-			names = append(names, safetext.Name(g.Group))
-		}
-	}
-	return fmt.Errorf("%s may not have moved: %s; a move that has begun goes on; see: muster cutover status", safetext.List(names, 5), why)
 }

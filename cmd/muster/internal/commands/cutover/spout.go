@@ -1,7 +1,6 @@
 package cutover
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +13,10 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/registry"
 )
 
 // spoutQuiet is how long after its last commit a spout may well be running. It commits every 2 s
@@ -62,7 +59,10 @@ func copySpouts(c *cli.Context) error {
 		return err
 	}
 	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
-		spouts, err := readOldSpouts(ctx, cl, c.String("zookeeper"), login, paths)
+		spouts, err := spout.ReadAllOld(ctx, cl.Store, cl.Root, c.String("zookeeper"), login, paths)
+		if err == spout.ErrNoAddress {
+			return cmdline.WrongUse("%w", err)
+		}
 		if err != nil {
 			return err
 		}
@@ -81,45 +81,6 @@ func copySpouts(c *cli.Context) error {
 		}
 		return errors.Join(failed, output.Show(c, results, func(w io.Writer) { printCopiedSpouts(w, results, options.DryRun) }))
 	})
-}
-
-// readOldSpouts fails unless all spouts exist, and their offsets are of the logs that the daemons serve.
-func readOldSpouts(ctx context.Context, cl *connect.Client, address string, login oldzk.Login, paths []string) (spouts []*spout.Spout, _ error) {
-	behind, err := registry.KafkaClusterID(ctx, cl.Store, cl.Root)
-	if err != nil {
-		return nil, err
-	}
-	if behind == "" {
-		return nil, errors.New("the daemons have no --kafka, so a spout's old offsets would name other records; without a copy it begins at its startOffsetTime")
-	}
-	estate, err := cutover.Read(ctx, cl.Store, cl.Root)
-	if err != nil {
-		return nil, err
-	}
-	if address = cmp.Or(address, survey.SourceOf(estate)); address == "" {
-		return nil, cmdline.WrongUse("no daemon has --zookeeper-from; name the ZooKeeper with --zookeeper")
-	}
-	conn, err := oldzk.Dial(ctx, address, login)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, conn.Close)() // the library's calls take no context
-	// Storm may have a ZooKeeper of its own, without any Kafka.
-	if id, err := conn.ClusterID(); err != nil || id != "" && id != behind {
-		return nil, fmt.Errorf("ZooKeeper %s: %w", address, cmp.Or(err, conn.CheckKafka(behind)))
-	}
-	for _, path := range paths {
-		s, err := spout.ReadOld(conn, path)
-		if err != nil {
-			return nil, fmt.Errorf("read ZooKeeper %s: %w", address, err)
-		}
-		if len(s.Nodes)+len(s.Bad) == 0 {
-			return nil, fmt.Errorf("ZooKeeper %s has no offsets of a spout at %s; muster cutover status lists the paths", address, safetext.Name(path))
-		}
-		spouts = append(spouts, s)
-	}
-	return spouts, nil
 }
 
 func printCopiedSpouts(w io.Writer, results []spout.Copied, dry bool) {

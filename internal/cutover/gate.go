@@ -1,4 +1,4 @@
-package cutovercoord
+package cutover
 
 import (
 	"context"
@@ -9,16 +9,17 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
 const (
+	// WantedFor is how long a client is thought to wait after it has last asked.
+	WantedFor = 15 * time.Second
 	// gateWait is how long a request waits for its group. Its client then tries again.
 	gateWait = 3 * time.Second
-	// answerWait is how long the coordinator's answer counts. After wantedFor it deletes the key unanswered.
-	answerWait = wantedFor * 2 / 3
+	// answerWait is how long the coordinator's answer counts. After WantedFor it deletes the key unanswered.
+	answerWait = WantedFor * 2 / 3
 	// refreshEvery is how often a daemon has the offsets of a group that is here copied again for a
 	// reader that does not register.
 	refreshEvery = 10 * time.Second
@@ -33,7 +34,7 @@ var ErrWaits = errors.New("the group has not moved from ZooKeeper to Muster yet;
 // coordinator for their groups. A nil Gate lets all of them pass.
 type Gate struct {
 	store registry.Store
-	paths cutover.Paths
+	paths Paths
 	wake  chan struct{}
 
 	mu        sync.Mutex
@@ -52,7 +53,7 @@ type question struct {
 
 // NewGate returns a Gate. Call Open before it is used.
 func NewGate(st registry.Store, root registry.Root) *Gate {
-	return &Gate{store: st, paths: cutover.In(root), wake: make(chan struct{}, 1), waiting: map[string]*question{}, refreshed: map[string]time.Time{}}
+	return &Gate{store: st, paths: In(root), wake: make(chan struct{}, 1), waiting: map[string]*question{}, refreshed: map[string]time.Time{}}
 }
 
 // Open reads the state of the cut-over. The caller then calls run, which returns when its context ends.
@@ -78,7 +79,7 @@ func (g *Gate) check(group string) ([]registry.Cond, error) {
 	active := len(g.snapshot.WithPrefix(g.paths.Sources())) > 0
 	kv, _ := g.snapshot.Get(0, g.paths.Record(group))
 	switch {
-	case cutover.MustWait(active, kv):
+	case MustWait(active, kv):
 		return nil, ErrWaits
 	case !active:
 		return nil, nil
@@ -144,7 +145,7 @@ func (g *Gate) hasOffsets(group string) bool {
 	_, coordinated := g.snapshot.Get(0, g.paths.Coordinator())
 	_, outage := g.snapshot.Get(0, g.paths.Outage())
 	kv, _ := g.snapshot.Get(0, g.paths.Report(group))
-	var report cutover.Report
+	var report Report
 	_ = json.Unmarshal(kv.Value, &report) // most groups have none
 	return time.Since(g.refreshed[group]) < refreshEvery || !coordinated || outage || report.Blocked != ""
 }

@@ -1,6 +1,4 @@
-// Package sides judges and words a cut-over from the registry alone. The observer, the doctor and
-// "muster groups" share it.
-package sides
+package cutover
 
 import (
 	"cmp"
@@ -12,11 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
+
+// This file judges and words a cut-over from the registry alone.
 
 const (
 	// SplitAfter is how long a rolling deploy may take. It is the default deadline of one in Kubernetes.
@@ -29,8 +28,8 @@ const (
 	namedHosts = 10
 )
 
-// Outage says why no group can move, or returns "".
-func Outage(e cutover.Estate) string {
+// Standstill says why no group can move, or returns "".
+func (e Estate) Standstill() string {
 	switch {
 	case !e.Active():
 		return ""
@@ -43,35 +42,35 @@ func Outage(e cutover.Estate) string {
 // A Group is the part of an Estate that concerns one group.
 type Group struct {
 	Name   string
-	Record cutover.Record
-	Report cutover.Report // zero if there is none
+	Record Record
+	Report Report // zero if there is none
 	Outage string
 }
 
-// Of returns nil if there is no cut-over.
-func Of(e cutover.Estate, group string) *Group {
+// Group returns nil if there is no cut-over.
+func (e Estate) Group(group string) *Group {
 	if !e.Active() {
 		return nil
 	}
 	rec, recorded := e.Records[group]
 	if !recorded {
-		rec.State = cutover.There
+		rec.State = There
 	}
-	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: Outage(e)}
+	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: e.Standstill()}
 }
 
-// ReadAll is like cutover.Read, but a user who may not read the keys finds no cut-over.
-func ReadAll(ctx context.Context, st registry.Store, root registry.Root) (cutover.Estate, error) {
-	e, err := cutover.Read(ctx, st, root)
+// ReadVisible is like Read, but a user who may not read the keys finds no cut-over.
+func ReadVisible(ctx context.Context, st registry.Store, root registry.Root) (Estate, error) {
+	e, err := Read(ctx, st, root)
 	if errors.Is(err, registry.ErrPermission) {
 		err = nil
 	}
 	return e, err
 }
 
-// Read is like ReadAll and Of, but reads no keys of other groups.
-func Read(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
-	paths := cutover.In(root)
+// ReadGroup is like ReadVisible and Estate.Group, but reads no keys of other groups.
+func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
+	paths := In(root)
 	var kvs []registry.KV
 	var revision int64
 	for _, key := range []string{paths.Sources(), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)} {
@@ -85,11 +84,11 @@ func Read(ctx context.Context, st registry.Store, root registry.Root, group stri
 		}
 		revision = cmp.Or(revision, res.Revision)
 	}
-	return Of(paths.Parse(kvs), group), nil
+	return paths.Parse(kvs).Group(group), nil
 }
 
 // Here reports whether Muster has the group.
-func (g *Group) Here() bool { return g.Record.State == cutover.Here }
+func (g *Group) Here() bool { return g.Record.State == Here }
 
 // Reported reports whether the coordinator has anything to say about the group. g may be nil.
 func (g *Group) Reported() bool { return g != nil && (g.Report.Members > 0 || g.Report.Blocked != "") }
@@ -160,15 +159,15 @@ func (g *Group) consumers() string {
 func (g *Group) Summary() string {
 	var text string
 	switch state := g.Record.State; {
-	case state == cutover.Here && g.Report.Members > 0:
+	case state == Here && g.Report.Members > 0:
 		text = "Muster has the group, but it also has " + g.consumers()
-	case state == cutover.Here:
+	case state == Here:
 		text = "Muster has the group"
-	case state == cutover.Returning:
+	case state == Returning:
 		text = "the group is moving back to ZooKeeper"
 	case g.Report.Members > 0:
 		text = "members here wait for " + g.consumers()
-	case state == cutover.Taking:
+	case state == Taking:
 		text = "the group is moving to Muster"
 	default:
 		text = "ZooKeeper has the group, and members here wait until it has no consumers there"

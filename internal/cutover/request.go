@@ -1,0 +1,134 @@
+package cutover
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// OpenRequests is how many moves a command has asked for at a time.
+	OpenRequests = 32
+	callLimit    = 10 * time.Second
+)
+
+// A Refusal is the reason why a Request is not carried out.
+type Refusal string
+
+func (r Refusal) Error() string { return string(r) }
+
+const errBusy Refusal = "another command is moving it"
+
+// withSession calls f with a session, whose end withdraws the open requests.
+func withSession(ctx context.Context, st registry.Store, f func(*registry.Session) error) error {
+	opening, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	session, err := registry.OpenSession(opening, st, registry.SessionOptions{TTL: 2 * callLimit})
+	if err != nil {
+		return err
+	}
+	err = f(session)
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), callLimit)
+	defer cancel()
+	_ = session.Close(closing) // otherwise the lease expires
+	return err
+}
+
+// send writes a request, and returns when the coordinator has carried it out.
+func (r Request) send(ctx context.Context, st registry.Store, session *registry.Session, key string) error {
+	ctx, cancel := session.Context(ctx)
+	defer cancel()
+	r.Version = 1
+	value, _ := registry.Encode(r) // it holds only text and numbers
+	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, value, session.Lease())}})
+	if err != nil || !res.Succeeded {
+		return cmp.Or[error](err, errBusy)
+	}
+	for change := range st.WatchKey(ctx, key, res.Revision+1) {
+		err = change.Err
+		for _, e := range change.Events {
+			if e.Lease != session.Lease() {
+				_, err := st.Remaining(ctx, session.Lease()) // a request that has expired would pass for one that is done
+				return err
+			}
+			if json.Unmarshal(e.Value, &r) == nil && r.Refused != "" {
+				_, _ = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}) // otherwise it ends with the session
+				return Refusal(r.Refused)
+			}
+		}
+	}
+	return cmp.Or(err, context.Cause(ctx))
+}
+
+// A Move is the result of a Request for one group.
+type Move struct {
+	Group string  `json:"group"`
+	Moved bool    `json:"moved"`
+	State *State  `json:"state"` // after the move; nil if the group has not moved
+	Error *string `json:"error"` // the Refusal
+}
+
+// Send makes the request for the group of each Move, fills in the results, and counts them in done. It
+// gives up when none has come for the time of patience.
+func (r Request) Send(ctx context.Context, st registry.Store, root registry.Root, moves []Move, patience time.Duration, done *atomic.Int64) error {
+	err := withSession(ctx, st, func(session *registry.Session) error {
+		ctx, stop := context.WithCancelCause(ctx)
+		defer stop(nil)
+		timer := time.AfterFunc(patience, func() { stop(errors.New("no answer within " + patience.String())) })
+		defer timer.Stop()
+		var work sync.WaitGroup
+		slots := make(chan struct{}, OpenRequests)
+		for i := 0; i < len(moves) && ctx.Err() == nil; i++ {
+			slots <- struct{}{}
+			work.Go(func() {
+				if err := moves[i].finish(ctx, st, root, r.send(ctx, st, session, In(root).Request(moves[i].Group))); err != nil {
+					stop(err)
+				}
+				done.Add(1)
+				timer.Reset(patience)
+				<-slots
+			})
+		}
+		work.Wait()
+		return context.Cause(ctx)
+	})
+	var open []string
+	for _, m := range moves {
+		if !m.Moved && m.Error == nil {
+			open = append(open, m.Group)
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	if g, _ := ReadGroup(ctx, st, root, open[0]); g != nil { // the cause is only an addition
+		err = fmt.Errorf("%w: %s", err, cmp.Or(g.Outage, g.Summary()))
+	}
+	return fmt.Errorf("%s may not have moved: %w; a move that has begun goes on; see: muster cutover status", safetext.Escape(safetext.List(open, 5)), err)
+}
+
+// finish takes in the outcome of the group's request.
+func (m *Move) finish(ctx context.Context, st registry.Store, root registry.Root, outcome error) error {
+	if refusal, ok := outcome.(Refusal); ok {
+		m.Error = new(string(refusal))
+		return nil
+	} else if outcome != nil {
+		return outcome
+	}
+	kv, _, err := registry.GetKey(ctx, st, In(root).Record(m.Group))
+	if err == nil {
+		rec, _ := ParseRecord(*cmp.Or(kv, &registry.KV{})) // the coordinator has just written it
+		m.Moved, m.State = true, &rec.State
+	}
+	return err
+}
