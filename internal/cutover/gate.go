@@ -2,13 +2,13 @@ package cutover
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -73,28 +73,24 @@ func (g *Gate) Open(ctx context.Context, o registry.ViewOptions) (run func(conte
 	}, nil
 }
 
-// check returns the conditions under which a group is here, or ErrWaits. There are none without a
-// cut-over. It needs the lock.
-func (g *Gate) check(group string) ([]registry.Cond, error) {
-	active := len(g.snapshot.WithPrefix(g.paths.Sources())) > 0
-	kv, _ := g.snapshot.Get(0, g.paths.Record(group))
-	switch {
-	case MustWait(active, kv):
-		return nil, ErrWaits
-	case !active:
-		return nil, nil
-	}
-	return []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}, nil
-}
-
-// Check returns the conditions under which a group is here, or ErrWaits. It asks for nothing.
-func (g *Gate) Check(group string) ([]registry.Cond, error) {
+// Side returns where a group stands, or nil without a cut-over.
+func (g *Gate) Side(group string) *Group {
 	if g == nil {
-		return nil, nil
+		return nil
 	}
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.check(group)
+	snapshot := g.snapshot
+	g.mu.Unlock()
+	return g.paths.GroupIn(snapshot, 0, group)
+}
+
+// Check returns the conditions under which the cut-over allows op, or ErrWaits. It asks for nothing.
+func (g *Gate) Check(group string, op authority.Op) ([]registry.Cond, error) {
+	side := g.Side(group)
+	if side != nil && !side.Facts(group).Allows(op) {
+		return nil, ErrWaits
+	}
+	return side.Unchanged(), nil
 }
 
 // Ask asks the coordinator for a group. The channel is closed when it has answered, which may never
@@ -136,18 +132,13 @@ func (g *Gate) AwaitOffsets(ctx context.Context, group string) error {
 // ZooKeeper. A group that is here must not depend on that ZooKeeper, so a reader does not wait for a
 // coordinator that is missing or has reported a failure.
 func (g *Gate) hasOffsets(group string) bool {
+	side := g.Side(group)
+	if side == nil || !side.Here() {
+		return side == nil
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	conds, err := g.check(group)
-	if conds == nil {
-		return err == nil
-	}
-	_, coordinated := g.snapshot.Get(0, g.paths.Coordinator())
-	_, outage := g.snapshot.Get(0, g.paths.Outage())
-	kv, _ := g.snapshot.Get(0, g.paths.Report(group))
-	var report Report
-	_ = json.Unmarshal(kv.Value, &report) // most groups have none
-	return time.Since(g.refreshed[group]) < refreshEvery || !coordinated || outage || report.Blocked != ""
+	return time.Since(g.refreshed[group]) < refreshEvery || side.Outage != "" || side.Report.Blocked != ""
 }
 
 func (g *Gate) run(ctx context.Context) {

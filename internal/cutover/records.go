@@ -115,6 +115,8 @@ type Record struct {
 	// Zxid is the old ZooKeeper's last write to an offset that the take has seen. A node with a
 	// larger mzxid was written behind Muster's back.
 	Zxid int64 `json:"zxid,omitempty,string"`
+
+	revision int64 // of the key
 }
 
 // ParseRecord reads a Record. A missing key, with revision 0, means There. An unreadable record
@@ -123,25 +125,15 @@ func ParseRecord(kv registry.KV) (Record, error) {
 	if kv.ModRevision == 0 {
 		return Record{State: There}, nil
 	}
-	var rec Record
+	rec := Record{revision: kv.ModRevision}
 	err := json.Unmarshal(kv.Value, &rec)
 	if err == nil && rec.State != There && rec.State != Taking && rec.State != Here && rec.State != Returning {
 		err = fmt.Errorf("unknown state %.40q", rec.State)
 	}
 	if err != nil {
-		return Record{}, fmt.Errorf("record %s: %w: %w", kv.Key, registry.ErrRecord, err)
+		return Record{revision: kv.ModRevision}, fmt.Errorf("record %s: %w: %w", kv.Key, registry.ErrRecord, err)
 	}
 	return rec, nil
-}
-
-// MustWait reports whether a group's members at Muster get no partitions. active says that a daemon
-// has a Source. record is the key of the group's Record, or zero.
-func MustWait(active bool, record registry.KV) bool {
-	if !active {
-		return false
-	}
-	rec, _ := ParseRecord(record) // an unreadable one has no State
-	return rec.State != Here
 }
 
 // MaxReported bounds the consumers that a Report names.
@@ -194,6 +186,8 @@ type Estate struct {
 	Outage  string
 	Records map[string]Record
 	Reports map[string]Report
+
+	paths Paths
 }
 
 // Active reports whether groups wait for their take.
@@ -209,7 +203,7 @@ func (e Estate) Source() string {
 
 // Parse returns the Estate that kvs show. It ignores other keys.
 func (p Paths) Parse(kvs []registry.KV) Estate {
-	e := Estate{Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{}}
+	e := Estate{paths: p, Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{}}
 	for _, kv := range kvs {
 		dir, group, _ := p.Locate(kv.Key)
 		switch id, isSource := strings.CutPrefix(kv.Key, p.Sources()); {
@@ -241,19 +235,4 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (Estate, e
 		return Estate{}, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
 	return In(root).Parse(kvs), nil
-}
-
-// Waits reads whether one group's members at Muster get no partitions. A group cannot leave state
-// Here while Muster's consumers are registered in it, so one of those asks once, after it has registered.
-func Waits(ctx context.Context, st registry.Store, root registry.Root, group string) (bool, error) {
-	p := In(root)
-	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{{Kind: registry.OpGet, Key: p.Sources(), Prefix: true}, registry.Get(p.Record(group))}})
-	if err != nil {
-		return false, fmt.Errorf("read the state of the cut-over: %w", err)
-	}
-	var record registry.KV
-	if found := res.Items[1].KVs; len(found) > 0 {
-		record = found[0]
-	}
-	return MustWait(len(res.Items[0].KVs) > 0, record), nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -45,6 +46,8 @@ type Group struct {
 	Record Record
 	Report Report // zero if there is none
 	Outage string
+
+	paths Paths
 }
 
 // Group returns nil if there is no cut-over.
@@ -56,7 +59,7 @@ func (e Estate) Group(group string) *Group {
 	if !recorded {
 		rec.State = There
 	}
-	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: e.Standstill()}
+	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: e.Standstill(), paths: e.paths}
 }
 
 // ReadVisible is like Read, but a user who may not read the keys finds no cut-over.
@@ -85,6 +88,36 @@ func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group
 		revision = cmp.Or(revision, res.Revision)
 	}
 	return paths.Parse(kvs).Group(group), nil
+}
+
+// GroupIn is like ReadGroup for a snapshot.
+func (p Paths) GroupIn(s registry.Snapshot, prefix int, group string) *Group {
+	if len(s.WithPrefix(p.Sources())) == 0 {
+		return nil
+	}
+	kvs := []registry.KV{{Key: p.Source(0)}}
+	for _, key := range []string{p.Coordinator(), p.Outage(), p.Record(group), p.Report(group)} {
+		if kv, exists := s.Get(prefix, key); exists {
+			kvs = append(kvs, kv)
+		}
+	}
+	return p.Parse(kvs).Group(group)
+}
+
+// Facts returns those that the cut-over contributes. g may be nil.
+func (g *Group) Facts(name string) authority.Facts {
+	if g == nil {
+		return authority.Facts{Group: name}
+	}
+	return authority.Facts{Group: name, InZooKeeper: !g.Here(), Returned: g.Record.Returned, OldConsumers: g.Report.Members}
+}
+
+// Unchanged returns the conditions under which the group stays on its side. g may be nil.
+func (g *Group) Unchanged() []registry.Cond {
+	if g == nil {
+		return nil
+	}
+	return []registry.Cond{registry.ModifiedAt(g.paths.Record(g.Name), g.Record.revision)}
 }
 
 // Here reports whether Muster has the group.

@@ -1,11 +1,13 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -27,6 +29,11 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 		if err == nil {
 			f.unregistered, err = keys.ReadUnregistered(ctx, m.Store, m.Root, group, m.now())
 		}
+		var side *cutover.Group
+		if err == nil {
+			side, err = cutover.ReadGroup(ctx, m.Store, m.Root, group)
+		}
+		f.gathered = cmp.Or(f.keys, &keys.Group{}).Authority(group, side, f.unregistered)
 		return f, err
 	}
 	first, err := once()

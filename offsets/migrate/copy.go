@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -89,13 +90,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
 	}
 	for _, one := range []Facts{source, f} {
-		if one.coordinated() {
-			refuse(ByProtocol, "group %s has members of Kafka's group protocol, which keep its offsets in the topic: stop them first", one.Group)
-		}
-		if ids := one.oldMemberIDs(); len(ids) > 0 && !force[ByMembers] {
-			refuse(ByMembers, "group %s has live members: %s", one.Group, some(ids))
-		}
-		list = slices.Concat(list, one.readerRefusals(force), one.positionRefusals(force))
+		list = slices.Concat(list, one.objections(authority.Copy, force), one.positionRefusals(force))
 	}
 	if (f.RecordErr != nil || f.Phase() == registry.StorageDual) && !force[ByTarget] {
 		refuse(ByTarget, "group %s is being migrated itself", to)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -28,6 +29,15 @@ const (
 type Step struct {
 	To    string // registry.StorageRegistry or registry.StorageTopic
 	Final bool
+}
+
+func (s Step) op() authority.Op {
+	return map[Step]authority.Op{
+		{registry.StorageTopic, false}:    authority.Migrate,
+		{registry.StorageTopic, true}:     authority.Advance,
+		{registry.StorageRegistry, false}: authority.Rollback,
+		{registry.StorageRegistry, true}:  authority.FinishRollback,
+	}[s]
 }
 
 // The names of refusals. A [Force] can override those that [Forceable] lists.
@@ -104,7 +114,7 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	dual := f.Phase() == registry.StorageDual
 	switch c {
 	case Migrate:
-		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated() && !f.unregistered.AtWork()}
+		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated() && f.gathered.Reader == ""}
 		if f.coordinated() && f.toward() == registry.StorageRegistry {
 			step.To = registry.StorageRegistry // a Kafka group enters phase dual by a rollback, so finish that
 		}
@@ -221,13 +231,10 @@ var noGroup = Refusal{ByGroup, "there is no such group: no member, no offset in 
 
 // refusals returns the preconditions that do not hold.
 func refusals(f Facts, step Step, force Force) []Refusal {
-	if text := f.strands(step); text != "" {
-		return []Refusal{{ByProtocol, text}}
+	list := f.objections(step.op(), force)
+	if len(list) > 0 && list[0].Name != ByKafka {
+		return list[:1] // the other checks would mislead
 	}
-	if f.inZooKeeper && step.To != registry.StorageRegistry {
-		return []Refusal{{ByCutover, "the group has not moved from ZooKeeper to Muster: deploy it with Muster's address, or run muster cutover take " + safetext.ShellWord(f.Group)}}
-	}
-	var list []Refusal
 	refuse := func(name, format string, args ...any) {
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 	}
@@ -257,7 +264,7 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
 	}
 	if force[Backwards] {
-		list = append(list, f.readerRefusals(force)...)
+		list = append(list, slices.DeleteFunc(f.objections(authority.Rewind, force), func(r Refusal) bool { return r.Name != ByReaders })...)
 	}
 	list = append(list, f.positionRefusals(force)...)
 	if len(f.unread) > 0 && !force[ByAhead] && !force[Backwards] {

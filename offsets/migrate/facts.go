@@ -24,6 +24,9 @@
 package migrate
 
 import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -69,7 +72,8 @@ type Facts struct {
 	unread   unread        // what the group would skip in phase dual
 
 	unregistered keys.Unregistered
-	inZooKeeper  bool // a cut-over is under way, and Muster does not have the group
+	keys         *keys.Group     // without owners and offsets
+	gathered     authority.Facts // see users
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }
@@ -156,3 +160,27 @@ func opposite(store string) string {
 
 // none is the value of a store that holds nothing.
 func none() Value { return Value{Offset: offsets.None} }
+
+// users completes the gathered facts with what the coordinator has told.
+func (f Facts) users() authority.Facts {
+	u := f.gathered
+	u.Group, u.Migrating = f.Group, f.Phase() != registry.StorageRegistry
+	u.Members, u.KafkaGroup, u.KafkaMembers = f.oldMemberIDs(), f.coordinated(), f.kafkaMemberIDs()
+	if f.undescribed && len(u.KafkaMembers) == 0 {
+		u.KafkaMembers = []string{"their names are unknown"}
+	}
+	if f.hold != nil && len(f.hold.Others) > 0 {
+		u.Upstream, u.Held = f.hold.Clients(), f.hold.Held
+	}
+	return u
+}
+
+// objections returns the refusals of op by the users of the group, except those that are forced.
+func (f Facts) objections(op authority.Op, force Force) (list []Refusal) {
+	for _, o := range f.users().Objections(op) {
+		if name := string(o.Cause); !force[name] || !slices.Contains(Forceable(), name) {
+			list = append(list, Refusal{name, o.Text})
+		}
+	}
+	return list
+}

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -68,25 +67,6 @@ func (f Facts) oldMemberIDs() []string {
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
-}
-
-// strands describes the members that a step would leave in a phase that does not admit them, or
-// returns "".
-func (f Facts) strands(step Step) string {
-	if !step.Final || !f.coordinated() {
-		return ""
-	}
-	group := safetext.ShellWord(f.Group)
-	back := "replace them with old consumers or stop them, then run muster offsets migrate rollback " + group
-	switch old := f.oldMemberIDs(); {
-	case step.To == registry.StorageTopic && len(old) > 0:
-		return fmt.Sprintf("the group still has old members beside its Kafka clients: %s; replace or stop them, then run muster offsets migrate advance %s", some(old), group)
-	case step.To == registry.StorageRegistry && len(f.kafkaMembers) > 0:
-		return "the group still has Kafka clients: " + some(f.kafkaMemberIDs()) + "; " + back
-	case step.To == registry.StorageRegistry && f.undescribed:
-		return "the group still has Kafka clients; " + back
-	}
-	return ""
 }
 
 // awaitsCoordinator reports whether a key of the coordinator is in the way of a step that strands

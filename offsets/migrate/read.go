@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
@@ -28,11 +27,6 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 	if err := m.readMembers(ctx, &f); err != nil {
 		return f, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
-	side, err := cutover.ReadGroup(ctx, m.Store, m.Root, group)
-	if err != nil {
-		return f, err
-	}
-	f.inZooKeeper = side != nil && !side.Here()
 	if !create {
 		exists, err := client.HasOffsetsTopic(ctx, m.Store, m.Root)
 		if err != nil {
@@ -90,7 +84,7 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 		return err
 	}
 	g := keys.Parse(m.Root, f.Group, listed)
-	f.Brokers, f.Members = len(brokers), membersOf(g)
+	f.keys, f.Brokers, f.Members = g, len(brokers), membersOf(g)
 	if err := m.markZooKeeperMembers(ctx, f, g); err != nil {
 		return err
 	}

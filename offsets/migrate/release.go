@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -118,10 +119,7 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 			list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 		}
 	}
-	if ids := append(f.oldMemberIDs(), f.kafkaMemberIDs()...); len(ids) > 0 {
-		refuse(ByMembers, "the group has members here: %s; stop them first", some(ids))
-	}
-	list = slices.Concat(list, f.readerRefusals(force), f.positionRefusals(force))
+	list = append(f.objections(authority.Release, Force{ByReaders: force[ByReaders]}), f.positionRefusals(force)...)
 	if f.TopicErr != nil {
 		refuse(ByCoordinator, "the offsets in Kafka cannot be read: %v", f.TopicErr)
 		return list

@@ -45,14 +45,6 @@ func (f Facts) positionRefusals(force Force) []Refusal {
 	return []Refusal{{ByPositions, text + ", or add --force positions if the group's offset is right"}}
 }
 
-// readerRefusals is for the commands that need a stopped group.
-func (f Facts) readerRefusals(force Force) []Refusal {
-	if !f.unregistered.AtWork() || force[ByReaders] {
-		return nil
-	}
-	return []Refusal{{ByReaders, f.unregistered.Text() + "; stop it first"}}
-}
-
 func (f Facts) unregisteredNotes() (notes []string) {
 	if f.unregistered.AtWork() {
 		notes = append(notes, f.unregistered.Text()+"; it cannot share the group, so stop it before you start another consumer")

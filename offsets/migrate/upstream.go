@@ -45,12 +45,7 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		refuse("%s", hidden)
 	case toTopic && len(unknown) > 0:
 		refuse("Kafka cannot keep offsets of topics without a log: %s", namesOf(unknown))
-	case !toTopic && len(f.hold.Others) > 0:
-		// Nothing keeps the two sides apart in phase registry.
-		refuse("the upstream group has clients, whose commits would not reach the registry: %s; stop them first", f.hold.Clients())
-	case f.hold.Taken() && len(f.Members) > 0 && f.Phase() == registry.StorageRegistry:
-		refuse("the upstream group has clients, so Kafka would refuse the commits of the members here: %s; stop one side first", f.hold.Clients())
-	case f.hold.Taken() && len(f.writes(step.To, force)) > 0:
+	case f.hold.Taken() && len(f.writes(step.To, force)) > 0 && f.users().Allows(step.op()):
 		refuse("the upstream group has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
 	}
 	return list

@@ -5,23 +5,7 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/registry"
 )
-
-// classicError refuses a change to the offsets of a group that has Kafka members.
-func classicError(group string) error {
-	return fmt.Errorf("cannot change the offsets of group %s: %w; stop them first", group, registry.ErrGroupProtocol)
-}
-
-// noKafkaMembers holds unless the group is a Kafka group or a mixed one.
-func noKafkaMembers(paths registry.GroupPaths) []registry.Cond {
-	return []registry.Cond{registry.Absent(paths.Protocol()), registry.Absent(paths.Mixed())}
-}
-
-// probeNoKafkaMembers returns a nested transaction that succeeds if noKafkaMembers holds.
-func probeNoKafkaMembers(paths registry.GroupPaths) registry.Op {
-	return registry.Nested(registry.Txn{If: noKafkaMembers(paths)})
-}
 
 // classicDescriber is optionally implemented by a Topic.
 type classicDescriber interface {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,12 +37,13 @@ func (d Deletion) whole() bool {
 // its migration goes too, so that a group of that name begins as a new one does. If there is
 // nothing to remove it is ErrNotFound.
 func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
-	g, err := s.load(ctx, d.Group)
+	op := authority.Delete
+	if !d.From.Topic {
+		op = authority.Discard
+	}
+	g, err := s.load(ctx, d.Group, op)
 	if err != nil {
 		return nil, err
-	}
-	if err := refuseLive(g.members); err != nil {
-		return nil, fmt.Errorf("delete offsets of group %s: %w", d.Group, err)
 	}
 	if d.From.Topic && s.Topic != nil {
 		if err := s.Topic.CheckUnused(ctx, d.Group); err != nil {
@@ -64,7 +66,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		n := 0
 		out.Registry = &n
 		for part := range slices.Chunk(inRegistry, writeBatch/2) {
-			if err := s.deleteKeys(ctx, g.paths, part); err != nil {
+			if err := s.deleteKeys(ctx, g, part); err != nil {
 				return out, fmt.Errorf("delete offsets of group %s, after %d from the registry: %w", d.Group, n, err)
 			}
 			n += len(part)
@@ -80,13 +82,13 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	}
 	if d.From.Registry { // a reader of the topic's offset writes the record before it has a key
 		for part := range slices.Chunk(inTopic, writeBatch/2) {
-			if err := s.deleteKeys(ctx, g.paths, part); err != nil {
+			if err := s.deleteKeys(ctx, g, part); err != nil {
 				return out, fmt.Errorf("delete offsets of group %s from the registry: %w", d.Group, err)
 			}
 		}
 	}
 	if d.whole() { // last: a run that was cut off is made again
-		if err := s.deleteUnregistered(ctx, g.paths, []string{g.paths.Migration(), g.paths.Since()}); err != nil {
+		if err := s.deleteIfUnused(ctx, g, []string{g.paths.Migration(), g.paths.Since()}); err != nil {
 			return out, fmt.Errorf("delete the migration record of group %s: %w", d.Group, err)
 		}
 		out.Migration = recorded
@@ -107,30 +109,23 @@ func (d Deletion) chosen(all func(yield func(registry.Partition) bool)) []regist
 	return list
 }
 
-func (s Stores) deleteKeys(ctx context.Context, paths registry.GroupPaths, list []registry.Partition) error {
+func (s Stores) deleteKeys(ctx context.Context, g *groupOffsets, list []registry.Partition) error {
 	var keys []string
 	for _, p := range list {
-		keys = append(keys, paths.Offset(p), paths.SupersededOf(p))
+		keys = append(keys, g.paths.Offset(p), g.paths.SupersededOf(p))
 	}
-	return s.deleteUnregistered(ctx, paths, keys)
+	return s.deleteIfUnused(ctx, g, keys)
 }
 
-func (s Stores) deleteUnregistered(ctx context.Context, paths registry.GroupPaths, keys []string) error {
-	txn := registry.Txn{If: append(noKafkaMembers(paths), unregistered(paths)), Else: []registry.Op{probeNoKafkaMembers(paths)}}
+func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, keys []string) error {
+	txn := registry.Txn{If: g.permitted}
 	for _, key := range keys {
 		txn.Then = append(txn.Then, registry.Delete(key))
 	}
-	res, err := s.Registry.Txn(ctx, txn)
-	if err != nil {
+	if res, err := s.Registry.Txn(ctx, txn); err != nil || res.Succeeded {
 		return err
 	}
-	switch {
-	case res.Succeeded:
-		return nil
-	case !res.Items[0].Txn.Succeeded:
-		return registry.ErrGroupProtocol
-	}
-	return ErrLive
+	return s.explain(ctx, g.group, authority.Discard, errUsed)
 }
 
 // deleteCommits removes what the topic has. With all of its offsets the group goes too.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -225,9 +226,9 @@ func (e *execution) keep(ctx context.Context) error {
 			keepIn(rec.Positions, r, r.Position.Before)
 		}
 	}
-	res, err := e.putRecord(ctx, rec, noKafkaMembers(e.plan.paths)...)
+	res, err := e.putRecord(ctx, rec, e.plan.permitted...)
 	if err == nil && !res.Succeeded {
-		return classicError(e.plan.Group)
+		return e.explain(ctx, e.plan.Group, authority.Reset, errUsed)
 	}
 	e.keptAt = res.Revision
 	return err
@@ -266,8 +267,7 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 	for len(rows) > 0 {
 		part := rows[:min(len(rows), attemptBatch)]
 		rows = rows[len(part):]
-		txn := registry.Txn{If: append(noKafkaMembers(e.plan.paths), registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt)),
-			Else: []registry.Op{probeNoKafkaMembers(e.plan.paths)}}
+		txn := registry.Txn{If: append(slices.Clip(e.plan.permitted), registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt))}
 		for _, r := range part {
 			t, err := e.step(r)
 			if err != nil {
@@ -280,11 +280,8 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 			e.doubtful = part
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, err)
 		}
-		if !res.Succeeded && !res.Items[0].Txn.Succeeded {
-			return nil, classicError(e.plan.Group)
-		}
 		if !res.Succeeded {
-			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, ErrMoved)
+			return nil, e.explain(ctx, e.plan.Group, authority.Reset, ErrMoved)
 		}
 		for i, r := range part {
 			if e.took(r, res.Items[i].Txn, res.Revision) {
@@ -413,7 +410,7 @@ func (e *execution) commit(ctx context.Context) {
 func (e *execution) restoreKey(ctx context.Context, r *PlanRow) error {
 	paths := e.plan.paths
 	res, err := e.Registry.Txn(ctx, registry.Txn{
-		If: append(noKafkaMembers(paths), registry.Absent(paths.Owner(r.place))),
+		If: append(slices.Clip(e.plan.permitted), registry.Absent(paths.Owner(r.place))),
 		Then: []registry.Op{
 			registry.Put(paths.Offset(r.place), registry.FormatOffset(*r.Registry.After), 0),
 			registry.Delete(paths.SupersededOf(r.place)),

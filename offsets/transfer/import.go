@@ -9,8 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -205,8 +207,12 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
 	var jobs []*job
-	topic := ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}, in.inKafka, map[string]bool{}}
-	for _, t := range []target{registryTarget{s}, topic} {
+	inRegistry := registryTarget{s, authority.Import, map[string][]registry.Cond{}}
+	if in.Backwards {
+		inRegistry.op = authority.Rewind
+	}
+	topic := ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, inRegistry, in.inKafka, map[string]bool{}}
+	for _, t := range []target{inRegistry, topic} {
 		if len(into[t.name()]) > 0 {
 			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created, copied: topic.copied})
 		}
@@ -491,7 +497,11 @@ func (s Stores) create(ctx context.Context, topics map[string]registry.TopicReco
 	}
 }
 
-type registryTarget struct{ Stores }
+type registryTarget struct {
+	Stores
+	op        authority.Op
+	permitted map[string][]registry.Cond // by group; check fills it
+}
 
 func (registryTarget) name() string { return registry.StorageRegistry }
 
@@ -528,22 +538,15 @@ func (t registryTarget) keysByGroup(ctx context.Context, groups []string) (map[s
 const manyGroups = 50
 
 func (t registryTarget) check(ctx context.Context, groups []string) error {
-	kvs, err := t.keys(ctx, groups)
-	if err != nil {
-		return err
+	permitted, refusals := make([][]registry.Cond, len(groups)), make([]error, len(groups))
+	err := oldzk.Each(len(groups), func(i int) error {
+		permitted[i], refusals[i] = t.permit(ctx, groups[i], t.op)
+		return ctx.Err()
+	})
+	for i, name := range groups {
+		t.permitted[name] = permitted[i]
 	}
-	asked := set(groups)
-	var live []string
-	for _, kv := range kvs {
-		switch at := t.Root.Locate(kv.Key); {
-		case !asked[at.Group]:
-		case at.Kind == registry.KindProtocol, at.Kind == registry.KindMixed:
-			return classicError(at.Group)
-		case at.Kind == registry.KindMember:
-			live = append(live, fmt.Sprintf("%s in group %s", at.Member, at.Group))
-		}
-	}
-	return refuseLive(live)
+	return cmp.Or(err, cmp.Or(refusals...))
 }
 
 func set(names []string) map[string]bool {
@@ -552,13 +555,6 @@ func set(names []string) map[string]bool {
 		m[name] = true
 	}
 	return m
-}
-
-func refuseLive(members []string) error {
-	if len(members) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w, who would overwrite it: %s; stop them first", ErrLive, safetext.List(members, 3))
 }
 
 func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
@@ -595,8 +591,7 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 // group or written what is to be replaced.
 func (t registryTarget) write(ctx context.Context, group string, list []entry) error {
 	paths := t.Root.Group(group)
-	txn := registry.Txn{If: append(noKafkaMembers(paths), unregistered(paths)),
-		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, probeNoKafkaMembers(paths)}}
+	txn := registry.Txn{If: slices.Clone(t.permitted[group])}
 	for _, e := range list {
 		key := paths.Offset(e.home)
 		txn.If = append(txn.If, registry.ModifiedAt(key, e.before.revision))
@@ -609,13 +604,7 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 	if res.Succeeded {
 		return nil
 	}
-	if !res.Items[1].Txn.Succeeded {
-		return classicError(group)
-	}
-	if len(res.Items[0].KVs) > 0 {
-		return fmt.Errorf("write offsets of group %s: %w", group, ErrLive)
-	}
-	return fmt.Errorf("write offsets of group %s: somebody has committed meanwhile; check the offsets, and run it again", group)
+	return t.explain(ctx, group, t.op, errUsed)
 }
 
 // topicTarget is the topic of our daemons, or of a Kafka.

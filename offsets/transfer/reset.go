@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/safetext"
@@ -227,8 +228,9 @@ type Plan struct {
 	movedAt  int64            // revision of the group's migration record, 0 if there is none
 	undoes   bool             // the last reset
 
-	zooKeeper bool   // a row is refused because a ZooKeeper member owns it
-	reader    string // describes a reader without a registration that is in the way
+	zooKeeper bool // a row is refused because a ZooKeeper member owns it
+	facts     authority.Facts
+	permitted []registry.Cond
 }
 
 // commitsTo are the stores that an owner commits to.
@@ -245,7 +247,7 @@ func (p *Plan) commitsTo(r *PlanRow) Which {
 
 func (g *groupOffsets) plan(store Which) *Plan {
 	return &Plan{Group: g.group, Store: store.String(), Members: len(g.members), Rows: []PlanRow{},
-		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt, reader: g.readerText()}
+		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt, facts: g.facts, permitted: g.permitted}
 }
 
 // Refused tells how many rows are.
@@ -261,8 +263,8 @@ func (p *Plan) Refused() int {
 
 // Err returns ErrRefused if any row is refused, or with ErrUnregistered.
 func (p *Plan) Err() error {
-	if p.reader != "" {
-		return fmt.Errorf("%w: %w: %s; stop it first, or add --force readers", ErrRefused, ErrUnregistered, p.reader)
+	if _, err := permit(p.facts, authority.Reset); err != nil {
+		return fmt.Errorf("%w, or add --force readers", err)
 	}
 	if p.Refused() == 0 {
 		return nil

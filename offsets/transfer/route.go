@@ -19,7 +19,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		byGroup[l.Group] = append(byGroup[l.Group], &lines[i])
 	}
 	names := slices.Sorted(maps.Keys(byGroup))
-	listed, err := registryTarget{s}.keysByGroup(ctx, names)
+	listed, err := registryTarget{Stores: s}.keysByGroup(ctx, names)
 	if err != nil {
 		return nil, err
 	}

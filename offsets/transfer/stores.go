@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -128,6 +129,9 @@ type groupOffsets struct {
 	topicErr   error // why the offsets in the topic are unknown
 
 	unregistered keys.Unregistered
+	// Only load sets these.
+	facts     authority.Facts
+	permitted []registry.Cond
 }
 
 func (s Stores) newGroupOffsets(group string) *groupOffsets {
@@ -137,13 +141,16 @@ func (s Stores) newGroupOffsets(group string) *groupOffsets {
 }
 
 // load reads a group from both stores, in order to change its offsets.
-func (s Stores) load(ctx context.Context, group string) (*groupOffsets, error) {
+func (s Stores) load(ctx context.Context, group string, op authority.Op, ignored ...authority.Cause) (*groupOffsets, error) {
 	g, err := s.loadRegistry(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	if g.classic || g.mixed {
-		return nil, classicError(group)
+	if g.facts, err = keys.ReadAuthority(ctx, s.Registry, s.Root, group, op); err != nil {
+		return nil, err
+	}
+	if g.permitted, err = permit(g.facts, op, ignored...); err != nil {
+		return nil, err
 	}
 	return g, g.readTopic(ctx, s)
 }
@@ -363,12 +370,6 @@ func (g *groupOffsets) current() Which {
 		return w
 	}
 	return whichOf(g.own)
-}
-
-// unregistered holds while nobody is registered in the group: every key that is there
-// was created at some revision.
-func unregistered(paths registry.GroupPaths) registry.Cond {
-	return registry.Cond{Key: paths.IDs(), Prefix: true, Field: registry.FieldCreateRevision, Relation: registry.Equal, Number: 0}
 }
 
 func onTopic(p registry.Partition) groupapi.Partition {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -45,7 +46,7 @@ func (t waitingTopic) Fetch(ctx context.Context, groups ...string) (map[string]m
 // loadStable is like load, but waits for pending offsets.
 func (s Stores) loadStable(ctx context.Context, group string) (*groupOffsets, error) {
 	s.Topic = stable(s.Topic)
-	return s.load(ctx, group)
+	return s.load(ctx, group, authority.Reset, authority.ByReaders) // see Plan.Err
 }
 
 // stableEnds returns the last stable offsets of the logs whose ends are known.

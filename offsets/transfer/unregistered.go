@@ -75,14 +75,7 @@ func (g *groupOffsets) planPosition(r *PlanRow, after *int64) {
 func (r *PlanRow) writesPosition() bool { return r.Position != nil && r.Position.Write }
 
 // IgnoreReaders lets the plan be done although it has ErrUnregistered.
-func (p *Plan) IgnoreReaders() { p.reader = "" }
-
-func (g *groupOffsets) readerText() string {
-	if !g.unregistered.AtWork() {
-		return ""
-	}
-	return g.unregistered.Text()
-}
+func (p *Plan) IgnoreReaders() { p.facts.Reader = "" }
 
 // checkPositions refuses to choose between the offsets of a stopped group and its positions.
 func (e *export) checkPositions(g *groupOffsets) error {

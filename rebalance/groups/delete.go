@@ -1,11 +1,12 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
@@ -34,16 +35,12 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 	if err := registry.ValidateGroupName(group); err != nil {
 		return Deleted{}, fmt.Errorf("delete group: %w", err)
 	}
-	paths := root.Group(group)
 	var d Deleted
+	permitted, err := permitDeletion(ctx, st, root, group)
+	if err != nil {
+		return d, err
+	}
 	if topic != nil {
-		members, _, err := registry.List(ctx, st, paths.IDs(), 0)
-		if err != nil {
-			return d, fmt.Errorf("delete group %s: %w", group, err)
-		}
-		if len(members) > 0 {
-			return d, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, members))
-		}
 		err = topic.DeleteGroup(ctx, group)
 		d.InTopic = err == nil
 		switch {
@@ -56,7 +53,7 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 			return d, err
 		}
 	}
-	keys, err := deleteKeys(ctx, st, root, group)
+	keys, err := deleteKeys(ctx, st, root, group, permitted)
 	d.Keys = keys
 	if err != nil {
 		return d, err
@@ -67,18 +64,27 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 	return d, nil
 }
 
-func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, group string) (int64, error) {
+// permitDeletion leaves Kafka members to noKafkaMembers, because a protocol key may be left over.
+func permitDeletion(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
+	f, err := keys.ReadAuthority(ctx, st, root, group, authority.Delete)
+	switch conds, objection := f.Decide(authority.Delete, authority.ByProtocol); {
+	case objection == nil:
+		return conds, err
+	case objection.Cause == authority.ByMembers:
+		return nil, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, safetext.List(f.Members, 3))
+	default:
+		return nil, fmt.Errorf("delete group %s: %w", group, objection)
+	}
+}
+
+func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, group string, permitted []registry.Cond) (int64, error) {
 	paths := root.Group(group)
 	unclaimed, err := noKafkaMembers(ctx, st, root, group)
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
 	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
-	t := registry.Txn{
-		If:   []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
-		Then: append(keys.DeleteZooKeeperGroup(root, group), own...),
-		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
-	}
+	t := registry.Txn{If: append(permitted, unclaimed), Then: append(keys.DeleteZooKeeperGroup(root, group), own...)}
 	res, err := st.Txn(ctx, t)
 	if errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
 		t.Then = own
@@ -87,11 +93,9 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
-	if !res.Succeeded && len(res.Items[0].KVs) == 0 {
-		return 0, fmt.Errorf("delete group %s: %w", group, kafkaInUse{})
-	}
 	if !res.Succeeded {
-		return 0, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, res.Items[0].KVs))
+		_, err := permitDeletion(ctx, st, root, group)
+		return 0, cmp.Or(err, fmt.Errorf("delete group %s: %w", group, kafkaInUse{}))
 	}
 	var deleted int64
 	for _, item := range res.Items {
@@ -133,27 +137,3 @@ func (e kafkaInUse) Error() string {
 }
 
 func (kafkaInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }
-
-// nothingUnder holds if no key begins with prefix: every key that is there was
-// created at some revision.
-func nothingUnder(prefix string) registry.Cond {
-	return registry.Cond{Key: prefix, Prefix: true, Field: registry.FieldCreateRevision, Relation: registry.Equal, Number: 0}
-}
-
-// shownMembers bounds how many members an error names.
-const shownMembers = 3
-
-func whoIsThere(paths registry.GroupPaths, kvs []registry.KV) string {
-	var names []string
-	for _, kv := range kvs[:min(len(kvs), shownMembers)] {
-		name, err := paths.ParseID(kv.Key)
-		if err != nil {
-			name = kv.Key
-		}
-		if kv.Lease == 0 {
-			name += " (without a lease; see: muster registry doctor)"
-		}
-		names = append(names, name)
-	}
-	return safetext.More(strings.Join(names, ", "), len(kvs)-len(names))
-}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/admission"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
@@ -202,10 +203,11 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4, Jitter: true}, false
 	for {
 		limited, cancel := context.WithTimeout(ctx, m.patience())
-		waits, err := cutover.Waits(limited, m.store, m.cfg.Root, m.cfg.Group)
+		side, err := cutover.ReadGroup(limited, m.store, m.cfg.Root, m.cfg.Group)
 		cancel()
-		// Users that were set up before there was a cut-over may lack the right to read its keys.
-		if err == nil && !waits || errors.Is(err, registry.ErrPermission) {
+		// A group cannot leave Muster while such a member is registered, so one answer is enough.
+		waits := !side.Facts(m.cfg.Group).Allows(authority.Join)
+		if err == nil && !waits {
 			return true
 		}
 		if waits && !logged {

@@ -121,7 +121,7 @@ func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) 
 	create := oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: s.registration()}
 	value, _, err := t.old.Get(create.Path)
 	switch {
-	case err == nil && (t.members+t.consumers == 0 || string(value) == string(create.Value)):
+	case err == nil && (len(t.Members)+t.OldConsumers == 0 || string(value) == string(create.Value)):
 		return nil, nil
 	case err == nil: // consumers watch only the list of registrations
 		return []oldzk.Op{{Kind: oldzk.Delete, Path: create.Path}, create}, nil
@@ -211,7 +211,7 @@ func (w *nodeWriter) create(topic, name string, value []byte) bool {
 
 // toBlock returns the union of the subscriptions of both sides.
 func (t *turn) toBlock() subscription {
-	return subscriptionOf(slices.Concat(t.registrations, t.group.strays), t.topics)
+	return subscriptionOf(slices.Concat(t.here.IDs, t.group.strays), t.topics)
 }
 
 // block brings the blocker up to date. Its owner nodes also cover the topics that only have offsets,
@@ -224,7 +224,7 @@ func (t *turn) block(offsets []oldzk.PartitionNode, force bool) error {
 			owned[n.Topic] = partitions
 		}
 	}
-	if t.members+t.consumers == 0 {
+	if len(t.Members)+t.OldConsumers == 0 {
 		s.topics = owned
 	}
 	ops, err := t.planRegistration(s, force)
@@ -274,7 +274,7 @@ func (t *turn) unblock(registered bool) error {
 		return err
 	}
 	t.group.blocker = false
-	if registered && len(ops) <= maxMulti || t.consumers == 0 {
+	if registered && len(ops) <= maxMulti || t.OldConsumers == 0 {
 		return nil
 	}
 	// The consumers may have given up on owner nodes that outlasted the registration.

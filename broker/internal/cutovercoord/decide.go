@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 )
 
 const (
@@ -20,28 +21,21 @@ type facts struct {
 	inState time.Duration // for how long this coordinator has seen the record
 	request string        // the action of an operator's request, or ""
 
-	// At Muster:
-	members      int
-	allJVM       bool // all members are JVM consumers, which give up their partitions on request
-	owners       bool
-	latecomers   bool // all members have registered since the cut-over began
-	kafkaClients bool
-	wanted       bool // a client that does not register waits
-	migrating    bool // its migration to the topic has begun
-	idle         time.Duration
+	authority.Facts
+	latecomers bool          // all members have registered since the cut-over began
+	idle       time.Duration // at Muster
 
 	// In the old ZooKeeper:
 	impossible bool // it cannot have a group of this name
-	known      bool // the next two have been read
-	consumers  int
+	known      bool // OldConsumers and blocker have been read
 	blocker    bool
 }
 
-func (f facts) runsHere() bool { return f.members > 0 || f.owners || f.kafkaClients }
+func (f facts) runsHere() bool { return len(f.Members) > 0 || f.Owned || f.KafkaGroup }
 
 // relevant reports whether the coordinator has to follow the group.
 func (f facts) relevant() bool {
-	return f.record.State != cutover.There || f.runsHere() || f.wanted || f.request != "" || f.blocker
+	return f.record.State != cutover.There || f.runsHere() || f.Wanted || f.request != "" || f.blocker
 }
 
 type step int
@@ -65,13 +59,13 @@ const (
 // decide returns the next step. A refusal is for the operator's request, if there is one.
 func decide(f facts) (next step, refusal string) {
 	switch state := f.record.State; {
-	case state == cutover.There && f.owners && f.latecomers && !f.kafkaClients && !f.impossible:
+	case state == cutover.There && f.Owned && f.latecomers && !f.KafkaGroup && !f.impossible:
 		return stepOvertake, ""
-	case state == cutover.There && (f.owners || f.kafkaClients || f.impossible):
+	case state == cutover.There && (f.Owned || f.KafkaGroup || f.impossible):
 		return stepAdopt, ""
 	case f.impossible && f.request == cutover.ActionReturn:
 		return stepAnswer, "ZooKeeper cannot have a group of this name"
-	case f.impossible && (f.request != "" || f.wanted):
+	case f.impossible && (f.request != "" || f.Wanted):
 		return stepAnswer, ""
 	case f.impossible && f.idle >= unusedLimit:
 		return stepForgetGroup, ""
@@ -90,15 +84,15 @@ func decide(f facts) (next step, refusal string) {
 }
 
 func decideThere(f facts) (step, string) {
-	waiting := f.members > 0 || f.wanted
+	waiting := len(f.Members) > 0 || f.Wanted
 	switch {
 	case f.blocker: // the registry has lost the record
 		return stepBeginTake, ""
 	case f.request == cutover.ActionReturn:
 		return stepAnswer, ""
-	case f.request == cutover.ActionTake && f.consumers > 0 && !waiting:
-		return stepAnswer, "it runs in ZooKeeper and has no member at Muster, so nothing would read; start one first"
-	case f.request == cutover.ActionTake, waiting && f.consumers == 0:
+	case f.request == cutover.ActionTake && !f.Allows(authority.Take):
+		return stepAnswer, f.Objections(authority.Take)[0].Text
+	case f.request == cutover.ActionTake, waiting && f.OldConsumers == 0:
 		return stepBeginTake, ""
 	}
 	return stepNone, ""
@@ -106,8 +100,8 @@ func decideThere(f facts) (step, string) {
 
 func decideTaking(f facts) (step, string) {
 	switch {
-	case f.consumers == 0:
-	case f.members == 0 && !f.wanted, !f.blocker && !f.record.Forced:
+	case f.OldConsumers == 0:
+	case len(f.Members) == 0 && !f.Wanted, !f.blocker && !f.record.Forced:
 		return stepUndo, "" // a request is decided anew afterwards
 	case f.inState >= moveLimit:
 		return stepUndo, "its consumers in ZooKeeper have not released their partitions within a minute; stop them"
@@ -116,7 +110,7 @@ func decideTaking(f facts) (step, string) {
 }
 
 func decideHere(f facts) (step, string) {
-	mayLeave := !f.runsHere() && !f.migrating
+	mayLeave := f.Allows(authority.Follow)
 	switch {
 	// Somebody has deleted the blocker, so the old ZooKeeper's offsets may be the newer ones.
 	case !f.blocker && mayLeave:
@@ -124,15 +118,15 @@ func decideHere(f facts) (step, string) {
 	case !f.blocker || f.record.Adopted:
 		return stepRenewBlocker, ""
 	case f.request == cutover.ActionReturn:
-		if refusal := refuseReturn(f); refusal != "" {
-			return stepAnswer, refusal
+		if _, objection := f.Decide(authority.Return); objection != nil {
+			return stepAnswer, objection.Text
 		}
 		return stepBeginReturn, ""
-	case (f.request != "" || f.wanted) && mayLeave:
+	case (f.request != "" || f.Wanted) && mayLeave:
 		return stepRefresh, ""
-	case f.request != "" || f.wanted:
+	case f.request != "" || f.Wanted:
 		return stepAnswer, ""
-	case f.consumers > 0 && mayLeave:
+	case f.OldConsumers > 0 && mayLeave:
 		return stepBeginReturn, ""
 	case f.record.New && mayLeave && f.idle >= unusedLimit:
 		return stepForgetGroup, ""
@@ -140,21 +134,9 @@ func decideHere(f facts) (step, string) {
 	return stepRenewBlocker, ""
 }
 
-func refuseReturn(f facts) string {
-	switch {
-	case f.migrating:
-		return "its offsets are moving to the topic, or have moved; run muster offsets migrate rollback until the phase is registry"
-	case f.kafkaClients || !f.allJVM:
-		return "only JVM consumers of the ZooKeeper port can be made to wait; stop the other members at Muster"
-	case f.members > 0 && f.consumers == 0:
-		return "it runs at Muster and has no consumer in ZooKeeper, so nothing would read; start one first"
-	}
-	return ""
-}
-
 func decideReturning(f facts) (step, string) {
 	switch {
-	case f.record.Undo || !f.owners:
+	case f.record.Undo || !f.Owned:
 		return stepFinishReturn, ""
 	case f.inState >= moveLimit:
 		return stepCancelReturn, "its members at Muster have not released their partitions within a minute; stop them"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -87,7 +88,7 @@ func (m *member) register() {
 			empty.Prefix = true
 			m.registered = w.txn(append(m.conds, empty, registry.Absent(keys.Protocol())), registry.Put(keys.Protocol(), nil, 0))
 			m.conds = nil
-		} else if m.conds, _ = w.gate.Check(name); m.conds == nil {
+		} else if m.conds, _ = w.gate.Check(name, authority.JoinKafka); m.conds == nil {
 			w.gate.Ask(name)
 		}
 	}
@@ -106,8 +107,8 @@ func (m *member) look() bool {
 		return first == m && w.record().State == cutover.Here
 	case newMuster:
 		if !m.asked {
-			waits, _ := cutover.Waits(w.ctx, w.store, root, name)
-			m.asked = !waits
+			side, _ := cutover.ReadGroup(w.ctx, w.store, root, name)
+			m.asked = side.Facts(name).Allows(authority.Join)
 		}
 		return first == m && m.asked
 	}

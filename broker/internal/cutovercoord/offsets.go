@@ -40,7 +40,7 @@ func lastZxid(nodes []oldzk.PartitionNode) (zxid int64) {
 // It keeps the offsets of a topic that Kafka hides from the daemons, for when they see it. If the
 // members subscribe to such a topic, only an operator may move the group.
 func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err error) {
-	s := subscriptionOf(t.registrations, t.topics)
+	s := subscriptionOf(t.here.IDs, t.topics)
 	inZooKeeper := map[string]int32{}
 	for _, n := range nodes {
 		number, err := strconv.ParseUint(n.Name, 10, 31)
@@ -160,7 +160,7 @@ func (t *turn) storePositions(list []oldOffset, c choice, conds []registry.Cond)
 // storeMissingOffsets copies the offsets that a stray has committed for partitions which were not
 // blocked yet. Without them, a member here would begin those at the log's end.
 func (t *turn) storeMissingOffsets() error {
-	if t.kafkaClients || t.migrating { // the topic may have offsets that the registry lacks
+	if t.KafkaGroup || t.Migrating { // the topic may have offsets that the registry lacks
 		return nil
 	}
 	nodes, err := t.readOffsetNodes()
@@ -211,7 +211,7 @@ func (t *turn) returnOffsets() error {
 	for key, kv := range stored {
 		p, errKey := t.keys.ParsePartition(key)
 		offset, errValue := registry.ParseOffset(kv)
-		if position := unregistered.Position(p); position != nil && t.consumers == 0 {
+		if position := unregistered.Position(p); position != nil && t.OldConsumers == 0 {
 			offset, errValue = *position, nil
 		}
 		if errKey != nil || errValue != nil || !t.topics.InKafka(p.Topic) {

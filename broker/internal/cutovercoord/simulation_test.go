@@ -160,7 +160,7 @@ var directedMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"write without the version", "steps.go", "Version: t.version}}, part...)...); err != nil {", "Version: t.version}}, part...)...); err != nil && t.old.Multi(append([]oldzk.Op{{Kind: oldzk.Set, Path: t.path}}, part...)...) != nil {", "TestOvertakenCoordinatorWritesNothing"},
 	{"write offsets again", "steps.go", "if registered && !t.record.Undo {", "if !t.record.Undo {", "TestRepeatedReturnWritesNoOffsets"},
 	{"undo writes offsets", "steps.go", "if registered && !t.record.Undo {", "if registered {", "TestAbandonedTakeWritesNoOffsets"},
-	{"return beside an owner", "decide.go", "f.record.Undo || !f.owners", "f.known", "TestForcedMoveEndsIfAnOwnerStays"},
+	{"return beside an owner", "decide.go", "f.record.Undo || !f.Owned", "f.known", "TestForcedMoveEndsIfAnOwnerStays"},
 	{"force Muster's consumers", "turn.go", " || len(rec.Strategy) > 0", " || len(rec.Strategy) > 9", "TestForcedMoves"},
 }
 

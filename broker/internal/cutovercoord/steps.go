@@ -12,6 +12,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -39,7 +40,7 @@ type turn struct {
 	requestLease                  registry.LeaseID
 	reported                      registry.KV
 	migratedMs                    int64 // see choice
-	registrations                 []registry.KV
+	here                          *keys.Group
 	topics                        *keys.Topics
 
 	old     ZooKeeper // nil during an outage
@@ -140,12 +141,13 @@ func (t *turn) writeOld(ops []oldzk.Op) error {
 
 // unused returns the conditions that nothing reads the group at Muster, and that it has not begun to migrate.
 func (t *turn) unused() []registry.Cond {
-	return append([]registry.Cond{keys.None(t.keys.IDs())}, t.inRegistry()...)
+	conds, _ := t.Decide(authority.Follow)
+	return conds
 }
 
 // inRegistry returns the conditions that the group has no Kafka clients, and has not begun to migrate.
 func (t *turn) inRegistry() []registry.Cond {
-	return []registry.Cond{registry.Absent(t.keys.Protocol()), registry.UnmodifiedSince(t.keys.Migration(), t.revision)}
+	return slices.Concat(t.Guards[authority.ByProtocol], t.Guards[authority.ByPhase])
 }
 
 // ifUnchanged returns op, on condition that its key was last written at revision.
@@ -167,7 +169,7 @@ func (t *turn) fulfil(action string) (ops []registry.Op) {
 	if t.request == action {
 		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Request(t.name)), t.requestAt))
 	}
-	if t.wanted && action == cutover.ActionTake {
+	if t.Wanted && action == cutover.ActionTake {
 		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Wanted(t.name)), t.wantedAt))
 	}
 	return ops
@@ -203,11 +205,11 @@ func (t *turn) beginTake() error {
 	if err := t.fenceOld(); err != nil { // fails if the daemon may not write there
 		return err
 	}
-	return t.setTaking(t.consumers > 0)
+	return t.setTaking(t.OldConsumers > 0)
 }
 
 func (t *turn) setTaking(forced bool) error {
-	joined := cmp.Or(t.record.Joined, firstCreation(t.registrations), t.revision)
+	joined := cmp.Or(t.record.Joined, firstCreation(t.here.IDs), t.revision)
 	return t.setRecord(cutover.Record{State: cutover.Taking, Forced: forced, Returned: t.record.Returned, Joined: joined}, nil)
 }
 
@@ -268,7 +270,7 @@ func (t *turn) renewBlocker() error {
 		return err
 	}
 	s := t.toBlock()
-	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (t.members+t.consumers == 0 || covered.equal(s)) {
+	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (len(t.Members)+t.OldConsumers == 0 || covered.equal(s)) {
 		return nil
 	}
 	nodes, err := t.readOffsetNodes()
@@ -324,10 +326,10 @@ func (t *turn) beginReturn() error {
 	case len(brokers) == 0:
 		return errNoBrokers
 	}
-	rec := cutover.Record{State: cutover.Returning, Forced: t.members > 0, Zxid: t.record.Zxid}
+	rec := cutover.Record{State: cutover.Returning, Forced: len(t.Members) > 0, Zxid: t.record.Zxid}
 	conds := t.unused()
 	if rec.Forced {
-		conds[0] = registry.UnmodifiedSince(t.keys.IDs(), t.revision)
+		conds = append(t.inRegistry(), registry.UnmodifiedSince(t.keys.IDs(), t.revision))
 	}
 	return t.setRecord(rec, conds)
 }
@@ -341,7 +343,7 @@ func (t *turn) finishReturn() error {
 		return err
 	}
 	if registered && !t.record.Undo {
-		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && t.members > 0 {
+		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && len(t.Members) > 0 {
 			return t.cancelReturn("its members at Muster commit to Kafka, which refuses other commits meanwhile; stop them")
 		} else if err != nil {
 			return err

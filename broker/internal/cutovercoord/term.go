@@ -38,7 +38,7 @@ func Keep(root registry.Root) func(key string) bool {
 		if path, ok := strings.CutPrefix(key, groups); ok {
 			_, path, _ = strings.Cut(path, "/")
 			dir, _, _ := strings.Cut(path, "/")
-			return dir == "ids" || dir == "owners" || path == "protocol" || path == "migration"
+			return dir == "ids" || dir == "owners" || path == "protocol" || path == "mixed" || path == "migration"
 		}
 		return strings.HasPrefix(key, own) || root.Locate(key).Kind == registry.KindTopic
 	}
@@ -211,7 +211,7 @@ func (t *term) endTurn(u *turn, follow bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := u.group
-	g.running, g.here = false, u.record.State == cutover.Here && u.members > 0 && u.revision >= g.written
+	g.running, g.here = false, u.record.State == cutover.Here && len(u.Members) > 0 && u.revision >= g.written
 	if g.queued {
 		t.queue = append(t.queue, g)
 		pause.Signal(t.ready)
@@ -235,7 +235,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 			err = u.run(next, refusal)
 		}
 	}
-	if u.wantedAt != 0 && !u.wanted {
+	if u.wantedAt != 0 && !u.Wanted {
 		_, errExpire := u.commit(registry.Txn{Then: []registry.Op{ifUnchanged(registry.Delete(t.paths.Wanted(g.name)), u.wantedAt)}})
 		err = errors.Join(err, errExpire)
 	}
@@ -259,7 +259,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 // nextDeadline returns how soon time alone can change the decision, or 0.
 func (t *turn) nextDeadline() time.Duration {
 	switch {
-	case t.wanted, t.record.State == cutover.Taking, t.record.State == cutover.Returning:
+	case t.Wanted, t.record.State == cutover.Taking, t.record.State == cutover.Returning:
 		return maxRetry
 	case t.record.New && !t.runsHere():
 		return unusedLimit

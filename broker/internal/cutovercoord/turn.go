@@ -35,8 +35,10 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	kv, _ := s.Get(viewCutover, t.paths.Record(g.name))
 	record, errRecord := cutover.ParseRecord(kv)
 	u.record, u.recordAt, u.inState = record, kv.ModRevision, g.record.age(kv.ModRevision)
+	u.here = keys.Parse(t.opts.Root, g.name, s.WithPrefix(u.keys.Prefix()))
+	u.Facts = u.here.Authority(g.name, &cutover.Group{Record: record}, keys.Unregistered{})
 	if kv, exists := s.Get(viewCutover, t.paths.Wanted(g.name)); exists {
-		u.wantedAt, u.wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < cutover.WantedFor
+		u.wantedAt, u.Wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < cutover.WantedFor
 	}
 	var request cutover.Request
 	kv, _ = s.Get(viewCutover, t.paths.Request(g.name))
@@ -46,22 +48,15 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 
 	u.reported, _ = s.Get(viewCutover, t.paths.Report(g.name))
 
-	u.registrations = s.WithPrefix(u.keys.IDs())
-	u.members, u.owners = len(u.registrations), len(s.WithPrefix(u.keys.Owners())) > 0
-	u.latecomers = firstCreation(u.registrations) > firstCreation(s.WithPrefix(t.paths.Sources()))
-	u.allJVM = u.request != cutover.ActionReturn || !slices.ContainsFunc(u.registrations, func(kv registry.KV) bool {
+	u.latecomers = firstCreation(u.here.IDs) > firstCreation(s.WithPrefix(t.paths.Sources()))
+	u.Stubborn = u.request == cutover.ActionReturn && slices.ContainsFunc(u.here.IDs, func(kv registry.KV) bool {
 		rec, client := keys.ParseZooKeeperMember(kv)
 		return client != keys.ClientJVM || len(rec.Strategy) > 0 // only Muster's members name strategies
 	})
-	_, u.kafkaClients = s.Get(viewGroups, u.keys.Protocol())
-	if kv, exists := s.Get(viewGroups, u.keys.Migration()); exists {
-		migration, err := registry.ParseMigration(kv)
-		u.migrating = err != nil || migration.Phase != registry.StorageRegistry
-		if u.migrating {
-			u.migratedMs, _ = strconv.ParseInt(migration.Time, 10, 64)
-		}
+	if u.Migrating {
+		u.migratedMs, _ = strconv.ParseInt(u.here.Migration.Record.Time, 10, 64)
 	}
-	if u.runsHere() || u.wanted {
+	if u.runsHere() || u.Wanted {
 		g.used = time.Time{}
 	} else if g.used.IsZero() {
 		g.used = time.Now()
@@ -138,7 +133,7 @@ func (t *turn) readConsumers() error {
 		g.strays = nil
 		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
 	}
-	t.known, t.consumers, t.blocker = true, len(g.consumers), g.blocker
+	t.known, t.OldConsumers, t.blocker = true, len(g.consumers), g.blocker
 	return nil
 }
 
@@ -146,8 +141,8 @@ func (t *turn) readConsumers() error {
 func (t *turn) report(failure error) error {
 	g := t.group
 	var r cutover.Report
-	if t.known && t.consumers > 0 && t.relevant() {
-		r.Members, r.IDs = t.consumers, g.consumers[:min(t.consumers, cutover.MaxReported)]
+	if t.known && t.OldConsumers > 0 && t.relevant() {
+		r.Members, r.IDs = t.OldConsumers, g.consumers[:min(t.OldConsumers, cutover.MaxReported)]
 	}
 	var ops []registry.Op
 	if failure != nil && failure != errChanged && time.Since(g.failing) >= reportAfter {
@@ -156,7 +151,7 @@ func (t *turn) report(failure error) error {
 			r.Blocked += "; let everybody read and write that node"
 		}
 		// A move that waits for an owner has a limit of its own.
-		if _, waits := errors.AsType[ownedError](failure); !waits || t.consumers == 0 {
+		if _, waits := errors.AsType[ownedError](failure); !waits || t.OldConsumers == 0 {
 			ops = t.refuse(r.Blocked)
 		}
 	}
@@ -186,7 +181,7 @@ func (t *turn) report(failure error) error {
 		t.log.Warn("cut-over of a group is blocked", "group", g.name, "error", r.Blocked)
 	}
 	if r.Members > 0 && was.Members == 0 {
-		t.log.Info("group has consumers in ZooKeeper", "group", g.name, "consumers", r.Members, "members_here", t.members, "state", t.record.State)
+		t.log.Info("group has consumers in ZooKeeper", "group", g.name, "consumers", r.Members, "members_here", len(t.Members), "state", t.record.State)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,18 +28,19 @@ func (t *tree) inCutover() bool {
 }
 
 // waits reports whether a group's members get no partitions. It takes an escaped group.
-func (t *tree) waits(group string) bool {
-	return cutover.MustWait(t.inCutover(), t.cutoverRecord(group))
-}
+func (t *tree) waits(group string) bool { return t.inCutover() && t.wouldWait(group) }
 
 // wouldWait is waits for a cut-over that may have ended.
-func (t *tree) wouldWait(group string) bool { return cutover.MustWait(true, t.cutoverRecord(group)) }
+func (t *tree) wouldWait(group string) bool {
+	return !t.side(group).Facts(group).Allows(authority.Join)
+}
 
-func (t *tree) cutoverRecord(group string) registry.KV {
+func (t *tree) side(group string) *cutover.Group {
+	side := &cutover.Group{Record: cutover.Record{State: cutover.There}}
 	if n := t.nodes[t.cutover.Records()+group]; n != nil {
-		return n.kv
+		side.Record, _ = cutover.ParseRecord(n.kv) // an unreadable one has no State
 	}
-	return registry.KV{}
+	return side
 }
 
 // isParked reports whether a session is registered in a group that waits.

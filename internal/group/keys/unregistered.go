@@ -48,6 +48,8 @@ type Unregistered struct {
 	Steady bool
 	// Nodes has the offset nodes with metadata. It is nil unless one has a mark or a position.
 	Nodes map[registry.Partition]OffsetNode
+
+	unchanged []registry.Cond // hold until such a reader commits
 }
 
 // AtWork reports whether a reader that does not register is using the group.
@@ -209,7 +211,9 @@ func ReadUnregistered(ctx context.Context, st registry.Store, root registry.Root
 	if err != nil {
 		return Unregistered{}, fmt.Errorf("look for unregistered readers of group %s: %w", group, err)
 	}
-	return FindUnregistered(root, Parse(root, group, kvs), stats, now), nil
+	u := FindUnregistered(root, Parse(root, group, kvs), stats, now)
+	u.unchanged = []registry.Cond{registry.UnmodifiedSince(OffsetStats(root, group), revision)}
+	return u, nil
 }
 
 // listWithWriters returns a group's registrations and offsets, and the sessions that stats name.

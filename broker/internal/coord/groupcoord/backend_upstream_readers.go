@@ -8,6 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/rebalance"
@@ -49,9 +50,9 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 	case err != nil:
 		return nil, fmt.Errorf("look for the members of the group: %w", err)
 	}
-	if _, err := b.opts.Gate.Check(req.Group); err != nil {
+	if _, err := b.opts.Gate.Check(req.Group, authority.Hold); err != nil {
 		// A hold would make Kafka refuse the commits of the consumers in the old ZooKeeper.
-		if waits, err := cutover.Waits(ctx, b.opts.Store, root, req.Group); waits || err != nil {
+		if side, err := cutover.ReadGroup(ctx, b.opts.Store, root, req.Group); err != nil || !side.Facts(req.Group).Allows(authority.Hold) {
 			return nil, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -175,7 +176,7 @@ func (w *Writer) passGate(op *operation) error {
 	if op.step != stepClaim {
 		return nil
 	}
-	here, err := w.opts.Gate.Check(op.group)
+	here, err := w.opts.Gate.Check(op.group, authority.JoinKafka)
 	if err != nil {
 		w.opts.Gate.Ask(op.group) // the client tries again
 	}

@@ -1,0 +1,178 @@
+// Package authority says who has a group, and what may be done with it. It does no I/O. The daemon and
+// the tools get the facts from keys.Group.Authority, and ask here. Three rules fill the table:
+//
+//   - What was acknowledged counts, until a later commit or a named reset replaces it.
+//   - No command takes a group from under a running reader, unless the operator asks for just that.
+//   - Looking moves nothing, locks nothing and does not hang.
+//
+// Which kinds of member may share a group is a condition of their registrations in etcd.
+package authority
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// An Op is a set of operations.
+type Op uint32
+
+const (
+	Reset          Op = 1 << iota // also its undo
+	Import                        // which only raises offsets
+	Rewind                        // an import that also lowers them
+	Delete                        // offsets or the group, by any tool or request
+	Discard                       // delete only the registry's offsets
+	Migrate                       // to phase dual
+	Advance                       // to phase topic
+	Rollback                      // to phase dual
+	FinishRollback                // to phase registry
+	Copy                          // the offsets to or from another name
+	Release                       // to the clients at Kafka
+	Take                          // from the old ZooKeeper, on request
+	Return                        // to the old ZooKeeper, on request
+	Follow                        // that ZooKeeper's consumers or commits, without a request
+	Join                          // as a member in the registry
+	JoinKafka                     // as a Kafka client at Muster
+	Commit                        // without membership
+	Hold                          // the group in Kafka
+	Read                          // offsets, without membership
+	allOps         Op = 1<<iota - 1
+)
+
+// Facts describe who uses a group. In the zero Facts, Muster has it and nobody reads it.
+type Facts struct {
+	Group string
+	// InZooKeeper means that a cut-over is under way, and Muster does not have the group.
+	InZooKeeper  bool
+	Returned     bool // from Muster, so that the next take replaces all offsets here
+	OldConsumers int  // registered in the old ZooKeeper, as far as that is known
+	Wanted       bool // a client without a registration waits for the take
+	Migrating    bool // the phase is dual or topic
+
+	Members    []string // in the registry
+	Stubborn   bool     // one of them is no JVM consumer, which alone gives up its partitions on request
+	Owned      bool     // a partition has an owner key
+	KafkaGroup bool     // it has the protocol key, or is mixed
+	// KafkaMembers names the Kafka clients at Muster, if the caller has asked the coordinator.
+	KafkaMembers []string
+	Reader       string // describes a reader at work that never registers
+	Exclusive    bool   // its commits would no longer count beside a Kafka client
+	Upstream     string // names the clients at Kafka, if the caller has asked
+	Held         bool   // so that they wait
+
+	// Guards has the conditions under which a cause stays absent.
+	Guards map[Cause][]registry.Cond
+}
+
+// A Cause is the kind of an Objection. Commands print it, and --force takes some.
+type Cause string
+
+const (
+	ByCutover  Cause = "cutover"
+	ByProtocol Cause = "protocol"
+	ByMembers  Cause = "members"
+	ByReaders  Cause = "readers"
+	ByPhase    Cause = "phase"
+	ByKafka    Cause = "kafka"
+)
+
+// A row applies if its condition holds. An operation that waits proceeds when the condition ends.
+// A Read waits for nothing but the old ZooKeeper's answer.
+type row struct {
+	cause        Cause
+	when         string // the condition in the manual's words
+	holds        func(Facts) bool
+	refuse, wait Op
+	text         string // see Facts.fill
+}
+
+const erases = Rewind | Delete | Discard
+
+// rows is the whole rule. "make docs" copies it to the manual.
+var rows = []row{
+	{ByCutover, "the old ZooKeeper has the group", func(f Facts) bool { return f.InZooKeeper },
+		Reset | Rewind | Delete | Migrate | Advance | Copy | Release, Join | JoinKafka | Commit | Hold | Read,
+		"the group has not moved from ZooKeeper to Muster: deploy it with Muster's address, or run muster cutover take {group}"},
+	{ByCutover, "it has returned there", func(f Facts) bool { return f.InZooKeeper && f.Returned },
+		Import, 0, "the group has returned to ZooKeeper, whose offsets will replace those here: run muster cutover take {group} first"},
+	{ByCutover, "it runs there", func(f Facts) bool { return f.InZooKeeper && f.OldConsumers > 0 },
+		Commit, 0, "the group has consumers in ZooKeeper; stop them first"},
+	{ByCutover, "it runs only there", func(f Facts) bool { return f.InZooKeeper && f.OldConsumers > 0 && len(f.Members) == 0 && !f.Wanted },
+		Take, 0, "it runs in ZooKeeper and has no member at Muster, so nothing would read; start one first"},
+	{ByPhase, "its phase is `dual` or `topic`", func(f Facts) bool { return f.Migrating },
+		Return | Follow, 0, "its offsets are moving to the topic, or have moved; run muster offsets migrate rollback until the phase is registry"},
+	{ByProtocol, "it has Kafka clients at Muster", func(f Facts) bool { return f.KafkaGroup },
+		Reset | Import | erases | Copy | Follow, 0, "group {group} has members of Kafka's group protocol, which keep its offsets in the topic: stop them first"},
+	{ByProtocol, "it has Kafka clients at Muster", func(f Facts) bool { return len(f.KafkaMembers) > 0 },
+		FinishRollback, 0, "the group still has Kafka clients: {clients}; replace them with old consumers or stop them, then run muster offsets migrate rollback {group}"},
+	{ByProtocol, "it is mixed", func(f Facts) bool { return f.KafkaGroup && len(f.Members) > 0 },
+		Advance, 0, "the group still has old members beside its Kafka clients: {members}; replace or stop them, then run muster offsets migrate advance {group}"},
+	{ByMembers, "it has members in the registry", func(f Facts) bool { return len(f.Members) > 0 },
+		Import | erases | Copy | Follow, 0, "group {group} has live members: {members}"},
+	{ByMembers, "it has any member at Muster", func(f Facts) bool { return len(f.Members)+len(f.KafkaMembers) > 0 },
+		Release, 0, "the group has members here: {all}; stop them first"},
+	{ByMembers, "one of them is no JVM consumer of 0.8", func(f Facts) bool { return f.KafkaGroup || f.Stubborn },
+		Return, 0, "only JVM consumers of the ZooKeeper port can be made to wait; stop the other members at Muster"},
+	{ByMembers, "it has members only at Muster", func(f Facts) bool { return len(f.Members) > 0 && f.OldConsumers == 0 },
+		Return, 0, "it runs at Muster and has no consumer in ZooKeeper, so nothing would read; start one first"},
+	{ByMembers, "a partition has an owner", func(f Facts) bool { return f.Owned }, Follow, 0, "a partition has an owner"},
+	{ByReaders, "a reader that never registers is at work", func(f Facts) bool { return f.Reader != "" },
+		Reset | erases | Copy | Release | Return | Follow, 0, "{reader}; stop it first"},
+	{ByReaders, "it keeps the group's offsets at the ZooKeeper port", func(f Facts) bool { return f.Exclusive && !f.KafkaGroup },
+		JoinKafka, 0, "{reader}; Kafka clients cannot share the group with it, so stop it first"},
+	// Nothing keeps the two sides apart in phase registry.
+	{ByKafka, "it has clients at Kafka", func(f Facts) bool { return f.Upstream != "" },
+		Rollback | FinishRollback, 0, "the upstream group has clients, whose commits would not reach the registry: {upstream}; stop them first"},
+	{ByKafka, "they read beside members in phase `registry`", func(f Facts) bool { return f.Upstream != "" && !f.Held && len(f.Members) > 0 && !f.Migrating },
+		Migrate | Advance, 0, "the upstream group has clients, so Kafka would refuse the commits of the members here: {upstream}; stop one side first"},
+}
+
+// An Objection is the reason why an operation is refused, or must wait.
+type Objection struct {
+	Cause Cause
+	Wait  bool
+	Text  string
+}
+
+func (o *Objection) Error() string { return o.Text }
+
+// Objections returns all objections to op, the gravest first.
+func (f Facts) Objections(op Op) (list []*Objection) {
+	for i := range rows {
+		if r := &rows[i]; (r.refuse|r.wait)&op != 0 && r.holds(f) {
+			list = append(list, &Objection{r.cause, r.refuse&op == 0, f.fill(r.text)})
+		}
+	}
+	return list
+}
+
+// Allows reports whether op may proceed now.
+func (f Facts) Allows(op Op) bool {
+	return !slices.ContainsFunc(rows, func(r row) bool { return (r.refuse|r.wait)&op != 0 && r.holds(f) })
+}
+
+// Decide returns the first refusal of op, or else what it waits for, or else the conditions for its
+// transaction. It ignores the causes that the operator overrides, or that the caller checks itself.
+func (f Facts) Decide(op Op, ignored ...Cause) (conds []registry.Cond, objection *Objection) {
+	for _, o := range slices.Backward(f.Objections(op)) {
+		if !slices.Contains(ignored, o.Cause) && (objection == nil || !o.Wait) {
+			objection = o
+		}
+	}
+	for cause, guards := range f.Guards {
+		concerns := func(r row) bool { return r.cause == cause && (r.refuse|r.wait)&op != 0 }
+		if slices.ContainsFunc(rows, concerns) && !slices.Contains(ignored, cause) {
+			conds = append(conds, guards...)
+		}
+	}
+	return conds, objection
+}
+
+func (f Facts) fill(text string) string {
+	some := func(lists ...[]string) string { return safetext.List(slices.Concat(lists...), 5) }
+	return strings.NewReplacer("{group}", safetext.ShellWord(f.Group), "{members}", some(f.Members), "{clients}", some(f.KafkaMembers),
+		"{all}", some(f.Members, f.KafkaMembers), "{reader}", f.Reader, "{upstream}", f.Upstream).Replace(text)
+}

@@ -1,0 +1,56 @@
+package keys
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/registry"
+)
+
+// Authority gathers the facts that say who has a group. g needs its registrations, and its owner,
+// protocol, mixed and migration keys. side is nil without a cut-over.
+func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) authority.Facts {
+	f, migration := side.Facts(name), g.Migration.Valid()
+	f.Migrating = g.Migration.Key != "" && (migration == nil || migration.Phase != registry.StorageRegistry)
+	f.KafkaGroup = g.Protocol.Key != "" || g.Mixed.Key != ""
+	f.Owned = len(g.Owners) > 0
+	for _, kv := range g.IDs {
+		id, _ := g.Paths.ParseID(kv.Key)
+		id = cmp.Or(id, kv.Key)
+		if kv.Lease == 0 {
+			id += " (without a lease; see: muster registry doctor)"
+		}
+		f.Members = append(f.Members, id)
+	}
+	if u.AtWork() {
+		// A Kafka member may also keep positions in ZooKeeper, or only set its nodes up before it joins.
+		migrated := migration != nil && !migration.Automatic
+		f.Reader, f.Exclusive = u.Text(), !u.HasPositions() && (u.Steady || migrated)
+	}
+	f.Guards = map[authority.Cause][]registry.Cond{
+		authority.ByCutover:  side.Unchanged(),
+		authority.ByPhase:    {registry.ModifiedAt(g.Paths.Migration(), g.Migration.ModRevision)},
+		authority.ByProtocol: {registry.Absent(g.Paths.Protocol()), registry.Absent(g.Paths.Mixed())},
+		authority.ByMembers:  {None(g.Paths.IDs())},
+		authority.ByReaders:  u.unchanged,
+	}
+	return f
+}
+
+// ReadAuthority is Group.Authority for a group in a store, with all that op depends on.
+func ReadAuthority(ctx context.Context, st registry.Store, root registry.Root, group string, op authority.Op) (f authority.Facts, err error) {
+	kvs, _, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
+	if err != nil {
+		return f, fmt.Errorf("read group %s: %w", group, err)
+	}
+	side, err := cutover.ReadGroup(ctx, st, root, group)
+	if err != nil {
+		return f, err
+	}
+	u, err := ReadUnregistered(ctx, st, root, group, time.Now())
+	return Parse(root, group, kvs).Authority(group, side, u), err
+}
