@@ -126,7 +126,8 @@ func (d *Daemon) assembleCoordinator() {
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
-		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil, Gate: d.gate, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil,
+		Gate: d.gate, ReadOld: d.oldZooKeeper.Read, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.transactions = txncoord.New(txncoord.Options{

@@ -19,12 +19,17 @@ func (d *Daemon) assembleCutover() {
 		return
 	}
 	d.gate = cutover.NewGate(d.store, d.cfg.Root)
+	dial := func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
+		address := d.cfg.ZooKeeperFrom
+		if address == "" { // this daemon only reads there, without a login
+			address = d.gate.Source()
+		}
+		return cutovercoord.Dial(ctx, address, d.zooKeeperLogin, d.kafka.ID())
+	}
+	d.oldZooKeeper = cutovercoord.NewReader(dial)
 	d.cutover = cutovercoord.New(cutovercoord.Options{
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
-		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
-			return cutovercoord.Dial(ctx, d.cfg.ZooKeeperFrom, d.zooKeeperLogin, d.kafka.ID())
-		},
-		Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
+		Dial: dial, Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
 	})
 }
 
@@ -46,6 +51,7 @@ func (d *Daemon) openCutover(ctx context.Context) error {
 	run, err := d.gate.Open(ctx, registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Logger: d.log})
 	if err == nil {
 		d.work.Go(func() { run(d.ctx) })
+		d.work.Go(func() { d.oldZooKeeper.Run(d.ctx) })
 	}
 	return err
 }

@@ -107,6 +107,7 @@ type Daemon struct {
 	holds          *holds.Holds
 	gate           *cutover.Gate
 	cutover        *cutovercoord.Coordinator
+	oldZooKeeper   *cutovercoord.Reader
 	cutoverStore   connectedStore
 	zooKeeperLogin oldzk.Login
 

@@ -99,7 +99,7 @@ func (d *Daemon) assembleZooKeeper() {
 		Memory:         memoryLimit(),
 		CreateTopic:    d.zk.createTopic,
 		KafkaSettings:  d.kafkaTopicSettings,
-		Offsets:        d.offsets, Cutover: d.gate, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Cutover: d.gate, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

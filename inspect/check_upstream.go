@@ -221,6 +221,8 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 		f = c.suspect(CodeKafkaGroupShared, kv, why)
 	case conflict == kafkagroup.Taken:
 		f = c.suspect(CodeKafkaGroupTaken, kv, why)
+	case conflict == kafkagroup.Kept:
+		f = c.suspect(CodeKafkaGroupKept, kv, why)
 	case conflict == kafkagroup.Refused && !c.anyUnreachable():
 		f = c.suspect(CodeKafkaRefuses, kv, "group "+name+": "+why)
 	case !c.unknownToKafka(g) || hold.Taken() || len(readers.FromKafka) > 0:

@@ -78,6 +78,7 @@ const (
 	CodeKafkaTopicGone         Code = "kafka-topic-gone"
 	CodeKafkaGroupShared       Code = "kafka-group-shared"
 	CodeKafkaGroupTaken        Code = "kafka-group-taken"
+	CodeKafkaGroupKept         Code = "kafka-group-kept"
 	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
 	CodeKafkaOffsetsAhead      Code = "kafka-offsets-ahead"
 	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
@@ -197,6 +198,9 @@ var codeTable = []codeRow{
 	{CodeKafkaGroupTaken, Error, troubles{groups.TroubleKafka},
 		"upstream clients are using the group, so its consumers at Muster wait and read nothing",
 		"stop the side that should not read; the consumers at Muster resume when Kafka's clients have left"},
+	{CodeKafkaGroupKept, Error, troubles{groups.TroubleKafka},
+		"upstream clients wait and read nothing, because a daemon holds the group after a commit or a fetch that named no member",
+		"if the group has members at Muster, run muster offsets migrate; stop its readers there, and run muster offsets release"},
 	{CodeTopicNotInKafka, Error, nil,
 		"a topic's record names replicas, but daemons with --kafka keep no records, so nobody serves the topic",
 		"delete it with muster topics delete, and create it again with a current muster, which makes it in Kafka"},

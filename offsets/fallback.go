@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/position"
@@ -96,11 +97,26 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 // Resume returns the offsets at which to start reading. It is like Fetch, but takes an offset
 // from the group's other store if m's store has none; see [Topic.FetchFallback]. If m's store
 // is the registry, Resume skips that step for topics without a log, so that they can be used
-// without a daemon.
+// without a daemon. After an operator's migration, it reads the stores of the phase.
 func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
-	list, err := m.Fetch(ctx, claims...)
+	r, err := m.newRoute(ctx)
 	if err != nil {
 		return nil, err
+	}
+	storage := m.storage
+	if r.phase != "" && !r.automatic {
+		storage = Storage(r.phase)
+	}
+	list, err := m.fetch(ctx, storage, claims)
+	if err != nil {
+		return nil, err
+	}
+	if storage != m.storage { // offsets expire in the topic
+		own, err := m.fetch(ctx, m.storage, slices.DeleteFunc(slices.Clone(claims), func(c Claim) bool { return list[c.Partition] != None }))
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(list, own)
 	}
 	missing := map[string][]registry.Partition{}
 	for p, offset := range list {
@@ -108,18 +124,18 @@ func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Part
 			missing[p.Topic] = append(missing[p.Topic], p)
 		}
 	}
-	o := &m.fallback.o
+	o := &m.topic.o
 	for topic, partitions := range missing {
 		kv, _, err := registry.GetKey(ctx, o.Store, o.Root.Topic(topic))
 		if err != nil {
 			return nil, fmt.Errorf("read topic %s: %w", topic, err)
 		}
-		if kv != nil && m.storage == InRegistry {
+		if kv != nil && storage == InRegistry {
 			if _, rec, _, _ := o.Root.ParseTopic(*kv); rec.NoLog {
 				continue
 			}
 		}
-		found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.fallback.FetchFallback(ctx, m.storage, partitions) })
+		found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.topic.FetchFallback(ctx, storage, partitions) })
 		if err != nil {
 			return nil, err
 		}

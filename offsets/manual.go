@@ -5,10 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -34,7 +38,14 @@ func New(storage Storage, o TopicOptions) (Store, error) {
 	case InBoth:
 		return NewDual(inRegistry, NewTopic(o)), nil
 	}
-	return nil, fmt.Errorf("offsets in %q: want %s, %s or %s", storage, InRegistry, InBoth, InTopic)
+	return nil, storage.check()
+}
+
+func (s Storage) check() error {
+	if s != InRegistry && s != InBoth && s != InTopic {
+		return fmt.Errorf("offsets in %q: want %s, %s or %s", s, InRegistry, InBoth, InTopic)
+	}
+	return nil
 }
 
 // Manual commits and fetches a group's offsets for a program that chooses its own partitions,
@@ -45,11 +56,18 @@ func New(storage Storage, o TopicOptions) (Store, error) {
 // ([registry.GroupPaths.Owner]), with TopicOptions.Member followed by "-0" as the value. It
 // then fetches and commits with the ownership's token, so that a commit after the loss of the
 // partition changes nothing.
+//
+// A Manual follows the group's migration: if the phase names another store than the program has, it
+// commits to both. It is refused beside the members of a Kafka group. During a cut-over, Resume and
+// Commit take an idle group from the old ZooKeeper, and fail while it has consumers there. From its
+// first commit with a token, or its third without, the tools refuse to reset or delete the offsets
+// until it is closed or has stopped committing.
 type Manual struct {
-	store    Store
-	storage  Storage
-	fallback *Topic // for Resume
-	backoff  time.Duration
+	storage   Storage
+	topic     *Topic
+	backoff   time.Duration
+	route     atomic.Pointer[route]
+	committer *keys.Committer
 
 	mu        sync.Mutex
 	revisions map[registry.Partition]int64
@@ -60,16 +78,21 @@ func NewManual(storage Storage, o TopicOptions) (*Manual, error) {
 	if err := registry.ValidateGroupName(o.Group); err != nil {
 		return nil, fmt.Errorf("group.id: %w", err)
 	}
-	store, err := New(storage, o)
-	if err != nil {
+	if err := storage.check(); err != nil {
 		return nil, err
 	}
-	return &Manual{store: store, storage: storage, fallback: NewTopic(o),
-		backoff: cmp.Or(o.Backoff, DefaultBackoff), revisions: map[registry.Partition]int64{}}, nil
+	host, _ := os.Hostname() // it only names the program
+	m := &Manual{storage: storage, topic: NewTopic(o),
+		backoff: cmp.Or(o.Backoff, DefaultBackoff), revisions: map[registry.Partition]int64{}}
+	m.committer = keys.NewCommitter(o.Store, m.topic.o.Root, o.Group, host+" "+cmp.Or(o.Member, "offsets.Manual"))
+	return m, nil
 }
 
 // Close releases the Manual's connections, and ends the calls that use them.
-func (m *Manual) Close() error { return errors.Join(m.store.Close(), m.fallback.Close()) }
+func (m *Manual) Close() error {
+	m.committer.Close()
+	return m.topic.Close()
+}
 
 // Fetch returns, for each partition, the offset of the next record to read, or [None]. It
 // fails if any offset cannot be read. While the group's coordinator is unreachable, or an
@@ -78,7 +101,16 @@ func (m *Manual) Close() error { return errors.Join(m.store.Close(), m.fallback.
 // Fetch reads only the chosen storage; to find where to start, use
 // [Manual.Resume].
 func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
-	found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.store.Fetch(ctx, claims) })
+	if m.storage != InTopic {
+		if err := m.checkSide(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return m.fetch(ctx, m.storage, claims)
+}
+
+func (m *Manual) fetch(ctx context.Context, from Storage, claims []Claim) (map[registry.Partition]int64, error) {
+	found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.storeOf(from, nil).Fetch(ctx, claims) })
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +188,11 @@ func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.
 // commitOnce tries the commits once and returns those that must be tried again. away reports
 // whether one failed because the coordinator is unavailable.
 func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[registry.Partition]error) (again []Commit, away bool) {
-	outcomes, err := m.store.Commit(ctx, list)
+	outcomes, err := m.commitByRoute(ctx, list)
+	if i := slices.IndexFunc(outcomes, func(o Outcome) bool { return o.Stored }); i >= 0 {
+		m.committer.Committed(ctx, list[i].Token != 0)
+	}
+	_, refused := errors.AsType[*authority.Objection](err)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, c := range list {
@@ -174,7 +210,7 @@ func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[regi
 		case out.Fenced:
 			answers[c.Partition] = fmt.Errorf("commit %s: %w", c.Partition, ErrFenced)
 		case out.Err != nil:
-			if passing(out.Err) && !errors.Is(out.Err, registry.ErrPermission) {
+			if passing(out.Err) && !refused && !errors.Is(out.Err, registry.ErrPermission) {
 				again, away = append(again, c), true
 			}
 		default:
@@ -189,11 +225,8 @@ func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[regi
 // Coordinator returns the address of the group's coordinator, or "" if the offsets are only
 // in the registry.
 func (m *Manual) Coordinator(ctx context.Context) (address string, err error) {
-	switch store := m.store.(type) {
-	case *Topic:
-		return store.Coordinator(ctx)
-	case *Dual:
-		return store.topic.(*Topic).Coordinator(ctx)
+	if m.storage != InRegistry {
+		return m.topic.Coordinator(ctx)
 	}
 	return "", nil
 }

@@ -196,7 +196,7 @@ func TestManualTellsOfEachPartition(t *testing.T) {
 	})
 }
 
-// overwriting writes over keys ahead of each transaction, and fails small ones.
+// overwriting writes over keys ahead of each transaction, and fails small commits.
 type overwriting struct {
 	registry.Store
 	keys  []string
@@ -204,7 +204,7 @@ type overwriting struct {
 }
 
 func (o *overwriting) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if o.fails && len(t.Then) < registry.MaxNested/2 {
+	if o.fails && t.Then[0].Kind != registry.OpGet && len(t.Then) < registry.MaxNested/2 {
 		return registry.TxnResult{}, errors.New("fails in this test")
 	}
 	for _, key := range o.keys {

@@ -24,6 +24,7 @@ type Position struct {
 type Registry struct {
 	store registry.Store
 	group registry.GroupPaths
+	route *route // of a Manual, or nil
 }
 
 // NewRegistry returns the Registry of a group.
@@ -113,6 +114,9 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		part := commits[:min(len(commits), registry.MaxNested/2)]
 		commits = commits[len(part):]
 		var t registry.Txn
+		if r.route != nil {
+			t.If = r.route.conds
+		}
 		for _, c := range part {
 			owner, offset := r.group.Owner(c.Partition), r.group.Offset(c.Partition)
 			one := registry.Txn{
@@ -127,6 +131,9 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		res, err := r.store.Txn(ctx, t)
 		if err != nil {
 			return outcomes, fmt.Errorf("commit offsets of %s: %w", safetext.Count(len(part), "partition"), err)
+		}
+		if !res.Succeeded {
+			return outcomes, errRerouted
 		}
 		for i, item := range res.Items {
 			outcomes = append(outcomes, outcome(part[i], item.Txn))

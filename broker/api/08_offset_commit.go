@@ -145,7 +145,7 @@ func (h *handlers) storeCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, 
 	return h.opts.Offsets.Commit(&OffsetCommitRequest{
 		Group: req.Group, Member: req.MemberID, Joined: req.Version >= offsetCommitGeneration && req.Generation >= 0,
 		Retention: req.RetentionTimeMillis, ClientID: r.ClientID, Version: req.Version, Fenced: c.fenced, Echo: client.HasField(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
-		Generation: req.Generation, Instance: req.InstanceID, Caller: callerOf(r), Sole: r.SoleCommit(),
+		Generation: req.Generation, Instance: req.InstanceID, Caller: callerOf(r), Sole: r.SoleCommit(), Inspects: r.InspectsGroups(),
 	})
 }
 

@@ -115,7 +115,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				own := g.readsRegistry(caller)
 				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
 				g.Peek = !g.Fenced && (g.Peek || g.All || g.times || caller == CallerTool || caller == CallerMigration)
-				g.Foreign = !own
+				g.Foreign, g.ClientID = !own, r.ClientID
 				g.OldConsumer = !own && req.Version <= offsetFetchScala && !r.InspectsGroups()
 				g.RequireStable = req.RequireStable
 				g.wait = h.opts.Offsets.Fetch(&g.OffsetFetchRequest)

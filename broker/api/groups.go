@@ -121,6 +121,8 @@ type OffsetCommitRequest struct {
 
 	// Sole means that the commit comes from a connection whose earlier commits are complete.
 	Sole bool
+	// Inspects means that the connection has listed or described groups, as an admin client does.
+	Inspects bool
 }
 
 // OffsetCommit is the offset of one partition to be committed.
@@ -160,6 +162,7 @@ type OffsetFetchRequest struct {
 	// Foreign says that the sender is none of Muster's programs. OldConsumer adds that it may be a
 	// consumer that registers in ZooKeeper.
 	Foreign, OldConsumer bool
+	ClientID             string
 	// RequireStable asks for UNSTABLE_OFFSET_COMMIT beside the offset of each partition that has a
 	// pending one.
 	RequireStable bool

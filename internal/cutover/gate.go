@@ -110,6 +110,24 @@ func (g *Gate) Ask(group string) <-chan struct{} {
 	return q.answered
 }
 
+// Admit precedes a commit without membership, and returns its conditions. It has an idle group taken
+// from the old ZooKeeper. The error is an *authority.Objection, or ErrWaits if the client should try again.
+func (g *Gate) Admit(ctx context.Context, group string) ([]registry.Cond, error) {
+	if conds, err := g.Check(group, authority.Commit); err == nil {
+		return conds, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, gateWait)
+	defer cancel()
+	return admit(ctx, group, func() (*Group, error) { return g.Side(group), nil }, func() error { g.Ask(group); return nil })
+}
+
+// Source returns the --zookeeper-from of some daemon, or "".
+func (g *Gate) Source() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.paths.Parse(g.snapshot.WithPrefix(g.paths.Sources())).Source()
+}
+
 // AwaitOffsets returns when the registry has the offsets of a reader that does not register, or
 // ErrWaits. Such a reader may have gone on in the old ZooKeeper after the take.
 func (g *Gate) AwaitOffsets(ctx context.Context, group string) error {

@@ -116,6 +116,11 @@ type Record struct {
 	// larger mzxid was written behind Muster's back.
 	Zxid int64 `json:"zxid,omitempty,string"`
 
+	// Kept describes the offsets of the old ZooKeeper that the last copy has left there. Unseen means
+	// that they were written after the take, and no operator has been told yet.
+	Kept   string `json:"kept,omitempty"`
+	Unseen bool   `json:"unseen,omitempty"`
+
 	revision int64 // of the key
 }
 
@@ -157,6 +162,8 @@ type Report struct {
 const (
 	ActionTake   = "take"
 	ActionReturn = "return"
+	// ActionInquire moves nothing. It is refused if the old ZooKeeper has offsets or consumers of the group.
+	ActionInquire = "inquire"
 )
 
 // A Request asks the coordinator to move a group now. The coordinator deletes the key when the move
@@ -164,9 +171,10 @@ const (
 //
 // A take of a group that is Here copies the offsets that the old ZooKeeper has raised since.
 type Request struct {
-	Version int32  `json:"version"`
-	Action  string `json:"action"`
-	Refused string `json:"refused,omitempty"` // the reason, and what to do
+	Version       int32  `json:"version"`
+	Action        string `json:"action"`
+	IgnoreReaders bool   `json:"ignore_readers,omitempty"` // those that never register
+	Refused       string `json:"refused,omitempty"`        // the reason, and what to do
 }
 
 // BlockerID returns the registration in the old ZooKeeper that keeps a group's consumers there
@@ -195,10 +203,12 @@ func (e Estate) Active() bool { return len(e.Sources) > 0 }
 
 // Source returns the --zookeeper-from of the daemon with the lowest id, or "".
 func (e Estate) Source() string {
-	if !e.Active() {
-		return ""
+	for _, id := range slices.Sorted(maps.Keys(e.Sources)) {
+		if e.Sources[id] != "" {
+			return e.Sources[id]
+		}
 	}
-	return e.Sources[slices.Min(slices.Collect(maps.Keys(e.Sources)))]
+	return ""
 }
 
 // Parse returns the Estate that kvs show. It ignores other keys.

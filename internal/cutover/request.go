@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -18,6 +20,7 @@ const (
 	// OpenRequests is how many moves a command has asked for at a time.
 	OpenRequests = 32
 	callLimit    = 10 * time.Second
+	pollEvery    = 50 * time.Millisecond
 )
 
 // A Refusal is the reason why a Request is not carried out.
@@ -25,7 +28,11 @@ type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
 
-const errBusy Refusal = "another command is moving it"
+const (
+	errBusy Refusal = "another command is moving it"
+	// ErrKnown answers ActionInquire.
+	ErrKnown Refusal = "ZooKeeper has offsets or consumers of the group"
+)
 
 // withSession calls f with a session, whose end withdraws the open requests.
 func withSession(ctx context.Context, st registry.Store, f func(*registry.Session) error) error {
@@ -68,12 +75,72 @@ func (r Request) send(ctx context.Context, st registry.Store, session *registry.
 	return cmp.Or(err, context.Cause(ctx))
 }
 
+// Inquire asks the coordinator whether the old ZooKeeper knows the group, if op depends on that. Without a
+// record, each name counts as ZooKeeper's, even that of a new group or of one at Kafka. g may be nil.
+func (g *Group) Inquire(ctx context.Context, st registry.Store, op authority.Op) {
+	if g.Facts("").Allows(op) || g.Record.State != There || g.Reported() {
+		return
+	}
+	err := errors.New(g.Outage)
+	if g.Outage == "" {
+		ctx, cancel := context.WithTimeoutCause(ctx, callLimit/2, errors.New("the daemons have not answered"))
+		defer cancel()
+		err = withSession(ctx, st, func(session *registry.Session) error {
+			for {
+				err := Request{Action: ActionInquire}.send(ctx, st, session, g.paths.Request(g.Name))
+				if err != errBusy || !pause.Sleep(ctx, pollEvery) {
+					return err
+				}
+			}
+		})
+	}
+	g.absent = err == nil
+	if err != nil && err != ErrKnown {
+		g.doubt = " (whether ZooKeeper knows the group is unknown: " + err.Error() + ")"
+	}
+}
+
+// Admit is Gate.Admit for a program without a Gate. It waits until ctx ends.
+func Admit(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
+	var asked time.Time
+	return admit(ctx, group, func() (*Group, error) { return ReadGroup(ctx, st, root, group) }, func() (err error) {
+		if time.Since(asked) >= answerWait {
+			asked = time.Now()
+			_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(In(root).Wanted(group), nil, 0)}})
+		}
+		return err
+	})
+}
+
+// admit asks for a group until a commit without membership is allowed or refused.
+func admit(ctx context.Context, group string, read func() (*Group, error), ask func() error) ([]registry.Cond, error) {
+	for backoff := (pause.Backoff{Min: pollEvery / 10, Max: 5 * pollEvery}); ; {
+		side, err := read()
+		if err != nil {
+			return nil, err
+		}
+		switch _, objection := side.Facts(group).Decide(authority.Commit); {
+		case objection == nil:
+			return side.Unchanged(), nil
+		case !objection.Wait:
+			return nil, objection
+		}
+		if err := ask(); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrWaits, err)
+		}
+		if !backoff.Wait(ctx) {
+			return nil, ErrWaits
+		}
+	}
+}
+
 // A Move is the result of a Request for one group.
 type Move struct {
 	Group string  `json:"group"`
 	Moved bool    `json:"moved"`
-	State *State  `json:"state"` // after the move; nil if the group has not moved
-	Error *string `json:"error"` // the Refusal
+	State *State  `json:"state"`          // after the move; nil if the group has not moved
+	Error *string `json:"error"`          // the Refusal
+	Kept  string  `json:"kept,omitempty"` // see Record
 }
 
 // Send makes the request for the group of each Move, fills in the results, and counts them in done. It
@@ -128,7 +195,7 @@ func (m *Move) finish(ctx context.Context, st registry.Store, root registry.Root
 	kv, _, err := registry.GetKey(ctx, st, In(root).Record(m.Group))
 	if err == nil {
 		rec, _ := ParseRecord(*cmp.Or(kv, &registry.KV{})) // the coordinator has just written it
-		m.Moved, m.State = true, &rec.State
+		m.Moved, m.State, m.Kept = true, &rec.State, rec.Kept
 	}
 	return err
 }

@@ -48,6 +48,9 @@ type Group struct {
 	Outage string
 
 	paths Paths
+	// Inquire sets these.
+	absent bool
+	doubt  string
 }
 
 // Group returns nil if there is no cut-over.
@@ -109,7 +112,13 @@ func (g *Group) Facts(name string) authority.Facts {
 	if g == nil {
 		return authority.Facts{Group: name}
 	}
-	return authority.Facts{Group: name, InZooKeeper: !g.Here(), Returned: g.Record.Returned, OldConsumers: g.Report.Members}
+	return authority.Facts{Group: name, InZooKeeper: !g.Here() && !g.absent, Doubt: g.doubt, Returned: g.Record.Returned, OldConsumers: g.Report.Members}
+}
+
+// OffsetsThere reports whether a read of offsets must go to the old ZooKeeper. g may be nil.
+func (g *Group) OffsetsThere() bool {
+	leaving := g != nil && g.Record.State == Returning && !g.Record.Undo // they are not written there yet
+	return !leaving && !g.Facts("").Allows(authority.Read)
 }
 
 // Unchanged returns the conditions under which the group stays on its side. g may be nil.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -58,6 +60,13 @@ func ReadPartitionNodes(r Reader, dir string) ([]PartitionNode, error) {
 	nodes = slices.DeleteFunc(nodes, func(n PartitionNode) bool { return n.Path == "" })
 	slices.SortFunc(nodes, func(a, b PartitionNode) int { return cmp.Compare(a.Path, b.Path) })
 	return nodes, nil
+}
+
+// IsUnset reports whether the value of an offset node stands for no offset.
+func IsUnset(value []byte) bool {
+	text := strings.TrimSpace(string(value))
+	offset, _ := strconv.ParseInt(text, 10, 64)
+	return text == "" || offset < 0
 }
 
 // ReadTopic returns the number of a topic's partitions. That is 0 if its node cannot be parsed.

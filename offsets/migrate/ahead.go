@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,6 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,17 +27,15 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 			f.unread, err = m.readUnread(ctx, f)
 		}
 		if err == nil {
-			f.unregistered, err = keys.ReadUnregistered(ctx, m.Store, m.Root, group, m.now())
+			f.unregistered, err = keys.ReadReaders(ctx, m.Store, m.Root, group, m.now())
 		}
-		var side *cutover.Group
 		if err == nil {
-			side, err = cutover.ReadGroup(ctx, m.Store, m.Root, group)
+			f.side, err = cutover.ReadGroup(ctx, m.Store, m.Root, group)
 		}
-		f.gathered = cmp.Or(f.keys, &keys.Group{}).Authority(group, side, f.unregistered)
 		return f, err
 	}
 	first, err := once()
-	if err != nil || len(first.unread) == 0 || len(first.Members) == 0 {
+	if err != nil || len(first.unread)+len(first.findUncopied()) == 0 || len(first.Members) == 0 {
 		return first, err
 	}
 	// A member that commits to both stores may have reached only one so far.
@@ -49,12 +47,35 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 	for _, r := range first.Rows {
 		due[r.Partition] = max(r.InRegistry.Offset, r.InTopic.Offset)
 	}
+	suspects := first.findUncopied()
 	for _, r := range f.Rows {
+		if slices.Contains(suspects, r.Partition) && r.behind(registry.StorageTopic) && r.InTopic.Offset < due[r.Partition] {
+			f.uncopied = append(f.uncopied, r.Partition)
+		}
 		if min(r.InRegistry.Offset, r.InTopic.Offset) >= due[r.Partition] {
 			delete(f.unread, r.Partition)
 		}
 	}
 	return f, err
+}
+
+// findUncopied returns the partitions whose owners may write to etcd themselves, and ignore phase dual.
+// offsets.Manual of earlier releases does, and so does offsets.Registry.
+func (f Facts) findUncopied() (list []registry.Partition) {
+	silent := f.silent()
+	if f.Phase() != registry.StorageDual || f.TopicErr != nil || len(silent) == 0 {
+		return nil
+	}
+	suspect := map[registry.Partition]bool{}
+	for _, k := range f.keys.Owners {
+		_, _, suspect[k.Partition] = rebalance.ParseThread(k.Record, func(id string) bool { return slices.Contains(silent, id) })
+	}
+	for _, r := range f.Rows {
+		if suspect[r.Partition] && r.InRegistry.Revision > f.RecordAt && r.behind(registry.StorageTopic) {
+			list = append(list, r.Partition)
+		}
+	}
+	return list
 }
 
 func (m *Migrator) readUnread(ctx context.Context, f Facts) (unread, error) {

@@ -90,6 +90,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
 	}
 	for _, one := range []Facts{source, f} {
+		one.side.Inquire(ctx, m.Store, authority.Copy)
 		list = slices.Concat(list, one.objections(authority.Copy, force), one.positionRefusals(force))
 	}
 	if (f.RecordErr != nil || f.Phase() == registry.StorageDual) && !force[ByTarget] {

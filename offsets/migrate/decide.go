@@ -114,7 +114,7 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	dual := f.Phase() == registry.StorageDual
 	switch c {
 	case Migrate:
-		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated() && f.gathered.Reader == ""}
+		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated() && f.users().Reader == ""}
 		if f.coordinated() && f.toward() == registry.StorageRegistry {
 			step.To = registry.StorageRegistry // a Kafka group enters phase dual by a rollback, so finish that
 		}
@@ -281,13 +281,16 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 }
 
 // misfits describes each live member that cannot follow the step. A member without a storage
-// record can, because the daemons copy its commits.
+// record can, because the daemons or offsets.Manual copy its commits.
 func (f Facts) misfits(step Step) []string {
 	phase := registry.StorageDual
 	if step.Final && f.Phase() == registry.StorageDual {
 		phase = step.To
 	}
 	var list []string
+	if phase == registry.StorageTopic && len(f.uncopied) > 0 {
+		list = append(list, "the owners of "+namesOf(f.uncopied)+" commit to the registry alone, which would no longer count: stop them, or build them with the current offsets.Manual")
+	}
 	for _, m := range f.Members {
 		switch {
 		case m.Problem != nil:

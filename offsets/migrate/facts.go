@@ -24,8 +24,10 @@
 package migrate
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
@@ -72,8 +74,9 @@ type Facts struct {
 	unread   unread        // what the group would skip in phase dual
 
 	unregistered keys.Unregistered
-	keys         *keys.Group     // without owners and offsets
-	gathered     authority.Facts // see users
+	keys         *keys.Group // without the offsets
+	side         *cutover.Group
+	uncopied     []registry.Partition // see findUncopied
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }
@@ -163,8 +166,8 @@ func none() Value { return Value{Offset: offsets.None} }
 
 // users completes the gathered facts with what the coordinator has told.
 func (f Facts) users() authority.Facts {
-	u := f.gathered
-	u.Group, u.Migrating = f.Group, f.Phase() != registry.StorageRegistry
+	u := cmp.Or(f.keys, &keys.Group{}).Authority(f.Group, f.side, f.unregistered)
+	u.Migrating = f.Phase() != registry.StorageRegistry
 	u.Members, u.KafkaGroup, u.KafkaMembers = f.oldMemberIDs(), f.coordinated(), f.kafkaMemberIDs()
 	if f.undescribed && len(u.KafkaMembers) == 0 {
 		u.KafkaMembers = []string{"their names are unknown"}

@@ -72,7 +72,7 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
 	var listed []registry.KV
-	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol(), paths.Mixed(), paths.Joinings()} {
+	for _, prefix := range []string{paths.IDs(), paths.Owners(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol(), paths.Mixed(), paths.Joinings()} {
 		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
 		if err != nil {
 			return err
@@ -105,9 +105,7 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 			f.resets[k.Partition] = Value{Offset: k.Record.Offset, Revision: k.ModRevision}
 		}
 	}
-	if err := m.readHanded(ctx, f, g); err != nil {
-		return err
-	}
+	f.handed = handedOf(g)
 	kv, err := m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision)
 	if err != nil || kv == nil {
 		return err
@@ -175,20 +173,13 @@ func membersOf(g *keys.Group) []Member {
 	return list
 }
 
-// readHanded finds the partitions of a mixed group's Kafka members.
-func (m *Migrator) readHanded(ctx context.Context, f *Facts, g *keys.Group) error {
-	if f.mixedAt == 0 {
-		return nil
+// handedOf returns the partitions of a mixed group's Kafka members.
+func handedOf(g *keys.Group) map[registry.Partition]bool {
+	handed := map[registry.Partition]bool{}
+	for _, k := range g.Owners {
+		_, _, handed[k.Partition] = rebalance.ParseThread(k.Record, func(id string) bool { return g.Members[id].Record.StandIn != nil })
 	}
-	owners, _, err := registry.List(ctx, m.Store, g.Paths.Owners(), f.Revision)
-	if err != nil {
-		return err
-	}
-	f.handed = map[registry.Partition]bool{}
-	for _, k := range keys.Parse(m.Root, f.Group, owners).Owners {
-		_, _, f.handed[k.Partition] = rebalance.ParseThread(k.Record, func(id string) bool { return g.Members[id].Record.StandIn != nil })
-	}
-	return nil
+	return handed
 }
 
 // standInsOf returns the Kafka members of a mixed group.

@@ -78,6 +78,7 @@ func (m *Migrator) releaseOnce(ctx context.Context, group string, o Options) (*R
 	if f.coordinated() && f.TopicErr == nil && len(f.kafkaMembers) == 0 {
 		return nil, errLeaving // its key outlasts them until it has settled the offsets
 	}
+	f.side.Inquire(ctx, m.Store, authority.Release)
 	r := newReleased(f, o)
 	if len(r.Refusals) > 0 {
 		return r, refusedError(group, r.Refusals)

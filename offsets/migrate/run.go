@@ -188,8 +188,12 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			r.refuse(a.Refusals...)
 			return nil
 		case Done:
-			r.finish(f)
-			return nil
+			if !f.awaitsHold() {
+				r.finish(f)
+				return nil
+			}
+			r.wait("no daemon holds the group in Kafka yet, so clients there would not wait; see muster status")
+			err = m.pause(ctx)
 		case Declare:
 			err = m.declare(ctx, f, a.Record, r)
 		case Wait:

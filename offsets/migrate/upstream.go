@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -25,6 +26,12 @@ func (m *Migrator) readHold(ctx context.Context, f *Facts) error {
 	hold, err := m.Holder.AwaitHold(ctx, f.Group)
 	f.hold = &hold
 	return err
+}
+
+// awaitsHold reports whether a client that started at Kafka now would read beside the members here.
+func (f Facts) awaitsHold() bool {
+	needed := f.hold != nil && len(f.keys.IDs) > 0 && f.Phase() != registry.StorageRegistry && f.users().Allows(authority.Hold)
+	return needed && !f.hold.Held && !f.hold.Taken()
 }
 
 // kafkaRefusals returns the preconditions of a step that concern the Kafka behind the daemons.

@@ -17,6 +17,8 @@ type Deletion struct {
 	Group string
 	From  Which
 	Only  []Selection // none: all. Topics need not exist any more
+	// IgnoreReaders deletes them although a reader that never registers is at work.
+	IgnoreReaders bool
 }
 
 // Deleted is how many offsets were deleted in each store; nil where nothing was to be.
@@ -41,7 +43,14 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if !d.From.Topic {
 		op = authority.Discard
 	}
-	g, err := s.load(ctx, d.Group, op)
+	var ignored []authority.Cause
+	if d.IgnoreReaders {
+		ignored = append(ignored, authority.ByReaders)
+	}
+	g, err := s.load(ctx, d.Group, op, ignored...)
+	if errors.Is(err, ErrUnregistered) {
+		return nil, fmt.Errorf("%w, or add --force readers", err)
+	}
 	if err != nil {
 		return nil, err
 	}

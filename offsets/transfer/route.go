@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -27,6 +28,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	if err != nil {
 		return nil, err
 	}
+	estate, err := cutover.ReadVisible(ctx, s.Registry, s.Root)
+	if err != nil {
+		return nil, err
+	}
 	topic := &export{Stores: s}
 	found, _ := topic.fetch(ctx, names)
 	if topic.topicErr != nil {
@@ -38,6 +43,9 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		g.addKeys(keys.Parse(s.Root, name, listed[name]))
 		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic && !g.mixed { // Import refuses these
 			notes = append(notes, note)
+		}
+		if estate.Group(name).Facts(name).InZooKeeper {
+			notes = append(notes, fmt.Sprintf("group %s has not moved from ZooKeeper to Muster; larger offsets there will replace the imported ones", name))
 		}
 		if len(listed[name]) > 0 {
 			if err := g.readUnregistered(ctx, s); err != nil {

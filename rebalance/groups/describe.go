@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -54,7 +56,11 @@ type Description struct {
 	Cutover *Cutover `json:"cutover,omitempty"`
 	// Unregistered is nil unless such a reader is at work. An Observer does not set it.
 	Unregistered *Unregistered `json:"unregistered,omitempty"`
+	// Authority says in a few words who has the group. It is empty if that can only be its members: without
+	// a Kafka behind the daemons, or a reader that never registers. An Observer does not set it.
+	Authority string `json:"authority,omitempty"`
 
+	users         *authority.Facts
 	readers       kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble  string             // why no daemon reaches Kafka; only an Observer sets it
 	missing       []Missing          // the details of Waiting
@@ -197,7 +203,11 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	unregistered, err := keys.ReadUnregistered(ctx, st, root, group, time.Now())
+	read := keys.ReadReaders
+	if ids := root.Group(group).IDs(); slices.ContainsFunc(kvs, func(kv registry.KV) bool { return strings.HasPrefix(kv.Key, ids) }) {
+		read = keys.ReadUnregistered // the members have the group
+	}
+	unregistered, err := read(ctx, st, root, group, time.Now())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -241,6 +251,9 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	d := l.describe(index, at)
 	d.setCutover(side)
 	d.setUnregistered(unregistered)
+	if users := l.keys.Authority(group, side, unregistered); index.AnyInKafka || side != nil || users.Reader != "" {
+		d.users, d.Authority = &users, users.Summary()
+	}
 	d.setEnds(index, ends(ctx, d.withLogs(index), &at), at.pending)
 	return d, bad, nil
 }

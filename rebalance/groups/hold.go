@@ -62,7 +62,7 @@ func (d *Description) SetHold(h groupapi.Hold) {
 	case k.conflict != kafkagroup.NoConflict:
 		k.Summary = k.why
 	case h.Wanted():
-		k.Summary = fmt.Sprintf("daemon %d holds the group; upstream clients wait for its release: %s", h.Holder, kafkagroup.Clients(h))
+		k.Summary = kafkagroup.WantedText(h)
 	case h.Taken():
 		k.Summary = "upstream clients are using the group: " + kafkagroup.Clients(h)
 	case h.Problem != "":
@@ -75,6 +75,14 @@ func (d *Description) SetHold(h groupapi.Hold) {
 		k.Summary = "there is no such group"
 	}
 	d.InKafka = k
+	if d.users != nil {
+		users := *d.users
+		users.Held, users.Upstream = h.Held, kafkagroup.Clients(h)
+		d.Authority = users.Summary()
+		if h.Problem != "" && !h.Known {
+			d.Authority += "; its clients at Kafka are unknown"
+		}
+	}
 	if d.storeUnstated && !h.Held && h.Problem == "" {
 		d.storeUnstated = false
 		d.discountForeignCommits()
@@ -88,6 +96,8 @@ func findKafka(f *Facts) (what, why string) {
 		return "is read both through Muster and at Kafka", k.why
 	case k.conflict == kafkagroup.Taken:
 		return "waits for the upstream group", k.why
+	case k.conflict == kafkagroup.Kept:
+		return "keeps its clients at Kafka waiting", k.why
 	case k.conflict == kafkagroup.Refused:
 		return "cannot use the upstream group", k.why
 	}

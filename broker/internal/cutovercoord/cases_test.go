@@ -344,6 +344,35 @@ func TestLaterCommitsAreCopied(t *testing.T) {
 	})
 }
 
+func TestResetOutlastsAnEarlierLateCommit(t *testing.T) {
+	for _, action := range []string{cutover.ActionTake, cutover.ActionReturn} {
+		t.Run(action, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				w.wantRefusal(cutover.ActionTake, "")
+				w.do(func() { w.old.put(offsetPath(1), "500", 0); w.resetAtMuster() })
+				w.wantRefusal(action, "")
+				w.roll(oldJVM)
+			})
+		})
+	}
+}
+
+func TestTakeNamesWhatItKeeps(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.wantRefusal(cutover.ActionTake, "")
+		w.do(func() { w.old.put(offsetPath(1), "20", 0) })
+		if err := w.gate.AwaitOffsets(t.Context(), name); err != nil || !w.record().Unseen {
+			t.Errorf("a look has cleared the obstacle: %v, %+v", err, w.record())
+		}
+		for _, want := range []string{"orders/1 at 101 (ZooKeeper has 20)", ""} {
+			w.wantRefusal(cutover.ActionTake, "")
+			if rec := w.record(); rec.Kept != want || rec.Unseen {
+				t.Errorf("record %+v, want one that keeps %q", rec, want)
+			}
+		}
+	})
+}
+
 func TestReaderWaitsForASlowCopy(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.wantRefusal(cutover.ActionTake, "")

@@ -31,12 +31,17 @@ type facts struct {
 	blocker    bool
 }
 
-func (f facts) runsHere() bool { return len(f.Members) > 0 || f.Owned || f.KafkaGroup }
+func (f facts) runsHere() bool {
+	return len(f.Members) > 0 || f.Owned || f.KafkaGroup || f.Reader != ""
+}
 
 // relevant reports whether the coordinator has to follow the group.
 func (f facts) relevant() bool {
 	return f.record.State != cutover.There || f.runsHere() || f.Wanted || f.request != "" || f.blocker
 }
+
+// leaves reports whether a step presumes that nothing reads the group here.
+func (s step) leaves() bool { return s == stepUndo || s == stepRefresh || s == stepBeginReturn }
 
 type step int
 
@@ -53,12 +58,15 @@ const (
 	stepBeginReturn       // begin a return
 	stepFinishReturn      // copy the offsets back, delete the blocker, and finish the return
 	stepCancelReturn      // give up a return that has changed nothing yet
+	stepInquire           // tell a tool whether the old ZooKeeper knows the group
 	stepAnswer            // end the operator's request
 )
 
 // decide returns the next step. A refusal is for the operator's request, if there is one.
 func decide(f facts) (next step, refusal string) {
 	switch state := f.record.State; {
+	case f.request == cutover.ActionInquire && (f.known || f.impossible):
+		return stepInquire, ""
 	case state == cutover.There && f.Owned && f.latecomers && !f.KafkaGroup && !f.impossible:
 		return stepOvertake, ""
 	case state == cutover.There && (f.Owned || f.KafkaGroup || f.impossible):
@@ -118,7 +126,9 @@ func decideHere(f facts) (step, string) {
 	case !f.blocker || f.record.Adopted:
 		return stepRenewBlocker, ""
 	case f.request == cutover.ActionReturn:
-		if _, objection := f.Decide(authority.Return); objection != nil {
+		if _, objection := f.Decide(authority.Return); objection != nil && objection.Cause == authority.ByReaders {
+			return stepAnswer, objection.Text + ", or add --force readers"
+		} else if objection != nil {
 			return stepAnswer, objection.Text
 		}
 		return stepBeginReturn, ""

@@ -11,6 +11,7 @@
 //	term.go         the driver: watches and workers
 //	turn.go         how a worker gathers the facts, and reports on the group
 //	coordinator.go  the election, and the session in the old ZooKeeper
+//	reader.go       the session through which each daemon's clients look there
 //
 // # Taking a group
 //
@@ -27,8 +28,8 @@
 //
 // # Returning a group
 //
-//  1. Write "returning", if the group has no members here. A forced return idles them, and waits
-//     until they have released their partitions.
+//  1. Write "returning", if nothing reads the group here. A forced return idles the members, and
+//     waits until they have released their partitions.
 //  2. Release the hold in Kafka.
 //  3. Write the offsets to the old ZooKeeper.
 //  4. Delete the blocker and its owner nodes. Once the blocker is gone, no repeated step writes offsets.

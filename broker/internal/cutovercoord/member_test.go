@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -19,7 +20,8 @@ const (
 	newJVM                  // at the ZooKeeper port, which fences each claim by the group's record
 	newMuster               // asks once, after it has registered
 	newKafka                // gets the protocol key through the gate
-	kindsToDraw = 5
+	newJob                  // never registers; the port fences its first commit, and marks its session
+	kindsToDraw = 6
 )
 
 // A member is a model of a consumer. The first one on each side wants all partitions. It takes one
@@ -34,7 +36,8 @@ type member struct {
 	allowed    bool      // its last look has shown partitions to claim
 	asked      bool
 	conds      []registry.Cond
-	position   map[int]int64 // of the partitions that it owns
+	session    registry.LeaseID // of a job
+	position   map[int]int64    // of the partitions that it owns
 }
 
 func (m *member) here() bool { return m.kind >= newJVM }
@@ -73,7 +76,21 @@ func (m *member) step() {
 func (m *member) register() {
 	w := m.w
 	value := `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`
+	// Nothing keeps a job and other readers at Muster apart, so the operator does.
+	if m.here() && slices.ContainsFunc(w.members, func(o *member) bool { return o.registered && o.here() && (o.kind == newJob || m.kind == newJob) }) {
+		return
+	}
 	switch m.kind {
+	case newJob:
+		if m.conds != nil {
+			lease, _ := w.store.Grant(w.ctx, 24*time.Hour)
+			stat := groupkeys.ZooKeeperStat(root, keys.Offset(partition(0)))
+			m.registered = w.txn(m.conds, registry.Put(groupkeys.ZooKeeperSession(root, lease.ID), []byte("{}"), lease.ID),
+				registry.Put(stat, fmt.Appendf(nil, `{"mtime":1,"writer":%d}`, lease.ID), 0))
+			m.session, m.conds = lease.ID, nil
+		} else if m.conds, _ = w.gate.Check(name, authority.Commit); m.conds == nil {
+			w.gate.Ask(name)
+		}
 	case oldJVM, oldLibrary:
 		w.old.put(groupPath+"/ids/"+m.name(), value, m.id)
 		m.registered = true
@@ -125,7 +142,7 @@ func (m *member) claim() (claimed bool) {
 		var stored string
 		if m.here() {
 			key := keys.Owner(partition(p))
-			if m.kind != newKafka && !w.txn(append(m.conds, registry.Absent(key)), registry.Put(key, []byte(m.name()), 0)) {
+			if m.kind < newKafka && !w.txn(append(m.conds, registry.Absent(key)), registry.Put(key, []byte(m.name()), 0)) {
 				continue
 			}
 			stored = string(w.get(keys.Offset(partition(p))).Value)
@@ -205,6 +222,8 @@ func (m *member) crash() {
 	}
 	switch {
 	case !m.registered:
+	case m.kind == newJob:
+		w.store.Expire(m.session)
 	case m.kind == newKafka:
 		w.txn(nil, registry.Delete(keys.Protocol()))
 	case m.here():

@@ -92,30 +92,50 @@ func (t *turn) readOffsetKeys() (map[string]registry.KV, error) {
 type choice struct {
 	returned   bool  // ZooKeeper has got Muster's offsets, so its own are the later ones
 	migratedMs int64 // when the group began to use the topic, in which it may have been reset since; or 0
+	takenAt    int64 // the revision since which both sides may have written, or 0
 }
 
-// replaces reports whether o takes the place of an offset at Muster.
-func (c choice) replaces(have int64, o oldOffset) bool {
-	if o.offset > have {
-		return o.stat.Mtime > c.migratedMs
+// A storedOffset is an offset at Muster.
+type storedOffset struct {
+	offset, revision int64
+	writtenMs        int64 // 0 if that is unknown
+}
+
+// replaces reports whether o takes the place of an offset at Muster. If both sides have written in an
+// unknown order, it raises nothing: the lower offset may be a reset.
+func (c choice) replaces(have storedOffset, o oldOffset) bool {
+	switch {
+	case o.offset <= have.offset:
+		return o.offset < have.offset && c.returned && c.migratedMs == 0
+	case c.takenAt != 0 && have.revision > c.takenAt:
+		return have.writtenMs != 0 && have.writtenMs < o.stat.Mtime
 	}
-	return o.offset < have && c.returned && c.migratedMs == 0
+	return o.stat.Mtime > c.migratedMs
 }
 
-// storeOffsets writes offsets to the registry, and returns how many it has changed.
-func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) (int, error) {
+// storeOffsets writes offsets to the registry. It returns how many it has changed, and describes the others that differ.
+func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) (copied int, kept string, _ error) {
 	stored, err := t.readOffsetKeys()
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
-	if err := t.storePositions(list, choice{returned: c.returned}, conds); err != nil {
-		return 0, err
+	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
+	if err == nil {
+		err = t.storePositions(u, list, choice{returned: c.returned}, conds)
 	}
+	if err != nil {
+		return 0, "", err
+	}
+	var differing []string
 	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		key := t.keys.Offset(o.partition)
 		have, err := registry.ParseOffset(stored[key])
-		return err == nil && !premature(key) && !c.replaces(have, o)
+		stays := err == nil && !premature(key) && !c.replaces(storedOffset{have, stored[key].ModRevision, u.Nodes[o.partition].WrittenMs}, o)
+		if stays && have != o.offset {
+			differing = append(differing, fmt.Sprintf("%s/%d at %d (ZooKeeper has %d)", o.partition.Topic, o.partition.Number, have, o.offset))
+		}
+		return stays
 	})
 	for part := range slices.Chunk(list, registry.MaxNested/2) {
 		txn := registry.Txn{If: slices.Clone(conds)}
@@ -131,22 +151,18 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 			txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(o.offset), 0))
 		}
 		if _, err := t.commit(txn); err != nil {
-			return 0, err
+			return 0, "", err
 		}
 	}
-	return len(list), nil
+	return len(list), safetext.List(differing, 5), nil
 }
 
 // storePositions does the same for the positions that the ZooKeeper port shows in place of some offsets.
 // They are left from an earlier time at Muster.
-func (t *turn) storePositions(list []oldOffset, c choice, conds []registry.Cond) error {
-	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
-	if err != nil {
-		return err
-	}
+func (t *turn) storePositions(u keys.Unregistered, list []oldOffset, c choice, conds []registry.Cond) error {
 	for _, o := range list {
 		n := u.Nodes[o.partition]
-		if n.Position == nil || !c.replaces(*n.Position, o) {
+		if n.Position == nil || !c.replaces(storedOffset{offset: *n.Position}, o) {
 			continue
 		}
 		unchanged := append(slices.Clone(conds), registry.ModifiedAt(n.Stat.Key, n.Stat.ModRevision))

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
+	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/mutate"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -65,6 +67,7 @@ func (w *world) disturb() {
 		w.request(cutover.ActionReturn)
 	case n < 86:
 		w.resetInZooKeeper()
+		w.resetAtMuster()
 	case n < 89 || w.old.down:
 		w.old.down = !w.old.down
 		w.logf("ZooKeeper is down: %v", w.old.down)
@@ -83,6 +86,17 @@ func (w *world) resetInZooKeeper() {
 		w.committed[0] -= 5
 		w.old.put(offsetPath(0), fmt.Sprint(w.committed[0]), 0)
 		w.logf("partition 0 is reset to %d", w.committed[0])
+	}
+}
+
+// resetAtMuster moves an offset back, if a tool may do so.
+func (w *world) resetAtMuster() {
+	f, _ := groupkeys.ReadAuthority(w.ctx, w.store, root, name, 0)
+	conds, objection := f.Decide(authority.Reset)
+	reset := registry.Put(keys.Offset(partition(1)), registry.FormatOffset(w.committed[1]-3), 0)
+	if objection == nil && w.txn(append(conds, registry.Absent(keys.Owner(partition(1)))), reset) {
+		w.committed[1] -= 3
+		w.logf("partition 1 is reset to %d at Muster", w.committed[1])
 	}
 }
 
@@ -151,6 +165,7 @@ var mutants = []mutate.Mutant{
 	{"offsets from before the blocker", "steps.go", "if nodes, err = t.readOffsetNodes(); err != nil {", "if err != nil {"},
 	{"keep larger offsets after a return", "steps.go", "returned: t.record.Returned, m", "m"},
 	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, nil)"},
+	{"return beside a job", "turn.go", "t.Reader, t.Guards = found.Reader, found.Guards", "t.Guards = found.Guards"},
 	{"return without offsets", "offsets.go", "	return t.writeOld(w.ops)", "	return nil"},
 	{"owner nodes stay", "blocker.go", "if string(n.Value) == cutover.BlockerThread(t.name) {", "if string(n.Value) == t.name {"},
 }

@@ -38,6 +38,7 @@ type turn struct {
 	revision                      int64 // of the view
 	recordAt, requestAt, wantedAt int64 // the last revisions of those keys, or 0
 	requestLease                  registry.LeaseID
+	ignoreReaders                 bool // by the request
 	reported                      registry.KV
 	migratedMs                    int64 // see choice
 	here                          *keys.Group
@@ -73,6 +74,8 @@ func (t *turn) run(next step, refusal string) error {
 		return t.finishReturn()
 	case stepCancelReturn:
 		return t.cancelReturn(refusal)
+	case stepInquire:
+		return t.inquire()
 	case stepAnswer:
 		return t.answer(refusal)
 	}
@@ -186,6 +189,21 @@ func (t *turn) answer(refusal string) error {
 	return err
 }
 
+func (t *turn) inquire() (err error) {
+	var nodes []oldzk.PartitionNode
+	if !t.impossible {
+		nodes, err = t.readOffsetNodes()
+	}
+	if err != nil {
+		return err
+	}
+	if len(nodes)+t.OldConsumers > 0 {
+		return t.answer(string(cutover.ErrKnown))
+	}
+	_, err = t.commit(registry.Txn{Then: t.fulfil(cutover.ActionInquire)})
+	return err
+}
+
 func (t *turn) adopt() error {
 	err := t.setRecord(cutover.Record{State: cutover.Here, Adopted: !t.impossible, New: t.impossible}, nil)
 	if err == nil && !t.impossible {
@@ -234,11 +252,11 @@ func (t *turn) finishTake() error {
 	if err != nil {
 		return err
 	}
-	copied, err := t.storeOffsets(list, choice{returned: t.record.Returned, migratedMs: t.migratedMs})
+	copied, kept, err := t.storeOffsets(list, choice{returned: t.record.Returned, migratedMs: t.migratedMs})
 	if err != nil {
 		return err
 	}
-	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes)}
+	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes), Kept: kept}
 	if err := t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...); err != nil {
 		return err
 	}
@@ -295,26 +313,44 @@ func (t *turn) renewBlocker() error {
 }
 
 func (t *turn) refresh() error {
-	nodes, err := t.readOffsetNodes()
+	rec, err := t.copyLateCommits()
 	if err != nil {
 		return err
 	}
-	rec := t.record
-	if lastZxid(nodes) <= rec.Zxid {
+	if t.request != "" {
+		if !rec.Unseen {
+			rec.Kept = ""
+		}
+		rec.Unseen = false
+	}
+	if rec == t.record {
 		return t.answer("")
+	}
+	return t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...)
+}
+
+// copyLateCommits copies what the old ZooKeeper has got since the take, and returns the record that says so.
+func (t *turn) copyLateCommits() (cutover.Record, error) {
+	rec := t.record
+	nodes, err := t.readOffsetNodes()
+	if err != nil || lastZxid(nodes) <= rec.Zxid {
+		return rec, err
 	}
 	list, err := t.usableOffsets(nodes)
 	if err != nil {
-		return err
+		return rec, err
 	}
 	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.stat.Mzxid <= rec.Zxid })
-	copied, err := t.storeOffsets(list, choice{}, t.unused()...)
+	copied, kept, err := t.storeOffsets(list, choice{takenAt: t.recordAt}, t.unused()...)
 	if err != nil {
-		return err
+		return rec, err
 	}
-	t.log.Info("offsets that were committed to ZooKeeper after the take are copied", "group", t.name, "offsets", copied)
+	t.log.Info("offsets were committed to ZooKeeper after the take", "group", t.name, "copied", copied, "kept", kept)
 	rec.New, rec.Zxid = false, lastZxid(nodes)
-	return t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...)
+	if kept != "" {
+		rec.Kept, rec.Unseen = kept, true
+	}
+	return rec, nil
 }
 
 var errNoBrokers = errors.New("no broker is registered in ZooKeeper, so a consumer there cannot read; start it at Muster")
@@ -330,6 +366,10 @@ func (t *turn) beginReturn() error {
 	conds := t.unused()
 	if rec.Forced {
 		conds = append(t.inRegistry(), registry.UnmodifiedSince(t.keys.IDs(), t.revision))
+	} else if late, err := t.copyLateCommits(); err != nil { // or one of them would outlast a later reset
+		return err
+	} else {
+		rec.Zxid = late.Zxid
 	}
 	return t.setRecord(rec, conds)
 }

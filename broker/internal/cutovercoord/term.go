@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -231,7 +232,10 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 	next, refusal := stepNone, ""
 	if u.relevant() && err == nil {
 		err = u.readConsumers()
-		if next, refusal = decide(u.facts); next != stepNone {
+		var errReaders error
+		next, refusal, errReaders = u.nextStep()
+		err = cmp.Or(err, errReaders)
+		if next != stepNone {
 			err = u.run(next, refusal)
 		}
 	}
@@ -259,7 +263,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 // nextDeadline returns how soon time alone can change the decision, or 0.
 func (t *turn) nextDeadline() time.Duration {
 	switch {
-	case t.Wanted, t.record.State == cutover.Taking, t.record.State == cutover.Returning:
+	case t.Wanted, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
 		return maxRetry
 	case t.record.New && !t.runsHere():
 		return unusedLimit

@@ -36,19 +36,21 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	record, errRecord := cutover.ParseRecord(kv)
 	u.record, u.recordAt, u.inState = record, kv.ModRevision, g.record.age(kv.ModRevision)
 	u.here = keys.Parse(t.opts.Root, g.name, s.WithPrefix(u.keys.Prefix()))
-	u.Facts = u.here.Authority(g.name, &cutover.Group{Record: record}, keys.Unregistered{})
+	u.Facts = u.here.Authority(g.name, nil, keys.Unregistered{}) // commit compares the record
+	u.InZooKeeper = record.State != cutover.Here
 	if kv, exists := s.Get(viewCutover, t.paths.Wanted(g.name)); exists {
 		u.wantedAt, u.Wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < cutover.WantedFor
 	}
 	var request cutover.Request
 	kv, _ = s.Get(viewCutover, t.paths.Request(g.name))
-	if json.Unmarshal(kv.Value, &request) == nil && request.Refused == "" && (request.Action == cutover.ActionTake || request.Action == cutover.ActionReturn) {
+	if json.Unmarshal(kv.Value, &request) == nil && request.Refused == "" && slices.Contains([]string{cutover.ActionTake, cutover.ActionReturn, cutover.ActionInquire}, request.Action) {
+		u.ignoreReaders = request.IgnoreReaders
 		u.request, u.requestAt, u.requestLease = request.Action, kv.ModRevision, kv.Lease
 	}
 
 	u.reported, _ = s.Get(viewCutover, t.paths.Report(g.name))
 
-	u.latecomers = firstCreation(u.here.IDs) > firstCreation(s.WithPrefix(t.paths.Sources()))
+	u.latecomers = cmp.Or(firstCreation(u.here.IDs), firstCreation(s.WithPrefix(u.keys.Owners()))) > firstCreation(s.WithPrefix(t.paths.Sources()))
 	u.Stubborn = u.request == cutover.ActionReturn && slices.ContainsFunc(u.here.IDs, func(kv registry.KV) bool {
 		rec, client := keys.ParseZooKeeperMember(kv)
 		return client != keys.ClientJVM || len(rec.Strategy) > 0 // only Muster's members name strategies
@@ -135,6 +137,22 @@ func (t *turn) readConsumers() error {
 	}
 	t.known, t.OldConsumers, t.blocker = true, len(g.consumers), g.blocker
 	return nil
+}
+
+// nextStep decides. It looks for readers that never register only if they matter, because the view has no commits.
+func (t *turn) nextStep() (next step, refusal string, _ error) {
+	next, refusal = decide(t.facts)
+	if t.record.State != cutover.Here || !next.leaves() || t.ignoreReaders {
+		return next, refusal, nil
+	}
+	u, err := keys.ReadReaders(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
+	if err != nil {
+		return stepNone, "", err
+	}
+	found := t.here.Authority(t.name, nil, u)
+	t.Reader, t.Guards = found.Reader, found.Guards
+	next, refusal = decide(t.facts)
+	return next, refusal, nil
 }
 
 // report publishes what keeps the group from running on one side alone. failure is the error of its step.

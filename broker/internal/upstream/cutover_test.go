@@ -31,10 +31,11 @@ func TestClientsWaitForTheCutover(t *testing.T) {
 			registry.Put(paths.Record(r.group), []byte(`{"version":1,"state":"here"}`), 0), registry.Delete(paths.Wanted(r.group)))
 	}
 	write(r, registry.Put(paths.Source(2), []byte("{}"), 0))
-	wait.Until(t, "a fetch of version 0 waits", func() bool {
+	wait.Until(t, "a fetch of version 0 fails without the old ZooKeeper", func() bool {
 		_, code := r.tryFetch(0, "t")
-		return code == kerr.CoordinatorLoadInProgress.Code && isWanted(r)
+		return code == kerr.CoordinatorLoadInProgress.Code
 	})
+	r.want("a look asks for the group", isWanted(r), false)
 	take(r)
 	r.want("offset", r.fetch(0, "t"), int64(42))
 

@@ -7,9 +7,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
@@ -49,6 +51,8 @@ func TestHoldsAndReads(t *testing.T) {
 		c.Must(zk.SetData(dir+"/ids/m", "t", -1)) // as pykafka registers
 		c.Must(zk.Create(dir+"/owners/t/0", "m", zk.Ephemeral))
 		c.Must(zk.Create(dir+"/owners/t/1", "m", zk.Ephemeral))
+		r.scrape(-1, 1)
+		r.old[1] = upstreamtest.Client(r, []string{r.daemon.Address()}, append(r.old[1].Opts(), kgo.ClientID("pykafka"))...)
 		r.fetch(1, "t")
 		r.want("held", r.hold().Held, true)
 	})

@@ -1,10 +1,14 @@
 package zookeeper
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,6 +35,8 @@ func (p *plan) dropCommit(s *session, o operation) error {
 		return fmt.Errorf("the commit is ignored, because %.200q owns the partition", owner.data)
 	case s.claimed[owner.path] || offset < p.get(path).offset():
 		return errors.New("the commit is ignored, because the member has lost the partition")
+	case p.admitOffsetInCutover(g.group) != nil:
+		return errors.New("the commit is ignored, because the old ZooKeeper has the group")
 	case !t.hasPartition(g):
 		p.peek(t.root.Topics() + g.name)
 		return errors.New("the commit is ignored, because the partition does not exist")
@@ -54,7 +60,7 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	case z.exists && t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id && hangup.Happened(s.socket):
 		return errNoAuth.because("the client has closed the connection, so its commit may be outdated")
 	case t.takesPosition(z):
-		return nil
+		return p.admitOffsetInCutover(t.inGroup(z.path).group)
 	}
 	owner := p.peek(t.root.Group(at.Group).Owner(at.Partition))
 	backwards := o.op == opSetData && offset < z.offset()
@@ -66,8 +72,34 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	// A consumer whose session has expired may commit before it registers again.
 	case backwards && t.znode(t.ids(t.inGroup(z.path).group)).children > 0:
 		return errNoAuth.because("the group has members; stop them to move an offset backwards")
+	case !owner.exists && (len(o.data) > 0 || o.op == opDelete):
+		return p.admitOffsetInCutover(t.inGroup(z.path).group)
 	}
 	return nil
+}
+
+// permitDeletion keeps a tool from deleting the offset of a reader that never registers. admitOffset
+// protects members. A reader may delete its own nodes.
+func (c *conn) permitDeletion(o operation) error {
+	r, t := c.replica, c.replica.tree
+	if g := t.inGroup(o.wirePath); o.op != opDelete || g.dir != "offsets" || !g.isPartition() {
+		return nil
+	}
+	r.mu.Lock()
+	z := t.znode(t.resolve(o.wirePath))
+	group := t.root.Locate(z.path).Group
+	committers := t.znode(strings.TrimSuffix(keys.Committers(t.root, group), "/")).children
+	r.mu.Unlock()
+	if byAnother := z.Writer != c.id && (z.Repeated || z.GapMs > 0); !byAnother && committers == 0 {
+		return nil
+	}
+	return c.call(func(ctx context.Context) error {
+		f, err := keys.ReadAuthority(ctx, r.opts.Store, t.root, group, 0)
+		if _, objection := f.Decide(authority.Discard, authority.ByMembers, authority.ByProtocol); objection != nil {
+			return errNoAuth.because("%v", objection)
+		}
+		return err
+	})
 }
 
 // noteClaims follows what a finished write tells the client about its partitions.

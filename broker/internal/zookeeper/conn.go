@@ -32,8 +32,9 @@ type conn struct {
 	newTopics    map[string]map[string]string // the settings of topics that the client is about to create
 	startup      startup
 	try          try
-	chrootNamed  bool   // warnOfChroot has warned
-	awaitedGroup string // by the last awaitCutover
+	chrootNamed  bool            // warnOfChroot has warned
+	awaitedGroup string          // by the last awaitCutover
+	oldDirs      map[string]bool // see createOldDirs
 
 	writing sync.Mutex
 	spare   encoder // guarded by writing

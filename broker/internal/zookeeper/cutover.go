@@ -2,6 +2,7 @@ package zookeeper
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/muster-io/muster/internal/cutover"
@@ -20,6 +21,8 @@ type Cutover interface {
 	// AwaitOffsets returns when the registry has the group's offsets. It fails after a few seconds
 	// if the old ZooKeeper keeps the group, or its later commits have not been copied yet.
 	AwaitOffsets(ctx context.Context, group string) error
+	// Admit returns when Muster has the group.
+	Admit(ctx context.Context, group string) ([]registry.Cond, error)
 }
 
 func (t *tree) inCutover() bool {
@@ -95,34 +98,77 @@ func (p *plan) admitCutover(s *session, g groupPath) error {
 	return nil
 }
 
-// awaitCutover precedes a read of offsets by a client that is no member, such as Flink. It would
-// take a missing node for no offset, so its connection ends instead, and it asks again. Monitors
-// set watches, and are answered at once. It needs the replica's lock, and may release it meanwhile.
-func (c *conn) awaitCutover(req *request) error {
+// admitOffsetInCutover lets an offset without an owner change only while Muster has its group.
+func (p *plan) admitOffsetInCutover(group string) error {
+	if t := p.tree; t.inCutover() {
+		p.peek(t.cutover.Records() + group)
+		if !t.side(group).Facts(group).Allows(authority.Commit) {
+			return errNoAuth.because("%v", cutover.ErrWaits)
+		}
+	}
+	return nil
+}
+
+// outsiderIn returns the name of the group at a path, if there is a cut-over and the client is no member of it.
+func (c *conn) outsiderIn(g groupPath) string {
+	t := c.replica.tree
+	if c.replica.opts.Cutover == nil || g.group == "" || !t.inCutover() || t.member(g.group, c.id) != "" {
+		return ""
+	}
+	return t.root.Locate(t.ids(g.group)).Group
+}
+
+// takeForWrite has an idle group taken from the old ZooKeeper before a client that is no member changes
+// its offsets. If the move takes long, the connection ends and the client tries again.
+func (c *conn) takeForWrite(o operation) error {
 	r, t := c.replica, c.replica.tree
-	if r.opts.Cutover == nil || req.watch || !t.inCutover() {
+	changes := o.op == opDelete || len(o.data) > 0
+	if g := t.inGroup(o.wirePath); g.dir != "offsets" || !g.isPartition() || !changes {
 		return nil
 	}
-	path := t.resolve(req.wirePath)
-	g := t.inGroup(path)
-	if g.dir != "offsets" || t.member(g.group, c.id) != "" || !c.mayWrite(g) {
-		return nil
+	var group string
+	r.mu.Lock()
+	if t.inCutover() {
+		g := t.inGroup(t.resolve(o.wirePath))
+		if !t.znode(t.groups+g.group+"/owners/"+g.name+"/"+g.rest).exists && t.waits(g.group) && c.mayWrite(g) {
+			group = c.outsiderIn(g)
+		}
 	}
-	hasOffset := func() bool { z := t.znode(path); return z.children > 0 || z.offset() != noOffset }
-	if c.awaitedGroup == g.group && (!t.waits(g.group) || hasOffset()) {
-		return nil
-	}
-	c.awaitedGroup = g.group
 	r.mu.Unlock()
-	err := c.askCoordinator(func(ctx context.Context) error {
-		if err := r.opts.Cutover.AwaitOffsets(ctx, t.root.Locate(t.ids(g.group)).Group); err != nil {
+	if group == "" {
+		return nil
+	}
+	return c.askCoordinator(func(ctx context.Context) error {
+		_, err := r.opts.Cutover.Admit(ctx, group)
+		if _, refused := errors.AsType[*authority.Objection](err); refused {
+			return errNoAuth.because("%v", err)
+		} else if err != nil {
 			return err
 		}
 		return r.catchUp(ctx)
 	})
-	r.mu.Lock()
-	if err != nil && t.waits(g.group) && hasOffset() { // an import has left it, so the reader loses nothing
+}
+
+// awaitLateCommits precedes the first read of a taken group's offsets by a client that is no member.
+// It may have gone on in the old ZooKeeper after the take. Monitors set watches, and are answered at
+// once. It needs the replica's lock, and may release it meanwhile.
+func (c *conn) awaitLateCommits(req *request) error {
+	r, t := c.replica, c.replica.tree
+	if req.watch || !t.inCutover() {
 		return nil
 	}
-	return err
+	g := t.inGroup(t.resolve(req.wirePath))
+	group := c.outsiderIn(g)
+	if group == "" || g.dir != "offsets" || c.awaitedGroup == g.group || t.waits(g.group) || !c.mayWrite(g) {
+		return nil
+	}
+	c.awaitedGroup = g.group
+	r.mu.Unlock()
+	defer r.mu.Lock()
+	return c.askCoordinator(func(ctx context.Context) error {
+		if err := r.opts.Cutover.AwaitOffsets(ctx, group); err != nil {
+			return err
+		}
+		return r.catchUp(ctx)
+	})
 }

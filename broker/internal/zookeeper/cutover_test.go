@@ -2,11 +2,16 @@ package zookeeper_test
 
 import (
 	"context"
-	"errors"
+	"slices"
+	"strings"
 	"testing"
+
+	gozk "github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/oldzk"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -100,36 +105,80 @@ func TestWaitingMemberIsWoken(t *testing.T) {
 	}
 }
 
-type gateFunc func(group string) error
+// gateFunc answers each question about a group.
+type gateFunc func() error
 
-func (f gateFunc) AwaitOffsets(_ context.Context, group string) error { return f(group) }
+func (f gateFunc) AwaitOffsets(context.Context, string) error             { return f() }
+func (f gateFunc) Admit(context.Context, string) ([]registry.Cond, error) { return nil, f() }
 
-func TestUnregisteredReaderAsksForItsGroup(t *testing.T) {
+// oldTree has the values of an old ZooKeeper's nodes. A nil one does not answer.
+type oldTree map[string]string
+
+func (old oldTree) Children(dir string) (names []string, _ error) {
+	for path := range old {
+		if name, ok := strings.CutPrefix(path, dir+"/"); ok && !strings.Contains(name, "/") {
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+func (old oldTree) Get(path string) ([]byte, *gozk.Stat, error) {
+	if value, exists := old[path]; exists {
+		return []byte(value), &gozk.Stat{}, nil
+	} else if old == nil {
+		return nil, nil, gozk.ErrNoServer
+	}
+	return nil, nil, gozk.ErrNoNode
+}
+
+func (s *shop) outsider(t *testing.T, old oldTree, gate gateFunc) *zk.Client {
+	read := func(_ context.Context, f func(oldzk.Reader) error) error { return f(old) }
+	return startServer(t, zookeeper.Options{Store: s.store, Cutover: gate, ReadOld: read}).client()
+}
+
+func TestLookGetsTheOldZooKeepersOffsets(t *testing.T) {
 	inCutover(t, func(t *testing.T, s *shop, _ *zk.Client) {
-		split := startServer(t, zookeeper.Options{Store: s.store, Cutover: gateFunc(func(string) error { return errors.New("split") })})
-		split.client().Want(zk.NoNode, zk.GetData(shopOffsets+"/0", true))
-		job := split.client()
-		job.Send(zk.GetData(shopOffsets+"/0", false))
-		<-job.Ended()
-		s.put(shopOffsets+"/1-0", "5") // of an import
-		tool := split.client()
-		tool.Must(zk.Sync())
-		if got := string(tool.Must(zk.GetData(shopOffsets+"/0", false)).Data); got != "5" {
-			t.Errorf("a tool reads %q in a split group, want 5", got)
+		const dir = "/consumers/job/offsets/orders"
+		old := oldTree{"/consumers/job/owners": "", "/consumers/job/owners/orders": "", dir: "", dir + "/0": "800", dir + "/1": "-1"}
+		never := func() error { t.Error("a look has asked for the group"); return nil }
+		c := s.outsider(t, old, never)
+		wantData(t, c, dir+"/0", "800")
+		old[dir+"/0"] = "900"
+		if got := string(c.Must(zk.GetData(dir+"/0", true)).Data); got != "900" {
+			t.Errorf("a monitor reads %q, want 900", got)
 		}
+		if got := c.Must(zk.GetChildren("/consumers/job/owners", false)).Children; !slices.Equal(got, []string{"orders"}) {
+			t.Errorf("the offset checker finds the topics %q", got)
+		}
+		s.wantKeys("/consumers/job")
 
-		job = startServer(t, zookeeper.Options{Store: s.store, Cutover: gateFunc(func(group string) error {
-			s.write(registry.Put(registry.Root("").Group(group).Offsets()+"orders/1-0", []byte("9"), 0))
-			s.setState(cutover.Here)
-			return nil
-		})}).client()
-		if got := string(job.Must(zk.GetData(shopOffsets+"/0", false)).Data); got != "9" {
-			t.Errorf("the job starts at %q, want the offset of the take", got)
-		}
+		// Flink creates what it does not find.
+		c.Must(zk.Exists(dir, false))
+		c.Want(zk.NoNode, zk.Exists(dir+"/1", false))
+		c.Must(zk.Mkdir(dir + "/1"))
+
+		s.outsider(t, nil, never).Want(-1, zk.GetData(dir+"/0", false))
+	})
+}
+
+func TestFirstCommitTakesAnIdleGroup(t *testing.T) {
+	inCutover(t, func(t *testing.T, s *shop, member *zk.Client) {
+		commit := zk.SetData(shopOffsets+"/0", "9", -1)
+		s.put(shopOffsets+"/1-0", "5")
+		member.Must(commit) // an error would fail its rebalances
+		s.outsider(t, nil, func() error { return &authority.Objection{} }).Want(zk.NoAuth, commit)
+		s.outsider(t, nil, func() error { return nil }).Want(zk.NoAuth, commit) // the group has returned at once
+		job := s.outsider(t, nil, func() error { return cutover.ErrWaits })
+		job.Send(commit)
+		<-job.Ended()
+		s.wantKeys(shopOffsets, "/1-0=5")
+
+		s.outsider(t, nil, func() error { s.setState(cutover.Here); return nil }).Must(commit)
+		s.wantKeys(shopOffsets, "/1-0=9")
 
 		// The group is here, but the job's later commits in ZooKeeper are not.
-		job = split.client()
-		job.Must(zk.Sync())
+		job = s.outsider(t, nil, func() error { return cutover.ErrWaits })
 		job.Send(zk.GetData(shopOffsets+"/0", false))
 		<-job.Ended()
 	})

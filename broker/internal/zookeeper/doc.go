@@ -93,8 +93,10 @@
 //
 //   - A session that is registered in such a group sees topics without partitions, and its claims
 //     fail (error -110). It gets a child event on "ids" when the group changes sides.
-//   - Another session that reads the group's offsets without a watch asks for the group. If that stays
-//     in the old ZooKeeper and the node has no offset, the connection closes, and the client tries again.
+//   - Another session that reads the group's offsets gets those of the old ZooKeeper, or error -1 if that
+//     does not answer. Its watches do not fire for commits there.
+//   - Its first change of an offset has an idle group taken. While consumers are registered in the old
+//     ZooKeeper, the change is refused (error -102).
 //
 // # Positions beside a Kafka group
 //

@@ -117,6 +117,11 @@ func (c *conn) multi(req *request) error {
 }
 
 func (c *conn) write(items ...operation) ([]result, error) {
+	for _, o := range items {
+		if err := cmp.Or(c.takeForWrite(o), c.permitDeletion(o), c.createOldDirs(o)); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.supersedeTopic(items); err != nil {
 		return nil, err
 	}
@@ -167,7 +172,10 @@ func (c *conn) read(req *request) error {
 	children := req.op == opGetChildren || req.op == opGetChildren2
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := c.awaitCutover(req); err != nil {
+	if c.readOld(req, children) {
+		return nil
+	}
+	if err := c.awaitLateCommits(req); err != nil {
 		return err
 	}
 	z := t.znode(t.resolve(req.wirePath))
@@ -197,6 +205,13 @@ func (c *conn) read(req *request) error {
 			return nil
 		}
 	}
+	c.answerRead(req, z, func() []string { return t.list(z.path) })
+	return nil
+}
+
+// answerRead needs the replica's lock.
+func (c *conn) answerRead(req *request, z znode, list func() []string) {
+	t, children := c.replica.tree, req.op == opGetChildren || req.op == opGetChildren2
 	var answer code
 	switch {
 	case !z.exists:
@@ -212,9 +227,9 @@ func (c *conn) read(req *request) error {
 	c.send(req.xid, t.revision, answer, func(e *encoder) {
 		switch {
 		case children && z.path+"/" == t.root.TopicConfigs():
-			e.strings(t.listSettings(t.list(z.path)))
+			e.strings(t.listSettings(list()))
 		case children:
-			e.strings(t.list(z.path))
+			e.strings(list())
 		case req.op == opGetData:
 			e.buffer(z.data)
 		case req.op == opGetACL:
@@ -224,5 +239,4 @@ func (c *conn) read(req *request) error {
 			e.stat(z)
 		}
 	})
-	return nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -53,8 +54,10 @@ type Options struct {
 	KafkaSettings func(ctx context.Context, topic string) (map[string]string, error)
 	Offsets       Offsets
 	Cutover       Cutover
-	Metrics       prometheus.Registerer
-	Logger        *slog.Logger
+	// ReadOld calls a function with a session in the old ZooKeeper. It is required with Cutover.
+	ReadOld func(context.Context, func(oldzk.Reader) error) error
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
 }
 
 // A Server serves ZooKeeper clients.

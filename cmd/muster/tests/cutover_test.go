@@ -266,7 +266,7 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	report := fmt.Sprintf(`{"version":1,"since":"1","members":1,"ids":[%q]}`, jvmID("billing", "web-1"))
 	plant(t, e.daemon.Registry(), cutoverKeys.Report("billing"), report, 0)
 	e.rows(1, "ETCD", "billing split 1(web-1) 1(web-2) - lag=13 [] finish the roll to Muster")
-	e.muster(0, "groups describe billing ETCD", "1 member, strategy range-numeric, waiting", "cut-over: members here wait for 1 consumer in ZooKeeper, on web-1")
+	e.muster(0, "groups describe billing ETCD", "1 member, strategy range-numeric, waiting", "who has it: the old ZooKeeper", "cut-over: members here wait for 1 consumer in ZooKeeper, on web-1")
 	e.muster(1, "groups verify billing ETCD", "members here wait for 1 consumer in ZooKeeper, on web-1")
 	e.muster(1, "doctor ETCD", "cutover-split", "on web-1")
 

@@ -66,7 +66,8 @@ const unregisteredText = "on 127.0.0.1 commits to the group without registering"
 func unregisteredReaderIsSeen(g frontedGroup) {
 	j := g.startJob()
 	j.commit(2, 3)
-	g.describe(unregisteredText)
+	g.describe(unregisteredText, "who has it: Muster, with a reader without a registration")
+	g.offsets(1, "delete G", unregisteredText, "--force readers")
 	g.offsets(0, "show G", unregisteredText)
 	g.offsets(0, "migrate G", "phase registry -> dual")
 	g.offsets(0, "migrate status G", unregisteredText, "cannot share the group")

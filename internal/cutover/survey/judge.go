@@ -83,7 +83,7 @@ func (s standing) isRecent(at *time.Time) bool { return at != nil && s.now.Sub(*
 // lateCommits reports whether ZooKeeper has offsets that the group's take has not seen. Those that
 // no take would copy any more count only while their writer may be at work.
 func (s standing) lateCommits() bool {
-	late := s.record.State == cutover.Here && !s.record.Adopted && s.old.written > s.record.Zxid
+	late := s.record.State == cutover.Here && !s.record.Adopted && (s.old.written > s.record.Zxid || s.record.Unseen)
 	return late && (!s.goesOnHere() || s.isRecent(s.old.writtenAt))
 }
 
@@ -334,7 +334,7 @@ func (s standing) committedLate(*Group) Obstacle {
 		return Obstacle{LateCommits, what, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"}
 	}
 	take := s.command("cutover take")
-	return Obstacle{LateCommits, what, "stop it, run " + take + " to copy its offsets, and start it at Muster", "stop the reader, then " + take}
+	return Obstacle{LateCommits, what, "stop it, run " + take + ", which copies larger offsets and names the others, and start it at Muster", "stop the reader, then " + take}
 }
 
 func (s standing) hiddenTopic(g *Group) Obstacle {

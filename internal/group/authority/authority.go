@@ -47,10 +47,11 @@ type Facts struct {
 	Group string
 	// InZooKeeper means that a cut-over is under way, and Muster does not have the group.
 	InZooKeeper  bool
-	Returned     bool // from Muster, so that the next take replaces all offsets here
-	OldConsumers int  // registered in the old ZooKeeper, as far as that is known
-	Wanted       bool // a client without a registration waits for the take
-	Migrating    bool // the phase is dual or topic
+	Doubt        string // why that ZooKeeper cannot be asked whether it knows the group at all
+	Returned     bool   // from Muster, so that the next take replaces all offsets here
+	OldConsumers int    // registered in the old ZooKeeper, as far as that is known
+	Wanted       bool   // a client without a registration waits for the take
+	Migrating    bool   // the phase is dual or topic
 
 	Members    []string // in the registry
 	Stubborn   bool     // one of them is no JVM consumer, which alone gives up its partitions on request
@@ -95,7 +96,7 @@ const erases = Rewind | Delete | Discard
 var rows = []row{
 	{ByCutover, "the old ZooKeeper has the group", func(f Facts) bool { return f.InZooKeeper },
 		Reset | Rewind | Delete | Migrate | Advance | Copy | Release, Join | JoinKafka | Commit | Hold | Read,
-		"the group has not moved from ZooKeeper to Muster: deploy it with Muster's address, or run muster cutover take {group}"},
+		"the group has not moved from ZooKeeper to Muster: deploy it with Muster's address, or run muster cutover take {group}{doubt}"},
 	{ByCutover, "it has returned there", func(f Facts) bool { return f.InZooKeeper && f.Returned },
 		Import, 0, "the group has returned to ZooKeeper, whose offsets will replace those here: run muster cutover take {group} first"},
 	{ByCutover, "it runs there", func(f Facts) bool { return f.InZooKeeper && f.OldConsumers > 0 },
@@ -174,5 +175,31 @@ func (f Facts) Decide(op Op, ignored ...Cause) (conds []registry.Cond, objection
 func (f Facts) fill(text string) string {
 	some := func(lists ...[]string) string { return safetext.List(slices.Concat(lists...), 5) }
 	return strings.NewReplacer("{group}", safetext.ShellWord(f.Group), "{members}", some(f.Members), "{clients}", some(f.KafkaMembers),
-		"{all}", some(f.Members, f.KafkaMembers), "{reader}", f.Reader, "{upstream}", f.Upstream).Replace(text)
+		"{all}", some(f.Members, f.KafkaMembers), "{doubt}", f.Doubt, "{reader}", f.Reader, "{upstream}", f.Upstream).Replace(text)
+}
+
+// Summary says in a few words who has the group.
+func (f Facts) Summary() string {
+	var here string
+	if n := len(f.Members); n > 0 {
+		here = safetext.Count(n, "member")
+	} else if f.KafkaGroup {
+		here = "Kafka clients"
+	} else if f.Reader != "" || f.Owned {
+		here = "a reader without a registration"
+	}
+	atKafka := f.Upstream != "" && !f.Held
+	switch usesKafka := f.Migrating || f.KafkaGroup; {
+	case atKafka && (usesKafka || here == ""):
+		return "Kafka, where its clients read"
+	case f.InZooKeeper:
+		return "the old ZooKeeper"
+	case atKafka:
+		return "both Muster and Kafka, whose consumers read the same records"
+	case here != "":
+		return "Muster, with " + here
+	case f.Held:
+		return "Muster, which still holds it in Kafka"
+	}
+	return "nobody; no reader is known to run"
 }

@@ -1,6 +1,7 @@
 package kafkagroup
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -18,10 +19,13 @@ type Readers struct {
 	FromKafka []string
 	// FromRegistry do not ask Kafka, so nothing makes them wait.
 	FromRegistry []string
+
+	hasMembers bool
 }
 
 // ReadersOf returns the Readers of a group, given its keys and its coordinator's answer.
 func ReadersOf(g *keys.Group, c groupapi.Classic) (r Readers) {
+	r.hasMembers = len(c.Members)+len(g.Members) > 0
 	for _, m := range c.Members {
 		r.FromKafka = append(r.FromKafka, m.ID)
 	}
@@ -55,6 +59,7 @@ const (
 	Refused             // the members need the group, and Kafka does not give it to the holder
 	Taken               // the members wait, because Kafka's own clients have the group
 	ReadTwice           // Kafka's own clients have the group, and the members read nevertheless
+	Kept                // Kafka's own clients wait for a hold that no member is known to need
 )
 
 // Conflict judges a hold, and explains any conflict.
@@ -65,6 +70,10 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 	switch {
 	case h.Taken() && len(r.FromRegistry) > 0:
 		return ReadTwice, "upstream clients are using the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)
+	case h.Wanted() && !r.hasMembers:
+		return Kept, WantedText(h) + "; it is kept for a client that has committed without membership: stop that client, and run muster offsets release"
+	case h.Wanted() && len(r.FromKafka) == 0 && len(r.FromRegistry) > 0:
+		return Kept, WantedText(h) + "; its members here keep their offsets in the registry: run muster offsets migrate, and then stop them"
 	case len(r.FromKafka) == 0:
 	case h.Taken():
 		return Taken, "upstream clients are using the group: " + Clients(h) + "; these members wait: " + Names(r.FromKafka)
@@ -72,6 +81,11 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 		return Refused, h.Problem
 	}
 	return NoConflict, ""
+}
+
+// WantedText describes a hold for whose end clients wait.
+func WantedText(h groupapi.Hold) string {
+	return fmt.Sprintf("daemon %d holds the group; upstream clients wait for its release: %s", h.Holder, Clients(h))
 }
 
 // Clients names the first few of Kafka's own clients in a group.

@@ -26,6 +26,7 @@ func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) auth
 		}
 		f.Members = append(f.Members, id)
 	}
+	f.Reader = g.committersText(u.committers)
 	if u.AtWork() {
 		// A Kafka member may also keep positions in ZooKeeper, or only set its nodes up before it joins.
 		migrated := migration != nil && !migration.Automatic
@@ -41,7 +42,8 @@ func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) auth
 	return f
 }
 
-// ReadAuthority is Group.Authority for a group in a store, with all that op depends on.
+// ReadAuthority is Group.Authority for a group in a store. If op, which may be 0, depends on whether
+// the old ZooKeeper knows the group, it asks that too.
 func ReadAuthority(ctx context.Context, st registry.Store, root registry.Root, group string, op authority.Op) (f authority.Facts, err error) {
 	kvs, _, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
 	if err != nil {
@@ -51,6 +53,7 @@ func ReadAuthority(ctx context.Context, st registry.Store, root registry.Root, g
 	if err != nil {
 		return f, err
 	}
-	u, err := ReadUnregistered(ctx, st, root, group, time.Now())
+	side.Inquire(ctx, st, op)
+	u, err := ReadReaders(ctx, st, root, group, time.Now())
 	return Parse(root, group, kvs).Authority(group, side, u), err
 }

@@ -2,7 +2,7 @@
 // keys of one group, indexes the topic records, and names the keys below /zookeeper/, in which
 // the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
 //
-// Only OpenViewWithSessions, ReadUnregistered, ReadAuthority, ListForeign and DeleteForeign do I/O.
+// Only a Committer, OpenViewWithSessions, the Read functions, ListForeign and DeleteForeign do I/O.
 package keys
 
 import (

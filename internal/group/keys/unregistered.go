@@ -49,7 +49,8 @@ type Unregistered struct {
 	// Nodes has the offset nodes with metadata. It is nil unless one has a mark or a position.
 	Nodes map[registry.Partition]OffsetNode
 
-	unchanged []registry.Cond // hold until such a reader commits
+	committers []registry.KV   // see ReadReaders
+	unchanged  []registry.Cond // hold until such a reader commits
 }
 
 // AtWork reports whether a reader that does not register is using the group.
@@ -96,8 +97,9 @@ func PositionsText(group string, partitions []registry.Partition) string {
 
 // An OffsetNode is the metadata of a partition's offset node.
 type OffsetNode struct {
-	Stat     registry.KV
-	Position *int64
+	Stat      registry.KV
+	Position  *int64
+	WrittenMs int64 // when the port wrote the offset; 0 if another writer has come since
 }
 
 // WithPosition returns the write that gives the node a position, or none for nil. It keeps the other
@@ -140,7 +142,11 @@ func FindUnregistered(root registry.Root, g *Group, stats []registry.KV, now tim
 		if !exists || !ok || kv.ModRevision < k.CreateRevision { // the port ignores such metadata too
 			continue
 		}
-		u.Nodes[k.Partition] = OffsetNode{kv, stat.position()}
+		node := OffsetNode{Stat: kv, Position: stat.position()}
+		if kv.ModRevision == k.ModRevision {
+			node.WrittenMs = stat.Mtime
+		}
+		u.Nodes[k.Partition] = node
 		host, open := g.sessionHost(stat.Writer)
 		written := time.UnixMilli(stat.Mtime)
 		due := stat.GapMs > 0 && now.Sub(written) < 2*time.Duration(stat.GapMs)*time.Millisecond

@@ -37,6 +37,7 @@ var layers = []layer{
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
+	{from: `broker/.*`, to: `broker/internal/cutovercoord`, example: coord + "offsetroute broker/internal/cutovercoord"},
 	// A program that uses the library chooses whether it links etcd.
 	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
 	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
@@ -51,7 +52,7 @@ var layers = []layer{
 	// These have tests of their own, which link quickly without the daemon and etcd.
 	{from: cli + `(cmdline|member|output|process|records|terminal)`, to: `broker|registry/etcd`, example: cli + "output " + cli + "connect"},
 	// State machines do no I/O.
-	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
+	{from: `rebalance|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -65,7 +66,7 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	switch caller := c.req.Caller; {
 	case c.isMember || c.table.Members:
 		r.Sender = holds.Member
-	case caller == api.CallerTool || caller == api.CallerMigration:
+	case caller == api.CallerTool, caller == api.CallerMigration, c.req.Inspects, !b.mayHold(c.req.Group):
 		r.Sender = holds.Tool
 	case caller == api.CallerKafkaClient && !c.req.Echo:
 		r.Client = "a client that commits without a join"
@@ -83,6 +84,12 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	if len(r.Offsets) > 0 {
 		c.inKafka = b.holds.Submit(r)
 	}
+}
+
+// mayHold is false while a hold would make Kafka refuse the commits of consumers in the old ZooKeeper.
+func (b upstreamBackend) mayHold(group string) bool {
+	_, err := b.opts.Gate.Check(group, authority.Hold)
+	return err == nil
 }
 
 // heldOffsets implements storedOffsets for a commit whose partitions have their codes in Refused.

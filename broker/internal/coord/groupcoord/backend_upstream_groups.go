@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/pause"
@@ -144,8 +143,7 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 			continue
 		}
 		if p, exists := b.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
-			_, waits := b.opts.Gate.Check(at.Group, authority.Hold)
-			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: waits == nil && b.router.MembersUseTopic(ctx, at.Group)}
+			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: b.mayHold(at.Group) && b.router.MembersUseTopic(ctx, at.Group)}
 		} else if exists {
 			s.Sightings[at.Group] = holds.Sighting{Shard: p, At: s.Began}
 		}
@@ -164,8 +162,7 @@ func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Con
 	if held, _ := b.holds.State(name); held || err != nil {
 		return nil
 	}
-	if _, err := b.opts.Gate.Check(name, authority.Hold); err != nil {
-		// A hold would make Kafka refuse the commits of the consumers in the old ZooKeeper.
+	if !b.mayHold(name) {
 		return func(ctx context.Context) (kmsg.Response, error) {
 			if err := b.opts.Gate.AwaitOffsets(ctx, name); err != nil {
 				return nil, askAgain(err)

@@ -50,8 +50,7 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 	case err != nil:
 		return nil, fmt.Errorf("look for the members of the group: %w", err)
 	}
-	if _, err := b.opts.Gate.Check(req.Group, authority.Hold); err != nil {
-		// A hold would make Kafka refuse the commits of the consumers in the old ZooKeeper.
+	if !b.mayHold(req.Group) {
 		if side, err := cutover.ReadGroup(ctx, b.opts.Store, root, req.Group); err != nil || !side.Facts(req.Group).Allows(authority.Hold) {
 			return nil, err
 		}
@@ -61,7 +60,7 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 	if !req.Foreign || hasStandIns(p) {
 		return started, nil
 	}
-	if req.OldConsumer && len(started) == len(list) && zooKeeperMemberMayStart(g, p) {
+	if req.OldConsumer && len(started) == len(list) && zooKeeperMemberMayStart(g, p, req.ClientID) {
 		return list, nil
 	}
 	return nil, nil
@@ -93,8 +92,8 @@ func hasStandIns(p *groups.Picture) bool {
 
 // zooKeeperMemberMayStart reports whether a ZooKeeper member may be asking for offsets in Kafka now.
 // The JVM consumer does so during a rebalance, after it has released all its partitions. pykafka
-// claims first. The other known clients keep their offsets in ZooKeeper.
-func zooKeeperMemberMayStart(g *keys.Group, p *groups.Picture) bool {
+// claims first, but has a fixed client id. The other known clients keep their offsets in ZooKeeper.
+func zooKeeperMemberMayStart(g *keys.Group, p *groups.Picture, clientID string) bool {
 	owns, oldestClaim := map[string]bool{}, p.Revision
 	for _, o := range p.Owners {
 		owns[o.Member] = true
@@ -103,7 +102,11 @@ func zooKeeperMemberMayStart(g *keys.Group, p *groups.Picture) bool {
 	stable := p.State(p.Places()) == groups.StateStable
 	for id, client := range g.Clients {
 		switch client {
-		case keys.ClientPykafka, keys.ClientUnknown:
+		case keys.ClientPykafka:
+			if clientID == "pykafka" {
+				return true
+			}
+		case keys.ClientUnknown:
 			return true
 		case keys.ClientJVM:
 			rebalancing := !stable || g.Members[id].ModRevision >= oldestClaim

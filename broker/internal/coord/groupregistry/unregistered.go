@@ -15,7 +15,7 @@ import (
 func (w *Writer) checkReaders(ctx context.Context, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	f, err := keys.ReadAuthority(ctx, w.opts.Store, w.opts.Root, group, authority.JoinKafka)
+	f, err := keys.ReadAuthority(ctx, w.opts.Store, w.opts.Root, group, 0)
 	if _, objection := f.Decide(authority.JoinKafka, authority.ByCutover); objection != nil { // see passGate
 		return unregisteredReader(objection.Text)
 	}

@@ -18,7 +18,11 @@ import (
 
 // DeleteGroup implements api.Offsets.
 func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group string) error {
-	err := r.opts.Topic.DeleteGroup(ctx, group)
+	permitted, err := r.permitDeletion(ctx, caller, group)
+	if err != nil {
+		return err
+	}
+	err = r.opts.Topic.DeleteGroup(ctx, group)
 	if caller == api.CallerTool {
 		return err
 	}
@@ -29,7 +33,7 @@ func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group strin
 		return err
 	}
 	paths := r.opts.Root.Group(group)
-	t := registry.Txn{If: []registry.Cond{keys.None(paths.IDs())},
+	t := registry.Txn{If: append(permitted, keys.None(paths.IDs())),
 		Then: []registry.Op{registry.Delete(paths.Migration()), registry.Delete(paths.Since()), registry.Delete(paths.LastReset())}}
 	for _, prefix := range []string{paths.Offsets(), paths.Resets(), paths.Superseded()} {
 		t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true})
@@ -45,7 +49,11 @@ func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group strin
 
 // Delete implements api.Offsets.
 func (r *Router) Delete(ctx context.Context, caller api.Caller, group string, list []api.OffsetFetch) error {
-	err := r.opts.Topic.Delete(ctx, group, list)
+	permitted, err := r.permitDeletion(ctx, caller, group)
+	if err != nil {
+		return err
+	}
+	err = r.opts.Topic.Delete(ctx, group, list)
 	if caller == api.CallerTool {
 		return err
 	}
@@ -56,7 +64,7 @@ func (r *Router) Delete(ctx context.Context, caller api.Caller, group string, li
 	}
 	paths := r.opts.Root.Group(group)
 	for part := range slices.Chunk(list, registry.MaxNested/3) {
-		var t registry.Txn
+		t := registry.Txn{If: permitted}
 		var asked []*api.OffsetFetch
 		for i := range part {
 			if f := &part[i]; f.Err == nil {
@@ -68,6 +76,9 @@ func (r *Router) Delete(ctx context.Context, caller api.Caller, group string, li
 		res, err := r.opts.Store.Txn(ctx, t)
 		if err != nil {
 			return keysError(err)
+		}
+		if !res.Succeeded {
+			return kerr.NonEmptyGroup
 		}
 		for i, f := range asked {
 			if !res.Items[i].Txn.Succeeded {

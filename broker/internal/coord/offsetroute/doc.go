@@ -65,12 +65,7 @@
 // remove it with muster offsets delete. With --kafka, they also wait while Kafka has larger offsets
 // than a group in phase registry.
 //
-// A switch has two limits.
-//
 // A consumer with offsets.storage=registry and one that uses only the topic do not see each other's
 // commits. After muster offsets migrate, the first switch does not see that consumer's commits
 // either.
-//
-// offsets.Manual is not refused beside the members of a Kafka group, so it must not start before
-// they have left.
 package offsetroute

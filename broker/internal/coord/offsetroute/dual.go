@@ -1,6 +1,7 @@
 package offsetroute
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,12 +19,23 @@ import (
 // reads. If the mode has changed, the commit starts again.
 func (r *Router) CommitToRegistry(group string, commits []api.OffsetCommit) func(context.Context) {
 	d := &dualCommit{r: r, group: group, v0: true, commits: commits}
-	known, settled := r.modes.settled(group)
-	if !settled {
-		return func(ctx context.Context) { d.waitV0(ctx, d.startV0(r.modes.cached(group))) }
+	if err := d.admit(); err != nil {
+		d.fail(err)
+		return func(context.Context) {}
 	}
-	wait := d.startV0(known)
-	return func(ctx context.Context) { d.waitV0(ctx, wait) }
+	var topic func(context.Context) error
+	known, settled := r.modes.settled(group)
+	if settled {
+		topic = d.startV0(known)
+	}
+	return func(ctx context.Context) {
+		if settled {
+			d.waitV0(ctx, topic)
+		} else {
+			d.waitV0(ctx, d.startV0(r.modes.cached(group)))
+		}
+		r.noteOutsider(ctx, group, commits, true)
+	}
 }
 
 // Commit implements api.Offsets. A client with fences writes to both stores itself, and the
@@ -33,6 +45,11 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 		return r.commitToTopic(req)
 	}
 	d := &dualCommit{r: r, group: req.Group, commits: req.Commits}
+	if isOutsider(req) {
+		if err := cmp.Or(r.admitReset(req), d.admit()); err != nil {
+			return func(context.Context) error { return err }
+		}
+	}
 	known, settled := r.modes.settled(req.Group)
 	pending := r.opts.Topic.Commit(req, d.onAccepted(req, known))
 	atOnce := settled || req.Sole
@@ -48,7 +65,11 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 			r.writer.hurry() // no transaction of the topic may follow
 			return err
 		}
-		return d.followTopic(ctx, req, by)
+		err = d.followTopic(ctx, req, by)
+		if err == nil && isOutsider(req) {
+			r.noteOutsider(ctx, req.Group, req.Commits, !req.Inspects)
+		}
+		return err
 	}
 }
 
@@ -68,7 +89,7 @@ func (d *dualCommit) followTopic(ctx context.Context, req *api.OffsetCommitReque
 	case to.Copy:
 		return d.r.copyToKeys(ctx, req.Group, req.Commits, ownerKindOf(by.IsMember))
 	case to.OldKey:
-		return d.r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
+		return d.r.replaceKeys(ctx, req.Group, req.Version, req.Commits, d.here...)
 	case to.Registry:
 		d.r.dual.observe(req.Group, req.Commits, d.put, nil)
 		d.merge(d.put)
@@ -172,6 +193,7 @@ type dualCommit struct {
 	group   string
 	v0      bool
 	commits []api.OffsetCommit // answered in place
+	here    []registry.Cond    // see admit; there is at most one
 
 	known mode
 	put   []api.OffsetCommit // the registry's part; nil if there is none
@@ -208,7 +230,11 @@ func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 		d.supersedeBefore()
 	}
 	if to.Registry {
-		d.startRegistry(putTerms{known: known, piggyback: to.Topic && d.r.opts.Topic.WritesEtcd(d.group)})
+		terms := putTerms{known: known, piggyback: to.Topic && d.r.opts.Topic.WritesEtcd(d.group)}
+		if len(d.here) > 0 && !to.Topic { // a group that migrates stays here
+			terms.side = d.here[0].Number
+		}
+		d.startRegistry(terms)
 	}
 	return topic
 }

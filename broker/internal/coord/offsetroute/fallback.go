@@ -64,8 +64,9 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 			missing = append(missing, i)
 		}
 	}
-	if len(missing) == 0 {
-		return nil
+	missing, err := r.fillFromOld(ctx, req.Group, req.List, missing)
+	if len(missing) == 0 || err != nil {
+		return err
 	}
 	if members, err := r.opts.Topic.Members(ctx, req.Group); err == nil && members.Active {
 		// The members of a Kafka group must not wait for the registry. Its offsets were copied

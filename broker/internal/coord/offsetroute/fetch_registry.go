@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -39,8 +40,12 @@ func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api
 }
 
 func (r *Router) fetchVersion0(ctx context.Context, group string, list []api.OffsetFetch, at []int) error {
-	// "None" would make a reader start elsewhere, while its offsets are still in the old ZooKeeper.
-	if len(at) > 0 && !list[at[0]].Peek {
+	at, err := r.fillFromOld(ctx, group, list, at)
+	if err != nil {
+		return err
+	}
+	// A reader may have gone on in the old ZooKeeper after the take.
+	if _, waits := r.opts.Gate.Check(group, authority.Read); waits == nil && len(at) > 0 && !list[at[0]].Peek {
 		if err := r.opts.Gate.AwaitOffsets(ctx, group); err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ import (
 
 // replaceKeys writes commits that the topic has stored to the offset keys that exist, and withdraws
 // older requests to reset them. Members own their keys, so it leaves a running group alone.
-func (r *Router) replaceKeys(ctx context.Context, group string, version int16, commits []api.OffsetCommit) error {
+func (r *Router) replaceKeys(ctx context.Context, group string, version int16, commits []api.OffsetCommit, conds ...registry.Cond) error {
 	var connected time.Time
 	if s := offsetstore.SenderOf(commits); s != nil {
 		connected = s.Connected
@@ -40,7 +40,7 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	if !r.modes.mayHaveKeys(ctx, group, connected) {
 		return nil
 	}
-	running, err := r.hasMembers(ctx, group, connected)
+	running, err := r.hasMembers(ctx, group, connected, commits)
 	if running || err != nil {
 		return err
 	}
@@ -48,10 +48,10 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	defer cancel()
 	for part := range slices.Chunk(storedPartitions(commits), registry.MaxNested/keysEach) {
 		backoff := pause.Backoff{Min: time.Millisecond, Max: coordinatorRetry}
-		again, err := r.replaceSomeKeys(ctx, group, version, part)
+		again, err := r.replaceSomeKeys(ctx, group, version, part, conds)
 		for again && err == nil {
 			backoff.Wait(ctx) // another writer of the keys gets its turn
-			again, err = r.replaceSomeKeys(ctx, group, version, part)
+			again, err = r.replaceSomeKeys(ctx, group, version, part, conds)
 		}
 		if err != nil {
 			return keysError(err)
@@ -64,7 +64,7 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 const keysEach = 3
 
 // replaceSomeKeys is replaceKeys for one transaction. It reports whether a key changed meanwhile.
-func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int16, partitions []registry.Partition) (again bool, err error) {
+func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int16, partitions []registry.Partition, conds []registry.Cond) (again bool, err error) {
 	paths := r.opts.Root.Group(group)
 	read := registry.Txn{If: []registry.Cond{keys.None(paths.IDs())}}
 	for _, p := range partitions {
@@ -79,7 +79,7 @@ func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int1
 	if err != nil {
 		return false, err
 	}
-	write := registry.Txn{If: read.If}
+	write := registry.Txn{If: slices.Concat(read.If, conds)}
 	for i, p := range partitions {
 		key, record, requests := res.Items[i*keysEach].KVs, res.Items[i*keysEach+1].KVs, res.Items[i*keysEach+2].KVs
 		for _, kv := range requests {
@@ -114,14 +114,14 @@ func (r *Router) fetchAll(ctx context.Context, group string, partitions []regist
 }
 
 // hasMembers reports whether a group has members in the registry. The daemon's copy can still show
-// one that has just left, so a client that has connected since the last read causes another. If
+// one that has just left, so it asks etcd, unless the connection goes on committing as a member does. If
 // that fails, so does the commit: it may be a reset, which the old key would undo.
-func (r *Router) hasMembers(ctx context.Context, group string, connected time.Time) (bool, error) {
+func (r *Router) hasMembers(ctx context.Context, group string, connected time.Time, commits []api.OffsetCommit) (bool, error) {
 	paths := r.opts.Root.Group(group)
 	if !r.showsMembers(ctx, paths) {
 		return false, nil
 	}
-	if r.modes.membersSince(group, connected) {
+	if r.modes.membersSince(group, connected) && r.outsiders.continues(group, commits) {
 		return true, nil
 	}
 	began := time.Now()

@@ -127,5 +127,7 @@ func TestResetRightAfterTheLastMemberReplacesTheKey(t *testing.T) {
 		}
 		r.st.SetHooks(memory.Hooks{})
 		commit(tool, 10, "10")
+		commit(&api.Sender{Connected: member.Connected.Add(-time.Minute)}, 20, "20") // a tool with an old connection
+		commit(member, 30, "30")
 	})
 }

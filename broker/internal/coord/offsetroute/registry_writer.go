@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
@@ -58,7 +59,8 @@ type putTerms struct {
 	known mode // they are conditional on this mode
 	// lead is set if they rely on a decision that is not durable, of a coordinator that may have been replaced.
 	lead      *registry.Cond
-	piggyback bool // a transaction of the topic is about to go to etcd
+	side      int64 // the revision of the group's record in a cut-over, if they are conditional on it
+	piggyback bool  // a transaction of the topic is about to go to etcd
 }
 
 // registryPut is one offset to be stored.
@@ -201,7 +203,7 @@ func (w *registryWriter) nextBatch(due bool) registryBatch {
 	largest := 0
 	for i, p := range w.queue {
 		part := at[p.group]
-		if part != nil && (part.known != p.request.known || part.lead != p.request.lead) {
+		if part != nil && (part.known != p.request.known || part.lead != p.request.lead || part.side != p.request.side) {
 			break // they may share a key, which a transaction cannot write twice
 		}
 		if part == nil {
@@ -262,6 +264,9 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 		for _, part := range parts {
 			own := w.transaction(false, part)
 			own.Else = w.modes.readOps(part.puts[0].group)
+			if part.side != 0 {
+				own.Else = append(own.Else, registry.Get(w.sameSide(part).Key))
+			}
 			for _, p := range part.puts {
 				own.Else = append(own.Else, registry.Get(p.key))
 			}
@@ -291,6 +296,9 @@ func (w *registryWriter) transaction(ordered bool, parts ...*registryPart) regis
 		if part.lead != nil {
 			t.If = append(t.If, *part.lead)
 		}
+		if part.side != 0 {
+			t.If = append(t.If, w.sameSide(part))
+		}
 		t.Then = append(t.Then, part.ops...)
 		if depends || !ordered {
 			for _, p := range part.puts {
@@ -299,6 +307,14 @@ func (w *registryWriter) transaction(ordered bool, parts ...*registryPart) regis
 		}
 	}
 	return t
+}
+
+func (w *registryWriter) sameSide(part *registryPart) registry.Cond {
+	return registry.ModifiedAt(cutover.In(w.opts.Root).Record(part.puts[0].group), part.side)
+}
+
+func writtenAt(kvs []registry.KV, revision int64) bool {
+	return len(kvs) > 0 && kvs[0].ModRevision == revision
 }
 
 // conflicts returns the parts to retry because others wrote their keys. It fails those
@@ -319,6 +335,8 @@ func (w *registryWriter) conflicts(parts []*registryPart, res registry.TxnResult
 			part.err = errModeChanged
 		case part.lead != nil:
 			part.err = errConflict
+		case part.side != 0 && !writtenAt(item.Items[len(item.Items)-len(keys)-1].KVs, part.side):
+			part.err = cutover.ErrWaits
 		default:
 			stale = append(stale, part)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -60,6 +61,8 @@ type Options struct {
 	// InKafka says that Topic keeps the offsets in Kafka, which may have some before the topic exists.
 	InKafka bool
 	Gate    *cutover.Gate
+	// ReadOld calls a function with a session in the old ZooKeeper. Only a Gate needs it.
+	ReadOld func(context.Context, func(oldzk.Reader) error) error
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters
@@ -80,12 +83,15 @@ type Router struct {
 	writer *registryWriter
 	peer   peers
 	dual   *dualMetrics
+
+	outsiders outsiders
 }
 
 // New returns a Router. The caller must Run and Close it.
 func New(o Options) *Router {
 	r := &Router{opts: o, dual: newDualMetrics(o.Metrics)}
 	r.modes, r.peer.r = newModeCache(&r.opts), r
+	r.outsiders.known = map[outsider]*outsiderState{}
 	r.writer = newRegistryWriter(&r.opts, r.modes)
 	return r
 }

@@ -2,12 +2,14 @@ package standin_test
 
 import (
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -30,6 +32,24 @@ func TestDirected(t *testing.T) {
 			})
 		}
 	}
+}
+
+// This is "failed-commit-in-phase-topic" with a commit that was acknowledged. The ledger must not excuse its loss.
+func TestLedgerNoticesALostCommitInPhaseTopic(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		old := w.add(profile{kind: oldZooKeeper, silent: true}, "a")
+		w.commitToRegistry(1)
+		w.command(w.ctx, migrate.Advance)
+		w.commitToRegistry(2)
+		w.leave(old)
+		time.Sleep(sessionTimeout)
+		var violations locked.Buffer
+		w.excused.Store(&violations)
+		w.add(profile{kind: eager, silent: true}, "a")
+		if got := violations.String(); !strings.Contains(got, "goes back from 2 to 1 in the registry") {
+			w.t.Errorf("the ledger reports %q", got)
+		}
+	})
 }
 
 // Transactions of the coordinator.

@@ -34,6 +34,7 @@ import (
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -71,6 +72,8 @@ type world struct {
 	work   sync.WaitGroup // members, and messages on their way
 	faults atomic.Int32   // how many of a thousand messages are disturbed
 	trap   atomic.Pointer[trap]
+	// excused, if set, gets the violations of a schedule that must fail.
+	excused atomic.Pointer[locked.Buffer]
 
 	// Only the test's goroutine uses these.
 	nodes   [daemons]*node // nil while down
@@ -125,7 +128,9 @@ func (w *world) must(err error) {
 
 // violated reports the first broken invariant. Later ones are usually its consequences.
 func (w *world) violated(format string, args ...any) {
-	if !w.t.Failed() && w.ctx.Err() == nil {
+	if log := w.excused.Load(); log != nil {
+		fmt.Fprintf(log, format+"\n", args...)
+	} else if !w.t.Failed() && w.ctx.Err() == nil {
 		w.t.Errorf("SEED=%d, at %v: %s", w.seed, time.Since(w.began).Round(time.Millisecond), fmt.Sprintf(format, args...))
 	}
 }

@@ -48,6 +48,7 @@ func (m *machine) offer(assignor string) {
 
 // rejoining is a rejoin whose result the machine has not applied yet.
 type rejoining struct {
+	began  time.Time
 	done   bool
 	action action
 	result result
@@ -56,7 +57,7 @@ type rejoining struct {
 // finishRejoin keeps a result until the action under way has ended, whose errors concern the old generation.
 func (m *machine) finishRejoin(a action, res result) {
 	if m.rejoin != nil && a.member == m.member {
-		*m.rejoin = rejoining{true, a, res}
+		*m.rejoin = rejoining{done: true, action: a, result: res}
 	}
 }
 

@@ -41,7 +41,7 @@
 // begins with a join, a commit, or the fetch of a member for a topic to which it subscribes. So a
 // consumer that assigns its own partitions is held from its first commit. ZooKeeper members do not
 // name themselves in a fetch: one of version 1 or 2 counts as theirs during their rebalance (with
-// pykafka, always), unless it names other topics or its connection has listed or described groups.
+// pykafka, if it has that client id), unless it names other topics or its connection has listed or described groups.
 //
 // The holder's session is 60 s, or a time that Kafka's group.min.session.timeout.ms and
 // group.max.session.timeout.ms allow. Without DescribeConfigs on the cluster it finds one by trial.
@@ -62,7 +62,8 @@
 //
 // The holder releases the group on muster offsets release, or 30 s after the last member has left.
 // It skips those 30 s if a client of Kafka waits. After a commit by a client that is no member, it
-// keeps the group for 10 minutes. A released group's offsets expire by Kafka's
+// keeps the group for 30 s, and after commits over 5 s or more, for 10 minutes. The commit of an admin
+// client takes no hold, and neither does any while the old ZooKeeper has the group. A released group's offsets expire by Kafka's
 // offsets.retention.minutes.
 //
 // A hold cannot protect a group in phase registry, because its consumers never ask Kafka for

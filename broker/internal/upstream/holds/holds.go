@@ -389,12 +389,16 @@ func (h *Holds) Covers(name string, list []Offset) bool {
 	return g != nil && g.held() && g.covered.covers(&Request{Offsets: list})
 }
 
-// Awaited reports whether clients that are no members wait for the hold of a group.
+// Awaited reports whether clients that are no members wait for the hold of a group, or for its end.
 func (h *Holds) Awaited(name string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[name]
-	return g != nil && len(g.waiting) > 0
+	if g == nil {
+		return false
+	}
+	keptForOutsider := g.held() && len(g.others) > 0 && time.Now().Before(g.keepUntil)
+	return len(g.waiting) > 0 || keptForOutsider
 }
 
 // Full returns an error while the daemon holds no further group for a client.

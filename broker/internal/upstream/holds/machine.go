@@ -24,8 +24,10 @@ const (
 	retryWithin = 7 * time.Second
 	// memberGrace keeps a group held while its members restart.
 	memberGrace = 30 * time.Second
-	// commitGrace keeps a group held after the commit of an outsider, which has no other sign of life.
+	// commitGrace keeps a group held after the commits of an outsider, which has no other sign of life.
 	commitGrace = 10 * time.Minute
+	// resetLasts is how long a tool may take for the commits of one reset.
+	resetLasts = 5 * time.Second
 
 	maxQueued  = 10_000 // requests of one group
 	maxWaiting = 100    // names of clients
@@ -152,7 +154,7 @@ func (m *machine) unused(now time.Time) bool {
 	if m.local == orphaned {
 		return !m.held() || !now.Before(m.keepUntil)
 	}
-	return m.member == "" && !m.hasMembers() && len(m.waiting) == 0 && !now.Before(m.lookUntil)
+	return m.member == "" && !m.hasMembers() && len(m.waiting) == 0 && !now.Before(m.lookUntil) && now.Sub(m.lastCommit) >= commitGrace
 }
 
 // next returns the action to start, if any.
@@ -341,7 +343,7 @@ func (m *machine) join(v *view, now time.Time) action {
 	}
 	if m.held() && m.isClassic() && a.topics.includes(m.covered) {
 		a.step = rejoin
-		m.rejoin = &rejoining{}
+		m.rejoin = &rejoining{began: now}
 	}
 	return a
 }
@@ -472,7 +474,8 @@ func (m *machine) delete() action {
 // trouble returns what keeps the holder from its work, unless that may be a single failure.
 func (m *machine) trouble(now time.Time) error {
 	switch {
-	case m.last == join && now.Sub(m.began) >= actionTimeout:
+	case m.last == join && now.Sub(m.began) >= actionTimeout,
+		m.rejoin != nil && !m.rejoin.done && !m.covered.includes(m.wanted) && now.Sub(m.rejoin.began) >= actionTimeout:
 		return errSlowJoin
 	case m.problem != nil && now.Sub(m.failing) >= heartbeatInterval:
 		return m.problem
@@ -483,10 +486,10 @@ func (m *machine) trouble(now time.Time) error {
 }
 
 var errSlowJoin = errors.New("the holder's join is still waiting in Kafka, as with a long group.initial.rebalance.delay.ms, " +
-	"or a client there that has stopped without leaving")
+	"or a client there that has stopped without leaving; the wait ends with that client's session.timeout.ms")
 
 var errDenied = errors.New("an upstream client that waits for the group has got a topic or partitions that were added since; " +
-	"consumers here that need them cannot start until one side stops")
+	"consumers here that need them cannot start until one side stops: stop that client, or finish the roll to Kafka")
 
 // isAny reports whether err wraps one of the codes.
 func isAny(err error, codes ...error) bool {

@@ -46,9 +46,18 @@ func TestReleaseAfterTheLastMember(t *testing.T) {
 func TestGroupThatOnlyCommitsIsKeptFromAWaitingClient(t *testing.T) {
 	w, _ := calmWorld(t)
 	w.ask(Commit, Outsider, t0)
+	w.settle(time.Minute)
+	w.ask(Commit, Outsider, t0)
 	w.kafka.strangerJoins(newerStranger)
 	w.wantHeld(commitGrace-15*time.Second, true, "between two commits")
 	w.wantHeld(30*time.Second, false, "after the last commit")
+}
+
+func TestSingleCommitBlocksNobodyForMinutes(t *testing.T) {
+	w, _ := calmWorld(t)
+	w.ask(Commit, Outsider, t0)
+	w.kafka.strangerJoins(newerStranger)
+	w.wantHeld(memberGrace+5*time.Second, false, "after a reset")
 }
 
 func TestShortSessionIsKeptAliveAndLapsesInTime(t *testing.T) {

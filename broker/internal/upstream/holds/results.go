@@ -239,11 +239,23 @@ func (m *machine) answer(errs map[Partition]error, now time.Time) {
 		case r.Sender == Member || m.hasMembers(): // consumers of 0.8 do not name their member id
 			m.memberAt = now
 		case r.Kind == Commit:
-			m.keepUntil = now.Add(commitGrace)
+			m.keepForOutsider(now)
 		}
 		r.end(nil)
 	}
 	m.sent = nil
+}
+
+// keepForOutsider follows an outsider's commit. A single one may be a reset, after which clients are
+// about to start at Kafka.
+func (m *machine) keepForOutsider(now time.Time) {
+	if now.Sub(m.lastCommit) >= commitGrace {
+		m.firstCommit = now
+	}
+	m.lastCommit, m.keepUntil = now, now.Add(memberGrace)
+	if now.Sub(m.firstCommit) >= resetLasts {
+		m.keepUntil = now.Add(commitGrace)
+	}
 }
 
 // failed decides which requests are tried again, and how the membership goes on.

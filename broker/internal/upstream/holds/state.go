@@ -40,7 +40,9 @@ type localClients struct {
 	used      time.Time // by the last request that needs the hold
 	memberAt  time.Time // when a member was last seen
 	keepUntil time.Time // for outsiders
-	released  time.Time // the AsOf of the last release
+	// firstCommit and lastCommit bound the latest series of commits by outsiders.
+	firstCommit, lastCommit time.Time
+	released                time.Time // the AsOf of the last release
 	// waiting has the clients that have asked while the group was not held, and until when they count.
 	waiting map[string]time.Time
 }

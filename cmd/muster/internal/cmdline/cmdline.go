@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -154,4 +155,15 @@ func SomeGroups(c *cli.Context) ([]string, error) {
 	}
 	name, err := GroupArgument(c)
 	return []string{name}, err
+}
+
+// ForceReadersFlag is the --force of a command that refuses a group with a reader that never registers.
+func ForceReadersFlag() cli.Flag {
+	const readers = string(authority.ByReaders)
+	return &cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + readers, Action: func(_ *cli.Context, name string) error {
+		if name != readers {
+			return WrongUse("--force %q: want %s", name, readers)
+		}
+		return nil
+	}}
 }

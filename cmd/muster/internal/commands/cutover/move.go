@@ -29,7 +29,7 @@ func cutoverTakeCommand() *cli.Command {
 		Name: "take", ArgsUsage: "[GROUP…]", Usage: "move groups from ZooKeeper to Muster now, with their offsets",
 		Description: `A group moves by itself when its last consumer has left ZooKeeper and one runs at Muster. This command is for
 idle groups, and for a group that stays split: its consumers in ZooKeeper then commit and get no more partitions.
-For a group that Muster has, it copies the offsets that were committed to ZooKeeper since.`,
+For a group that Muster has, it copies the larger offsets that were committed to ZooKeeper since, and names the others.`,
 		Flags: connect.Flags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "all-idle", Usage: "move all groups in ZooKeeper that muster cutover status counts as idle"},
 			idleAfterFlag(),
@@ -44,7 +44,7 @@ func cutoverReturnCommand() *cli.Command {
 	return &cli.Command{
 		Name: "return", ArgsUsage: "GROUP", Usage: "move a group from Muster back to ZooKeeper, with its offsets",
 		Description: "A group returns by itself when its last member has left Muster and a consumer runs in ZooKeeper. This command does not wait for that consumer.",
-		Flags:       connect.Flags(moveTimeoutFlag()),
+		Flags:       connect.Flags(moveTimeoutFlag(), cmdline.ForceReadersFlag()),
 		Action:      returnGroup,
 	}
 }
@@ -126,7 +126,7 @@ func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action 
 		stop := output.ShowProgress(ctx, c, func() string {
 			return fmt.Sprintf("waiting for the daemons: %d of %s done", done.Load(), safetext.Count(len(names), "group"))
 		})
-		err = cutover.Request{Action: action}.Send(ctx, cl.Store, cl.Root, moves, c.Duration("timeout"), &done)
+		err = cutover.Request{Action: action, IgnoreReaders: c.IsSet("force")}.Send(ctx, cl.Store, cl.Root, moves, c.Duration("timeout"), &done)
 		stop()
 	}
 	var refusals []error
@@ -142,6 +142,9 @@ func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action 
 				output.Say(w, "group %s would move to Muster (dry run, nothing was changed)", name)
 			case r.Moved && *r.State == cutover.Here:
 				output.Say(w, "group %s is at Muster", name)
+				if r.Kept != "" {
+					output.Say(w, "group %s keeps its own offsets: %s; to change them, use muster offsets reset", name, r.Kept)
+				}
 			case r.Moved && *r.State == cutover.There:
 				output.Say(w, "group %s is in ZooKeeper", name)
 			case r.Moved:

@@ -227,6 +227,9 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	case s.Problem != nil:
 		output.Say(w, "not ready: %s", *s.Problem)
 	}
+	if d.Authority != "" {
+		output.Say(w, "who has it: %s", d.Authority)
+	}
 	if d.Cutover != nil {
 		output.Say(w, "cut-over: %s", d.Cutover.Summary)
 	}

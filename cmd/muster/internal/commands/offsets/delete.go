@@ -16,7 +16,7 @@ import (
 func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
-		Flags: connect.Flags(&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}, storeFlag("both")),
+		Flags: connect.Flags(&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}, storeFlag("both"), cmdline.ForceReadersFlag()),
 		Action: func(c *cli.Context) error {
 			d, err := deletionOf(c)
 			if err != nil {
@@ -36,6 +36,7 @@ func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
 	if d.From, err = which(c); err != nil {
 		return d, err
 	}
+	d.IgnoreReaders = c.IsSet("force")
 	d.Only, err = selections(c)
 	return d, err
 }

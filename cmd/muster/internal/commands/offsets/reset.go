@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 
@@ -30,12 +29,7 @@ func waitFlags() []cli.Flag {
 			return nil
 		}},
 		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long to wait for the partitions' owners to apply the change"},
-		&cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + migrate.ByReaders, Action: func(_ *cli.Context, name string) error {
-			if name != migrate.ByReaders {
-				return cmdline.WrongUse("--force %q: want %s", name, migrate.ByReaders)
-			}
-			return nil
-		}},
+		cmdline.ForceReadersFlag(),
 	)
 }
 
