@@ -562,3 +562,13 @@ func TestAdoptDropsAStallInATopicThatIsNoLongerRead(t *testing.T) {
 		}
 	}
 }
+
+func TestReportNamesTheStallThatBlocksAMove(t *testing.T) {
+	var f Facts
+	f.Troubles = []Trouble{{Kind: TroubleStalled}}
+	f.Stalls = []Stall{{Topic: "t"}, {Topic: "t", Partition: 3}}
+	f.Description = &Description{Partitions: []Row{{Topic: "t"}, {Topic: "t", Partition: 3, Standing: StandingMoving}}}
+	if got := f.Reports()[0].Stall.Partition; got != 3 {
+		t.Errorf("the report names partition %d, want 3", got)
+	}
+}

@@ -88,11 +88,28 @@ func (f *Facts) Reports() (list []Report) {
 		}
 		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
 		if t.Kind == TroubleStalled && len(f.latestStalls()) > 0 {
-			r.Stall = &f.latestStalls()[0]
+			r.Stall = f.likeliestStall()
 		}
 		list = append(list, r)
 	}
 	return list
+}
+
+// likeliestStall returns the stall whose record is most likely at fault. A hung handler stops all
+// partitions of its stream, but blocks the release of only its own.
+func (f *Facts) likeliestStall() *Stall {
+	stalls := f.latestStalls()
+	if f.Description == nil {
+		return &stalls[0]
+	}
+	moving := map[registry.Partition]bool{}
+	for _, r := range f.Description.Partitions {
+		if r.Standing == StandingMoving {
+			moving[registry.Partition{Topic: r.Topic, Number: r.Partition}] = true
+		}
+	}
+	i := slices.IndexFunc(stalls, func(s Stall) bool { return moving[registry.Partition{Topic: s.Topic, Number: s.Partition}] })
+	return &stalls[max(i, 0)]
 }
 
 // Status returns the status of the cluster and its groups.
