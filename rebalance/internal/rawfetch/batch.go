@@ -126,8 +126,8 @@ func (c *Cursor) Advance() {
 	c.next = record.end()
 	c.passed++
 	data := c.data[:c.next]
-	timeDelta, at := varintAt(data, record.at+1) // after the attributes
-	offsetDelta, at := varintAt(data, at)
+	timeDelta, at := varintAt(data, record.at+1, 64) // after the attributes
+	offsetDelta, at := varintAt(data, at, 32)
 	c.timeDelta, c.Offset = timeDelta, c.header.BaseOffset+offsetDelta
 	c.key = fieldAt(data, at)
 	c.value = fieldAt(data, c.key.end())
@@ -140,11 +140,11 @@ func (c *Cursor) Advance() {
 	c.Valid = at <= len(data)
 }
 
-// varintAt decodes the number at data[at:], and returns where it ends. After an error that is
-// beyond data, so all later calls fail too.
-func varintAt(data []byte, at int) (int64, int) {
+// varintAt decodes a number of so many bits at data[at:], and returns where it ends. After an error
+// that is beyond data, so all later calls fail too.
+func varintAt(data []byte, at int, bits uint) (int64, int) {
 	var u uint64
-	for shift := 0; at < len(data) && shift < 64; shift += 7 {
+	for shift := uint(0); at < len(data) && data[at]>>(bits-shift) == 0; shift += 7 {
 		b := data[at]
 		at++
 		u |= uint64(b&0x7f) << shift
@@ -157,7 +157,7 @@ func varintAt(data []byte, at int) (int64, int) {
 
 // fieldAt locates the bytes whose length is at data[at:]. After an error they begin beyond data.
 func fieldAt(data []byte, at int) span {
-	size, at := varintAt(data, at)
+	size, at := varintAt(data, at, 32)
 	if size > int64(len(data)-at) {
 		return span{at: len(data) + 1}
 	}

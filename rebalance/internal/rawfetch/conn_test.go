@@ -2,11 +2,15 @@ package rawfetch
 
 import (
 	"bytes"
+	"encoding/binary"
+	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -16,7 +20,10 @@ import (
 type recorder struct {
 	net.Conn
 	written []byte
+	answers bytes.Buffer
 }
+
+func (r *recorder) Read(p []byte) (int, error) { return r.answers.Read(p) }
 
 func (r *recorder) Write(p []byte) (int, error) {
 	r.written = p
@@ -94,4 +101,59 @@ func TestDamagedBatchDoesNotPassForAborted(t *testing.T) {
 	if b.Verify() == nil {
 		t.Error("the damage is hidden")
 	}
+}
+
+func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
+	var broker recorder
+	c := &conn{Conn: &broker, frames: &sync.Pool{New: func() any { return new([]byte) }}, placeholder: []byte("placeholder")}
+	sent := [][]byte{slices.Concat(batchOf(0, 0, 0), batchOf(1, 0, 0)), nil, batchOf(5, 0, 0)}
+	for version := range new(kmsg.FetchResponse).MaxVersion() + 1 {
+		res := kmsg.FetchResponse{Version: version, Topics: make([]kmsg.FetchResponseTopic, 1)}
+		for _, batches := range sent {
+			res.Topics[0].Partitions = append(res.Topics[0].Partitions, kmsg.FetchResponseTopicPartition{RecordBatches: slices.Concat(batches, []byte("cut"))})
+		}
+		header := 8
+		if res.IsFlexible() {
+			header++
+		}
+		frame := res.AppendTo(make([]byte, header))
+		binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
+		broker.answers.Write(frame)
+		c.fetches.Store(int32(0), version)
+		frame, _ = io.ReadAll(c)
+		if err := res.ReadFrom(frame[header:]); err != nil || int(binary.BigEndian.Uint32(frame)) != len(frame)-4 {
+			t.Fatalf("version %d: error %v in %x", version, err, frame)
+		}
+		for i, want := range sent {
+			p, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{DisableCRCValidation: true}, &res.Topics[0].Partitions[i], nil, nil)
+			var got []byte
+			p.EachRecord(func(r *kgo.Record) { got = append(got, r.Value...) })
+			if p.Err != nil || !bytes.Equal(got, want) {
+				t.Errorf("version %d, partition %d: %x, error %v; want %x", version, i, got, p.Err, want)
+			}
+		}
+	}
+}
+
+// The cursor reads what kmsg reads, and panics at nothing.
+func FuzzCursor(f *testing.F) {
+	f.Add((&kmsg.Record{Key: []byte{}, TimestampDelta64: -300, Headers: []kmsg.Header{{Key: "h"}}}).AppendTo(nil)[1:])
+	f.Add((&kmsg.Record{Value: []byte("value"), OffsetDelta: 200}).AppendTo(nil)[1:])
+	f.Fuzz(func(t *testing.T, body []byte) {
+		(&Cursor{data: body}).Advance()
+		c := Cursor{data: append(binary.AppendVarint(nil, int64(len(body))), body...)}
+		c.Advance()
+		var want kmsg.Record
+		if err := want.ReadFrom(c.data); err != nil {
+			if c.Valid {
+				t.Fatalf("accepted despite %v", err)
+			}
+			return
+		}
+		same := func(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
+		if !c.Valid || !same(c.Key(), want.Key) || !same(c.Value(), want.Value) || c.Offset != int64(want.OffsetDelta) ||
+			c.timeDelta != want.TimestampDelta64 || c.NumHeaders != len(want.Headers) {
+			t.Fatalf("read %+v, want %+v", c, want)
+		}
+	})
 }
