@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -41,7 +42,7 @@ type fate struct {
 	since    int64         // revision
 	previous *fate         // for lines that are still queued
 	closed   bool          // a ZooKeeper member has closed its session
-	past     bool          // the id has registered again
+	returned int64         // revision at which the id has registered again, or 0
 	awaited  chan struct{} // closed by the record; nil if none is expected
 }
 
@@ -60,7 +61,7 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 		case !e.Deleted:
 			f.addName(at.Member)
 			if m := f.members[keyOf(at.Group, at.Member)]; m != nil {
-				m.past = true
+				m.returned = cmp.Or(m.returned, e.ModRevision)
 			}
 		case e.Previous != nil:
 			f.addName(at.Member)
@@ -121,7 +122,7 @@ func (f *fates) current(group, id string, revision int64) *fate {
 		f.members = map[memberOf]*fate{}
 	}
 	key := keyOf(group, id)
-	if m := f.members[key]; m == nil || m.past {
+	if m := f.members[key]; m == nil || m.returned != 0 {
 		if m != nil {
 			m.previous = nil
 		}
@@ -148,7 +149,7 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	case len(written) == 0:
 		return l.worded()
 	case written[0].Event == history.OwnersChanged && f.released != nil:
-		written = f.released // a Tracker sees releases, but not their entries
+		written = f.withReturns(f.released, l) // a Tracker sees releases, but not their entries
 	}
 	causes := slices.Clone(written)
 	for i, c := range causes {
@@ -176,6 +177,21 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	return l.worded()
 }
 
+// withReturns replaces the end of each lost session by the member's join, if that precedes l. A Tracker
+// that gets both in one batch sees no change of members.
+func (f *fates) withReturns(causes []history.Cause, l Line) []history.Cause {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	causes = slices.Clone(causes)
+	for i, c := range causes {
+		m := f.at(*l.Group, c.Member, l.Revision)
+		if m != nil && m.Departure == history.LostSession && m.returned != 0 && m.returned <= l.Revision && history.IsDeath(c) {
+			causes[i].Event = history.Joined
+		}
+	}
+	return causes
+}
+
 // hasDeparted reports whether the history says how the member with that registration went.
 func (f *fates) hasDeparted(at registry.Location) bool {
 	f.mu.Lock()
@@ -188,7 +204,7 @@ func (f *fates) hasClosed(l Line) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.members[keyOf(*l.Group, *l.Member)]
-	return m != nil && !m.past && m.since < l.Revision && m.closed
+	return m != nil && m.returned == 0 && m.since < l.Revision && m.closed
 }
 
 // at returns how the id's latest session up to a revision ended, or nil. The caller holds f.mu.

@@ -35,6 +35,7 @@ type life struct {
 
 	departure *Entry
 	lastWrite int64 // revision of its last claim or release
+	seenAt    int64 // snapshot of the entry that shows its beginning, or 0
 	endedBy   int64 // revision of the first sign that it is over
 	holds     int
 	leaving   bool // it has released partitions in order to leave
@@ -110,6 +111,15 @@ func (s *sessionFinder) begin(member string) *life {
 	return l
 }
 
+// beginAgain begins the next life of a member, of which e is the first sign.
+func (s *sessionFinder) beginAgain(member string, e *Entry) *life {
+	l := s.begin(member)
+	if e.Snapshot != nil {
+		l.seenAt = *e.Snapshot
+	}
+	return l
+}
+
 func (s *sessionFinder) lifeOf(member string) *life {
 	if l := s.current[member]; l != nil {
 		return l
@@ -145,13 +155,15 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 			l.leaving = true
 			l.noteEnd(e.Revision)
 		case c.Member == "" || c.Member == e.Member:
+		case c.Event == history.Gone && l != nil && e.Snapshot != nil && *e.Snapshot < l.seenAt:
+			n.gone[i] = l.previous // the writer has not seen the return yet
 		case c.Event == history.Gone:
 			n.gone[i] = s.lifeOf(c.Member)
 			if n.gone[i].holds == 0 {
 				n.gone[i].noteEnd(e.Revision)
 			}
 		case c.Event == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
-			s.begin(c.Member)
+			s.beginAgain(c.Member, e)
 		}
 		if l := s.current[c.Member]; c.Event == history.Joined && l != nil && l.returns() {
 			n.causes[i].Event = history.Rejoined
@@ -183,7 +195,7 @@ func (s *sessionFinder) writer(e *Entry, causes []history.Cause) *life {
 		again = l.over() || joined && l.endedBy != 0
 	}
 	if again {
-		return s.begin(e.Member)
+		return s.beginAgain(e.Member, e)
 	}
 	return l
 }

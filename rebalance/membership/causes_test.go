@@ -222,6 +222,25 @@ func TestWholeGroupOutlivesAnOutage(t *testing.T) {
 	})
 }
 
+// c writes about a's absence after b has written about its return.
+func TestLateEntryDoesNotEndTheNextSession(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWitness(t)
+		w.write(history.Departure(w.group, "a", history.LostSession, time.Now()))
+		for i, e := range []struct {
+			member, event string
+			snapshot      int64
+		}{{"b", history.Joined, 40}, {"c", history.Gone, 36}, {"c", history.Joined, 40}} {
+			w.write(history.Put(w.group, registry.HistoryRecord{Member: e.member, Action: registry.ActionReleased,
+				Partitions: map[string][]string{"t": {"1-0"}}, Causes: history.Of("a", e.event), Snapshot: e.snapshot}, 1, uint64(i)))
+		}
+		const lost, back = "a lost its session", "a lost its session and joined again"
+		if got, _ := w.step(); !slices.Equal(got, []string{lost, back, lost, back}) {
+			t.Errorf("history has %q", got)
+		}
+	})
+}
+
 // Only the process that has lost its session joins again, not a later one with its id.
 func TestDeathAfterALostSession(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
