@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
@@ -27,7 +28,7 @@ var errSilent = errors.New("timed out")
 
 // TimedOut reports whether err comes from a silent broker, or from the caller's deadline.
 func TimedOut(err error) bool {
-	return errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded)
+	return errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // link is the connection to one address. It is replaced after it has failed.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -398,4 +399,14 @@ func refused(d Dialer, address string, expected bool) bool {
 	defer cancel()
 	_, err := d.DialContext(ctx, "tcp", address)
 	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+func TestOtherClusterIsNotForgottenAfterATimeout(t *testing.T) {
+	d := Dialer{directory: &directory{foreign: map[string]error{}}}
+	for _, err := range []error{ErrOtherCluster, context.DeadlineExceeded, os.ErrDeadlineExceeded, context.Canceled, nil} {
+		d.directory.noteIdentity("a:1", err)
+		if got := OtherCluster(d); (got == nil) != (err == nil) {
+			t.Errorf("after %v, OtherCluster returns %v", err, got)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -46,9 +47,10 @@ func OtherCluster(d Dialer) error {
 func (d *directory) noteIdentity(address string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if errors.Is(err, ErrOtherCluster) {
+	switch {
+	case errors.Is(err, ErrOtherCluster):
 		d.foreign[address] = err
-	} else {
+	case err == nil, errors.Is(err, syscall.ECONNREFUSED): // an attempt that is cut short shows nothing
 		delete(d.foreign, address)
 	}
 }
