@@ -6,16 +6,19 @@ import (
 	"encoding/json"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -28,12 +31,13 @@ type guarded struct {
 	t        *testing.T
 	endpoint string
 	dir      string
+	refusals atomic.Int64 // of calls, for their user
 }
 
 func newGuarded(t *testing.T) *guarded {
 	t.Helper()
 	g := &guarded{t: t, dir: daemontest.Dir(t)}
-	g.endpoint = startGuarded(t, filepath.Join(g.dir, "etcd"))
+	g.endpoint = g.startEtcd(t, filepath.Join(g.dir, "etcd"))
 	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}})
 	if err != nil {
 		t.Fatal(err)
@@ -60,9 +64,9 @@ func newGuarded(t *testing.T) *guarded {
 	return g
 }
 
-// startGuarded starts an etcd in which passwords cost little: each command here is
+// startEtcd starts an etcd in which passwords cost little: each command here is
 // another client, and under the race detector a check takes seconds otherwise.
-func startGuarded(t *testing.T, dir string) (endpoint string) {
+func (g *guarded) startEtcd(t *testing.T, dir string) (endpoint string) {
 	t.Helper()
 	client, peer := url.URL{Scheme: "http", Host: daemontest.Address(t)}, url.URL{Scheme: "http", Host: daemontest.Address(t)}
 	cfg := embed.NewConfig()
@@ -71,6 +75,7 @@ func startGuarded(t *testing.T, dir string) (endpoint string) {
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
 	cfg.InitialCluster = "guarded=" + peer.String()
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
+	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(g.countRefusals)}
 	e, err := embed.StartEtcd(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -119,11 +124,24 @@ func (g *guarded) start(prints string, args ...string) (await func(prints string
 	return await
 }
 
-// timedCall is call for what must be refused at once, and not after some tries.
-func timedCall(t *testing.T, args ...string) (status int, stderr string, took time.Duration) {
-	t.Helper()
-	took, _ = pause.Timed(func() { status, _, stderr = call(t, args...) })
-	return status, stderr, took
+func (g *guarded) countRefusals(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	res, err := handle(ctx, req)
+	if slices.Contains([]error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCAuthFailed, rpctypes.ErrGRPCUserEmpty}, err) {
+		g.refusals.Add(1)
+	}
+	return res, err
+}
+
+// callRefused is call for what must be refused at once, and not after some tries.
+func (g *guarded) callRefused(args ...string) (status int, stderr string) {
+	g.t.Helper()
+	const most = 3 // groups delete makes that many calls
+	before := g.refusals.Load()
+	status, _, stderr = call(g.t, args...)
+	if n := g.refusals.Load() - before; n > most {
+		g.t.Errorf("etcd has refused %d calls of %v, want at most %d", n, args, most)
+	}
+	return status, stderr
 }
 
 // field case 59: with a role for one prefix only everything works under that root;
@@ -193,10 +211,9 @@ func TestLeastPrivilege(t *testing.T) {
 	}
 	refused := func(user, says string, args ...string) {
 		t.Helper()
-		status, stderr, took := timedCall(t, g.as(user, args...)...)
-		t.Logf("%s: %s: after %s: %s", user, strings.Join(args, " "), took.Round(time.Millisecond), stderr)
-		if status != 1 || !strings.Contains(stderr, "permission denied") || !strings.Contains(stderr, says) || took > 5*time.Second {
-			t.Errorf("%s: %v: status %d after %s, want 1 and %q: %s", user, args, status, took, says, stderr)
+		status, stderr := g.callRefused(g.as(user, args...)...)
+		if status != 1 || !strings.Contains(stderr, "permission denied") || !strings.Contains(stderr, says) {
+			t.Errorf("%s: %v: status %d, want 1 and %q: %s", user, args, status, says, stderr)
 		}
 	}
 	refused("bob", "create topic other", "topics", "create", "other", "--partitions", "1")
@@ -246,11 +263,9 @@ func TestWrongPassword(t *testing.T) {
 		"no user":        {nil, "it wants a user"},
 		"no password":    {[]string{"--etcd-user", "alice"}, "--etcd-password-file"},
 	} {
-		const soon = 4 * time.Second
-		status, stderr, took := timedCall(t, append([]string{"topics", "list", "--etcd-endpoints", g.endpoint, "--registry-root", "/kc/prod"}, c.args...)...)
-		t.Logf("%s: after %s: %s", name, took.Round(time.Millisecond), stderr)
-		if status != 1 || !strings.Contains(stderr, c.says) || took > soon {
-			t.Errorf("%s: status %d after %s, want %q: %s", name, status, took, c.says, stderr)
+		status, stderr := g.callRefused(append([]string{"topics", "list", "--etcd-endpoints", g.endpoint, "--registry-root", "/kc/prod"}, c.args...)...)
+		if status != 1 || !strings.Contains(stderr, c.says) {
+			t.Errorf("%s: status %d, want %q: %s", name, status, c.says, stderr)
 		}
 	}
 }
