@@ -75,8 +75,8 @@ func TestF01(t *testing.T) {
 		}
 		all := strings.Join(want, " ")
 		a.ownedAs(10*time.Second, all)
-		// For two seconds the group counts as growing fast, and a join would wait for the next batch.
-		time.Sleep(3 * time.Second)
+		// With 21 members, the group counts as growing fast for 4 s. A join would wait for the next batch.
+		time.Sleep(5 * time.Second)
 		for i, m := range members {
 			m.story()
 			stores[i].calls.Store(0)
