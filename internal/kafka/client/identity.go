@@ -50,7 +50,7 @@ func (d *directory) noteIdentity(address string, err error) {
 	switch {
 	case errors.Is(err, ErrOtherCluster):
 		d.foreign[address] = err
-	case err == nil, errors.Is(err, syscall.ECONNREFUSED): // an attempt that is cut short shows nothing
+	case err == nil, errors.Is(err, errOtherDaemon), errors.Is(err, syscall.ECONNREFUSED): // an attempt that is cut short shows nothing
 		delete(d.foreign, address)
 	}
 }
