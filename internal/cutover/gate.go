@@ -118,7 +118,7 @@ func (g *Gate) Admit(ctx context.Context, group string) ([]registry.Cond, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, gateWait)
 	defer cancel()
-	return admit(ctx, group, func() (*Group, error) { return g.Side(group), nil }, func() error { g.Ask(group); return nil })
+	return admit(ctx, g.store, group, func() (*Group, error) { return g.Side(group), nil }, func() error { g.Ask(group); return nil })
 }
 
 // Source returns the --zookeeper-from of some daemon, or "".

@@ -118,8 +118,9 @@ type Record struct {
 
 	// Kept describes the offsets of the old ZooKeeper that the last copy has left there. Unseen means
 	// that they were written after the take, and no operator has been told yet.
-	Kept   string `json:"kept,omitempty"`
-	Unseen bool   `json:"unseen,omitempty"`
+	Kept     string `json:"kept,omitempty"`
+	Unseen   bool   `json:"unseen,omitempty"`
+	SeenZxid int64  `json:"seen_zxid,omitempty,string"` // what Zxid was before them
 
 	revision int64 // of the key
 }

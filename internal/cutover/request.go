@@ -103,7 +103,7 @@ func (g *Group) Inquire(ctx context.Context, st registry.Store, op authority.Op)
 // Admit is Gate.Admit for a program without a Gate. It waits until ctx ends.
 func Admit(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
 	var asked time.Time
-	return admit(ctx, group, func() (*Group, error) { return ReadGroup(ctx, st, root, group) }, func() (err error) {
+	return admit(ctx, st, group, func() (*Group, error) { return ReadGroup(ctx, st, root, group) }, func() (err error) {
 		if time.Since(asked) >= answerWait {
 			asked = time.Now()
 			_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(In(root).Wanted(group), nil, 0)}})
@@ -113,8 +113,9 @@ func Admit(ctx context.Context, st registry.Store, root registry.Root, group str
 }
 
 // admit asks for a group until a commit without membership is allowed or refused.
-func admit(ctx context.Context, group string, read func() (*Group, error), ask func() error) ([]registry.Cond, error) {
-	for backoff := (pause.Backoff{Min: pollEvery / 10, Max: 5 * pollEvery}); ; {
+func admit(ctx context.Context, st registry.Store, group string, read func() (*Group, error), ask func() error) ([]registry.Cond, error) {
+	backoff := pause.Backoff{Min: pollEvery / 10, Max: 5 * pollEvery}
+	for asked := false; ; asked = true {
 		side, err := read()
 		if err != nil {
 			return nil, err
@@ -123,6 +124,9 @@ func admit(ctx context.Context, group string, read func() (*Group, error), ask f
 		case objection == nil:
 			return side.Unchanged(), nil
 		case !objection.Wait:
+			if asked { // the key would pass for a reader that waits, until it expires
+				_, _ = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(side.paths.Wanted(group))}})
+			}
 			return nil, objection
 		}
 		if err := ask(); err != nil {

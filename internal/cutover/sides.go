@@ -115,6 +115,14 @@ func (g *Group) Facts(name string) authority.Facts {
 	return authority.Facts{Group: name, InZooKeeper: !g.Here() && !g.absent, Doubt: g.doubt, Returned: g.Record.Returned, OldConsumers: g.Report.Members}
 }
 
+// Absence explains why Muster may know nothing of a group, or returns "". g may be nil.
+func (g *Group) Absence() string {
+	if !g.OffsetsThere() {
+		return ""
+	}
+	return " (the old ZooKeeper has each group that has not moved to Muster; see: muster cutover status)"
+}
+
 // OffsetsThere reports whether a read of offsets must go to the old ZooKeeper. g may be nil.
 func (g *Group) OffsetsThere() bool {
 	leaving := g != nil && g.Record.State == Returning && !g.Record.Undo // they are not written there yet

@@ -46,3 +46,7 @@ func (s Stores) explain(ctx context.Context, group string, op authority.Op, othe
 }
 
 var errUsed = errors.New("somebody has committed meanwhile; check the offsets, and run it again")
+
+func outdatedText(group string) string {
+	return "the old ZooKeeper has group " + safetext.Name(group) + ", so its offsets in the registry may be out of date"
+}

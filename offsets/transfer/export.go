@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -69,6 +70,10 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
+	estate, err := cutover.ReadVisible(ctx, e.Registry, e.Root)
+	if err != nil {
+		return err
+	}
 	var groups []*groupOffsets
 	var ask []string
 	for _, name := range names {
@@ -101,9 +106,12 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 		if err := e.checkPositions(g); err != nil {
 			return err
 		}
-		lines := g.lines(e.from)
+		lines, side := g.lines(e.from), estate.Group(g.group)
+		if side.OffsetsThere() && side.Record.Returned && e.from == (Which{}) {
+			g.bad = append(g.bad, errors.New(outdatedText(g.group)))
+		}
 		if len(lines) == 0 && !e.all && !slices.Contains(unknown, g.group) {
-			return fmt.Errorf("export group %s from %s: %w", g.group, e.from.orEither(), ErrNotFound)
+			return fmt.Errorf("export group %s from %s: %w%s", g.group, e.from.orEither(), ErrNotFound, side.Absence())
 		}
 		e.lines, e.bad = append(e.lines, lines...), append(e.bad, g.bad...)
 	}

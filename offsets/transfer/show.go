@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -86,10 +87,13 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 }
 
 // tryTopic reads the offsets in the topic, and fails only if the group is known to have nothing.
-func (g *groupOffsets) tryTopic(ctx context.Context, s Stores) error {
+func (g *groupOffsets) tryTopic(ctx context.Context, s Stores) (err error) {
+	if g.side, err = cutover.ReadGroup(ctx, s.Registry, s.Root, g.group); err != nil {
+		return err
+	}
 	g.topicErr = g.readTopic(ctx, s)
 	if g.topicErr == nil && g.empty() {
-		return fmt.Errorf("group %s: %w", g.group, ErrNotFound)
+		return fmt.Errorf("group %s: %w%s", g.group, ErrNotFound, g.side.Absence())
 	}
 	if g.topicErr == nil {
 		g.readClassicMembers(ctx, s.Topic)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -129,6 +130,7 @@ type groupOffsets struct {
 	topicErr   error // why the offsets in the topic are unknown
 
 	unregistered keys.Unregistered
+	side         *cutover.Group // only tryTopic sets it
 	// Only load sets these.
 	facts     authority.Facts
 	permitted []registry.Cond

@@ -44,6 +44,9 @@ func (g *groupOffsets) positionsText() string {
 }
 
 func (g *groupOffsets) unregisteredNotes() (notes []string) {
+	if g.side.OffsetsThere() && len(g.registry) > 0 {
+		notes = append(notes, outdatedText(g.group))
+	}
 	if g.unregistered.AtWork() {
 		notes = append(notes, g.unregistered.Text())
 	}

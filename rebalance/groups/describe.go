@@ -195,11 +195,11 @@ func DescribeWith(ctx context.Context, st registry.Store, root registry.Root, gr
 
 func describeGroup(ctx context.Context, st registry.Store, root registry.Root, group string, ends endsFunc, topic Topic) (*Description, []error, error) {
 	// The registry comes first, because a silent broker may use up the caller's time.
-	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil)
+	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	side, err := cutover.ReadGroup(ctx, st, root, group)
+	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil || side != nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
@@ -237,7 +237,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:
-		return nil, nil, fmt.Errorf("describe group %s: %w: %s", group, ErrNotFound, group)
+		return nil, nil, fmt.Errorf("describe group %s: %w: %s%s", group, ErrNotFound, group, side.Absence())
 	}
 	at.inRegistry = l.keys.Offsets
 	if at.topicErr != nil {

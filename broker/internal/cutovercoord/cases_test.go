@@ -357,13 +357,24 @@ func TestResetOutlastsAnEarlierLateCommit(t *testing.T) {
 	}
 }
 
+func TestRefusedCommitIsNoReaderThatWaits(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.roll(oldJVM)
+		if _, err := w.gate.Admit(t.Context(), name); err == nil || err == cutover.ErrWaits {
+			t.Fatalf("a commit beside a consumer in ZooKeeper: %v", err)
+		}
+		w.wantRefusal(cutover.ActionTake, "no member at Muster")
+	})
+}
+
 func TestTakeNamesWhatItKeeps(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.wantRefusal(cutover.ActionTake, "")
-		w.do(func() { w.old.put(offsetPath(1), "20", 0) })
+		w.do(func() { w.old.put(offsetPath(1), "20", 0); w.old.put(offsetPath(2), "20", 0) })
 		if err := w.gate.AwaitOffsets(t.Context(), name); err != nil || !w.record().Unseen {
 			t.Errorf("a look has cleared the obstacle: %v, %+v", err, w.record())
 		}
+		w.do(func() { w.old.put(offsetPath(2), "500", 0) })
 		for _, want := range []string{"orders/1 at 101 (ZooKeeper has 20)", ""} {
 			w.wantRefusal(cutover.ActionTake, "")
 			if rec := w.record(); rec.Kept != want || rec.Unseen {

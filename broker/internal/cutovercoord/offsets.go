@@ -93,6 +93,7 @@ type choice struct {
 	returned   bool  // ZooKeeper has got Muster's offsets, so its own are the later ones
 	migratedMs int64 // when the group began to use the topic, in which it may have been reset since; or 0
 	takenAt    int64 // the revision since which both sides may have written, or 0
+	decided    int64 // the zxid up to which an earlier choice stands
 }
 
 // A storedOffset is an offset at Muster.
@@ -105,6 +106,8 @@ type storedOffset struct {
 // unknown order, it raises nothing: the lower offset may be a reset.
 func (c choice) replaces(have storedOffset, o oldOffset) bool {
 	switch {
+	case o.stat.Mzxid <= c.decided:
+		return false
 	case o.offset <= have.offset:
 		return o.offset < have.offset && c.returned && c.migratedMs == 0
 	case c.takenAt != 0 && have.revision > c.takenAt:
@@ -121,7 +124,7 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 	}
 	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
 	if err == nil {
-		err = t.storePositions(u, list, choice{returned: c.returned}, conds)
+		err = t.storePositions(u, list, choice{returned: c.returned, decided: c.decided}, conds)
 	}
 	if err != nil {
 		return 0, "", err
@@ -131,7 +134,10 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		key := t.keys.Offset(o.partition)
 		have, err := registry.ParseOffset(stored[key])
-		stays := err == nil && !premature(key) && !c.replaces(storedOffset{have, stored[key].ModRevision, u.Nodes[o.partition].WrittenMs}, o)
+		if err != nil {
+			return o.stat.Mzxid <= c.decided
+		}
+		stays := !premature(key) && !c.replaces(storedOffset{have, stored[key].ModRevision, u.Nodes[o.partition].WrittenMs}, o)
 		if stays && have != o.offset {
 			differing = append(differing, fmt.Sprintf("%s/%d at %d (ZooKeeper has %d)", o.partition.Topic, o.partition.Number, have, o.offset))
 		}

@@ -340,16 +340,17 @@ func (t *turn) copyLateCommits() (cutover.Record, error) {
 	if err != nil {
 		return rec, err
 	}
-	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.stat.Mzxid <= rec.Zxid })
-	copied, kept, err := t.storeOffsets(list, choice{takenAt: t.recordAt}, t.unused()...)
+	if !rec.Unseen {
+		rec.SeenZxid = rec.Zxid
+	}
+	list = slices.DeleteFunc(list, func(o oldOffset) bool { return o.stat.Mzxid <= rec.SeenZxid })
+	copied, kept, err := t.storeOffsets(list, choice{takenAt: t.recordAt, decided: rec.Zxid}, t.unused()...)
 	if err != nil {
 		return rec, err
 	}
 	t.log.Info("offsets were committed to ZooKeeper after the take", "group", t.name, "copied", copied, "kept", kept)
 	rec.New, rec.Zxid = false, lastZxid(nodes)
-	if kept != "" {
-		rec.Kept, rec.Unseen = kept, true
-	}
+	rec.Kept, rec.Unseen = kept, kept != ""
 	return rec, nil
 }
 

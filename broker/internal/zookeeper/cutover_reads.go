@@ -44,6 +44,10 @@ func (c *conn) readOld(req *request, lists bool) bool {
 		return false
 	}
 	path := t.resolve(req.wirePath)
+	if lists && path+"/" == t.groups && r.opts.Cutover != nil {
+		c.listAllGroups(req, path)
+		return true
+	}
 	g := t.inGroup(path)
 	group := c.outsiderIn(g)
 	if group == "" || !t.showsOld(path, lists) || !t.side(g.group).OffsetsThere() {
@@ -55,9 +59,8 @@ func (c *conn) readOld(req *request, lists bool) bool {
 	switch {
 	case !t.side(g.group).OffsetsThere(), err == nil && old.stat == nil:
 		return false
-	case err != nil: // after a lost connection, the tools of 0.8 would try again for ever
-		c.logRefusal(req.wirePath, fmt.Errorf("the old ZooKeeper has the group, and cannot be read: %w", err))
-		c.send(req.xid, t.revision, errSystem, nil)
+	case err != nil:
+		c.failOldRead(req, err)
 		return true
 	}
 	z := t.znode(path) // for the version, which a conditional commit names
@@ -75,6 +78,35 @@ func (c *conn) readOld(req *request, lists bool) bool {
 	z.Creations = max(z.Creations, int64(z.children))
 	c.answerRead(req, z, func() []string { return old.children })
 	return true
+}
+
+// failOldRead keeps the connection. After its loss, the tools of 0.8 would try again for ever.
+func (c *conn) failOldRead(req *request, err error) {
+	c.logRefusal(req.wirePath, fmt.Errorf("read groups that have not moved from the old ZooKeeper: %w", err))
+	c.send(req.xid, c.replica.tree.revision, errSystem, nil)
+}
+
+// listAllGroups is readOld for the list in which monitors find their groups.
+func (c *conn) listAllGroups(req *request, path string) {
+	r, t := c.replica, c.replica.tree
+	var names []string
+	r.mu.Unlock()
+	err := c.askCoordinator(func(ctx context.Context) error {
+		return r.opts.ReadOld(ctx, func(old oldzk.Reader) (err error) {
+			names, err = old.Children("/consumers")
+			return err
+		})
+	})
+	r.mu.Lock()
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		c.failOldRead(req, err)
+		return
+	}
+	names = slices.DeleteFunc(names, func(name string) bool {
+		group := t.resolve(t.groups + name)
+		return t.znode(group).exists || !t.waits(t.inGroup(group).group)
+	})
+	c.answerRead(req, t.znode(path), func() []string { return append(names, t.list(path)...) })
 }
 
 // fetchOld omits a node without an offset. A take does not copy that, so its reader must create it here.

@@ -140,7 +140,7 @@ func (s *shop) outsider(t *testing.T, old oldTree, gate gateFunc) *zk.Client {
 func TestLookGetsTheOldZooKeepersOffsets(t *testing.T) {
 	inCutover(t, func(t *testing.T, s *shop, _ *zk.Client) {
 		const dir = "/consumers/job/offsets/orders"
-		old := oldTree{"/consumers/job/owners": "", "/consumers/job/owners/orders": "", dir: "", dir + "/0": "800", dir + "/1": "-1"}
+		old := oldTree{"/consumers/job": "", "/consumers/shop": "", "/consumers/job/owners": "", "/consumers/job/owners/orders": "", dir: "", dir + "/0": "800", dir + "/1": "-1"}
 		never := func() error { t.Error("a look has asked for the group"); return nil }
 		c := s.outsider(t, old, never)
 		wantData(t, c, dir+"/0", "800")
@@ -150,6 +150,9 @@ func TestLookGetsTheOldZooKeepersOffsets(t *testing.T) {
 		}
 		if got := c.Must(zk.GetChildren("/consumers/job/owners", false)).Children; !slices.Equal(got, []string{"orders"}) {
 			t.Errorf("the offset checker finds the topics %q", got)
+		}
+		if got := c.Must(zk.GetChildren("/consumers", false)).Children; !slices.Equal(got, []string{"job", "shop"}) {
+			t.Errorf("a monitor finds the groups %q", got)
 		}
 		s.wantKeys("/consumers/job")
 

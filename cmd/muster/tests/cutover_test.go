@@ -261,6 +261,9 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.pretendCoordinator()
 	e.runOld("billing", "web-1")
 	e.rows(1, "ETCD", "billing zookeeper 1(web-1) - - lag=13 [] roll to Muster")
+	for _, command := range []string{"groups describe", "offsets show", "offsets export"} {
+		e.muster(1, command+" billing ETCD", "the old ZooKeeper has each group that has not moved")
+	}
 
 	leave := e.register("web-2:01234567-0123-0123-0123-0123456789ab")
 	report := fmt.Sprintf(`{"version":1,"since":"1","members":1,"ids":[%q]}`, jvmID("billing", "web-1"))
@@ -295,6 +298,7 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 
 	e.runOld("flink")
 	e.pretendTake("flink")
+	e.muster(0, "registry ls /consumers/flink/offsets/orders/0 ETCD")
 	e.set("/consumers/flink/offsets/orders/0", "5")
 	e.rows(1, "ETCD flink", "flink split unregistered - - lag=13 [late-commits] stop the reader, then muster cutover take flink")
 	e.muster(1, "cutover status ETCD --idle-after 0", "flink: late-commits")

@@ -174,7 +174,12 @@ func (f Facts) Decide(op Op, ignored ...Cause) (conds []registry.Cond, objection
 
 func (f Facts) fill(text string) string {
 	some := func(lists ...[]string) string { return safetext.List(slices.Concat(lists...), 5) }
-	return strings.NewReplacer("{group}", safetext.ShellWord(f.Group), "{members}", some(f.Members), "{clients}", some(f.KafkaMembers),
+	name := safetext.ShellWord(f.Group)
+	argument := name
+	if strings.HasPrefix(f.Group, "-") {
+		argument = "-- " + name
+	}
+	return strings.NewReplacer("group {group}", "group "+name, "{group}", argument, "{members}", some(f.Members), "{clients}", some(f.KafkaMembers),
 		"{all}", some(f.Members, f.KafkaMembers), "{doubt}", f.Doubt, "{reader}", f.Reader, "{upstream}", f.Upstream).Replace(text)
 }
 

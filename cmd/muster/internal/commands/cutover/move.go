@@ -71,6 +71,9 @@ func takeGroups(c *cli.Context) error {
 		for _, g := range r.Groups {
 			if len(o.Groups) > 0 || g.Idle && g.At == survey.AtZooKeeper {
 				names = append(names, g.Name)
+				if g.ZooKeeper.Unregistered {
+					output.Notice(c, "group %s has lately had a reader in ZooKeeper that nothing can make wait: stop it before a consumer starts at Muster", safetext.Name(g.Name))
+				}
 			}
 		}
 		if len(names) == 0 && !output.WantsData(c) {

@@ -24,10 +24,14 @@ type Entry struct {
 }
 
 // keysOnly reads no values, so that a registry can be listed when they have filled it.
-type keysOnly struct{ registry.Store }
+// Only the record of a topic, by which a partition's number is resolved, keeps its value.
+type keysOnly struct {
+	registry.Store
+	root registry.Root
+}
 
 func (s keysOnly) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
-	r.KeysOnly = true
+	r.KeysOnly = r.Prefix || s.root.Locate(r.Key).Kind != registry.KindTopic
 	return s.Store.Range(ctx, r)
 }
 
@@ -39,7 +43,7 @@ func registryLs(c *cli.Context) error {
 	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
 		tree := cl.Tree()
 		if !c.Bool("long") { // which shows leases
-			tree.Store = keysOnly{cl.Store}
+			tree.Store = keysOnly{cl.Store, cl.Root}
 		}
 		at, kvs, err := below(ctx, tree, at)
 		if err != nil {
