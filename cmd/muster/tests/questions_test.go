@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestGroupsAreSelected(t *testing.T) {
@@ -78,6 +79,13 @@ func TestStatusStopsWaiting(t *testing.T) {
 	if status != 1 || strings.Count(out, "has no cluster") != 1 || !strings.Contains(stderr, "not healthy after 600ms (--wait): 1 problem") {
 		t.Errorf("status %d: %s%s", status, out, stderr)
 	}
+}
+
+func TestStatusWaitsForTheFirstRegistration(t *testing.T) {
+	parallel(t)
+	d := daemontest.Start(t, daemonConfig(t))
+	plant(t, d.Registry(), registry.Root("/starting").Topic("t"), `{"version":1,"kafka":true,"partitions":{"0":[]}}`, 0)
+	says(t, at(t, d, 1, "", "status --wait 1ms --settle 1ms --registry-root /starting"), "has no daemon")
 }
 
 func TestVersionsOfDaemons(t *testing.T) {
