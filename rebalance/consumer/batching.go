@@ -29,7 +29,8 @@ type Batching struct {
 // with more than their share are delivered early. The fetch buffers come on top of that.
 //
 // If h returns nil, the whole batch is consumed, and its offset is committed within
-// Config.CommitInterval and before a release. If h holds records, that waits for each done.
+// Config.CommitInterval and before a release, unless Config.ManualCommit is set. If h holds records,
+// that waits for each done.
 // An error counts as that of a [Handler], and none of the batch is consumed.
 func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Record) error) (*Consumer, error) {
 	if h == nil {

@@ -222,3 +222,18 @@ func TestOneHeldRecordKeepsNoOthers(t *testing.T) {
 		b.commitsAt(o, 1000)
 	})
 }
+
+func TestNoBatchFollowsAHeldRecordThatHasFailed(t *testing.T) {
+	withBatches(t, Config{}, Batching{Records: 2}, func(t *testing.T, b *bench, h *handed) {
+		var done func(error)
+		h.then = func(_ context.Context, r *Record) error { done = r.Hold(); return nil }
+		o := b.startAt(0, 0)
+		o.feed(0, 3)
+		h.is(t, "[0@0+2]")
+		done(errors.New("bad"))
+		o.feed(3, 6)
+		time.Sleep(time.Minute)
+		h.is(t, "[0@0+2]")
+		b.commitsAt(o, 0)
+	})
+}

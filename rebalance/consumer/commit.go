@@ -310,7 +310,7 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 			l.err = ErrNotOwned
 			continue
 		}
-		if l.unlessIn != nil && !l.unlessIn.excludes(l.o.committed.Offset) {
+		if needless := l.unlessIn != nil && !l.unlessIn.excludes(l.o.committed.Offset); needless || l.o.precedesReset(l.offset) {
 			l.err = nil
 			continue
 		}

@@ -107,7 +107,7 @@ type Config struct {
 	// retried as long as the partition is owned.
 	CommitRetries int
 	// LeaveTimeout bounds how long a stop waits for handlers to finish their current records.
-	// After it the partitions are lost. Zero means 30 s.
+	// After it the partitions are lost, but Run still waits for the handlers to end. Zero means 30 s.
 	LeaveTimeout time.Duration
 	// ReleaseTimeout bounds how long the release of a partition waits for the application.
 	// After it the partition is lost: the handler's context ends, and the next owner starts at

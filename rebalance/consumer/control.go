@@ -97,6 +97,9 @@ func (d *driver) seek(o *delivery, offset int64) error {
 // Commit does not check which records the application has finished. Unless
 // Config.ManualCommit is set, it marks the delivered records before the offset as finished,
 // and automatic commits resume when another record is finished.
+//
+// An operator's reset replaces the commit of a record that the application had at that time, even
+// if that commit comes later.
 func (c *Consumer) Commit(ctx context.Context, list map[registry.Partition]int64) map[registry.Partition]error {
 	answers := make(map[registry.Partition]error, len(list))
 	ord := &order{ctx: ctx, done: make(chan struct{})}

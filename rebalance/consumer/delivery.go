@@ -269,6 +269,7 @@ func (d *driver) finished(t *ticket, err error) bool {
 	case errors.Is(err, errNotTaken):
 		// Nobody took the record, and the partition is being released.
 	case errors.Is(err, ErrStop):
+		o.fail()
 		d.stop()
 	case !o.Alive():
 		// Ignore the error: the record now belongs to another owner.
@@ -276,6 +277,7 @@ func (d *driver) finished(t *ticket, err error) bool {
 			d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
 		})
 	default:
+		o.fail()
 		d.fail(&HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})
 	}
 	t.end(false)

@@ -22,9 +22,11 @@ type progress struct {
 	inHand         int     // tickets that have not ended, including those from before a seek
 	bytes          int     // their size
 	seeks          uint64
-	floor          uint64        // batches from a fetcher.add with a lower number are skipped
-	paused         bool          // by the application
-	held           bool          // paused by a reset request
+	floor          uint64 // batches from a fetcher.add with a lower number are skipped
+	paused         bool   // by the application
+	held           bool   // paused by a reset request
+	failed         bool   // paused for good, so that no later record follows one that has failed
+	lastReset      appliedReset
 	changed        chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
 }
 
@@ -148,7 +150,7 @@ func (p *progress) unlink(t *ticket) {
 	t.listed = false
 }
 
-func (p *progress) full(limit int) bool { return p.paused || p.held || p.bytes > limit }
+func (p *progress) full(limit int) bool { return p.paused || p.held || p.failed || p.bytes > limit }
 
 // holdsMore reports whether the application's records take more than limit bytes.
 func (p *progress) holdsMore(limit int) bool {
@@ -169,6 +171,9 @@ func (t *ticket) end(finished bool) {
 	}
 	t.ended = true
 	o.inHand--
+	if t.seeks < o.lastReset.seeks {
+		o.lastReset.inHand--
+	}
 	o.bytes -= t.bytes
 	if finished && o.consumed != nil {
 		o.consumed.Add(float64(t.records))
@@ -184,7 +189,7 @@ func (t *ticket) end(finished bool) {
 func (t *ticket) stands() bool {
 	t.o.mu.Lock()
 	defer t.o.mu.Unlock()
-	return t.seeks == t.o.seeks && !t.o.paused && !t.o.held
+	return t.seeks == t.o.seeks && !t.o.paused && !t.o.held && !t.o.failed
 }
 
 // putBack makes the ticket's first record the next one to deliver, unless there was a seek. It
@@ -283,4 +288,33 @@ func (p *progress) pause(on bool) {
 	defer p.mu.Unlock()
 	p.paused = on
 	p.signal()
+}
+
+func (p *progress) fail() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.failed = true
+}
+
+// An appliedReset is an operator's reset for which the partition has moved.
+type appliedReset struct {
+	offset int64
+	seeks  uint64
+	inHand int // tickets from before it
+}
+
+// noteReset follows the seek of a reset. The partition is held, so all tickets are older.
+func (p *progress) noteReset(offset int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lastReset = appliedReset{offset, p.seeks, p.inHand}
+}
+
+// precedesReset reports whether the application's commit of offset is for records from before the last reset.
+func (p *progress) precedesReset(offset int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.lastReset
+	readSince := r.offset <= offset && offset <= p.position
+	return r.inHand > 0 && r.seeks == p.seeks && !readSince
 }

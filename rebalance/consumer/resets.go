@@ -161,6 +161,7 @@ func (c *committer) obeyOne(o *delivery, req reset) error {
 			return err
 		}
 		o.sought = req.revision
+		o.noteReset(req.offset)
 	}
 	commit := offsets.Commit{Partition: o.Partition, Offset: req.offset, Token: o.Token, Previous: o.committed.Revision}
 	store, switches, record := c.d.storage.forReset()

@@ -256,3 +256,26 @@ func TestResetOfWhatCannotBeRead(t *testing.T) {
 		})
 	}
 }
+
+func TestCommitOfAnEarlierRecordKeepsAReset(t *testing.T) {
+	withStores(t, Config{CommitInterval: time.Hour, Storage: offsets.InBoth}, nil, func(t *testing.T, b *twoStores) {
+		var done func(error)
+		b.d.c.handler = func(_ context.Context, r *Record) error { done = r.Hold(); return nil }
+		b.d.c.driver.Store(b.d)
+		b.put(0, 10, 10)
+		b.run()
+		o := b.begin(0)
+		synctest.Wait()
+		b.fetched(o, 10, 11)
+		synctest.Wait()
+		b.request(0, 3)
+		synctest.Wait()
+		for _, want := range []string{"3 3", "11 11"} {
+			b.must(b.d.c.Commit(t.Context(), map[registry.Partition]int64{part(0): 11})[part(0)])
+			if got := b.both(0); got != want {
+				t.Errorf("committed at %s, want %s", got, want)
+			}
+			done(nil) // later commits are the application's choice
+		}
+	})
+}
