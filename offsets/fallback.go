@@ -99,6 +99,9 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 // is the registry, Resume skips that step for topics without a log, so that they can be used
 // without a daemon. After an operator's migration, it reads the stores of the phase.
 func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
+	if err := m.checkRoot(ctx); err != nil {
+		return nil, err
+	}
 	r, err := m.newRoute(ctx)
 	if err != nil {
 		return nil, err

@@ -60,8 +60,8 @@ func (s Storage) check() error {
 // A Manual follows the group's migration: if the phase names another store than the program has, it
 // commits to both. It is refused beside the members of a Kafka group. During a cut-over, Resume and
 // Commit take an idle group from the old ZooKeeper, and fail while it has consumers there. From its
-// first commit with a token, or its third without, the tools refuse to reset or delete the offsets
-// until it is closed or has stopped committing.
+// first commit with a token, or the third of commits that are 2 s apart, the tools refuse to reset or
+// delete the offsets until it is closed or has stopped committing.
 type Manual struct {
 	storage   Storage
 	topic     *Topic
@@ -101,6 +101,9 @@ func (m *Manual) Close() error {
 // Fetch reads only the chosen storage; to find where to start, use
 // [Manual.Resume].
 func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
+	if err := m.checkRoot(ctx); err != nil {
+		return nil, err
+	}
 	if m.storage != InTopic {
 		if err := m.checkSide(ctx); err != nil {
 			return nil, err
@@ -160,6 +163,12 @@ const manualTries = 3
 // the offset may or may not be stored, and the caller should try again.
 func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.Partition]error {
 	answers := make(map[registry.Partition]error, len(list))
+	if err := m.checkRoot(ctx); err != nil {
+		for c := range list {
+			answers[c.Partition] = err
+		}
+		return answers
+	}
 	var left []Commit
 	m.mu.Lock()
 	for c, offset := range list {

@@ -103,6 +103,14 @@ func (m *Manual) staysInTopic(ctx context.Context) bool {
 	return err != nil || r.storage == InTopic
 }
 
+// checkRoot precedes the first commit, whose key would make a misspelled root look used.
+func (m *Manual) checkRoot(ctx context.Context) error {
+	if m.route.Load() != nil {
+		return nil
+	}
+	return m.topic.o.Root.Check(ctx, m.topic.o.Store, m.topic.o.Logger)
+}
+
 // checkSide fails if the old ZooKeeper has the group's offsets, which a Manual cannot read there.
 func (m *Manual) checkSide(ctx context.Context) error {
 	o := &m.topic.o

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -194,6 +195,17 @@ func TestManualTellsOfEachPartition(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestManualRefusesAMisspelledRoot(t *testing.T) {
+	m, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{Store: memory.New(), Root: "/r/", Group: "g"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if err := m.Commit(t.Context(), map[offsets.Claim]int64{{Partition: partition(0)}: 1})[partition(0)]; !strings.Contains(fmt.Sprint(err), "misspelled") {
+		t.Errorf("got %v", err)
+	}
 }
 
 // overwriting writes over keys ahead of each transaction, and fails small commits.

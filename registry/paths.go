@@ -29,7 +29,7 @@ func ParseRoot(text string) (Root, error) {
 // from those of "/kc", so a partition could have an owner under each. If the spelling has keys
 // already, it keeps them, and Check only warns; log may be nil. A proper root costs no request.
 //
-// Members, daemons, [CreateTopic], [LiveBrokers], [Backup] and [Restore] call it themselves.
+// Members, daemons, offsets.Manual, [CreateTopic], [LiveBrokers], [Backup] and [Restore] call it themselves.
 func (r Root) Check(ctx context.Context, st Store, log *slog.Logger) error {
 	var want Root
 	for name := range strings.SplitSeq(strings.ReplaceAll(string(r), "\x00", ""), "/") {

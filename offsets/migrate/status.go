@@ -232,7 +232,7 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 func (f Facts) notes() []string {
 	var list []string
 	if silent := f.silent(); len(silent) > 0 {
-		list = append(list, fmt.Sprintf("does not report its store, so the daemons copy its commits: member %s", some(silent)))
+		list = append(list, fmt.Sprintf("does not report its store, so the daemons or offsets.Manual copy its commits: member %s", some(silent)))
 	}
 	pinned := map[string][]string{}
 	for _, m := range f.Members {

@@ -167,7 +167,7 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		output.Say(w, "waits for member %s", id)
 	}
 	if len(r.Silent) > 0 {
-		output.Say(w, "does not report its store, so the daemons copy its commits: %s", strings.Join(r.Silent, ", "))
+		output.Say(w, "does not report its store, so the daemons or offsets.Manual copy its commits: %s", strings.Join(r.Silent, ", "))
 	}
 	for _, one := range r.Refusals {
 		output.Say(w, "refused (%s): %s", one.Name, one.Text)
