@@ -124,6 +124,14 @@ func TestCutoverByRolls(t *testing.T) {
 		e.ready(killed.daemon)
 	}
 
+	// An old consumer does not repeat its last commit if its coordinator has just moved.
+	until(t, javaPatience, "the restarted daemon has its share of the groups", func() bool {
+		leads := map[int]int{}
+		for _, s := range r.daemons.offsetsStates() {
+			leads[s.Leader]++
+		}
+		return leads[-1] == 0 && max(leads[1], leads[2], leads[3])-min(leads[1], leads[2], leads[3]) < 2
+	})
 	migrate := []string{"offsets", "migrate"}
 	r.each(func(d *deployment) { migrate = append(migrate, d.name) })
 	e.tool(migrate...)
