@@ -89,6 +89,10 @@ func (d *Daemon) assembleZooKeeper() {
 	if d.cfg.ZooKeeperMaxBytes != 0 {
 		otherBytes = 0
 	}
+	var gate zookeeper.Cutover
+	if d.gate != nil {
+		gate = d.gate
+	}
 	d.zk.server = zookeeper.New(zookeeper.Options{
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
@@ -99,7 +103,7 @@ func (d *Daemon) assembleZooKeeper() {
 		Memory:         memoryLimit(),
 		CreateTopic:    d.zk.createTopic,
 		KafkaSettings:  d.kafkaTopicSettings,
-		Offsets:        d.offsets, Cutover: d.gate, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Cutover: gate, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

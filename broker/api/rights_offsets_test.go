@@ -139,7 +139,7 @@ func TestDescribingTakesNoHold(t *testing.T) {
 	if err == nil {
 		_, err = store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
 			registry.Put(keys.ZooKeeperSession("", lease.ID), []byte("{}"), lease.ID),
-			registry.Put(registry.Root("").Group(g.at.Group).ID("m"), []byte(g.at.Topic), lease.ID),
+			registry.Put(registry.Root("").Group(g.at.Group).ID("m"), []byte("of an unknown client"), lease.ID),
 		}})
 	}
 	if err != nil {

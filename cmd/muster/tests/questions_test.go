@@ -85,7 +85,7 @@ func TestStatusWaitsForTheFirstRegistration(t *testing.T) {
 	parallel(t)
 	d := daemontest.Start(t, daemonConfig(t))
 	plant(t, d.Registry(), registry.Root("/starting").Topic("t"), `{"version":1,"kafka":true,"partitions":{"0":[]}}`, 0)
-	says(t, at(t, d, 1, "", "status --wait 1ms --settle 1ms --registry-root /starting"), "has no daemon")
+	(&front{t: t, etcd: d.EtcdEndpoints()[0]}).want(1, "status --wait 1ms --settle 1ms --registry-root /starting", "has no daemon")
 }
 
 func TestVersionsOfDaemons(t *testing.T) {

@@ -37,7 +37,7 @@ var layers = []layer{
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
-	{from: `broker/.*`, to: `broker/internal/cutovercoord`, example: coord + "offsetroute broker/internal/cutovercoord"},
+	{from: `broker/.*`, to: `broker/internal/cutovercoord`, direct: true, example: coord + "offsetroute broker/internal/cutovercoord"},
 	// A program that uses the library chooses whether it links etcd.
 	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
 	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
