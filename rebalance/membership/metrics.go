@@ -23,9 +23,26 @@ type Metrics struct {
 	records    *prometheus.CounterVec
 	commits    *prometheus.CounterVec
 
+	lag *lagGauge
+}
+
+// A lagGauge asks its readers for their lag when it is collected.
+type lagGauge struct {
+	*prometheus.GaugeVec
 	mu      sync.Mutex
-	lag     *prometheus.GaugeVec // Collect fills it from readers
 	readers map[*meter]reporting.Reader
+}
+
+func (g *lagGauge) Collect(to chan<- prometheus.Metric) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.Reset()
+	for t, r := range g.readers {
+		for p, lag := range r.Lags {
+			g.WithLabelValues(t.group, p.Topic, strconv.Itoa(int(p.Number))).Set(float64(lag))
+		}
+	}
+	g.GaugeVec.Collect(to)
 }
 
 // Outcomes of a claimed partition.
@@ -56,9 +73,11 @@ func NewMetrics() *Metrics {
 			"Records that consumers have finished.")), []string{"group", "topic"}),
 		commits: prometheus.NewCounterVec(prometheus.CounterOpts(opts("commits_total",
 			"Offsets that consumers tried to commit, by outcome.")), []string{"group", "outcome"}),
-		lag: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
-			"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
-		readers: map[*meter]reporting.Reader{},
+		lag: &lagGauge{
+			GaugeVec: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
+				"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
+			readers: map[*meter]reporting.Reader{},
+		},
 	}
 }
 
@@ -75,14 +94,7 @@ func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.lag.Reset()
-	for t, r := range m.readers {
-		for p, lag := range r.Lags {
-			m.lag.WithLabelValues(t.group, p.Topic, strconv.Itoa(int(p.Number))).Set(float64(lag))
-		}
-	}
+
 	for _, c := range m.all() {
 		c.Collect(to)
 	}
@@ -110,9 +122,9 @@ func (t *meter) opened(w Work) {
 	}
 	group := prometheus.Labels{"group": t.group}
 	r.Count(t.metrics.records.MustCurryWith(group), t.metrics.commits.MustCurryWith(group))
-	t.metrics.mu.Lock()
-	defer t.metrics.mu.Unlock()
-	t.metrics.readers[t] = r
+	t.metrics.lag.mu.Lock()
+	defer t.metrics.lag.mu.Unlock()
+	t.metrics.lag.readers[t] = r
 }
 
 func (t *meter) rebalanced(now time.Duration, r rebalance.Rebalanced) {
@@ -192,9 +204,9 @@ func (t *meter) closed() {
 	if t.metrics == nil {
 		return
 	}
-	t.metrics.mu.Lock()
-	defer t.metrics.mu.Unlock()
-	delete(t.metrics.readers, t)
+	t.metrics.lag.mu.Lock()
+	defer t.metrics.lag.mu.Unlock()
+	delete(t.metrics.lag.readers, t)
 	if t.shown != 0 {
 		t.metrics.owned.WithLabelValues(t.group).Sub(float64(t.shown))
 		t.shown = 0
