@@ -23,7 +23,11 @@ func buildGoPage(t *testing.T) (programs []string) {
 	}
 	var sources []string
 	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
-		sources = append(sources, string(block[1]))
+		// TestService in conformance/ builds the program that needs PostgreSQL.
+		if source := string(block[1]); strings.Contains(source, "package main\n") && !strings.Contains(source, "/pgx/") {
+			sources = append(sources, source)
+		}
+
 	}
 	for _, link := range regexp.MustCompile(`_examples/\w+/main\.go`).FindAllString(string(page), -1) {
 		sources = append(sources, run(t, toolLimit, "cat", filepath.Join(in.Repo, "docs", link)))
