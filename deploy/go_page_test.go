@@ -23,7 +23,7 @@ func buildGoPage(t *testing.T) (programs []string) {
 	}
 	var sources []string
 	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
-		// TestService in conformance/ builds the program that needs PostgreSQL.
+		// TestBatchService in conformance/ builds the program that needs PostgreSQL.
 		if source := string(block[1]); strings.Contains(source, "package main\n") && !strings.Contains(source, "/pgx/") {
 			sources = append(sources, source)
 		}

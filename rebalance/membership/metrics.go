@@ -23,26 +23,14 @@ type Metrics struct {
 	records    *prometheus.CounterVec
 	commits    *prometheus.CounterVec
 
-	lag *lagGauge
+	lag     *prometheus.GaugeVec // Collect fills it from readers
+	readers *readers             // a pointer keeps Metrics comparable
 }
 
-// A lagGauge asks its readers for their lag when it is collected.
-type lagGauge struct {
-	*prometheus.GaugeVec
-	mu      sync.Mutex
-	readers map[*meter]reporting.Reader
-}
-
-func (g *lagGauge) Collect(to chan<- prometheus.Metric) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.Reset()
-	for t, r := range g.readers {
-		for p, lag := range r.Lags {
-			g.WithLabelValues(t.group, p.Topic, strconv.Itoa(int(p.Number))).Set(float64(lag))
-		}
-	}
-	g.GaugeVec.Collect(to)
+// readers are the running members that read records.
+type readers struct {
+	sync.Mutex
+	of map[*meter]reporting.Reader
 }
 
 // Outcomes of a claimed partition.
@@ -73,11 +61,9 @@ func NewMetrics() *Metrics {
 			"Records that consumers have finished.")), []string{"group", "topic"}),
 		commits: prometheus.NewCounterVec(prometheus.CounterOpts(opts("commits_total",
 			"Offsets that consumers tried to commit, by outcome.")), []string{"group", "outcome"}),
-		lag: &lagGauge{
-			GaugeVec: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
-				"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
-			readers: map[*meter]reporting.Reader{},
-		},
+		lag: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
+			"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
+		readers: &readers{of: map[*meter]reporting.Reader{}},
 	}
 }
 
@@ -94,7 +80,14 @@ func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-
+	m.readers.Lock()
+	defer m.readers.Unlock()
+	m.lag.Reset()
+	for t, r := range m.readers.of {
+		for p, lag := range r.Lags {
+			m.lag.WithLabelValues(t.group, p.Topic, strconv.Itoa(int(p.Number))).Set(float64(lag))
+		}
+	}
 	for _, c := range m.all() {
 		c.Collect(to)
 	}
@@ -122,9 +115,9 @@ func (t *meter) opened(w Work) {
 	}
 	group := prometheus.Labels{"group": t.group}
 	r.Count(t.metrics.records.MustCurryWith(group), t.metrics.commits.MustCurryWith(group))
-	t.metrics.lag.mu.Lock()
-	defer t.metrics.lag.mu.Unlock()
-	t.metrics.lag.readers[t] = r
+	t.metrics.readers.Lock()
+	defer t.metrics.readers.Unlock()
+	t.metrics.readers.of[t] = r
 }
 
 func (t *meter) rebalanced(now time.Duration, r rebalance.Rebalanced) {
@@ -204,9 +197,9 @@ func (t *meter) closed() {
 	if t.metrics == nil {
 		return
 	}
-	t.metrics.lag.mu.Lock()
-	defer t.metrics.lag.mu.Unlock()
-	delete(t.metrics.lag.readers, t)
+	t.metrics.readers.Lock()
+	defer t.metrics.readers.Unlock()
+	delete(t.metrics.readers.of, t)
 	if t.shown != 0 {
 		t.metrics.owned.WithLabelValues(t.group).Sub(float64(t.shown))
 		t.shown = 0
