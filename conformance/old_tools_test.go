@@ -137,7 +137,7 @@ func (o *oldTools) importAndExport() {
 	o.awaitOffsets("imported", 2, 3)
 
 	// A group without offsets must not end the export.
-	idle := o.startConsumer("idle", "idle", "orders", "--set", "auto.commit.enable=false")
+	idle := o.start("idle", nil, nil, o.muster, "run", "--etcd-endpoints", o.etcd, "--group", "idle", "--topic", "orders", "--", "sleep", "3600")
 	o.history.until(patience, "the idle group has owners", func(tr tree) bool { return len(tr.owners("idle", "orders")) == 3 })
 	file := o.path("export.txt")
 	o.jars.tool("kafka.tools.ExportZkOffsets", "--zkconnect", o.address, "--output-file", file)
