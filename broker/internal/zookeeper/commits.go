@@ -89,10 +89,9 @@ func (c *conn) permitDeletion(o operation) error {
 	z := t.znode(t.resolve(o.wirePath))
 	group := t.root.Locate(z.path).Group
 	committers := t.znode(strings.TrimSuffix(keys.Committers(t.root, group), "/")).children
-	// The tools of 0.8 write once and abandon their session. A job with a session for each commit closes it.
-	periodic := z.GapMs > 0 && t.fences[z.Writer] == 0
 	r.mu.Unlock()
-	if byAnother := z.Writer != c.id && (z.Repeated || periodic); !byAnother && committers == 0 {
+	// A job with a session for each commit does not count: scripts that set offsets and then delete them look the same.
+	if byAnother := z.Writer != c.id && z.Repeated; !byAnother && committers == 0 {
 		return nil
 	}
 	return c.call(func(ctx context.Context) error {
