@@ -72,6 +72,10 @@ func TestOperationsAgainstUsers(t *testing.T) {
 	e := startEstate(t)
 	var work sync.WaitGroup
 	slots := make(chan struct{}, 24) // most cells wait
+	if testing.Short() {
+		slots = make(chan struct{}, 12) // the race detector leaves too little CPU for more migrations
+	}
+
 	for kind := range userKinds {
 		for _, state := range []string{"running", "stopped"} {
 			// Refusals change no offset, so they share a group. Those of clients come last: they take an idle one.

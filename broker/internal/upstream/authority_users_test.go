@@ -117,7 +117,13 @@ var userKinds = map[string]func(*scene) user{
 		return user{
 			commit: func(offset int64) error { s.commitAtKafka(m, offset); return nil },
 			stop:   func() { s.leaveKafka(m) },
-			next:   func() int64 { return s.inKafka("t").Offset },
+			next: func() int64 {
+				if s.runs { // on a slow machine, the operations outlast its session
+					_, err := (&kmsg.HeartbeatRequest{Group: s.group, MemberID: m.id, Generation: m.generation}).RequestWith(s.Context(), s.direct)
+					s.must(err)
+				}
+				return s.inKafka("t").Offset
+			},
 		}
 	},
 }
