@@ -89,16 +89,25 @@ func (g *groupRun) keepOffsetsLog() {
 	})
 }
 
-// connect returns a client that outlasts restarts of the broker.
+// connect returns a client that outlasts restarts of the broker. A proxy closes new connections
+// meanwhile, which franz-go would take for a wrong TLS setting: it would drop its unsent records.
 func (o *outside) connect(options ...kgo.Opt) *kgo.Client {
 	o.t.Helper()
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(o.kafka, ",")...), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.MetadataMinAge(memberPause), kgo.RetryBackoffFn(func(int) time.Duration { return memberPause }), kgo.UnknownTopicRetries(-1))...)
+		kgo.MetadataMinAge(memberPause), kgo.RetryBackoffFn(func(int) time.Duration { return memberPause }), kgo.UnknownTopicRetries(-1), kgo.AlwaysRetryEOF())...)
 	if err != nil {
 		o.t.Fatal(err)
 	}
 	o.t.Cleanup(client.Close)
 	return client
+}
+
+// failIfDropped is the promise for a record that the test counts on. Without it, a record that the
+// producer has given up would look like a consumer that stalls.
+func (b *sandbox) failIfDropped(r *kgo.Record, err error) {
+	if err != nil && b.t.Context().Err() == nil {
+		b.t.Errorf("produce %q to partition %d of %s: %v", r.Value, r.Partition, r.Topic, err)
+	}
 }
 
 func (o *outside) createTopic(client *kgo.Client, topic string, partitions int32) {

@@ -62,7 +62,7 @@ func TestShareTools(t *testing.T) {
 	s.createTopic(client, "texts", 1)
 	for i := range 5 {
 		for _, topic := range []string{shareTopic, "texts"} {
-			client.Produce(t.Context(), &kgo.Record{Topic: topic, Value: fmt.Append(nil, "text-", i)}, nil)
+			client.Produce(t.Context(), &kgo.Record{Topic: topic, Value: fmt.Append(nil, "text-", i)}, s.failIfDropped)
 		}
 	}
 	if err := client.Flush(t.Context()); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -54,6 +55,44 @@ func TestShareRounds(t *testing.T) {
 	}
 }
 
+// A proxy whose daemon is down accepts connections and closes them. The tests' producer must keep its records then.
+func TestShareFeederOutlastsClosedConnections(t *testing.T) {
+	t.Parallel()
+	c := newCluster(newSandbox(t))
+	var toClose atomic.Int32
+	flags := c.behindProxy(func(client net.Conn, address string) {
+		defer client.Close()
+		server, err := net.Dial("tcp", address)
+		if err != nil {
+			return
+		}
+		go func() {
+			defer server.Close()
+			relayFrames(server, client, func([]byte) {
+				if toClose.Add(-1) >= 0 {
+					server.Close()
+				}
+			})
+		}()
+		relayFrames(client, server, func([]byte) {})
+	})
+	c.ready(c.start("daemon", nil, nil, c.serverArgs(flags...)...))
+	o := &outside{c.sandbox, flags[slices.Index(flags, "--advertise")+1]}
+	client := o.connect(kgo.ManualFlushing())
+	o.createTopic(client, shareTopic, 1)
+	for _, connections := range []int32{0, 8} {
+		client.Produce(t.Context(), &kgo.Record{Topic: shareTopic}, o.failIfDropped)
+		toClose.Store(connections)
+		until(t, patience, "the proxy closes the connections", func() bool {
+			client.ForceMetadataRefresh()
+			return toClose.Load() <= 0
+		})
+		if err := client.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // shareSite is one daemon or three behind a tap, with a topic that gets the values job-1, job-2 and so on.
 type shareSite struct {
 	*outside
@@ -94,12 +133,12 @@ func (s *shareSite) startDaemons(nodes ...*cluster) {
 	}
 }
 
-// feedJobs writes n records to each partition ten times a second. The client is idempotent and never gives up.
+// feedJobs writes n records to each partition ten times a second.
 func (s *shareSite) feedJobs(n int64) (stop func()) {
 	return s.repeat(func(context.Context) {
 		for range n * s.partitions {
 			job := s.fed.Add(1)
-			s.client.Produce(s.t.Context(), &kgo.Record{Topic: shareTopic, Partition: int32(job % s.partitions), Value: fmt.Append(nil, "job-", job)}, nil)
+			s.client.Produce(s.t.Context(), &kgo.Record{Topic: shareTopic, Partition: int32(job % s.partitions), Value: fmt.Append(nil, "job-", job)}, s.failIfDropped)
 		}
 	})
 }
@@ -218,16 +257,28 @@ func (r *shareRun) awaitProgress(when string) {
 func (r *shareRun) awaitFinished(when string, n int64) {
 	r.t.Helper()
 	request := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: shareRunGroup}}}
+	var last []string
+	defer func() {
+		if r.t.Failed() {
+			r.t.Logf("each partition must reach offset %d; the producer still has %d records; the last response: %q",
+				n/shareRunPartitions, r.client.BufferedProduceRecords(), last)
+		}
+	}()
 	until(r.t, patience, fmt.Sprintf("%s, the start offsets pass %d records", when, n), func() bool {
 		time.Sleep(memberPause)
 		resp, err := request.RequestWith(r.t.Context(), r.client)
 		if err != nil || len(resp.Groups[0].Topics) == 0 {
+			last = []string{fmt.Sprintf("%+v, %v", resp, err)}
 			return false
 		}
+		last = nil
 		r.judge.mu.Lock()
 		defer r.judge.mu.Unlock()
 		passed := 0
 		for _, p := range resp.Groups[0].Topics[0].Partitions {
+			next := shareRecord{p.Partition, p.StartOffset}
+			last = append(last, fmt.Sprintf("partition %d: code %d, lag %d, start offset %d (delivered %d times, accepted: %t)",
+				p.Partition, p.ErrorCode, p.Lag, p.StartOffset, r.judge.delivered[next], r.judge.accepted[next]))
 			for offset := range p.StartOffset {
 				if record := (shareRecord{p.Partition, offset}); !r.judge.accepted[record] {
 					r.t.Fatalf("%s, the start offset has passed %+v, which was delivered %d times and never accepted", when, record, r.judge.delivered[record])

@@ -121,7 +121,7 @@ func (r *jobRun) feedInputs() {
 	}
 	r.mu.Unlock()
 	for _, record := range records {
-		r.client.Produce(r.t.Context(), record, nil)
+		r.client.Produce(r.t.Context(), record, r.failIfDropped)
 	}
 }
 
