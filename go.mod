@@ -2,6 +2,9 @@ module github.com/muster-io/muster
 
 go 1.26.0
 
+// Java's trust stores have such certificates, and one would spoil a whole PKCS#12 store.
+godebug x509negativeserial=1
+
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
 	github.com/coreos/go-systemd/v22 v22.7.0

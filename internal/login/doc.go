@@ -5,7 +5,8 @@
 //	kafka.go       the flags, and how they override a file
 //	properties.go  the client.properties of Java's clients; jaas.go reads its JAAS line
 //	tls.go         whom to trust, and the check of the host; stores.go reads JKS, PKCS#12 and PEM
-//	kerberos.go    GSSAPI; krb5conf.go reads krb5.conf
+//	kerberos.go    GSSAPI; krb5conf.go reads krb5.conf, and kdc.go gets the tickets
+//	lockout.go     the pause after a wrong password
 //	oauth.go       OAUTHBEARER
 //	renewal.go     when tickets and tokens are replaced
 //	zookeeper.go   the flags for ZooKeeper

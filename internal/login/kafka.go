@@ -129,6 +129,12 @@ func (k Kafka) Dialer(insecure bool) (d client.Dialer, err error) {
 	if len(all) > 0 {
 		return d, all.err()
 	}
+	if s.sasl.mechanism.value == mechanismPlain {
+		security.SASL = &cautiousPlain{Mechanism: security.SASL, files: []string{k.Config, k.PasswordFile}, open: map[string]string{}, refusals: map[string]refusal{}}
+	}
+	if pairs, _ := s.tls.certificates(); s.tls.keys.given() && len(pairs) == 0 {
+		security.CertificateSetting += ": " + s.tls.keys.file + " has no private key"
+	}
 	sendsSecret := s.sasl.mechanism.value == mechanismPlain || s.sasl.mechanism.value == mechanismOAuth
 	security.LoopbackOnly = sendsSecret && !s.useTLS && !insecure
 	return security.Dialer(), nil

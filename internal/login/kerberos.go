@@ -42,6 +42,11 @@ type kerberosMechanism struct {
 	principal, service string
 	reread             func() (saslSettings, error)
 
+	kdcs kdcs
+
+	loggingIn sync.Mutex // so that many brokers cause only one login with a wrong key
+	wrongKey  refusal
+
 	mu      sync.Mutex
 	tickets map[string]*renewal[brokerTicket] // by the broker's host
 }
@@ -99,28 +104,39 @@ func (m *kerberosMechanism) fetch(host string) (t brokerTicket, expires time.Tim
 	if err != nil {
 		return t, expires, fmt.Errorf("%w: %w", client.ErrRefused, err)
 	}
-	defer id.client.Destroy() // a referral to another realm starts a goroutine
-	granting, err := id.grantingTicket()
+	id.kdcs = &m.kdcs
+	granting, err := m.grantingTicket(id, stampOf(s.keytab.value, s.passwordFile)+id.principal)
 	if err != nil {
-		return t, expires, id.explain(err, "")
+		return t, expires, err
 	}
 	t.host = principalHost(host)
-	server := m.service + "/" + t.host
-	from, realm := granting, id.realm
-	if other := id.client.Config.ResolveRealm(t.host); other != "" && other != realm {
-		if from, err = id.ticketFor("krbtgt/"+other, realm, granting); err != nil {
-			return t, expires, id.explain(err, "krbtgt/"+other)
-		}
-		realm = other
-	}
-	ticket, err := id.ticketFor(server, realm, from)
+	ticket, err := id.findTicket(m.service, t.host, granting)
 	if err != nil {
-		return t, expires, id.explain(err, server+"@"+realm)
+		return t, expires, err
 	}
 	cache := &credentials.CCache{Credentials: []*credentials.Credential{granting, ticket}}
 	cache.DefaultPrincipal.Realm, cache.DefaultPrincipal.PrincipalName = id.realm, id.client.Credentials.CName()
 	t.holder, err = krb5.NewFromCCache(cache, id.client.Config)
 	return t, ticket.EndTime, err
+}
+
+func (m *kerberosMechanism) grantingTicket(id identity, stamp string) (*credentials.Credential, error) {
+	if id.cached != nil {
+		return id.cached, nil
+	}
+	m.loggingIn.Lock()
+	defer m.loggingIn.Unlock()
+	if err := m.wrongKey.check(stamp); err != nil {
+		return nil, err
+	}
+	ticket, err := id.logIn()
+	if err == errWrongKey {
+		m.wrongKey.note(stamp, id.explain(err, ""), lockoutWindow)
+	}
+	if err != nil {
+		return nil, id.explain(err, "")
+	}
+	return ticket, nil
 }
 
 // principalHost returns the name of a host in its principal. Like Java, it looks up the full name
@@ -147,6 +163,8 @@ func principalHost(host string) string {
 
 // An identity is a principal with a keytab, a password, or the ticket that kinit has left.
 type identity struct {
+	conf             krb5Conf
+	kdcs             *kdcs
 	client           *krb5.Client
 	principal, realm string
 	secret           string                  // names the key and its setting, for errors
@@ -154,10 +172,11 @@ type identity struct {
 }
 
 func (s saslSettings) readIdentity() (id identity, err error) {
-	conf, err := readKrb5Conf()
+	whole, err := readKrb5Conf()
 	if err != nil {
 		return id, err
 	}
+	conf := whole.Config
 	conf.LibDefaults.DefaultTktEnctypeIDs, conf.LibDefaults.DefaultTGSEnctypeIDs = aesTypes(), aesTypes()
 	name, realm, _ := strings.Cut(s.user.value, "@")
 	realm = cmp.Or(realm, conf.LibDefaults.DefaultRealm)
@@ -172,7 +191,7 @@ func (s saslSettings) readIdentity() (id identity, err error) {
 		if err != nil {
 			return id, err
 		}
-		id.client, id.secret = krb5.NewWithPassword(name, realm, password.value, conf, krb5.DisablePAFXFAST(true)), "the password in --kafka-password-file"
+		id.client, id.secret = krb5.NewWithPassword(name, realm, password.value, conf), "the password in --kafka-password-file"
 	case s.keytab.value != "":
 		if id.client, err = s.readKeytab(name, realm, conf); err != nil {
 			return id, fmt.Errorf("%s: %w", s.keytab.name, err)
@@ -183,6 +202,7 @@ func (s saslSettings) readIdentity() (id identity, err error) {
 			return id, fmt.Errorf("GSSAPI has no keytab, and %w; run kinit, or name a keytab with --kafka-keytab or in sasl.jaas.config", err)
 		}
 	}
+	id.conf = whole
 	id.realm = id.client.Credentials.Domain()
 	id.principal = id.client.Credentials.CName().PrincipalNameString() + "@" + id.realm
 	if name != "" && id.principal != name+"@"+realm {
@@ -226,7 +246,7 @@ func (s saslSettings) readKeytab(name, realm string, conf *config.Config) (*krb5
 		return nil, fmt.Errorf("%s has no AES key of %s@%s", s.keytab.value, name, realm)
 	}
 	conf.LibDefaults.DefaultTktEnctypeIDs = usable
-	return krb5.NewWithKeytab(name, realm, table, conf, krb5.DisablePAFXFAST(true)), nil // Active Directory refuses FAST
+	return krb5.NewWithKeytab(name, realm, table, conf), nil
 }
 
 // cacheType begins the name of a ticket cache.
@@ -258,33 +278,6 @@ func (s saslSettings) readTicketCache(conf *config.Config) (id identity, err err
 	return id, nil
 }
 
-func (id identity) grantingTicket() (*credentials.Credential, error) {
-	if id.cached != nil {
-		return id.cached, nil
-	}
-	request, err := messages.NewASReqForTGT(id.realm, id.client.Config, id.client.Credentials.CName())
-	if err != nil {
-		return nil, err
-	}
-	reply, err := id.client.ASExchange(id.realm, request, 0)
-	if err != nil {
-		return nil, err
-	}
-	return credentialOf(reply.KDCRepFields)
-}
-
-func (id identity) ticketFor(server, realm string, granting *credentials.Credential) (*credentials.Credential, error) {
-	var ticket messages.Ticket
-	if err := ticket.Unmarshal(granting.Ticket); err != nil {
-		return nil, err
-	}
-	_, reply, err := id.client.TGSREQGenerateAndExchange(types.NewPrincipalName(nametype.KRB_NT_PRINCIPAL, server), realm, ticket, granting.Key, false)
-	if err != nil {
-		return nil, err
-	}
-	return credentialOf(reply.KDCRepFields)
-}
-
 // credentialOf leaves out the start of the ticket, which is in the future if the KDC's clock is ahead.
 func credentialOf(reply messages.KDCRepFields) (c *credentials.Credential, err error) {
 	secret := reply.DecryptedEncPart
@@ -294,7 +287,7 @@ func credentialOf(reply messages.KDCRepFields) (c *credentials.Credential, err e
 	return c, err
 }
 
-// kdcCode finds the code of a KDC's refusal. The library keeps it only as text.
+// kdcCode finds the name of a KDC's refusal in its text.
 var kdcCode = regexp.MustCompile(`\b(KDC_ERR|KRB_AP_ERR|KRB_ERR)_[A-Z_]+`)
 
 // explain words the failure to get a ticket for server, or to log in if that is empty.
@@ -305,7 +298,11 @@ func (id identity) explain(err error, server string) error {
 		cause = "the KDC does not know the principal " + id.principal
 	case code == "KDC_ERR_S_PRINCIPAL_UNKNOWN" && server != "":
 		cause = fmt.Sprintf("the KDC does not know the principal %s; check the broker's host name, and --kafka-service or sasl.kerberos.service.name", server)
-	case code == "KDC_ERR_PREAUTH_FAILED", code == "" && strings.Contains(err.Error(), "password/keytab incorrect"):
+	case errors.Is(err, errNoTrust):
+		cause = fmt.Sprintf("%s gets no ticket for %s, because %v; check [domain_realm] and [capaths] in krb5.conf", id.principal, server, err)
+	case code == "KDC_ERR_ETYPE_NOSUPP":
+		cause = fmt.Sprintf("the KDC has no AES key of %s, and Muster uses no weaker one; enable AES for that account", cmp.Or(server, id.principal))
+	case err == errWrongKey:
 		cause = fmt.Sprintf("%s is not the one that the KDC has for %s", id.secret, id.principal)
 	case code == "KRB_AP_ERR_SKEW":
 		cause = "the clocks of this host and the KDC differ too much"

@@ -19,28 +19,59 @@ import (
 // maxKrb5Files bounds the files that krb5.conf includes, and so ends a loop.
 const maxKrb5Files = 200
 
+type krb5Conf struct {
+	*config.Config
+	capaths map[[2]string][]string // the realms between a user's and a server's
+}
+
+// realmOf returns "" if no entry has the host. As in Java, a domain needs no leading dot.
+func (c krb5Conf) realmOf(host string) (realm string) {
+	for name := host; name != "" && realm == ""; {
+		_, domain, _ := strings.Cut(name, ".")
+		realm = cmp.Or(c.DomainRealm[name], c.DomainRealm["."+domain])
+		name = domain
+	}
+	return realm
+}
+
+// trustPath returns the realms after from, up to to. Without capaths it goes up and down their names.
+func (c krb5Conf) trustPath(from, to string) (path []string) {
+	if between := c.capaths[[2]string{from, to}]; between != nil {
+		return append(slices.DeleteFunc(slices.Clone(between), func(realm string) bool { return realm == "." }), to)
+	}
+	for from != "" && !strings.HasSuffix("."+to, "."+from) {
+		if _, from, _ = strings.Cut(from, "."); from != "" {
+			path = append(path, from)
+		}
+	}
+	for top := len(path); to != from; _, to, _ = strings.Cut(to, ".") {
+		path = slices.Insert(path, top, to)
+	}
+	return path
+}
+
 // krb5Reader takes from krb5.conf what it needs to find a KDC. The library's own parser skips
 // includes, which Red Hat's file begins with, and panics at nested braces.
 type krb5Reader struct {
-	config *config.Config
+	config krb5Conf
 	seen   map[string]bool // keys of libdefaults; the first value counts
 	files  int
 }
 
 // readKrb5Conf reads the files that KRB5_CONFIG lists, or /etc/krb5.conf.
-func readKrb5Conf() (*config.Config, error) {
-	r := krb5Reader{config: config.New(), seen: map[string]bool{}}
+func readKrb5Conf() (krb5Conf, error) {
+	r := krb5Reader{config: krb5Conf{config.New(), map[[2]string][]string{}}, seen: map[string]bool{}}
 	r.config.LibDefaults.DNSLookupKDC = true // as in MIT's library and in Java
 	var missing error
 	for _, name := range filepath.SplitList(cmp.Or(os.Getenv("KRB5_CONFIG"), "/etc/krb5.conf")) {
 		if _, err := os.Stat(name); errors.Is(err, fs.ErrNotExist) {
 			missing = err
 		} else if err := r.readFile(name); err != nil {
-			return nil, fmt.Errorf("read the settings of Kerberos: %w", err)
+			return r.config, fmt.Errorf("read the settings of Kerberos: %w", err)
 		}
 	}
 	if r.files == 0 {
-		return nil, fmt.Errorf("read the settings of Kerberos: %w; KRB5_CONFIG names another file", missing)
+		return r.config, fmt.Errorf("read the settings of Kerberos: %w; KRB5_CONFIG names another file", missing)
 	}
 	return r.config, nil
 }
@@ -80,6 +111,9 @@ func (r *krb5Reader) readFile(name string) error {
 			path = append(path, previous)
 		case strings.HasPrefix(value, "{"):
 			path = append(path, key)
+		case len(path) == 2 && path[0] == "capaths":
+			ends := [2]string{path[1], key}
+			r.config.capaths[ends] = append(r.config.capaths[ends], strings.Fields(value)...)
 		case value != "":
 			r.set(path, key, strings.Trim(strings.Fields(value)[0], `"*`))
 		}

@@ -19,7 +19,7 @@ const maxTextBytes = 1 << 20
 
 // needless matches the properties that change nothing about who logs in, or whom a client trusts:
 // timers of Java's own threads, and settings of brokers that are often copied into a client's file.
-var needless = regexp.MustCompile(`^(ssl\.(keymanager\.algorithm|trustmanager\.algorithm|secure\.random\.implementation|client\.auth|principal\.mapping\.rules)` +
+var needless = regexp.MustCompile(`^(ssl\.(provider|keymanager\.algorithm|trustmanager\.algorithm|secure\.random\.implementation|client\.auth|principal\.mapping\.rules)` +
 	`|sasl\.kerberos\.(kinit\.cmd|min\.time\.before\.relogin|ticket\.renew\..*|principal\.to\.local\.rules)` +
 	`|sasl\.login\.(refresh\..*|retry\..*|connect\.timeout\.ms|read\.timeout\.ms)` +
 	`|sasl\.oauthbearer\.(scope\.claim\.name|sub\.claim\.name|clock\.skew\.seconds|expected\..*|jwks\..*)` +
@@ -38,8 +38,12 @@ func (e entries) take(key string) setting {
 	return setting{key + " in " + e.place, value}
 }
 
-// refuseRest names the remaining keys with one of the prefixes.
-func (e entries) refuseRest(p *problems, prefixes ...string) {
+// javaOnly matches the properties that make Java log in in a way that Muster lacks.
+var javaOnly = regexp.MustCompile(`\.class$|^security\.providers$|^sasl\.oauthbearer\.assertion\.`)
+
+// refuseRest names the remaining keys with one of the prefixes. Java ignores those that it does not know,
+// such as librdkafka's. So they pass if the settings are complete without them, and nothing else is wrong.
+func (e entries) refuseRest(p *problems, complete bool, prefixes ...string) {
 	var keys []string
 	for _, key := range slices.Sorted(maps.Keys(e.values)) {
 		concerned := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
@@ -47,7 +51,8 @@ func (e entries) refuseRest(p *problems, prefixes ...string) {
 			keys = append(keys, safetext.Name(key))
 		}
 	}
-	if len(keys) > 0 {
+	harmless := complete && len(*p) == 0 && !slices.ContainsFunc(keys, javaOnly.MatchString)
+	if len(keys) > 0 && !harmless {
 		p.addf("cannot honour %s in %s", safetext.List(keys, 50), e.place)
 	}
 }
@@ -89,6 +94,8 @@ func readEntries(name string) (entries, error) {
 	return e, nil
 }
 
+var namesTrust = regexp.MustCompile(`^ssl\.(ca\.|tru\w*store)`)
+
 // readProperties reads the file as a Java client would. It skips the parts that the protocol does
 // not use, and those that the flags replace.
 func (k Kafka) readProperties() (s settings, err error) {
@@ -120,7 +127,9 @@ func (k Kafka) readProperties() (s settings, err error) {
 		e.refuseVariables(&tlsProblems, "ssl.")
 		s.tls = e.takeTLS()
 		s.tls.problems = append(tlsProblems, s.tls.problems...)
-		e.refuseRest(&s.tls.problems, "ssl.", "security.")
+		// A trust store under a wrong name must not give way to the system's authorities.
+		lostTrust := !s.tls.trust.given() && slices.ContainsFunc(slices.Collect(maps.Keys(e.values)), namesTrust.MatchString)
+		e.refuseRest(&s.tls.problems, !lostTrust, "ssl.", "security.")
 	}
 	if useSASL && k.SASL == "" {
 		e.refuseVariables(&saslProblems, "sasl.")
@@ -243,6 +252,8 @@ var loginModules = map[string]string{
 	mechanismOAuth:    ".OAuthBearerLoginModule",
 }
 
+var passwordModule = regexp.MustCompile(`\.(Plain|Scram)LoginModule$`)
+
 // takeSASL reads the properties of SASL. hasToken says that a flag replaces the source of tokens.
 func (e entries) takeSASL(hasToken bool) (s saslSettings) {
 	s.mechanism = e.take("sasl.mechanism")
@@ -257,10 +268,11 @@ func (e entries) takeSASL(hasToken bool) (s saslSettings) {
 	line := e.take("sasl.jaas.config")
 	module, values, err := parseJAAS(line.value)
 	options := entries{values, line.name}
+	bothTakePasswords := passwordModule.MatchString(module) && passwordModule.MatchString(wantedModule)
 	switch {
 	case err != nil:
 		s.problems.addf("%s: %w", line.name, err)
-	case known && module != "" && !strings.HasSuffix(module, wantedModule):
+	case known && module != "" && !strings.HasSuffix(module, wantedModule) && !bothTakePasswords:
 		s.problems.addf("cannot honour the class %s of %s: %s is %s, which wants Kafka's %s", module, line.name, s.mechanism.name, s.mechanism.value, wantedModule[1:])
 		clear(options.values)
 	}
@@ -279,12 +291,12 @@ func (e entries) takeSASL(hasToken bool) (s saslSettings) {
 	if s.mechanism.value != mechanismOAuth {
 		maps.DeleteFunc(e.values, func(key, _ string) bool { return strings.HasPrefix(key, "sasl.oauthbearer.") })
 	}
-	e.refuseRest(&s.problems, "sasl.")
+	e.refuseRest(&s.problems, module != "", "sasl.")
 	for _, option := range []string{"debug", "serviceName"} { // Java ignores them where they have no meaning
 		options.take(option)
 	}
 	maps.DeleteFunc(options.values, func(key, _ string) bool { return strings.HasPrefix(key, "user_") }) // a broker's list of users
-	options.refuseRest(&s.problems, "")
+	options.refuseRest(&s.problems, s.password.value+s.keytab.value+s.endpoint.secret != "", "")
 	return s
 }
 
@@ -301,7 +313,8 @@ func (s *saslSettings) takeKerberos(options entries) {
 		s.keytab = setting{keytab.name, withoutFileScheme(keytab.value)}
 	}
 	s.ticketCache = cache
-	for _, option := range []string{"useTicketCache", "storeKey", "doNotPrompt", "renewTGT", "renewTicket", "refreshKrb5Config", "isInitiator", "client"} {
+	for _, option := range []string{"useTicketCache", "storeKey", "doNotPrompt", "renewTGT", "renewTicket", "refreshKrb5Config", "isInitiator", "client",
+		"useFirstPass", "tryFirstPass", "storePass", "clearPass"} {
 		options.take(option)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // fetchPause is the least time between two requests for one credential. Without it, each connection
-// would ask a KDC that is down, or count towards the lockout of an account.
+// would ask a KDC that is down.
 const fetchPause = 2 * time.Second
 
 // A renewal keeps a credential that expires. It asks for the next one when half of the lifetime has

@@ -56,11 +56,9 @@ func (s store) authorities() (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// certificates may return none: Java accepts a trust store as the key store.
 func (s store) certificates() ([]tls.Certificate, error) {
 	c, err := s.read(true)
-	if err == nil && len(c.keys) == 0 {
-		err = fmt.Errorf("%s: %s has no private key", s.name, cmp.Or(s.file, "it"))
-	}
 	return c.keys, err
 }
 
@@ -171,6 +169,13 @@ func (s store) readPKCS12(data []byte) (c content, err error) {
 	if c.trusted, err = pkcs12.DecodeTrustStore(data, s.password.value); err == nil {
 		return c, nil
 	}
+	if s.password.value != "" && strings.Contains(err.Error(), "no MAC") { // as cacerts since Java 18, which takes any password
+		s.password.value = ""
+		if c, err = s.readPKCS12(data); err != nil {
+			err = errors.New("is encrypted but has no MAC; copy it with keytool -importkeystore")
+		}
+		return c, err
+	}
 	key, first, rest, err := pkcs12.DecodeChain(data, s.password.value)
 	switch {
 	case errors.Is(err, pkcs12.ErrIncorrectPassword):
@@ -178,7 +183,7 @@ func (s store) readPKCS12(data []byte) (c content, err error) {
 	case err != nil && strings.Contains(err.Error(), "private key missing"):
 		return c, errors.New("has no key, and certificates that Java does not trust; import them with keytool -importcert, or use PEM")
 	case err != nil:
-		return c, fmt.Errorf("is not a PKCS#12 store with at most one key, which has the store's password: %w", err)
+		return c, fmt.Errorf("is not a PKCS#12 store with at most one key, which has the store's password: %w; if Java reads it, convert it with keytool -importkeystore -deststoretype JKS", err)
 	}
 	// The library does not tell the key's chain from the trusted certificates beside it.
 	c.trusted = append([]*x509.Certificate{first}, rest...)
@@ -234,7 +239,9 @@ func readPEM(text []byte, withKeys bool) (c content, err error) {
 			c.trust(der)
 		}
 	}
-	if key == nil {
+	if key == nil && withKeys {
+		return c, errors.New("has no private key")
+	} else if key == nil {
 		return c, nil
 	}
 	pair, err := tls.X509KeyPair(certs, key)

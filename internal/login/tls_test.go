@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"math/big"
 	"net"
 	"os"
 	"strings"
@@ -164,5 +165,32 @@ func TestWrongStores(t *testing.T) {
 		if !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%v does not wrap the error of the missing file", err)
 		}
+	}
+}
+
+func TestTrustStoresThatJavaAccepts(t *testing.T) {
+	server := certs.New(t, "kafka")
+	odd := pairOf(server.Issue(t, "odd", func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0x7a7b7c7d) })).Leaf
+	negative := &x509.Certificate{Raw: bytes.Replace(odd.Raw, []byte("\x02\x04\x7a\x7b"), []byte("\x02\x04\xfa\x7b"), 1)}
+	for password, encoder := range map[string]*pkcs12.Encoder{"": pkcs12.Passwordless, "hush": pkcs12.Modern} {
+		data, err := encoder.EncodeTrustStore([]*x509.Certificate{negative, pairOf(server).Leaf}, password)
+		if err != nil {
+			t.Fatal(err)
+		}
+		trust := "ssl.truststore.password=hush\nssl.truststore.location=" + file(t, string(data)) + "\n"
+		config := "security.protocol=SSL\nssl.provider=SunJSSE\nssl.ca.location=x\n" + trust + strings.ReplaceAll(trust, "ssl.trust", "ssl.key")
+		if _, err := shake(t, dialerOf(t, Kafka{Config: file(t, config)}), "localhost", server.Server()); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestSHA1IsNamedWithAWayAround(t *testing.T) {
+	ca := certs.New(t, "ca")
+	server := ca.Issue(t, "localhost", func(c *x509.Certificate) { c.SignatureAlgorithm = x509.ECDSAWithSHA1 })
+	_, err := shake(t, dialerOf(t, Kafka{CACert: ca.Cert}), "localhost", server.Server())
+	wantError(t, err, "SHA-1", "trust the server's own certificate")
+	if _, err := shake(t, dialerOf(t, Kafka{CACert: server.Cert}), "localhost", server.Server()); err != nil {
+		t.Error(err)
 	}
 }

@@ -60,10 +60,11 @@ type Conn struct {
 	// OnRead, if set before the first call, is called after each read.
 	OnRead func()
 
-	conn   *zk.Conn
-	chroot string
-	user   string        // of the scheme digest, or empty
-	slots  chan struct{} // one for each request under way
+	conn        *zk.Conn
+	stopDialing func()
+	chroot      string
+	user        string        // of the scheme digest, or empty
+	slots       chan struct{} // one for each request under way
 }
 
 // quiet is a log for the library, whose lines say nothing that an error does not.
@@ -85,10 +86,10 @@ func Dial(ctx context.Context, address string, login Login) (*Conn, error) {
 }
 
 func (c *Conn) connect(ctx context.Context, servers []string, login Login) (err error) {
-	distinct := len(slices.Compact(slices.Sorted(slices.Values(servers))))
-	d := &dialer{login: login, servers: distinct, refused: make(chan struct{}), refusals: map[string]bool{}}
+	d := &dialer{login: login, servers: servers, refused: make(chan struct{}, 1)}
+	d.ctx, c.stopDialing = context.WithCancel(context.Background())
 	var events <-chan zk.Event
-	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(d.dial), zk.WithHostProvider(login.hosts()))
+	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(d.dial), zk.WithHostProvider(d))
 	if err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func (c *Conn) connect(ctx context.Context, servers []string, login Login) (err 
 		err = c.addDigest(ctx, login)
 	}
 	if err != nil {
-		c.conn.Close()
+		c.Close()
 	}
 	return err
 }
@@ -131,7 +132,10 @@ func (c *Conn) addDigest(ctx context.Context, login Login) error {
 }
 
 // Close ends the session, and the calls that are under way.
-func (c *Conn) Close() { c.conn.Close() }
+func (c *Conn) Close() {
+	c.stopDialing()
+	c.conn.Close()
+}
 
 // Path returns the whole path of a node, for messages.
 func (c *Conn) Path(path string) string { return c.chroot + path }

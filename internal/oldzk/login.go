@@ -1,23 +1,31 @@
 package oldzk
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/hedge"
+	"github.com/muster-io/muster/internal/pause"
 )
 
-// handshakeLimit leaves time for another server within connectLimit.
-const handshakeLimit = 4 * time.Second
+const (
+	// nextServerAfter is how long a server may be silent before the next one is asked as well.
+	nextServerAfter = time.Second
+	// handshakeLimit leaves time to report the causes within connectLimit.
+	handshakeLimit = connectLimit - time.Second
+)
 
 // A Login says how to log in to a ZooKeeper. The zero value means plain TCP without a user.
 type Login struct {
@@ -28,83 +36,151 @@ type Login struct {
 }
 
 // A dialer opens the connections of a session, and keeps their failures, which the library only logs.
+// To the library it is one server. The library itself would fail for one name that does not resolve,
+// and wait a minute for a silent server.
 type dialer struct {
+	ctx     context.Context // ends with the session
 	login   Login
-	servers int
-	refused chan struct{} // closed when TLS has failed for good with every server
+	refused chan struct{} // gets a token when TLS has failed for good with every server
 
-	mu       sync.Mutex
-	last     error
-	refusals map[string]bool
+	// Only the library's one goroutine uses these.
+	servers []string
+	tried   bool // since the last connection
+
+	mu   sync.Mutex
+	last error
 }
 
-func (d *dialer) dial(network, address string, limit time.Duration) (net.Conn, error) {
-	conn, err := net.DialTimeout(network, address, limit)
-	if err != nil {
-		d.noteFailure(address, err)
-		return nil, err
-	}
-	if d.login.TLS != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), handshakeLimit)
-		defer cancel()
-		host, _, _ := net.SplitHostPort(address)
-		encrypted := tls.Client(conn, d.login.TLS(host))
-		if err := encrypted.HandshakeContext(ctx); err != nil {
-			conn.Close()
-			d.noteFailure(address, err)
-			return nil, err
-		}
-		conn = encrypted
-	}
-	return &watchedConn{Conn: conn, failed: func(err error) { d.noteFailure(address, err) }}, nil
+// Init, Len, Next and Connected implement zk.HostProvider.
+func (d *dialer) Init([]string) error { return nil }
+func (d *dialer) Len() int            { return 1 }
+func (d *dialer) Connected()          { d.tried = false }
+
+func (d *dialer) Next() (server string, triedAll bool) {
+	triedAll = d.tried
+	d.tried = true
+	return d.servers[0], triedAll
 }
 
-// A watchedConn reports the failure of its first read, where TLS 1.3 refuses a client's certificate.
-type watchedConn struct {
+func (d *dialer) dial(string, string, time.Duration) (net.Conn, error) {
+	placeholder, _ := net.Pipe()
+	return &lateConn{Conn: placeholder, dialer: d}, nil
+}
+
+// A lateConn chooses its server at the first write, which is the library's handshake.
+type lateConn struct {
 	net.Conn
-	failed func(error)
-	used   bool
+	dialer *dialer
+	in     *bufio.Reader
 }
 
-func (c *watchedConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if err != nil && !c.used {
-		c.failed(err)
+func (c *lateConn) Read(b []byte) (int, error) { return c.in.Read(b) }
+
+func (c *lateConn) Write(b []byte) (int, error) {
+	if c.in != nil {
+		return c.Conn.Write(b)
 	}
-	c.used = true
-	return n, err
+	g, err := c.dialer.greetAny(b)
+	if err != nil {
+		return 0, err
+	}
+	c.Conn, c.in = g.conn, g.in
+	return len(b), nil
 }
 
-func (d *dialer) noteFailure(address string, err error) {
-	unverified, _ := errors.AsType[*tls.CertificateVerificationError](err)
-	_, otherHost := errors.AsType[x509.HostnameError](err)
-	alert, _ := errors.AsType[*net.OpError](err)
-	alerted := alert != nil && alert.Op == "remote error"
-	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	switch {
-	case unverified != nil && otherHost:
-		err = fmt.Errorf("its certificate is not accepted (%w); check the server's host name; --zookeeper-tls-verify chain skips this check", unverified.Err)
-	case unverified != nil:
-		err = fmt.Errorf("its certificate is not accepted (%w); check --zookeeper-cacert", unverified.Err)
-	case alerted:
-		err = fmt.Errorf("it ended the TLS handshake (%w); check --zookeeper-cert and --zookeeper-key", alert.Err)
-	case closed && d.login.TLS == nil:
-		err = errors.New("it closed the connection, and may require --zookeeper-tls")
-	case closed:
-		err = errors.New("it closed the connection; check that this port uses TLS, and --zookeeper-cert")
+// A greeted is a connection on which the answer to a handshake has begun.
+type greeted struct {
+	server string
+	conn   net.Conn
+	in     *bufio.Reader
+	keep   func() bool // otherwise it is closed when the search ends
+}
+
+var errSilent = errors.New("it does not answer")
+
+func (d *dialer) greetAny(handshake []byte) (greeted, error) {
+	search, cancel := context.WithTimeout(d.ctx, handshakeLimit)
+	defer cancel()
+	g, failures := hedge.First(search, d.servers, nextServerAfter, func(ctx context.Context, server string) (greeted, error) {
+		return hedge.Resolved(ctx, server, nextServerAfter, func(ctx context.Context, target string) (greeted, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", target)
+			if err != nil {
+				return greeted{}, err
+			}
+			hangUp := func() { conn.Close() }
+			defer context.AfterFunc(ctx, hangUp)()
+			g := greeted{server: server, conn: conn, keep: context.AfterFunc(search, hangUp)}
+			err = g.greet(d.login, handshake)
+			if ctx.Err() != nil {
+				err = errSilent
+			}
+			return g, err
+		})
+	})
+	if failures != nil {
+		d.noteFailures(failures)
+		return g, failures
+	}
+	g.keep()
+	d.servers = hedge.Prefer(d.servers, g.server)
+	return g, nil
+}
+
+// greet also waits for the answer, because only there does TLS 1.3 refuse a client's certificate.
+func (g *greeted) greet(login Login, handshake []byte) error {
+	if login.TLS != nil {
+		host, _, _ := net.SplitHostPort(g.server)
+		g.conn = tls.Client(g.conn, login.TLS(host))
+	}
+	if _, err := g.conn.Write(handshake); err != nil {
+		return err
+	}
+	g.in = bufio.NewReader(g.conn)
+	size, err := g.in.Peek(4)
+	if err == nil && binary.BigEndian.Uint32(size) > 1024 {
+		return errors.New("its answer is not ZooKeeper's: it is another service, or may require --zookeeper-tls")
+	}
+	return err
+}
+
+func (d *dialer) noteFailures(failures hedge.Failures) {
+	allFinal := true
+	for server, err := range failures {
+		var final bool
+		final, failures[server] = d.login.explainFailure(err)
+		allFinal = allFinal && final
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.refusals) > 0 && unverified == nil && !alerted {
-		return // a refusal says more
+	d.last = failures
+	if len(failures) == 1 {
+		d.last = failures[d.servers[0]]
 	}
-	d.last = err
-	if (unverified != nil || alerted) && !d.refusals[address] {
-		d.refusals[address] = true
-		if len(d.refusals) == d.servers {
-			close(d.refused)
-		}
+	if allFinal {
+		pause.Signal(d.refused)
 	}
+}
+
+// explainFailure also reports whether another attempt would be in vain.
+func (l Login) explainFailure(err error) (final bool, _ error) {
+	const crowded = "or this host has reached its maxClientCnxns, or it has no quorum"
+	unverified, _ := errors.AsType[*tls.CertificateVerificationError](err)
+	_, otherHost := errors.AsType[x509.HostnameError](err)
+	alert, _ := errors.AsType[*net.OpError](err)
+	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	switch {
+	case unverified != nil && otherHost:
+		return true, fmt.Errorf("its certificate is not accepted (%w); check the server's host name; --zookeeper-tls-verify chain skips this check", unverified.Err)
+	case unverified != nil:
+		return true, fmt.Errorf("its certificate is not accepted (%w); check --zookeeper-cacert", unverified.Err)
+	case alert != nil && alert.Op == "remote error":
+		return true, fmt.Errorf("it ended the TLS handshake (%w); check --zookeeper-cert and --zookeeper-key", alert.Err)
+	case closed && l.TLS == nil:
+		return false, errors.New("it closed the connection, and may require --zookeeper-tls; " + crowded)
+	case closed:
+		return false, errors.New("it closed the connection; check that this port uses TLS, and --zookeeper-cert; " + crowded)
+	}
+	return false, err
 }
 
 func (d *dialer) lastFailure() error {
@@ -112,37 +188,6 @@ func (d *dialer) lastFailure() error {
 	defer d.mu.Unlock()
 	return d.last
 }
-
-// hosts returns the source of the addresses to dial.
-func (l Login) hosts() zk.HostProvider {
-	if l.TLS != nil {
-		return &namedHosts{}
-	}
-	return zk.NewDNSHostProvider()
-}
-
-// namedHosts gives out the servers in turn. The library's own provider replaces their names, which
-// the certificates are for, with IP addresses. Only the library's one goroutine calls it.
-type namedHosts struct {
-	servers      []string
-	next, failed int
-}
-
-func (h *namedHosts) Init(servers []string) error {
-	h.servers, h.next = servers, rand.N(len(servers))
-	return nil
-}
-
-func (h *namedHosts) Len() int { return len(h.servers) }
-
-func (h *namedHosts) Next() (server string, triedAll bool) {
-	h.next = (h.next + 1) % len(h.servers)
-	triedAll = h.failed > 0 && h.failed%len(h.servers) == 0
-	h.failed++
-	return h.servers[h.next], triedAll
-}
-
-func (h *namedHosts) Connected() { h.failed = 0 }
 
 // explain says which user lacks a right. ZooKeeper accepts any password, and only denies the nodes.
 func (c *Conn) explain(err error) error {

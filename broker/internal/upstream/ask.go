@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/hedge"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -130,7 +131,7 @@ func (c *Client) sendToAny(ctx context.Context, req kmsg.Request) (kmsg.Response
 		}
 		addresses = []string{awake.address}
 	}
-	resp, failures := firstAnswer(ctx, addresses, func(ctx context.Context, address string) (kmsg.Response, error) {
+	resp, failures := hedge.First(ctx, addresses, hedgeDelay, func(ctx context.Context, address string) (kmsg.Response, error) {
 		return c.sendTo(ctx, address, copyRequest(req))
 	})
 	return resp, failures[addresses[0]]

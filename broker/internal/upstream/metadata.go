@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/hedge"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/safetext"
 )
@@ -77,7 +77,7 @@ func (r metadataResult) brokerID() int32 {
 
 // firstMetadata asks the addresses in order, until one gives a usable response.
 func (c *Cluster) firstMetadata(ctx context.Context, addresses, topics []string) (metadataResult, error) {
-	first, failures := firstAnswer(ctx, addresses, func(ctx context.Context, address string) (metadataResult, error) {
+	first, failures := hedge.First(ctx, addresses, hedgeDelay, func(ctx context.Context, address string) (metadataResult, error) {
 		resp, err := c.metadataOf(ctx, address, topics)
 		return metadataResult{address, resp}, err
 	})
@@ -85,43 +85,6 @@ func (c *Cluster) firstMetadata(ctx context.Context, addresses, topics []string)
 		return first, summarize(failures)
 	}
 	return first, nil
-}
-
-// firstAnswer asks the addresses in order, each when the one before has failed or is slow. It returns
-// the first answer, or else the failures of all.
-func firstAnswer[T any](ctx context.Context, addresses []string, ask func(context.Context, string) (T, error)) (none T, failures map[string]error) {
-	type result struct {
-		address string
-		answer  T
-		err     error
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	results := make(chan result, len(addresses))
-	failures = map[string]error{}
-	for asked, failed := 0, 0; failed < len(addresses); {
-		var hedge <-chan time.Time
-		if asked < len(addresses) {
-			address := addresses[asked]
-			wg.Go(func() {
-				answer, err := ask(ctx, address)
-				results <- result{address, answer, err}
-			})
-			asked, hedge = asked+1, time.After(hedgeDelay)
-		}
-		select {
-		case <-hedge:
-		case r := <-results:
-			if r.err == nil {
-				return r.answer, nil
-			}
-			failures[r.address] = r.err
-			failed++
-		}
-	}
-	return none, failures
 }
 
 // summarize returns the failure that says most: a refusal, or else that of the first address.
