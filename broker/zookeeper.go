@@ -96,6 +96,7 @@ func (d *Daemon) assembleZooKeeper() {
 	d.zk.server = zookeeper.New(zookeeper.Options{
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
+		Lease:          d.registration.Lease,
 		MaxConnections: func() int { return d.logs.SpareFiles() },
 		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
 		Access:         d.guard.Authorizer(),
@@ -173,11 +174,23 @@ type directWhileAlone struct {
 	server *etcd.Server
 }
 
-func (s directWhileAlone) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+func (s directWhileAlone) shortest() registry.Store {
 	if s.direct != nil && s.server.Alone() {
-		return s.direct.Txn(ctx, t)
+		return s.direct
 	}
-	return s.Store.Txn(ctx, t)
+	return s.Store
+}
+
+func (s directWhileAlone) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	return s.shortest().Txn(ctx, t)
+}
+
+func (s directWhileAlone) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
+	return s.shortest().Grant(ctx, ttl)
+}
+
+func (s directWhileAlone) Revoke(ctx context.Context, id registry.LeaseID) error {
+	return s.shortest().Revoke(ctx, id)
 }
 
 // holdInterval is short compared with the shortest session timeout, 4 s.

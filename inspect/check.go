@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -33,7 +34,8 @@ type Probes struct {
 	kafka        kafkaProbes
 	transactions transactionProbes
 	timedOut     []string // the subjects of the questions that were not answered in time
-	etcdMembers  int      // 0 if unknown
+	ports        []zkport.Report
+	etcdMembers  int // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -135,6 +137,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkTransactions()
 	c.checkBehind()
 	c.checkCutover()
+	c.checkPorts()
 	c.spareStandIns()
 	list := append(m.found, c.found...)
 	inOrder(list)

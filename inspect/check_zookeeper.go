@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -108,6 +109,19 @@ func (c *checker) checkZooKeeperStores(g *keys.Group, p *groups.Picture) {
 		if g.Clients[id] != "" && inRegistry[id] == (other == registry.StorageRegistry) {
 			what := fmt.Sprintf("its newest offsets are in the %s, and %s commits to the %s alone", other, reader, store)
 			c.suspect(CodeMemberInOtherStore, g.Members[id].KV, what, span{g.Paths.Storages(), true})
+		}
+	}
+}
+
+// checkPorts repeats what the daemons report about their ZooKeeper ports.
+func (c *checker) checkPorts() {
+	for _, r := range c.probes.ports {
+		kv := registry.KV{Key: fmt.Sprint(zkport.Prefix(c.root), r.Broker)}
+		if text := r.FullText(); text != "" {
+			c.find(CodeZooKeeperTreeFull, kv, text).Broker = &r.Broker
+		}
+		if text := r.SASLText(); text != "" {
+			c.find(CodeZooKeeperSASL, kv, text).Broker = &r.Broker
 		}
 	}
 }

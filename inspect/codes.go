@@ -66,6 +66,8 @@ const (
 	CodeTargetNotStored        Code = "target-not-stored"
 	CodeClientsIncompatible    Code = "clients-incompatible"
 	CodeZooKeeperMemberStuck   Code = "zookeeper-member-stuck"
+	CodeZooKeeperTreeFull      Code = "zookeeper-tree-full"
+	CodeZooKeeperSASL          Code = "zookeeper-sasl"
 	CodeCoordinatorVacant      Code = "coordinator-vacant"
 	CodeMoveUnfinished         Code = "coordinator-move-unfinished"
 	CodeCoordinatorsOnDisk     Code = "coordinators-on-disk"
@@ -379,6 +381,12 @@ var codeTable = []codeRow{
 	{CodeRestOfDeletedTopic, Warning, nil,
 		"settings, states or counts remain from a deleted topic, and would apply to a new topic of that name",
 		"repair it: they are deleted"},
+	{CodeZooKeeperTreeFull, Warning, nil,
+		"the ZooKeeper port refuses new nodes",
+		"delete unused groups or nodes, or raise the memory or --zookeeper-max-bytes"},
+	{CodeZooKeeperSASL, Warning, nil,
+		"a client has tried SASL at the ZooKeeper port within 6 minutes, and cannot start",
+		"remove its JAAS section Client"},
 	{CodeCutoverSplit, Warning, troubles{groups.TroubleCutoverSplit},
 		"a group has consumers in ZooKeeper and at Muster, and only those in ZooKeeper read; it is a notice for the first 10 minutes",
 		"move the consumers on the named hosts to Muster, or move the group by force with muster cutover take"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -140,6 +141,10 @@ func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
 	questions.store = d.Store
 	probes := d.Ask(ctx, questions)
 	probes.etcdMembers = d.etcdMembers(ctx)
+	var err error
+	if probes.ports, err = zkport.Read(ctx, d.Store, d.Root); err != nil {
+		probes.timedOut = append(probes.timedOut, "the ZooKeeper ports")
+	}
 	found := m.check(probes)
 	for i := range found {
 		found[i].suspicion = found[i].suspicion && (d.Known == nil || !d.Known(found[i]))

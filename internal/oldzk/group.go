@@ -22,11 +22,12 @@ type Reader interface {
 
 // A PartitionNode is an offset or owner node of a group.
 type PartitionNode struct {
-	Path  string
-	Topic string
-	Name  string // of the partition: "3", or "1-3" before Kafka 0.8
-	Value []byte
-	Stat  zk.Stat
+	Path       string
+	Topic      string
+	Name       string // of the partition: "3", or "1-3" before Kafka 0.8
+	Value      []byte // without the header, if it is Serialized
+	Serialized bool
+	Stat       zk.Stat
 }
 
 // ReadPartitionNodes returns the nodes dir/TOPIC/NAME, sorted by path. A missing dir has none.
@@ -52,7 +53,8 @@ func ReadPartitionNodes(r Reader, dir string) ([]PartitionNode, error) {
 			nodes[i].Path = ""
 			return unlessMissing(err)
 		}
-		nodes[i].Value, nodes[i].Stat = value, *stat
+		nodes[i].Value, nodes[i].Serialized = Deserialize(value)
+		nodes[i].Stat = *stat
 		return nil
 	}); err != nil {
 		return nil, err
@@ -62,8 +64,24 @@ func ReadPartitionNodes(r Reader, dir string) ([]PartitionNode, error) {
 	return nodes, nil
 }
 
+// WithSession returns those children of dir that end with a session. Only such a registration is a running
+// consumer. One that cannot be read may be one.
+func WithSession(r Reader, dir string, names []string) ([]string, error) {
+	live := make([]string, len(names))
+	err := Each(len(names), func(i int) error {
+		_, stat, err := r.Get(dir + "/" + names[i])
+		if ephemeral := err == nil && stat.EphemeralOwner != 0; ephemeral || errors.Is(err, zk.ErrNoAuth) {
+			live[i] = names[i]
+			return nil
+		}
+		return unlessMissing(err)
+	})
+	return slices.DeleteFunc(live, func(name string) bool { return name == "" }), err
+}
+
 // IsUnset reports whether the value of an offset node stands for no offset.
 func IsUnset(value []byte) bool {
+	value, _ = Deserialize(value)
 	text := strings.TrimSpace(string(value))
 	offset, _ := strconv.ParseInt(text, 10, 64)
 	return text == "" || offset < 0

@@ -22,7 +22,7 @@ type Op struct {
 type OpKind int
 
 const (
-	Create OpKind = iota // a persistent node that is open to all, as Kafka's nodes below /consumers are
+	Create OpKind = iota // a persistent node that is open to all
 	Set
 	Delete
 	Check

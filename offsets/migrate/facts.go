@@ -70,8 +70,9 @@ type Facts struct {
 	handed      map[registry.Partition]bool
 	undescribed bool // the group has the protocol key, and kafkaMembers are unknown
 
-	sessions []registry.KV // of the ZooKeeper members
-	unread   unread        // what the group would skip in phase dual
+	sessions    []registry.KV // of the ZooKeeper members
+	withClients *keys.Group   // the members, owners and offsets of keys, parsed with sessions
+	unread      unread        // what the group would skip in phase dual
 
 	unregistered keys.Unregistered
 	keys         *keys.Group // without the offsets

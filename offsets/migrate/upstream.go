@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -40,6 +41,9 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		return nil
 	}
 	refuse := func(format string, args ...any) { list = append(list, Refusal{ByKafka, fmt.Sprintf(format, args...)}) }
+	if text := f.secondAddress(); text != "" && step.To == registry.StorageTopic && !force[ByMembers] {
+		list = append(list, Refusal{ByMembers, text + "; " + kafkagroup.BothAddresses})
+	}
 	var unknown []registry.Partition
 	for _, r := range f.Rows {
 		if r.noLog && r.InRegistry.present() {
@@ -56,6 +60,19 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		refuse("the upstream group has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
 	}
 	return list
+}
+
+func (f Facts) secondAddress() string {
+	if f.Phase() != registry.StorageRegistry || len(f.sessions) == 0 {
+		return ""
+	}
+	inKafka := map[groupapi.Partition]int64{}
+	for _, r := range f.Rows {
+		if r.InTopic.Offset >= 0 {
+			inKafka[groupapi.Partition{Topic: r.Topic, Number: r.Number}] = r.InTopic.Offset
+		}
+	}
+	return kafkagroup.SecondAddress(f.withClients, *f.hold, inKafka)
 }
 
 // hiddenOffsets describes the registry's offsets of topics that the daemons do not serve, or returns

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -141,6 +142,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 	if err := planJobs(ctx, jobs); err != nil {
 		return nil, err
 	}
+	if err := s.checkRoom(ctx, jobs); err != nil {
+		return nil, err
+	}
 	if len(need) > 0 && !in.DryRun {
 		if in.inKafka {
 			topics, err = s.createInKafka(ctx, in, need)
@@ -158,6 +162,21 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		}
 	}
 	return runJobs(ctx, in, jobs)
+}
+
+// checkRoom fails if the new offset keys would crowd out the consumers of a ZooKeeper port.
+func (s Stores) checkRoom(ctx context.Context, jobs []*job) error {
+	var need zkport.Need
+	for _, j := range jobs {
+		for group, list := range j.entries {
+			for _, e := range list {
+				if j.target.name() == registry.StorageRegistry && e.before.revision == 0 {
+					need.Groups += zkport.NodeBytes(s.Root.Group(group).Offset(e.home))
+				}
+			}
+		}
+	}
+	return zkport.CheckRoom(ctx, s.Registry, s.Root, need)
 }
 
 // checkReadable fails if a topic of the lines is missing only because its record cannot be read.

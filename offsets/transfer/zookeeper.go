@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -11,7 +12,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -27,6 +28,8 @@ type ZooKeeper struct {
 	// Running lists the groups of Lines that have consumers registered there, or whose registrations
 	// cannot be read, sorted.
 	Running []string
+	// Serialized has the Source of each line whose node is a string of Java's serialization.
+	Serialized map[string]bool
 }
 
 // ParseZooKeeper reads host:port,…[/chroot]. A port that is not given is 2181. An IPv6
@@ -52,7 +55,7 @@ func FromZooKeeperWith(ctx context.Context, address string, login ZooKeeperLogin
 		return nil, err
 	}
 	defer conn.Close()
-	w := &zkWalk{conn: conn, out: &ZooKeeper{Partitions: map[string]int32{}}}
+	w := &zkWalk{conn: conn, out: &ZooKeeper{Partitions: map[string]int32{}, Serialized: map[string]bool{}}}
 	if progress != nil {
 		nodes := 0
 		conn.OnRead = func() {
@@ -117,7 +120,14 @@ func (w *zkWalk) group(group string, named bool) error {
 	if err != nil {
 		return err
 	}
-	if named && len(nodes) == 0 {
+	left, err := w.leftBehind(group, nodes)
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	w.out.Bad = append(w.out.Bad, left...)
+	w.mu.Unlock()
+	if named && len(nodes)+len(left) == 0 {
 		if topics, _ := w.conn.Children(base); len(topics) == 0 {
 			return w.explainMissing(group)
 		}
@@ -126,6 +136,17 @@ func (w *zkWalk) group(group string, named bool) error {
 		w.addOffset(group, n)
 	}
 	return nil
+}
+
+// leftBehind names a group's values outside Kafka's layout, except those of Storm's spouts, which have
+// their own command.
+func (w *zkWalk) leftBehind(group string, offsets []oldzk.PartitionNode) ([]error, error) {
+	found, err := extra.Read(w.conn, "/consumers/"+group, offsets)
+	nodes := slices.DeleteFunc(found.Nodes, func(n extra.Node) bool { return len(n.Value) == 0 || bytes.Contains(n.Value, []byte(`"topology"`)) })
+	if len(nodes) == 0 {
+		return found.Stuck, err
+	}
+	return append(found.Stuck, fmt.Errorf("not in Kafka's layout, so not imported: %s; muster cutover take copies such nodes unchanged", extra.Paths(nodes))), nil
 }
 
 // A NotInZooKeeperError is an ErrNotFound for a group that has no offsets in the ZooKeeper of a Kafka.
@@ -184,6 +205,9 @@ func (w *zkWalk) addOffset(group string, n oldzk.PartitionNode) {
 	} else {
 		w.out.Lines = append(w.out.Lines, l)
 	}
+	if n.Serialized {
+		w.out.Serialized[l.Source] = true
+	}
 }
 
 // zkLine makes a line of a node. Its names are as they stand: ZooKeeper escapes nothing.
@@ -212,7 +236,9 @@ func (w *zkWalk) topic(topic string) error {
 
 func (w *zkWalk) noteRunning(group string) {
 	members, err := w.conn.Children("/consumers/" + group + "/ids")
-	members = slices.DeleteFunc(members, func(id string) bool { return id == cutover.BlockerID(group) })
+	if err == nil {
+		members, err = oldzk.WithSession(w.conn, "/consumers/"+group+"/ids", members)
+	}
 	if len(members) > 0 || err != nil && !errors.Is(err, zk.ErrNoNode) {
 		w.mu.Lock()
 		defer w.mu.Unlock()

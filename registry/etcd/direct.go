@@ -3,6 +3,8 @@ package etcd
 import (
 	"context"
 	"fmt"
+	"math"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
@@ -49,4 +51,30 @@ func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 		return res, fmt.Errorf("etcd has a new leader: %w", ErrUnknown)
 	}
 	return res, err
+}
+
+// ownsLeases reports whether a call about a lease needs neither a user nor another member.
+func (d *Direct) ownsLeases() bool {
+	return d.server.Alone() && !d.server.etcd.Server.AuthStore().IsAuthEnabled()
+}
+
+// Grant implements registry.Store. After a failure, the connection tries again or explains it.
+func (d Direct) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
+	if d.ownsLeases() {
+		res, err := d.server.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(math.Ceil(ttl.Seconds()))})
+		if err == nil {
+			return registry.Lease{ID: registry.LeaseID(res.ID), TTL: time.Duration(res.TTL) * time.Second}, nil
+		}
+	}
+	return d.Store.Grant(ctx, ttl)
+}
+
+// Revoke implements registry.Store, as Grant does.
+func (d Direct) Revoke(ctx context.Context, id registry.LeaseID) error {
+	if d.ownsLeases() {
+		if _, err := d.server.etcd.Server.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(id)}); err == nil {
+			return nil
+		}
+	}
+	return d.Store.Revoke(ctx, id)
 }

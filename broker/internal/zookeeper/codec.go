@@ -37,15 +37,16 @@ func (h handshake) encode(e *encoder) {
 
 // An operation is a request about one node, or an item of a multi.
 type operation struct {
-	op       opcode
-	wirePath string
-	data     []byte // also the credentials of an auth
-	acl      []aclEntry
-	mode     int32
-	version  int32
-	ttlMs    int64
-	watch    bool
-	shown    bool // setData may create the node; see isShown
+	op         opcode
+	wirePath   string
+	data       []byte // also the credentials of an auth
+	acl        []aclEntry
+	mode       int32
+	version    int32
+	ttlMs      int64
+	watch      bool
+	serialized bool // data is the text of a serialized offset
+	shown      bool // setData may create the node; see isShown
 }
 
 type request struct {
@@ -176,7 +177,7 @@ func (e *encoder) stat(z znode) {
 	e.int32(z.childVersion())
 	e.int32(z.ACLVersion)
 	e.int64(int64(z.lease))
-	e.int32(int32(len(z.data)))
+	e.int32(int32(len(z.wireData())))
 	e.int32(int32(z.children))
 	e.int64(z.pzxid)
 }

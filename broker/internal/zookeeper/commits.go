@@ -70,7 +70,7 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	case owner.exists && (backwards || o.op == opDelete || t.fences[owner.lease] == 0):
 		return errNoAuth.because("partition %s is owned by %.200q; stop the group to change its offsets", at.Partition, owner.data)
 	// A consumer whose session has expired may commit before it registers again.
-	case backwards && t.znode(t.ids(t.inGroup(z.path).group)).children > 0:
+	case backwards && t.hasMembers(t.inGroup(z.path).group):
 		return errNoAuth.because("the group has members; stop them to move an offset backwards")
 	case !owner.exists && (len(o.data) > 0 || o.op == opDelete):
 		return p.admitOffsetInCutover(t.inGroup(z.path).group)

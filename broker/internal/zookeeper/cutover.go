@@ -130,7 +130,7 @@ func (c *conn) takeForWrite(o operation) error {
 	r.mu.Lock()
 	if t.inCutover() {
 		g := t.inGroup(t.resolve(o.wirePath))
-		if !t.znode(t.groups+g.group+"/owners/"+g.name+"/"+g.rest).exists && t.waits(g.group) && c.mayWrite(g) {
+		if !t.isOwned(g) && t.waits(g.group) && c.mayWrite(g) {
 			group = c.outsiderIn(g)
 		}
 	}

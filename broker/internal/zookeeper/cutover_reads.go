@@ -74,6 +74,7 @@ func (c *conn) readOld(req *request, lists bool) bool {
 		old.children = slices.Compact(slices.Sorted(slices.Values(append(old.children, t.list(path)...))))
 	}
 	z.exists, z.data, z.Ctime, z.Mtime = true, old.data, old.stat.Ctime, old.stat.Mtime
+	z.Serialized = false // the data has its own encoding
 	z.children = max(z.children, int(old.stat.NumChildren))
 	z.Creations = max(z.Creations, int64(z.children))
 	c.answerRead(req, z, func() []string { return old.children })

@@ -73,7 +73,8 @@
 //   - a tool's write that moves an offset of a running group backwards, or changes one that
 //     Muster's consumer owns (error -102).
 //   - an offset or owner of a partition that does not exist (error -8; -110 for a member's claim).
-//   - an offset that is not a number of at least 0; a new node may be empty (error -8).
+//   - an offset that is not a number of at least 0, in digits or as a serialized string of Java;
+//     a new node may be empty (error -8).
 //
 // An application may commit forwards through a second session, as Spark's receiver does.
 //
@@ -173,8 +174,9 @@
 // claim and commit when other nodes have used up their room:
 //
 //   - members (1/4): ephemeral registrations and owner keys, with the first 64 KiB of their data.
-//   - groups (1/2): directories and offsets of groups; their first 256 bytes of data are free. Only
-//     a group's members may use the second half of this share.
+//   - groups (1/2): directories and offsets of groups; their first 256 bytes of data are free. A bulk
+//     write may fill half of this share, and a new group three quarters. A group with offsets always gets
+//     its directories.
 //   - other (1/4; without the flag, at most 32 MiB): all other nodes, and the rest of the data
 //     above.
 //
@@ -194,12 +196,13 @@
 //     Just before a daemon revokes the lease, it removes the password, and sets "closed" if the
 //     client asked for that.
 //   - nodes/consumers/<path>: The data of a node below /consumers that docs/registry.md does not
-//     list, such as a directory.
+//     list, such as a directory, or a persistent registration or owner node; see inert.go.
 //   - stats/<path>: JSON with what etcd does not store of a node: "ctime", "mtime", and optionally
 //     "null", "creations" of children, merged_writes that shared a put, "acl", "aversion",
-//     "container", ttl_ms, a partition's "name", and an offset's "position", "writer", "repeated"
-//     and gap_ms. It is ignored if it is older than the node. Daemons delete it within 5 s if the
+//     "container", ttl_ms, a partition's "name", and an offset's "position", "writer", "repeated",
+//     "serialized" and gap_ms. It is ignored if it is older than the node. Daemons delete it within 5 s if the
 //     node is gone.
+//   - ports/<broker>: A zkport.Report.
 //   - refusals/<group>/<lease>: A JSON object of up to 32 owner keys that the session waits for,
 //     with their create revisions.
 package zookeeper

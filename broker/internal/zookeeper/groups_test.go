@@ -354,3 +354,55 @@ func TestToolsFindTheDirectoriesOfAGroup(t *testing.T) {
 		c.Want(zk.NoNode, zk.GetChildren(shopOwners, false))
 	})
 }
+
+func TestSerializedOffsetsKeepTheirEncoding(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		const header = "\xac\xed\x00\x05t\x00"
+		c := s.client()
+		want := func(partition, data string) {
+			t.Helper()
+			c.Must(zk.Sync())
+			if got := c.Must(zk.GetData(shopOffsets+partition, false)).Data; string(got) != data {
+				t.Errorf("%s has %q, want %q", partition, got, data)
+			}
+		}
+		c.MkdirAll(shopOffsets)
+		c.Must(zk.Create(shopOffsets+"/0", header+"\x015", zk.Persistent))
+		c.Must(zk.Multi(zk.SetData(shopOffsets+"/0", header+"\x0260", -1)))
+		for _, bad := range []string{header, header + "\x0360", header + "\x01x"} {
+			c.Want(zk.BadArguments, zk.SetData(shopOffsets+"/0", bad, -1))
+		}
+		s.wantKeys(shopOffsets, "/1-0=60")
+		want("/0", header+"\x0260")
+		s.put(shopOffsets+"/1-0", "100") // as a reset does
+		s.put(shopOffsets+"/2-1", "7")
+		want("/0", header+"\x03100")
+		want("/1", header+"\x017")
+		c.Must(zk.SetData(shopOffsets+"/0", "101", -1))
+		want("/0", "101")
+	})
+}
+
+func TestNodesWithoutASessionMakeNoMember(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.join("gone").Must(zk.CloseSession())
+		c := s.client()
+		for _, path := range []string{shopIDs + "/Receiver-0", shopOwners + "/0", shopOffsets + "/0"} {
+			c.Must(zk.Create(path, "9", zk.Persistent))
+			c.Must(zk.SetData(path, "8", 0))
+		}
+		s.wantKeys(shopIDs)
+		s.wantKeys(shopOwners)
+		s.wantKeys(shopOffsets, "/1-0=8")
+		s.put(shopOwners+"/1-0", "worker-0")
+		s.restart(zookeeper.Options{})
+		c = s.client()
+		c.Want(zk.NoAuth, zk.SetData(shopOffsets+"/0", "10", -1))
+		s.write(registry.Delete(shopOwners + "/1-0"))
+		s.wantChildren(c, shopOwners, "0")
+		s.wantChildren(c, shopIDs, "Receiver-0")
+		c.Must(zk.SetData(shopOffsets+"/0", "10", -1))
+		c.Must(zk.Delete(shopOwners+"/0", -1))
+		s.join("a", "0")
+	})
+}

@@ -29,22 +29,29 @@ func (t *tree) standIns(group string) registry.LeaseID {
 	return 0
 }
 
-// canMix reports whether a registration is that of a client which divides partitions as stand-ins do.
-func canMix(registration []byte) bool {
+// canMix reports whether the registration at g is that of a client which divides partitions as stand-ins do.
+func (t *tree) canMix(g groupPath, registration []byte) bool {
 	_, client := keys.ParseZooKeeperMember(registry.KV{Value: registration})
-	return client == keys.ClientJVM
+	lookalike := t.Has(t.groups+g.group+"/"+keys.ElodinaDir) && !keys.HasJVMName(g.group, g.name)
+	return client == keys.ClientJVM && !lookalike
+}
+
+// isJVM is canMix for a session's member in a group.
+func (t *tree) isJVM(group string, id registry.LeaseID) bool {
+	return t.canMix(groupPath{group: group, name: t.member(group, id)}, t.registration(group, id))
 }
 
 // askToJoin follows errKafkaGroup. It returns nil if o is a registration that can be tried again.
 func (c *conn) askToJoin(o operation) error {
 	r := c.replica
 	r.mu.Lock()
-	at := r.opts.Root.Locate(r.tree.resolve(o.wirePath))
+	path := r.tree.resolve(o.wirePath)
+	at, canMix := r.opts.Root.Locate(path), r.tree.canMix(r.tree.inGroup(path), o.data)
 	r.mu.Unlock()
 	switch {
 	case at.Kind != registry.KindMember || !o.op.creates() || o.mode != modeEphemeral:
 		return errKafkaGroup
-	case !canMix(o.data):
+	case !canMix:
 		return errOwnRule
 	}
 	err := c.call(func(ctx context.Context) error {
@@ -71,7 +78,7 @@ type try struct {
 func (c *conn) mayMix(group string) bool {
 	t := c.replica.tree
 	record := t.nodes[t.groups+group+"/migration"]
-	return record != nil && registry.InDual([]registry.KV{record.kv}) && canMix(t.registration(group, c.id))
+	return record != nil && registry.InDual([]registry.KV{record.kv}) && t.isJVM(group, c.id)
 }
 
 // noteTry is called for a read of a registration. It needs the replica's lock.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,6 +48,27 @@ func (z znode) offset() int64 {
 	return offset
 }
 
+// deserialize unwraps an offset that comes as a string of Java's serialization. Its key gets the digits,
+// which all other readers expect, and its metadata says how to show them.
+func (l layout) deserialize(o *operation) {
+	if text, ok := oldzk.Deserialize(o.data); ok {
+		if g := l.inGroup(o.wirePath); g.dir == "offsets" && g.isPartition() {
+			o.data, o.serialized = text, true
+		}
+	}
+}
+
+func (z znode) wireData() []byte { return oldzk.Serialize(z.data, z.Serialized) }
+
+// isSerialized lets an offset that no client has written, such as that of a reset, follow partition 0.
+func (t *tree) isSerialized(z znode) bool {
+	if _, written := t.stats[z.path]; written {
+		return z.Serialized
+	}
+	dir, _ := split(z.path)
+	return t.stats[dir+"/"+t.partitions[t.inGroup(z.path).name]["0"]].Serialized
+}
+
 // mayUseTopic needs the replica's lock.
 func (r *replica) mayUseTopic(path string) bool {
 	t, g := r.tree, r.tree.inGroup(path)
@@ -65,7 +87,7 @@ func (c *conn) carryOffset(z znode) error {
 	}
 	// admitOffset has compared the commit with the key, but the topic may be far ahead of that.
 	at := t.root.Locate(z.path)
-	rewinds := t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease == c.id || t.znode(t.ids(t.inGroup(z.path).group)).children == 0
+	rewinds := t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease == c.id || !t.hasMembers(t.inGroup(z.path).group)
 	r.mu.Unlock()
 	// A new goroutine, as in call, would have to grow its stack for each commit. The next ping sheds this one.
 	ctx, cancel := context.WithTimeout(c.ctx, callTimeout)
@@ -232,7 +254,7 @@ func (c *conn) inheritOffsets(z *znode) error {
 		if err := r.opts.Offsets.InheritOffsets(ctx, t.root.Locate(z.path).Group, partitions); err != nil {
 			return err
 		}
-		return r.catchUp(ctx) // another member may have had the keys created a moment earlier
+		return r.catchUpInBatch(ctx) // another member may have had the keys created a moment earlier
 	})
 	r.mu.Lock()
 	*z = t.znode(z.path)
@@ -262,7 +284,7 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 	case ok:
 		err = c.readOffset(&z)
 		changed = z.offset() != read
-	case c.try.resumed && canMix(t.registration(t.inGroup(z.path).group, c.id)):
+	case c.try.resumed && t.isJVM(t.inGroup(z.path).group, c.id):
 		err = c.readOffset(&z)
 		changed = z.exists // any offset may be newer than what it read on its last connection
 	}

@@ -82,12 +82,16 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	case d.keyChanged && p.tree.znode(d.path).exists: // the key would keep its create revision
 		return znode{}, errUnimplemented.because("a multi cannot delete a node and create it again")
 	}
+	ephemeral := o.op != opCreateContainer && (o.mode == modeEphemeral || o.mode == modeEphemeralSequential)
+	inert := !ephemeral && p.tree.inGroup(d.path).isClaim()
+	d.inert = inert
 	if err := p.admit(s, *o, d.znode); err != nil {
 		return znode{}, err
 	}
 	d = draft{keyChanged: true, znode: p.newNode(d.path)}
 	d.data, d.ACL, d.Container, d.TTLMs = o.data, acl, o.op == opCreateContainer, max(o.ttlMs, 0)
-	if !d.Container && (o.mode == modeEphemeral || o.mode == modeEphemeralSequential) {
+	d.inert, d.Serialized = inert, o.serialized
+	if ephemeral {
 		d.lease = s.id
 	}
 	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != zkpath.PartitionNumber(name) {
@@ -142,7 +146,7 @@ func (p *plan) remove(d draft) error {
 	p.conds = append(p.conds, registry.UnmodifiedSince(d.path+"/", p.tree.revision))
 	freed, _ := p.tree.usage(d.znode)
 	p.room.used = p.room.used.minus(freed)
-	p.set(draft{znode: znode{path: d.path}, keyChanged: true})
+	p.set(draft{znode: znode{path: d.path, inert: d.inert}, keyChanged: true})
 	above, _ := split(d.path)
 	p.countChild(above, -1)
 	if above+"/" == p.tree.groups {
@@ -202,8 +206,9 @@ func (p *plan) setData(s *session, o operation) (znode, error) {
 		d.puts++
 		d.Position, d.keyChanged = nil, true
 	}
+	d.data, d.Serialized = o.data, o.serialized
 	p.markWriter(s, &d)
-	d.data, d.mzxid, d.Mtime = o.data, pending, p.nowMs
+	d.mzxid, d.Mtime = pending, p.nowMs
 	return d.znode, p.store(s, d)
 }
 

@@ -110,7 +110,7 @@ func (r *replica) endure(silence time.Duration, why error) {
 const (
 	maxResuming, maxOpening = 128, 32
 	// crowdedQueue is the number of waiting writes at which new sessions wait too.
-	crowdedQueue = 4 * maxBatch
+	crowdedQueue = 160
 	// maxYield keeps busy sessions from shutting new ones out.
 	maxYield, yieldPoll = time.Second, 10 * time.Millisecond
 )

@@ -18,8 +18,7 @@ const riderOps = 8
 // A rider is a write that waits for a transaction of the topic.
 type rider struct {
 	write
-	revision int64         // at which it was stored, or 0
-	done     chan struct{} // closed after the transaction that has taken it
+	done chan struct{} // closed after the transaction that has taken it
 }
 
 // Piggyback is an etcdlog.Piggyback. A rider that may have been stored is written again, which

@@ -11,9 +11,10 @@ import (
 // A plan tries writes on an overlay of the tree, and turns them into one transaction. That
 // compares each node that the plan has read, so it applies only if the tree was right.
 type plan struct {
-	tree   *tree
-	nowMs  int64
-	maxOps int
+	tree      *tree
+	nowMs     int64
+	maxOps    int
+	sharedOps int // replaces maxOps for more than one write
 	// lean omits optional puts, so that a full etcd takes deletions.
 	lean bool
 	room room
@@ -42,14 +43,17 @@ var errNextPlan = errors.New("the write needs another transaction")
 
 // A write is a request that changes nodes: a single operation or a multi.
 type write struct {
-	session *session // nil for the deletion of an expired node
+	session *session // nil for the daemon's own writes
 	items   []operation
+	// record, if set, returns writes of keys that are no nodes.
+	record func(*plan) []registry.Op
 	// current is set once the tree has all that was written before the request arrived.
 	// Until then, a failure may be due to a stale tree.
 	current bool
 
-	results []result // up to the item that failed
-	err     error
+	revision int64    // of its transaction, once that has succeeded
+	results  []result // up to the item that failed
+	err      error
 }
 
 type result struct {
@@ -62,6 +66,7 @@ type result struct {
 
 // committed fills in the revision of the write's transaction.
 func (w *write) committed(revision int64) {
+	w.revision = revision
 	for i := range w.results {
 		z := &w.results[i].node
 		for _, zxid := range []*int64{&z.czxid, &z.mzxid, &z.pzxid} {
@@ -73,7 +78,7 @@ func (w *write) committed(revision int64) {
 }
 
 func newPlan(t *tree, nowMs int64, maxOps int, r room) *plan {
-	return &plan{tree: t, nowMs: nowMs, maxOps: maxOps, room: r, index: map[string]int{}, saved: map[int]draft{}}
+	return &plan{tree: t, nowMs: nowMs, maxOps: maxOps, sharedOps: registry.MaxTxnOps, room: r, index: map[string]int{}, saved: map[int]draft{}}
 }
 
 // add plans w and sets its outcome, which holds if the transaction succeeds.
@@ -87,6 +92,9 @@ func (p *plan) add(w *write) {
 				return err
 			}
 			w.results = append(w.results, r)
+		}
+		if w.record != nil {
+			p.ops = append(p.ops, w.record(p)...)
 		}
 		if create {
 			p.updateRefusals(w.session, w.results[0].node.path)
@@ -121,9 +129,9 @@ func (p *plan) atomically(s *session, change func() error) error {
 		p.conds = append(p.conds, s.guard(p.tree.root))
 	}
 	err := change()
-	switch shared := p.earlier > 0 || len(conds) > 0; {
+	switch shared := p.earlier > 0 || len(conds)+len(ops) > 0; {
 	case err != nil:
-	case shared && !p.fits(registry.MaxTxnOps): // every member of etcd takes that many
+	case shared && !p.fits(p.sharedOps):
 		err = errNextPlan
 	case !shared && !p.fits(p.maxOps):
 		err = errSystem.because("the request exceeds one etcd transaction of %d operations and %d bytes; split it", p.maxOps, maxTxnBytes)
@@ -181,16 +189,18 @@ func (p *plan) get(path string) draft {
 	return p.drafts[i]
 }
 
-// peek is get for a node of which only the key matters. That saves etcd a comparison.
+// peek is get for a node of which only the key matters. That saves etcd a comparison. It overlooks
+// an inert node.
 func (p *plan) peek(path string) znode {
-	if i, ok := p.index[path]; ok {
+	if i, ok := p.index[path]; ok && !p.drafts[i].inert {
 		return p.drafts[i].znode
 	}
-	var revision int64
-	if n := p.tree.nodes[path]; n != nil {
-		revision = n.kv.ModRevision
+	n := p.tree.nodes[path]
+	if n == nil || n.inert {
+		p.require(registry.ModifiedAt(p.tree.key(path), 0))
+		return znode{path: path}
 	}
-	p.require(registry.ModifiedAt(p.tree.key(path), revision))
+	p.require(registry.ModifiedAt(p.tree.key(path), n.kv.ModRevision))
 	return p.tree.znode(path)
 }
 
@@ -224,6 +234,9 @@ func (p *plan) txn() registry.Txn {
 			continue // etcd may not let the daemon read above the root
 		}
 		key, statKey := t.key(d.path), keys.ZooKeeperStat(t.root, d.path)
+		if d.inert {
+			key = keys.ZooKeeperNode(t.root, d.path)
+		}
 		var was registry.KV
 		if n := t.nodes[d.path]; n != nil && !n.derived {
 			was = n.kv

@@ -21,8 +21,7 @@ func (t *tree) hasKafkaMembers(group string) bool { return t.nodes[t.groups+grou
 // showsPositions reports whether the offset node at path has its position as data, if it has one.
 func (t *tree) showsPositions(path string) bool {
 	group := t.inGroup(path).group
-	ids := t.nodes[t.ids(group)]
-	return t.hasKafkaMembers(group) || ids == nil || len(ids.children) == 0
+	return t.hasKafkaMembers(group) || !t.hasMembers(group)
 }
 
 // takesPosition reports whether a write to z sets a position, and not the group's offset.
@@ -37,14 +36,21 @@ func (d *draft) setPosition(data []byte) {
 	d.data, d.Position, d.positioned, d.statChanged = data, new(string(data)), true, true
 }
 
+// holdsPositions reports whether a client may keep offsets at the path, in Kafka's layout or its own.
+func (g groupPath) holdsPositions() bool {
+	return g.group != "" && g.dir != "ids" && g.dir != "owners"
+}
+
 // markWriter notes the session that writes an offset node of a group without registrations, so that
 // the tools see a reader that never registers. d must still have the time of its previous write.
 func (p *plan) markWriter(s *session, d *draft) {
 	g := p.tree.inGroup(d.path)
-	if g.dir != "offsets" || !g.isPartition() {
+	isOffset := g.dir == "offsets" && g.isPartition()
+	mayBeOffset := g.holdsPositions() && d.lease == 0 && len(d.data) > 0
+	if !isOffset && !mayBeOffset {
 		return
 	}
-	if ids := p.tree.nodes[p.tree.ids(g.group)]; ids != nil && len(ids.children) > 0 {
+	if p.tree.hasMembers(g.group) {
 		d.Mark = keys.Mark{}
 		return
 	}

@@ -27,6 +27,7 @@ const (
 	opCreateTTL       opcode = 21
 	opAuth            opcode = 100
 	opSetWatches      opcode = 101
+	opSASL            opcode = 102
 	opCloseSession    opcode = -11
 )
 

@@ -37,6 +37,8 @@ type replica struct {
 	visited chan struct{} // a client has connected
 	door    door
 
+	published registry.Op // by publishReport
+
 	mu         sync.Mutex
 	tree       *tree
 	advanced   chan struct{} // closed at the next revision; nil if nobody waits
@@ -47,6 +49,8 @@ type replica struct {
 	riders     []*rider
 	written    usage // see room
 	traffic    traffic
+	sharedOps  int                  // bounds a transaction of several writes
+	saslHosts  map[string]time.Time // when each has last tried it
 }
 
 func loadReplica(ctx context.Context, o *Options) (*replica, error) {
@@ -64,6 +68,8 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	r := &replica{opts: o, queued: linger.New(), visited: make(chan struct{}, 1), door: newDoor(),
 		shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
+	r.sharedOps = min(o.MaxTxnOps, maxSharedOps)
+	r.saslHosts = map[string]time.Time{}
 	r.ctx, r.cancel = context.WithCancelCause(watchstream.ChooseForView(ctx))
 	return r, nil
 }

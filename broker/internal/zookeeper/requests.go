@@ -15,6 +15,9 @@ func (c *conn) handle(frame []byte) error {
 	case !req.op.defined():
 		c.replyAt(req.xid, -1, errUnimplemented)
 		return err
+	case req.op == opSASL:
+		c.noteSASL()
+		return c.reply(&req, errNoSASL, nil)
 	case err != nil:
 		return c.reply(&req, err, nil)
 	}
@@ -35,6 +38,10 @@ func (c *conn) handle(frame []byte) error {
 	// The other requests wait for etcd, and earlier replies should not. A client that has hung
 	// up may still have asked to close its session.
 	_ = c.flush()
+	c.replica.tree.deserialize(&req.operation)
+	for i := range req.items {
+		c.replica.tree.deserialize(&req.items[i])
+	}
 	switch req.op {
 	case opSync:
 		return c.reply(&req, c.call(c.replica.catchUp), func(e *encoder) { e.string(req.wirePath) })
@@ -153,7 +160,7 @@ func (c *conn) write(items ...operation) ([]result, error) {
 		c.logRefusal(r.wirePath, r.dropped)
 		c.auditWrite(r)
 		switch g := c.replica.tree.inGroup(r.node.path); {
-		case !g.isPartition() || !r.op.creates() && r.op != opSetData:
+		case !g.isPartition() || r.node.inert, !r.op.creates() && r.op != opSetData:
 		case g.dir == "offsets":
 			err = c.carryOffset(r.node)
 		default:
@@ -186,6 +193,7 @@ func (c *conn) read(req *request) error {
 		if err := c.readOffset(&z); err != nil {
 			return err
 		}
+		z.Serialized = t.isSerialized(z)
 	} else if g.dir == "ids" && g.name != "" && req.op == opGetData {
 		c.noteTry(g.group)
 	} else if z.exists && t.isTopic(z.path) && t.isParked(c.id) {
@@ -231,7 +239,7 @@ func (c *conn) answerRead(req *request, z znode, list func() []string) {
 		case children:
 			e.strings(list())
 		case req.op == opGetData:
-			e.buffer(z.data)
+			e.buffer(z.wireData())
 		case req.op == opGetACL:
 			e.acl(c.identities.visible(z.ACL))
 		}

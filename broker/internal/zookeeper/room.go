@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/zkport"
 )
 
 // Each daemon holds the tree in memory, and etcd stores it, so it has a limit in bytes. The limit
@@ -30,10 +32,7 @@ func (o *Options) shares() usage {
 }
 
 const (
-	// nodeBytes is about the memory of an empty node, in the tree and in etcd's index. Its path
-	// is in both, and so is that of its metadata.
-	nodeBytes, pathCopies = 1024, 4
-	aclEntryBytes         = 64
+	aclEntryBytes = 64
 	// The content of a group's node is free up to groupContentBytes, so that a commit never needs
 	// room. That of a member's node has room for a thousand topics. The rest is charged to ofOthers.
 	groupContentBytes, memberContentBytes = 256, 64 << 10
@@ -69,7 +68,7 @@ func (l layout) account(z znode) (account, bool) {
 	switch g := l.inGroup(z.path); {
 	case g.group == "":
 		return ofOthers, !z.fixed && keys.ReservedPart(l.root, z.path) == ""
-	case z.lease != 0 && (g.dir == "ids" && g.name != "" && g.rest == "" || g.dir == "owners" && g.isPartition()):
+	case z.lease != 0 && g.isClaim():
 		return ofMembers, true
 	case g.dir == "" || g.dir == "ids" || g.dir == "owners" || g.dir == "offsets":
 		return ofGroups, true
@@ -95,7 +94,7 @@ func (l layout) usage(z znode) (all, content usage) {
 		bytes -= min(bytes, groupContentBytes)
 	}
 	content[ofOthers] = bytes
-	all[a] = int64(nodeBytes + pathCopies*len(z.path))
+	all[a] = zkport.NodeBytes(z.path)
 	return all.plus(content), content
 }
 
@@ -135,18 +134,33 @@ func (p *plan) store(s *session, d draft) error {
 	for a := range accounts {
 		free := min(content[a], r.small)
 		r.small, r.written[a] = r.small-free, r.written[a]+content[a]-free
-		switch share := r.shares[a]; {
-		// New groups and tools get half, so that running groups can still commit to a new partition.
-		case growth[a] > 0 && r.used[a] > share/2 && a == ofGroups && t.member(t.inGroup(d.path).group, s.id) == "":
-			return p.noRoom(s, d, errTreeFull, a, share/2)
-		case growth[a] > 0 && r.used[a] > share:
-			return p.noRoom(s, d, errTreeFull, a, share)
+		share, limit := r.shares[a], r.shares[a]
+		if a == ofGroups && growth[a] > 0 {
+			limit = t.groupLimit(s, t.inGroup(d.path), share)
+		}
+		switch {
+		case growth[a] > 0 && r.used[a] > limit:
+			return p.noRoom(s, d, errTreeFull, a, limit)
 		case content[a] > free && r.written[a] > writtenShares*share && growth.total() >= 0:
 			return p.noRoom(s, d, errWriteRate, a, writtenShares*share)
 		}
 	}
 	p.set(d)
 	return nil
+}
+
+// groupLimit returns how far a new node may fill the groups' account. A group with offsets can always
+// start: the directories that it needs are bounded by those offsets.
+func (t *tree) groupLimit(s *session, g groupPath, share int64) int64 {
+	offsets := t.nodes[t.groups+g.group+"/offsets"]
+	hasOffsets := offsets != nil && len(offsets.children) > 0
+	switch {
+	case hasOffsets && g.rest == "" && (g.name == "" || offsets.children[g.name] != nil):
+		return math.MaxInt64
+	case hasOffsets || t.member(g.group, s.id) != "":
+		return share
+	}
+	return zkport.ForNewGroups(share)
 }
 
 // noRoom answers with errSystem. ZooKeeper has a code for quotas since 3.7, but older clients fail

@@ -1,6 +1,7 @@
 package zookeeper_test
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -14,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -242,4 +244,79 @@ func TestClientsFollowTheMemoryLimit(t *testing.T) {
 		}
 		s.wantHandshake(zk.ConnectionLoss, zk.Session{})
 	})
+}
+
+func TestGroupWithOffsetsStartsInAFullTree(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.restart(zookeeper.Options{MaxTreeBytes: func() int64 { return smallTree }, Lease: func() registry.LeaseID { return 0 }})
+		for bytes, fits := range map[int64]bool{smallTree / 5: true, smallTree / 4: false} {
+			if err := zkport.CheckRoom(t.Context(), s.store, "", zkport.Need{Groups: bytes}); fits != (err == nil) {
+				t.Errorf("a bulk write of %d bytes: %v", bytes, err)
+			}
+		}
+		for i := range 600 {
+			s.put(fmt.Sprintf("/consumers/dead-%d/offsets/orders/1-0", i), "1")
+		}
+		s.put(shopOffsets+"/1-0", "1")
+		c := s.join("a", "0", "1")
+		c.Must(zk.SetData(shopOffsets+"/0", "2", -1))
+		c.Want(zk.SystemError, zk.Mkdir("/consumers/new"))
+		if text := s.reportAfter(time.Minute).FullText(); !strings.Contains(text, "no room for more groups") {
+			t.Errorf("the report says %q", text)
+		}
+	})
+}
+
+func (s *shop) reportAfter(d time.Duration) zkport.Report {
+	time.Sleep(d)
+	reports, err := zkport.Read(s.t.Context(), s.store, "")
+	if len(reports) != 1 {
+		s.t.Fatalf("reports: %v, %v", reports, err)
+	}
+	return reports[0]
+}
+
+func TestSASLIsReportedForAWhile(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.restart(zookeeper.Options{Lease: func() registry.LeaseID { return 0 }})
+		s.client().Do(zk.NewRequest(102, ""))
+		if text := s.reportAfter(time.Minute).SASLText(); !strings.Contains(text, "127.0.0.1") || !strings.Contains(text, "section Client") {
+			t.Errorf("the report says %q", text)
+		}
+		if r := s.reportAfter(6 * time.Minute); r.SASLText()+r.FullText() != "" {
+			t.Errorf("later the report is %+v", r)
+		}
+	})
+}
+
+// The store takes fewer operations than the daemon's own member of etcd.
+func TestBatchesShrinkToWhatEtcdTakes(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.restart(zookeeper.Options{Store: lateStore{s.store}, MaxTxnOps: 4096})
+		var clients []*zk.Client
+		for range 100 {
+			clients = append(clients, s.client())
+		}
+		for round := range 2 {
+			began := time.Now()
+			for i, c := range clients {
+				c.Send(zk.Mkdir(fmt.Sprint("/", round, "-", i)))
+			}
+			for _, c := range clients {
+				if code := c.Receive().Err; code != zk.OK {
+					t.Fatalf("error %d", code)
+				}
+			}
+			if took := time.Since(began); round > 0 && took > 20*time.Millisecond {
+				t.Errorf("the writes took %v, so they shared no transactions", took)
+			}
+		}
+	})
+}
+
+type lateStore struct{ registry.Store }
+
+func (s lateStore) Txn(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+	time.Sleep(time.Millisecond)
+	return s.Store.Txn(ctx, txn)
 }

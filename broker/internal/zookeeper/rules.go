@@ -42,6 +42,9 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	if !s.mayWrite(g) {
 		return errNoAuth // the Authorizer logs it
 	}
+	if z.inert {
+		return nil
+	}
 	at := t.root.Locate(z.path)
 	if at.Kind == registry.KindUnknown {
 		// A child would keep the node alive after its key is deleted, and so block a claim.
@@ -55,7 +58,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		p.require(registry.CreatedAt(protocol, t.znode(protocol).czxid))
 	case t.hasKafkaMembers(g.group):
 		return errKafkaGroup
-	case at.Kind == registry.KindMember && o.op.creates() && t.standIns(g.group) != 0 && !canMix(o.data):
+	case at.Kind == registry.KindMember && o.op.creates() && t.standIns(g.group) != 0 && !t.canMix(g, o.data):
 		return errOwnRule
 	// No protocol key is created while the group has a member, which an owner is.
 	case at.Kind != registry.KindOffset || p.peek(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id:
@@ -85,7 +88,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	case at.Kind == registry.KindOwner && o.op == opSetData:
 		return errNoAuth.because("an owner key is written only once")
 	case at.Kind == registry.KindOwner || at.Kind == registry.KindMember:
-	case o.op != opDelete || p.get(t.ids(g.group)).children > 0:
+	case o.op != opDelete || p.hasMembers(g.group):
 		return errNoAuth.because("only Muster writes this node, and it can be deleted only while the group is stopped")
 	}
 	return nil

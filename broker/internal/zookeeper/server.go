@@ -33,6 +33,8 @@ type Options struct {
 	// Renew renews a lease once, or returns registry.ErrLeaseNotFound. The default opens a
 	// keep-alive stream for each call.
 	Renew func(context.Context, registry.LeaseID) error
+	// Lease, if set, returns that of the daemon's session, under which it publishes a zkport.Report.
+	Lease func() registry.LeaseID
 	// Allow lists the networks of clients, beside loopback.
 	Allow []netip.Prefix
 	// Access, if set, lets a client write the nodes of only those groups that its network user may read.
@@ -144,6 +146,7 @@ func (s *Server) replicate(ctx context.Context) {
 			if down {
 				s.opts.Logger.Info("ZooKeeper clients are served again", "rev", r.tree.base)
 			}
+			r.publishReport()
 			s.replica.Store(r)
 			ready()
 			err, down = r.run(), false

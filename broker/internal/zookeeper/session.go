@@ -57,7 +57,7 @@ func hashPassword(password []byte) string { return fmt.Sprintf("%x", sha256.Sum2
 
 // attach gives the connection its session, and turns h into the response.
 func (c *conn) attach(ctx context.Context, h *handshake) error {
-	r, o := c.replica, &c.server.opts
+	r := c.replica
 	if h.session != 0 {
 		if err := c.resume(ctx, h); err != nil {
 			return err
@@ -82,16 +82,13 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		return err
 	}
 	h.session, h.timeout = c.id, c.timeout
-	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
-		Then: []registry.Op{c.putRecord(keys.ZooKeeperSessionRecord{Password: hashPassword(h.password)})}})
+	fence, err := c.writeRecord(ctx, h.password)
 	if err != nil {
 		return fmt.Errorf("write the session's record: %w", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if res.Succeeded {
-		c.fence = res.Revision
-	}
+	c.fence = fence
 	if err := r.tree.checkFence(&c.session); err != nil {
 		return err
 	}
@@ -100,6 +97,21 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		c.noteClaim(r.tree.layout, path)
 	}
 	return nil
+}
+
+// writeRecord returns the session's new fence, or the old one if another connection was faster. Only a new
+// session queues with other writes, because a resumed one is about to expire.
+func (c *conn) writeRecord(ctx context.Context, password []byte) (fence int64, _ error) {
+	ops := []registry.Op{c.putRecord(keys.ZooKeeperSessionRecord{Password: hashPassword(password)})}
+	if c.fence == 0 {
+		w := c.replica.share(ctx, write{record: func(*plan) []registry.Op { return ops }})
+		return w.revision, w.err
+	}
+	res, err := c.replica.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(c.server.opts.Root)}, Then: ops})
+	if !res.Succeeded {
+		return c.fence, err
+	}
+	return res.Revision, err
 }
 
 // putRecord completes the session's record, and returns the operation that writes it.
@@ -194,7 +206,7 @@ func (c *conn) closeSession(ctx context.Context) error {
 	if err := c.endSession(ctx, history.Left); err != nil {
 		return err
 	}
-	return c.replica.catchUp(ctx)
+	return c.replica.catchUpInBatch(ctx)
 }
 
 // expire ends the session of a client that has hung up, unless it reattaches in time. etcd
@@ -218,17 +230,17 @@ func (c *conn) endSession(ctx context.Context, how string) error {
 	c.replica.mu.Lock()
 	ops, groups := c.replica.tree.departures(&c.session, how, time.Now())
 	c.replica.mu.Unlock()
-	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(keys.ZooKeeperSessionRecord{Closed: how == history.Left}))}
-	res, err := o.Store.Txn(ctx, txn)
-	if errors.Is(err, registry.ErrNoSpace) {
-		txn.Then = []registry.Op{registry.Delete(keys.ZooKeeperSession(o.Root, c.id))}
-		res, err = o.Store.Txn(ctx, txn)
-	}
-	if err != nil {
-		return fmt.Errorf("mark the session as ended: %w", err)
-	}
-	if !res.Succeeded {
+	ops = append(ops, c.putRecord(keys.ZooKeeperSessionRecord{Closed: how == history.Left}))
+	w := c.replica.share(ctx, write{session: &c.session, record: func(p *plan) []registry.Op {
+		if p.lean {
+			return []registry.Op{registry.Delete(keys.ZooKeeperSession(o.Root, c.id))}
+		}
+		return ops
+	}})
+	if w.err == errSessionExpired || w.err == errSessionMoved {
 		return errSessionMoved
+	} else if w.err != nil {
+		return fmt.Errorf("mark the session as ended: %w", w.err)
 	}
 	if err := o.Store.Revoke(ctx, c.id); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
 		return fmt.Errorf("revoke the session's lease: %w", err)

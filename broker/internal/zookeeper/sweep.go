@@ -15,6 +15,7 @@ const sweepEvery = 5 * time.Second
 // Every daemon does so; the deletions are conditional.
 func (r *replica) sweepLoop() {
 	for pause.Sleep(r.ctx, sweepEvery) {
+		r.publishReport()
 		if err := r.sweep(); err != nil && r.ctx.Err() == nil {
 			r.opts.Logger.Warn("expired ZooKeeper nodes cannot be deleted, trying again", "error", err)
 		}

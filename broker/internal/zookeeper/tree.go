@@ -21,6 +21,7 @@ type tree struct {
 
 	nodes      map[string]*node
 	stats      map[string]storedMetadata
+	inert      map[string]registry.KV                      // by path, even if they are hidden
 	perishable map[string]struct{}                         // the paths of stats that a sweep may delete
 	partitions map[string]map[string]string                // topic, "3": "1-3"
 	fences     map[registry.LeaseID]int64                  // of live sessions
@@ -39,6 +40,7 @@ type tree struct {
 type node struct {
 	kv       registry.KV // zero if only the children imply the node
 	children map[string]*node
+	inert    bool // see inert.go
 	fixed    bool // it always exists
 	linked   bool // false for a topic of which only other keys remain
 	gone     bool // it is a topic that Kafka no longer has, and so is not linked
@@ -72,7 +74,7 @@ const sessionChanged eventType = -1
 func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs int64) *tree {
 	t := &tree{layout: newLayout(root), keep: Keep(root), self: self, revision: revision, base: revision,
 		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{}, perishable: map[string]struct{}{},
-		partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
+		inert: map[string]registry.KV{}, partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
 		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
 	// Clients expect what ZooKeeper and a broker of 0.8 would have created.
 	for _, path := range []string{"/admin/delete_topics", "/brokers/ids", "/brokers/topics", "/config/changes", "/config/topics", "/consumers",
@@ -104,6 +106,9 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
 	if !reserved {
 		t.applyNode(e.Key, e, nowMs)
+		if hidden, ok := t.inert[e.Key]; ok && e.Deleted {
+			t.applyNode(e.Key, registry.Event{KV: hidden}, nowMs)
+		}
 		if strings.HasPrefix(e.Key[len(t.root):], "/brokers/ids/") {
 			t.applyBrokers(e.ModRevision)
 		}
@@ -113,7 +118,11 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	rest = rest[len(kind):]
 	switch kind {
 	case keys.ZooKeeperNodesDir:
-		t.applyNode(t.root.Key(rest), e, nowMs)
+		if path := t.root.Key(rest); t.inGroup(path).isClaim() {
+			t.applyInert(path, e, nowMs)
+		} else {
+			t.applyNode(path, e, nowMs)
+		}
 	case keys.ZooKeeperStatsDir:
 		t.applyStat(t.root.Key(rest), e)
 	case keys.ZooKeeperSessionsDir:
@@ -152,8 +161,10 @@ func leaseOf(key string) registry.LeaseID {
 }
 
 func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
+	inert := t.inert[path].Key == e.Key
 	if n := t.nodes[path]; n == nil || n.kv.Key != e.Key {
-		if e.Deleted || !t.keep(path) || path == "/" || !zkpath.Valid(path) || t.key(path) != e.Key {
+		misplaced := !inert && t.key(path) != e.Key
+		if e.Deleted || !t.keep(path) || path == "/" || !zkpath.Valid(path) || misplaced {
 			return
 		}
 	}
@@ -167,6 +178,7 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 		}
 		t.removeDerivedStates(path, e.ModRevision, nowMs)
 	}
+	n.inert = inert
 	deleteNested(t.ephemerals, n.kv.Lease, path)
 	if e.Deleted {
 		n.kv = registry.KV{}

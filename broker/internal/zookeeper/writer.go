@@ -13,7 +13,9 @@ import (
 
 const (
 	// maxBatch bounds the writes that are planned at once.
-	maxBatch = 40
+	maxBatch = 256
+	// maxSharedOps bounds their transaction, if etcd takes that much.
+	maxSharedOps = 1024
 	// After this many conflicts a write goes alone, so that it cannot hold up others.
 	maxSharedConflicts = 3
 )
@@ -31,16 +33,25 @@ func (w *queuedWrite) alone() bool { return w.lean || w.conflicts >= maxSharedCo
 
 // submit runs a write, and returns once the tree shows it.
 func (r *replica) submit(ctx context.Context, s *session, items ...operation) ([]result, error) {
-	w := &queuedWrite{write: write{session: s, items: items}, ctx: ctx, arrived: time.Now(), done: make(chan struct{})}
+	w := r.share(ctx, write{session: s, items: items})
+	return w.results, w.err
+}
+
+// catchUpInBatch is catchUp without a request of its own, while others write.
+func (r *replica) catchUpInBatch(ctx context.Context) error { return r.share(ctx, write{}).err }
+
+// share adds a write to the next transaction, and returns it with its outcome.
+func (r *replica) share(ctx context.Context, asked write) write {
+	w := &queuedWrite{write: asked, ctx: ctx, arrived: time.Now(), done: make(chan struct{})}
 	r.mu.Lock()
 	r.queue = append(r.queue, w)
 	r.mu.Unlock()
 	r.queued.Arrived()
 	select {
 	case <-w.done:
-		return w.results, w.err
+		return w.write
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return write{err: context.Cause(ctx)}
 	}
 }
 
@@ -57,8 +68,12 @@ func (r *replica) writeLoop() {
 		res, err := r.commit(r.ctx, txn)
 		var done []*queuedWrite
 		r.mu.Lock()
+		if len(batch) > 1 && errors.Is(err, registry.ErrTxnLimit) {
+			r.sharedOps = registry.MaxTxnOps // the store has turned to a member of etcd without a ZooKeeper port
+		}
+		refused := refusal.Final(err) || errors.Is(err, registry.ErrLeaseNotFound)
 		for _, w := range batch {
-			if len(batch) > 1 && refusal.Final(err) { // it may be another write's fault
+			if len(batch) > 1 && refused { // it may be another write's fault
 				w.conflicts = maxSharedConflicts
 				r.queue = append(r.queue, w)
 			} else if w.settle(res, err) || res.Succeeded && r.stillLacksNode(w) {
@@ -105,6 +120,7 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 		return nil, registry.Txn{}, false
 	}
 	p := r.newPlan(min(len(r.queue), maxBatch))
+	p.sharedOps = r.sharedOps
 	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {

@@ -23,8 +23,9 @@ type metadata struct {
 	ACL          []aclEntry `json:"acl,omitempty"`
 	Container    bool       `json:"container,omitempty"`
 	TTLMs        int64      `json:"ttl_ms,omitempty"`
-	Name         string     `json:"name,omitempty"`     // of a partition that was written as <broker>-<number>
-	Position     *string    `json:"position,omitempty"` // of an offset node; see positions.go
+	Name         string     `json:"name,omitempty"`       // of a partition that was written as <broker>-<number>
+	Position     *string    `json:"position,omitempty"`   // of an offset node; see positions.go
+	Serialized   bool       `json:"serialized,omitempty"` // likewise; see deserialize
 	keys.Mark               // likewise
 }
 
@@ -33,7 +34,7 @@ const ctimeField, mtimeField = `{"ctime":`, `,"mtime":`
 
 func (m metadata) encode() []byte {
 	if m.Null || m.Container || m.MergedWrites|m.Creations|m.TTLMs != 0 || m.ACLVersion != 0 || len(m.ACL) > 0 || m.Name != "" || m.Position != nil ||
-		m.Writer != 0 {
+		m.Writer != 0 || m.Serialized {
 		b, _ := json.Marshal(m) // cannot fail
 		return b
 	}
@@ -65,6 +66,7 @@ type znode struct {
 	lease      registry.LeaseID
 	puts       int64 // 0 if the node has no key
 	children   int
+	inert      bool // see inert.go
 	positioned bool // data is the Position
 
 	czxid, mzxid, pzxid int64
@@ -96,6 +98,7 @@ func (t *tree) znode(path string) znode {
 	z := znode{path: path, exists: true, fixed: n.fixed, lease: n.kv.Lease, puts: n.kv.Version, children: len(n.children),
 		czxid: n.czxid, mzxid: cmp.Or(n.kv.ModRevision, n.czxid), pzxid: max(n.pzxid, n.czxid),
 		metadata: metadata{Ctime: n.firstSeenMs, Mtime: n.lastSeenMs, Null: !n.stored()}}
+	z.inert = n.inert
 	value := n.kv.Value
 	if n.fixed && !n.stored() {
 		value = t.showController(&z)

@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -115,6 +117,25 @@ func (n OffsetNode) WithPosition(position *int64) registry.Op {
 	return registry.Put(n.Stat.Key, value, 0)
 }
 
+// IsSerialized reports whether the port shows an offset as a string of Java's serialization, given the
+// node's metadata. The offset key itself always has digits.
+func IsSerialized(stat registry.KV) bool {
+	return bytes.Contains(stat.Value, []byte(`"serialized":true`))
+}
+
+// SetSerialized returns the write that changes that, unless a client has written the node since stat
+// was read. stat needs its Key, and the offset key must exist.
+func SetSerialized(stat registry.KV, serialized bool, now time.Time) registry.Op {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(stat.Value, &fields) != nil || fields == nil {
+		ms := strconv.AppendInt(nil, now.UnixMilli(), 10)
+		fields = map[string]json.RawMessage{"ctime": ms, "mtime": ms}
+	}
+	fields["serialized"] = strconv.AppendBool(nil, serialized)
+	value, _ := json.Marshal(fields) // they are valid JSON
+	return registry.Nested(registry.Txn{If: []registry.Cond{registry.ModifiedAt(stat.Key, stat.ModRevision)}, Then: []registry.Op{registry.Put(stat.Key, value, 0)}})
+}
+
 // OffsetStats returns what the metadata keys of a group's offset nodes begin with.
 func OffsetStats(root registry.Root, group string) string {
 	return ZooKeeperStat(root, root.Group(group).Offsets())
@@ -137,16 +158,19 @@ func FindUnregistered(root registry.Root, g *Group, stats []registry.KV, now tim
 	u.Nodes = map[registry.Partition]OffsetNode{}
 	hosts := map[string]bool{}
 	for _, kv := range stats {
-		k, exists := offsets[kv.Key]
+		k, isOffset := offsets[kv.Key]
 		stat, ok := parseOffsetStat(kv)
-		if !exists || !ok || kv.ModRevision < k.CreateRevision { // the port ignores such metadata too
+		_, _, ofPartition := zkpath.CutPartition(ZooKeeperStat(root, root.Groups()), kv.Key)
+		if ofPartition != isOffset || !ok || kv.ModRevision < k.CreateRevision { // the port ignores such metadata too
 			continue
 		}
 		node := OffsetNode{Stat: kv, Position: stat.position()}
 		if kv.ModRevision == k.ModRevision {
 			node.WrittenMs = stat.Mtime
 		}
-		u.Nodes[k.Partition] = node
+		if isOffset { // and not a node in a layout of the reader's own
+			u.Nodes[k.Partition] = node
+		}
 		host, open := g.sessionHost(stat.Writer)
 		written := time.UnixMilli(stat.Mtime)
 		due := stat.GapMs > 0 && now.Sub(written) < 2*time.Duration(stat.GapMs)*time.Millisecond
@@ -159,7 +183,9 @@ func FindUnregistered(root registry.Root, g *Group, stats []registry.KV, now tim
 		if written.After(u.LastCommit) {
 			u.LastCommit = written
 		}
-		u.Steady = u.Steady || stat.Repeated
+		if isOffset && stat.Repeated {
+			u.Steady = true
+		}
 	}
 	u.Hosts = slices.Sorted(maps.Keys(hosts))
 	return u
@@ -206,7 +232,7 @@ func (g *Group) sessionHost(lease registry.LeaseID) (host string, open bool) {
 // ReadUnregistered is FindUnregistered for a group in a store. It finds nothing for a user whose role
 // is limited to the group's own keys.
 func ReadUnregistered(ctx context.Context, st registry.Store, root registry.Root, group string, now time.Time) (Unregistered, error) {
-	stats, revision, err := registry.List(ctx, st, OffsetStats(root, group), 0)
+	stats, revision, err := registry.List(ctx, st, ZooKeeperStat(root, root.Group(group).Prefix()), 0)
 	var kvs []registry.KV
 	if err == nil && slices.ContainsFunc(stats, isMarked) {
 		kvs, err = listWithWriters(ctx, st, root, group, stats, revision)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
@@ -19,8 +20,16 @@ const (
 	ClientPykafka    = "pykafka"
 	ClientWvanbergen = "wvanbergen"
 	ClientPoseidon   = "poseidon"
+	ClientElodina    = "go_kafka_client"
 	ClientUnknown    = "unknown"
 )
+
+// ElodinaDir is the child of a group's node in which the members of go_kafka_client wait for each other.
+const ElodinaDir = "api"
+
+// HasJVMName reports whether a member's id could be the JVM consumer's. go_kafka_client registers just as
+// that does, so in a group with ElodinaDir only the id tells them apart.
+func HasJVMName(group, id string) bool { return strings.HasPrefix(id, group+"_") }
 
 // kafkaNode matches kafka-node's list of topics, which it calls a white list. The JVM
 // consumer writes no blank after a colon.

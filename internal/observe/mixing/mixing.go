@@ -4,8 +4,11 @@ package mixing
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -24,13 +27,31 @@ func Obstacle(p *groups.Picture) string {
 	return ""
 }
 
+// Find is Obstacle, and also looks for a client that only registers like the JVM consumer.
+func Find(ctx context.Context, st registry.Store, root registry.Root, p *groups.Picture, g *keys.Group) (string, error) {
+	for _, id := range slices.Sorted(maps.Keys(g.Clients)) {
+		if keys.HasJVMName(p.Group, id) {
+			continue
+		}
+		dir, _, err := registry.GetKey(ctx, st, keys.ZooKeeperNode(root, g.Paths.Prefix()+keys.ElodinaDir))
+		if err != nil {
+			return "", fmt.Errorf("read the nodes of group %s: %w", p.Group, err)
+		}
+		if dir == nil {
+			break
+		}
+		return fmt.Sprintf("member %s is of %s, which would wait for Kafka clients at its barrier; stop all its consumers first", safetext.Name(id), keys.ClientElodina), nil
+	}
+	return Obstacle(p), nil
+}
+
 // Undecided reports whether the owners suggest another rule, but are half a rebalance, which proves nothing.
 func Undecided(p *groups.Picture) bool {
 	other := p.Strategy() != rebalance.Agree(p.Snapshot.Members)
 	return other && p.Due != nil && p.State(p.Places()) != groups.StateStable
 }
 
-// ReadObstacle is Obstacle for a group in a store.
+// ReadObstacle is Find for a group in a store.
 func ReadObstacle(ctx context.Context, st registry.Store, root registry.Root, group string) (string, error) {
 	var kvs []registry.KV
 	var revision int64
@@ -46,5 +67,5 @@ func ReadObstacle(ctx context.Context, st registry.Store, root registry.Root, gr
 		return "", fmt.Errorf("read the topics of group %s: %w", group, err)
 	}
 	p, _ := groups.NewPainter(root, group).Paint(revision, kvs, topics) // the doctor reports unreadable keys
-	return Obstacle(p), nil
+	return Find(ctx, st, root, p, keys.Parse(root, group, kvs))
 }

@@ -18,8 +18,12 @@ func (k *Keeper) CheckMembers(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	p, _ := watch.Paint(k.opts.Root, name, all)
-	if why := mixing.Obstacle(p); why != "" {
+	p, g := watch.Paint(k.opts.Root, name, all)
+	why, err := mixing.Find(ctx, k.opts.Store, k.opts.Root, p, g)
+	if err != nil {
+		return err
+	}
+	if why != "" {
 		return &group.Refusal{Code: kerr.InconsistentGroupProtocol, Message: why}
 	}
 	if mixing.Undecided(p) { // the client tries again

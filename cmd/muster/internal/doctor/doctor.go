@@ -133,7 +133,7 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 
 // PrintReport prints the findings, the verdict and the possible repairs.
 func PrintReport(w io.Writer, r *inspect.Report, fixed bool) {
-	PrintFindings(w, r)
+	PrintFindings(w, r, true)
 	word := "healthy"
 	if !r.Healthy {
 		word = "not healthy"
@@ -160,13 +160,22 @@ func repairState(f inspect.Finding) string {
 	return "--fix"
 }
 
-// PrintFindings prints a table of the findings, and explains each code once.
-func PrintFindings(w io.Writer, r *inspect.Report) {
+// shownAlike is how many findings of one code and severity a folded table has.
+const shownAlike = 5
+
+// PrintFindings prints a table of the findings, which it folds unless all is set, and explains each code once.
+func PrintFindings(w io.Writer, r *inspect.Report, all bool) {
 	if len(r.Findings) > 0 {
 		output.Row(w, "SEVERITY", "CODE", "KEY", "REPAIR", "WHAT")
 	}
-	for _, f := range r.Findings {
-		output.Row(w, f.Severity, f.Code, output.Cell(f.Key), repairState(f), f.What)
+	for alike := range safetext.Runs(r.Findings, func(a, b inspect.Finding) bool { return a.Code == b.Code && a.Severity == b.Severity }) {
+		for i, f := range alike {
+			if i == shownAlike && !all {
+				output.Row(w, f.Severity, f.Code, "-", "-", fmt.Sprintf("and %d more; -o wide shows all", len(alike)-i))
+				break
+			}
+			output.Row(w, f.Severity, f.Code, output.Cell(f.Key), repairState(f), f.What)
+		}
 	}
 	explained := map[inspect.Code]bool{}
 	for _, f := range r.Findings {

@@ -12,6 +12,8 @@ type Source struct {
 	Bad        []error  // what was left out
 	Running    []string // the groups whose consumers still commit to the source
 	SameLogs   bool     // the offsets are those of the Kafka behind the daemons
+
+	serialized map[string]bool // see transfer.ZooKeeper
 }
 
 // MaxNotes is how many offsets outside the log are named.

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -50,7 +51,7 @@ func ReadZooKeeper(ctx context.Context, c *cli.Context, cl *connect.Client, grou
 	if behind != "" && found.ClusterID != "" && !from.SameLogs {
 		output.Notice(c, "this ZooKeeper belongs to Kafka cluster %s, but the daemons are in front of %s: the offsets may name other records there", found.ClusterID, behind)
 	}
-	from.Running = found.Running
+	from.Running, from.serialized = found.Running, found.Serialized
 	return from, nil
 }
 
@@ -126,21 +127,34 @@ func isHidden(ctx context.Context, s connect.Stores, from Source, topic string) 
 }
 
 // CreateGroupDirectories gives groups from a ZooKeeper the directories that their consumers have left
-// there. Tools that watch or walk a group fail without them.
-func CreateGroupDirectories(ctx context.Context, s connect.Stores, result []transfer.Imported) error {
+// there. Tools that watch or walk a group fail without them. It also keeps the encoding of serialized offsets.
+func CreateGroupDirectories(ctx context.Context, s connect.Stores, from Source, result []transfer.Imported) error {
 	var ops []registry.Op
-	seen := map[string]bool{}
+	seen, serialized := map[string]bool{}, map[string]map[groupapi.Partition]bool{}
 	for _, r := range result {
 		if r.Action == transfer.Skipped || r.Into != registry.StorageRegistry {
 			continue
 		}
 		paths := s.Root.Group(r.Group)
+		if from.serialized[r.Source] {
+			if serialized[r.Group] == nil {
+				serialized[r.Group] = map[groupapi.Partition]bool{}
+			}
+			serialized[r.Group][groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = true
+		}
 		for _, dir := range []string{paths.IDs(), paths.Owners() + r.Topic} {
 			if key := keys.ZooKeeperNode(s.Root, strings.TrimSuffix(dir, "/")); !seen[key] {
 				seen[key] = true
 				ops = append(ops, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, nil, 0)}}))
 			}
 		}
+	}
+	for group, partitions := range serialized {
+		more, err := extra.KeepEncodings(ctx, s.Registry, s.Root, group, partitions)
+		if err != nil {
+			return err
+		}
+		ops = append(ops, more...)
 	}
 	for part := range slices.Chunk(ops, registry.MaxNested) {
 		if _, err := s.Registry.Txn(ctx, registry.Txn{Then: part}); err != nil {

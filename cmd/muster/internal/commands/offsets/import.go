@@ -166,7 +166,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 		return err
 	}
 	cl.Warn(from.Bad)
-	if len(from.Lines) == 0 {
+	if len(from.Lines)+len(from.Bad) == 0 {
 		output.Notice(c, "the source has no offsets")
 	}
 	names := map[string]bool{}
@@ -191,7 +191,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 		}
 		result, err := s.Import(ctx, in)
 		if err == nil && c.IsSet("zookeeper") && !in.DryRun {
-			err = offsetsource.CreateGroupDirectories(ctx, s, result)
+			err = offsetsource.CreateGroupDirectories(ctx, s, from, result)
 		}
 		if err != nil {
 			return hinted(err)

@@ -118,7 +118,7 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 		if !early {
 			printTroubles(w, c, status)
 		}
-		printStatus(w, profile.ClusterName(c), status, report, c.Bool("fix"))
+		printStatus(w, c, status, report)
 	})
 	if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
 		output.Notice(c, "%s", text)
@@ -164,7 +164,7 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, cluster *string, s groups.Status, r *inspect.Report, fixed bool) {
+func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		return !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
@@ -174,7 +174,7 @@ func printStatus(w io.Writer, cluster *string, s groups.Status, r *inspect.Repor
 		word = "not healthy"
 	}
 	daemons := daemonsText(s.Daemons)
-	if cluster != nil {
+	if cluster := profile.ClusterName(c); cluster != nil {
 		daemons = "cluster " + *cluster + "; " + daemons
 	}
 	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), doctor.ExaminedText(&rest))
@@ -187,11 +187,11 @@ func printStatus(w io.Writer, cluster *string, s groups.Status, r *inspect.Repor
 	if len(rest.Findings) > 0 || !r.Healthy {
 		fmt.Fprintln(w)
 	}
-	doctor.PrintFindings(w, &rest)
+	doctor.PrintFindings(w, &rest, c.String("output") == output.Wide)
 	if !r.Healthy {
 		output.Say(w, "%s", summary)
 	}
-	doctor.PrintRepairs(w, &rest, fixed)
+	doctor.PrintRepairs(w, &rest, c.Bool("fix"))
 	for _, text := range s.Unknown {
 		output.Say(w, "unknown: %s", text)
 	}

@@ -1,0 +1,61 @@
+package oldzk
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// CheckRights returns a zk.ErrNoAuth if the session could not write a group's blocker, or with offsets
+// set, its offsets. Consumers that log in with SASL let only their own user write there.
+func (c *Conn) CheckRights(group string, offsets bool) error {
+	if offsets {
+		return c.checkTree(group+"/offsets", zk.PermCreate, zk.PermCreate, zk.PermWrite)
+	}
+	const children = zk.PermCreate | zk.PermDelete
+	return cmp.Or(c.checkTree(group, children|zk.PermWrite), c.checkTree(group+"/ids", children), c.checkTree(group+"/owners", zk.PermCreate, children))
+}
+
+// checkTree takes the permissions for each level.
+func (c *Conn) checkTree(path string, perms ...int32) error {
+	if err := c.checkNode(path, perms[0]); err != nil || len(perms) == 1 {
+		return unlessMissing(err)
+	}
+	names, err := c.Children(path)
+	slices.Sort(names)
+	errs := make([]error, len(names)) // so that the same node is named each time
+	_ = Each(len(names), func(i int) error {
+		errs[i] = c.checkTree(path+"/"+names[i], perms[1:]...)
+		return errs[i]
+	})
+	return cmp.Or(unlessMissing(err), cmp.Or(errs...))
+}
+
+// checkNode lets ZooKeeper judge an ACL that is not open, by a multi whose last operation always fails.
+func (c *Conn) checkNode(path string, perms int32) error {
+	return c.read(path, func() error {
+		acl, _, err := c.conn.GetACL(c.chroot + path)
+		if err != nil || slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Scheme == "world" && a.Perms&perms == perms }) {
+			return err
+		}
+		var ops []any
+		child := c.chroot + path + "/muster-probe"
+		if perms&zk.PermCreate != 0 {
+			ops = append(ops, &zk.CreateRequest{Path: child, Acl: zk.WorldACL(zk.PermAll)})
+		}
+		if perms&zk.PermDelete != 0 {
+			ops = append(ops, &zk.DeleteRequest{Path: child, Version: -1})
+		}
+		const never = -2 // as a version
+		if perms&zk.PermWrite != 0 {
+			ops = append(ops, &zk.SetDataRequest{Path: c.chroot + path, Version: never})
+		}
+		_, err = c.conn.Multi(append(ops, &zk.CheckVersionRequest{Path: c.chroot + path, Version: never})...)
+		if errors.Is(err, zk.ErrBadVersion) {
+			return nil
+		}
+		return err
+	})
+}
