@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -192,4 +193,29 @@ func (c *Client) knownCoordinators(groups []string) map[string]target {
 		}
 	}
 	return known
+}
+
+// ListOffsets asks about all partitions of some topics. The result lacks those whose leaders do not tell.
+func (c *Client) ListOffsets(ctx context.Context, topics []string, timestamp int64) map[client.Partition]int64 {
+	req, found := kmsg.NewPtrListOffsetsRequest(), map[client.Partition]int64{}
+	for _, name := range topics {
+		t := kmsg.ListOffsetsRequestTopic{Topic: name}
+		for number := range cmp.Or(c.cluster.Routes().Topics[name], &Topic{}).Partitions {
+			t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: int32(number), CurrentLeaderEpoch: -1, Timestamp: timestamp})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	for _, shard := range c.AskSharded(ctx, req) {
+		if shard.Err != nil {
+			continue
+		}
+		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range t.Partitions {
+				if p.ErrorCode == 0 {
+					found[client.Partition{Topic: t.Topic, Number: p.Partition}] = p.Offset
+				}
+			}
+		}
+	}
+	return found
 }

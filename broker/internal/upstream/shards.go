@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strconv"
 
 	"github.com/google/uuid"
@@ -91,10 +93,18 @@ func (c *Client) split(ctx context.Context, req kmsg.Request) []shard {
 	case *kmsg.LeaveGroupRequest:
 		return c.toCoordinator(ctx, r.Group, r)
 	case *kmsg.OffsetFetchRequest:
-		if len(r.Groups) != 1 {
-			return []shard{{target: target{anyBroker, fmt.Errorf("OffsetFetch for %d groups", len(r.Groups))}, req: r}}
+		asked := make(map[string]kmsg.OffsetFetchRequestGroup, len(r.Groups))
+		for _, g := range r.Groups {
+			asked[g.Group] = g
 		}
-		return c.toCoordinator(ctx, r.Groups[0].Group, withOlderFields(*r))
+		return c.splitByCoordinator(ctx, slices.Collect(maps.Keys(asked)), func(groups []string) kmsg.Request {
+			part := *r
+			part.Groups = nil
+			for _, name := range groups {
+				part.Groups = append(part.Groups, asked[name])
+			}
+			return withOlderFields(part)
+		})
 	case *kmsg.FindCoordinatorRequest:
 		both := *r
 		both.CoordinatorKeys = []string{r.CoordinatorKey}
@@ -181,7 +191,7 @@ func toEachBroker(routes *Routes, req kmsg.Request) (shards []shard) {
 	return shards
 }
 
-// withOlderFields repeats the only group of a request where Kafka 2.8 expects it.
+// withOlderFields repeats the first group of a request where Kafka 2.8 expects the only one.
 func withOlderFields(req kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
 	req.Group, req.Topics = req.Groups[0].Group, nil
 	for _, t := range req.Groups[0].Topics {

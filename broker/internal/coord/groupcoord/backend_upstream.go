@@ -63,6 +63,7 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	c.updateFloors(t)
 
 	r := &holds.Request{Kind: holds.Commit, Group: c.req.Group, Shard: c.p}
+	r.Lasting = c.req.Caller != api.CallerKafkaClient || c.req.Echo || c.req.Fenced
 	switch caller := c.req.Caller; {
 	case c.isMember || c.table.Members:
 		r.Sender = holds.Member

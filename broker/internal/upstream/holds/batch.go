@@ -1,6 +1,8 @@
 package holds
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -13,6 +15,14 @@ const maxMerged = 1000
 type stored struct {
 	offset, time int64
 	topicID      uuid.UUID
+	lasting      bool
+}
+
+func storedOf(o Offset) stored {
+	if o.Copy {
+		o.Offset = -1
+	}
+	return stored{o.Offset, o.Time, o.TopicID, o.Lasting}
 }
 
 // commitUnheld sends a tool's commit without joining. Kafka refuses it if the group has members.
@@ -21,6 +31,12 @@ func (m *machine) commitUnheld(now time.Time) action {
 	if a.step == heartbeat { // nothing is left to store
 		m.answer(nil, now)
 		return action{step: look}
+	}
+	// Beside a lasting offset, Kafka may drop an ordinary commit without membership at once.
+	if slices.ContainsFunc(slices.Collect(maps.Values(m.offsets)), func(s stored) bool { return s.lasting }) {
+		for i := range a.offsets {
+			a.offsets[i].Lasting = true
+		}
 	}
 	return a
 }
@@ -32,7 +48,7 @@ func (m *machine) batch(now time.Time) action {
 	var list []Offset
 	current := func(p Partition, id uuid.UUID) int64 {
 		if i, ok := at[p]; ok && list[i].TopicID == id {
-			return list[i].Offset
+			return storedOf(list[i]).offset
 		}
 		if s, ok := m.offsets[p]; ok && (s.topicID == id || s.topicID == uuid.Nil) {
 			return s.offset
@@ -44,7 +60,7 @@ func (m *machine) batch(now time.Time) action {
 		if r.Kind != kind || r.needsHold() && (!m.held() || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
 			break
 		}
-		if len(m.sent) > 0 && (r.alone || m.sent[0].alone) {
+		if len(m.sent) > 0 && (r.alone || m.sent[0].alone || r.Lasting != m.sent[0].Lasting) {
 			break
 		}
 		m.pop()
@@ -56,7 +72,7 @@ func (m *machine) batch(now time.Time) action {
 			if kind != Commit || o.Err != nil {
 				continue
 			}
-			o.Time = now.UnixMilli()
+			o.Time, o.Lasting = now.UnixMilli(), r.Lasting
 			if i, ok := at[o.Partition]; ok {
 				list[i] = o
 			} else {

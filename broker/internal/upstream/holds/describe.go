@@ -111,7 +111,7 @@ func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[str
 				failed[g.Group] = err
 				continue
 			}
-			v := &view{known: g.ErrorCode == 0 && g.State != stateDead, assignor: g.Protocol}
+			v := &view{known: g.ErrorCode == 0 && g.State != stateDead, joined: g.ProtocolType != "", assignor: g.Protocol}
 			found[g.Group] = v
 			for _, m := range g.Members {
 				if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
@@ -139,7 +139,7 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 			case err != nil:
 				failed[g.Group] = err
 			default:
-				v.known = true
+				v.known, v.joined = true, true
 				h.addNewerMembers(v, g.Members)
 			}
 		}
@@ -186,13 +186,20 @@ func (h *Holds) addMember(v *view, instance *string, m client.KafkaMember) bool 
 // lacksNewerProtocol reports whether a broker says that it does not know ConsumerGroupDescribe.
 // Kafka allows such groups only once all its brokers do.
 func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
+	return h.lacks(ctx, kmsg.ConsumerGroupDescribe, 0)
+}
+
+// lacks reports whether a broker says that it does not take a version of a request.
+func (h *Holds) lacks(ctx context.Context, key kmsg.Key, version int16) bool {
 	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, &kmsg.ApiVersionsRequest{ClientSoftwareName: "muster", ClientSoftwareVersion: "1"})
 	return err == nil && resp.ErrorCode == 0 &&
-		!slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == int16(kmsg.ConsumerGroupDescribe) })
+		!slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+			return k.ApiKey == int16(key) && k.MinVersion <= version && version <= k.MaxVersion
+		})
 }
 
 // Read asks Kafka for a group's offsets in the partitions of list, or for all if that is nil. It
-// takes no hold. The result omits partitions without an offset, and topics that are not served.
+// takes no hold. The result omits partitions without an offset, copies, and topics that are not served.
 // With stable, an offset that a transaction may change is an error.
 func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable bool) ([]Offset, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -210,6 +217,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable boo
 		}
 		return nil, err
 	}
+	found = slices.DeleteFunc(found, func(o Offset) bool { return o.Copy })
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if g := h.groups[name]; g != nil {
@@ -222,7 +230,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable boo
 	return found, nil
 }
 
-// read is Read without times.
+// read is Read with copies, and without times.
 func (h *Holds) read(ctx context.Context, name string, list []Offset, stable bool) (found []Offset, err error) {
 	if err := h.opts.Kafka.Up(); err != nil || !validName(name) {
 		return nil, err
@@ -236,13 +244,18 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 	if err != nil || len(resp.Groups) != 1 {
 		return nil, cmp.Or(err, client.ErrNoAnswer)
 	}
-	if err := kerr.ErrorForCode(resp.Groups[0].ErrorCode); err == kerr.GroupIDNotFound {
+	return h.offsetsOf(&resp.Groups[0], list, h.opts.Kafka.Serves)
+}
+
+// offsetsOf returns the offsets of the wanted topics in a response about list.
+func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wanted func(topic string) bool) (found []Offset, _ error) {
+	if err := kerr.ErrorForCode(g.ErrorCode); err == kerr.GroupIDNotFound {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
 	routes, answered := h.opts.Kafka.Routes(), make(map[Partition]bool, len(list))
-	for _, t := range resp.Groups[0].Topics {
+	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
 			o := Offset{Partition: Partition{t.Topic, p.Partition}, Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
 				Time: -1, Err: kerr.ErrorForCode(p.ErrorCode)}
@@ -253,11 +266,11 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 			// A broker that has just started may not know a topic that the others have.
 			absent := o.Err == kerr.UnknownTopicOrPartition && o.Number >= h.partitions(t.Topic)
 			switch {
-			case !h.opts.Kafka.Serves(t.Topic), absent, o.Err == nil && o.Offset == -1:
+			case !wanted(t.Topic), absent, o.Err == nil && o.Offset == -1:
 			case o.Err != nil && list == nil:
 				return nil, fmt.Errorf("%s/%d: %w", o.Topic, o.Number, o.Err)
 			default:
-				found = append(found, o)
+				found = append(found, h.readMark(o))
 			}
 		}
 	}

@@ -14,6 +14,7 @@
 //	holds.go     the driver
 //	member.go    the requests of a member to Kafka
 //	session.go   the search for a session timeout that Kafka allows
+//	lasting.go   offsets that do not expire
 //	describe.go  the questions that need no membership
 //
 // # States
@@ -63,8 +64,7 @@
 // The holder releases the group on muster offsets release, or 30 s after the last member has left.
 // It skips those 30 s if a client of Kafka waits. After a commit by a client that is no member, it
 // keeps the group for 30 s, and after commits over 5 s or more, for 10 minutes. The commit of an admin
-// client takes no hold, and neither does any while the old ZooKeeper has the group. A released group's offsets expire by Kafka's
-// offsets.retention.minutes.
+// client takes no hold, and neither does any while the old ZooKeeper has the group.
 //
 // A hold cannot protect a group in phase registry, because its consumers never ask Kafka for
 // offsets. The doctor reports such groups. Holds also have these limits:

@@ -148,6 +148,9 @@ func (h *Holds) Submit(r *Request) *Request {
 	if r.Group == "" {
 		r.Sender = Tool // Kafka stores offsets under this name, the default of old clients, but lets nobody join
 	}
+	for i := range r.Offsets {
+		r.Offsets[i].Copy = h.isCopy(r.Offsets[i])
+	}
 	down := h.opts.Kafka.Up()
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -227,7 +227,7 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 		errs[o.Partition] = errLeftOut
 		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Number, Offset: o.Offset, LeaderEpoch: o.Epoch, Metadata: &o.Metadata})
 	}
-	resp, err := send[*kmsg.OffsetCommitResponse](ctx, h, h.sender(g.name), g, req)
+	resp, err := h.sendCommit(ctx, g, req, a.offsets[0].Lasting)
 	if err != nil {
 		return nil, err
 	}

@@ -74,6 +74,11 @@ type Offset struct {
 	Metadata string
 	Time     int64 // of the commit, in ms since 1970; -1 if unknown, since Kafka does not tell
 
+	// Lasting means that Kafka does not expire the offset. The holder sets it.
+	Lasting bool
+	// Copy means that the offset has this cluster's private.CopyMark, and counts as none. The holder sets it.
+	Copy bool
+
 	Expects  bool // the commit is to replace exactly the offset Expected, -1 for none
 	Expected int64
 
@@ -90,6 +95,8 @@ type Request struct {
 	Shard   int32 // the group's partition of __consumer_offsets at the daemons
 	Sender  Sender
 	Offsets []Offset // each partition once
+	// Lasting asks for a Commit that does not expire; see lasting.go.
+	Lasting bool
 	// Client names a sender that no list of members shows, so that Describe can tell who waits.
 	Client string
 

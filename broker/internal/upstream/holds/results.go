@@ -65,6 +65,7 @@ type result struct {
 // A view says who is in a group in Kafka.
 type view struct {
 	known    bool
+	joined   bool                 // it has had members
 	own      string               // the member id of this cluster's instance, if it is there
 	holder   int32                // the daemon that has joined as that instance
 	topics   []string             // of its subscription
@@ -161,7 +162,7 @@ func (m *machine) joined(a action, res result, now time.Time) {
 func (m *machine) wasRead(list []Offset, now time.Time) {
 	m.offsets = make(map[Partition]stored, len(list))
 	for _, o := range list {
-		m.offsets[o.Partition] = stored{o.Offset, -1, o.TopicID}
+		m.offsets[o.Partition] = storedOf(o)
 	}
 	if m.member == "" || m.held() {
 		return
@@ -193,7 +194,10 @@ func (m *machine) apply(a action, errs map[Partition]error) {
 		switch {
 		case m.offsets == nil || errs[o.Partition] != nil:
 		case a.step == commit:
-			m.offsets[o.Partition] = stored{o.Offset, o.Time, o.TopicID}
+			m.offsets[o.Partition] = storedOf(o)
+			if m.held() && m.mayGrow() {
+				m.want(o.Topic, 0) // Kafka expires ordinary offsets outside the subscription
+			}
 		default:
 			delete(m.offsets, o.Partition)
 		}

@@ -1,0 +1,163 @@
+package holds
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
+)
+
+// ZooKeeper and the registry never forget an offset, but Kafka does after offsets.retention.minutes.
+// Committing again does not prevent that once a group has had members. Version 4 of OffsetCommit is
+// the last that names its own retention, so Muster's own commits use it. Those of Kafka's clients are
+// relayed unchanged, because that version has no leader epoch.
+//
+// A lasting offset keeps its group alive. If the group has had members, and none for the retention,
+// Kafka drops each ordinary commit at its next sweep. Only a member or Recreate ends that.
+
+const (
+	lastingVersion = 4
+	// lastingRetention is ten years. Kafka's sum would overflow with the largest value.
+	lastingRetention = 10 * 365 * 24 * time.Hour
+	// fetchBatchVersion is the first of OffsetFetch that takes several groups.
+	fetchBatchVersion = 8
+)
+
+type lastingCommit struct{ *kmsg.OffsetCommitRequest }
+
+func (lastingCommit) MaxVersion() int16 { return lastingVersion }
+
+func (h *Holds) isCopy(o Offset) bool {
+	return private.IsCopy(o.Metadata, o.Offset) && o.Metadata == private.CopyMark(h.opts.ClusterID(), o.Offset)
+}
+
+// readMark turns the mark of an offset from Kafka into its fields.
+func (h *Holds) readMark(o Offset) Offset {
+	o.Copy, o.Lasting = h.isCopy(o), private.IsCopy(o.Metadata, o.Offset)
+	if o.Metadata == private.LastingMark(o.Offset) {
+		o.Lasting, o.Metadata = true, ""
+	}
+	return o
+}
+
+func (h *Holds) sendCommit(ctx context.Context, g *group, req *kmsg.OffsetCommitRequest, lasting bool) (*kmsg.OffsetCommitResponse, error) {
+	commit := func(req kmsg.Request) (*kmsg.OffsetCommitResponse, error) {
+		return send[*kmsg.OffsetCommitResponse](ctx, h, h.sender(g.name), g, req)
+	}
+	if !lasting {
+		return commit(req)
+	}
+	req.RetentionTimeMillis = lastingRetention.Milliseconds()
+	resp, err := commit(lastingCommit{withMarks(*req)})
+	if _, network := errors.AsType[net.Error](err); err != nil && !network && !kerr.IsRetriable(err) && h.MayExpire(ctx) {
+		return commit(req)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode == kerr.OffsetMetadataTooLarge.Code || p.ErrorCode == kerr.InvalidCommitOffsetSize.Code {
+				return commit(lastingCommit{req}) // the marks must not make a commit fail
+			}
+		}
+	}
+	return resp, nil
+}
+
+// withMarks returns a copy of a request in which each offset has metadata.
+func withMarks(req kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRequest {
+	req.Topics = slices.Clone(req.Topics)
+	for i := range req.Topics {
+		partitions := slices.Clone(req.Topics[i].Partitions)
+		for j, p := range partitions {
+			partitions[j].Metadata = new(cmp.Or(*p.Metadata, private.LastingMark(p.Offset)))
+		}
+		req.Topics[i].Partitions = partitions
+	}
+	return &req
+}
+
+// MayExpire reports whether Kafka says that it takes no lasting commits.
+func (h *Holds) MayExpire(ctx context.Context) bool {
+	return h.lacks(ctx, kmsg.OffsetCommit, lastingVersion)
+}
+
+// An Upstream is a group in Kafka.
+type Upstream struct {
+	Err     error
+	Held    bool     // by this cluster
+	Taken   bool     // by clients of Kafka
+	Joined  bool     // it has had members
+	Offsets []Offset // also copies, and those of topics that are not served
+}
+
+// Inspect asks Kafka about groups, with a few requests for all of them. Any daemon may call it.
+func (h *Holds) Inspect(ctx context.Context, names []string) []Upstream {
+	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+	defer cancel()
+	views, errs := h.look(ctx, names)
+	list, at := make([]Upstream, len(names)), map[string]*Upstream{}
+	var known []kmsg.OffsetFetchRequestGroup
+	for i, v := range views {
+		list[i] = Upstream{Err: errs[i], Held: v.own != "", Taken: v.own == "" && len(v.others) > 0, Joined: v.joined}
+		if v.known {
+			at[names[i]], list[i].Err = &list[i], client.ErrNoAnswer
+			known = append(known, kmsg.OffsetFetchRequestGroup{Group: names[i], MemberEpoch: -1})
+		}
+	}
+	size := len(known)
+	if size < 2 || h.lacks(ctx, kmsg.OffsetFetch, fetchBatchVersion) {
+		size = 1
+	}
+	for part := range slices.Chunk(known, size) {
+		for _, shard := range h.asker.AskSharded(ctx, &kmsg.OffsetFetchRequest{Groups: part}) {
+			if shard.Err != nil {
+				for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
+					at[g.Group].Err = shard.Err
+				}
+				continue
+			}
+			for _, g := range shard.Resp.(*kmsg.OffsetFetchResponse).Groups {
+				if u := at[g.Group]; u != nil {
+					u.Offsets, u.Err = h.offsetsOf(&g, nil, func(string) bool { return true })
+				}
+			}
+		}
+	}
+	return list
+}
+
+// Recreate commits to a group without members, bypassing its coordinator. With anew it first deletes the
+// group, so that Kafka forgets that it has had members. The caller must have saved all its offsets.
+func (h *Holds) Recreate(ctx context.Context, name string, list []Offset, anew bool) error {
+	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+	defer cancel()
+	commit := func() error {
+		for part := range slices.Chunk(list, maxMerged) {
+			errs, err := h.commit(ctx, &group{name: name, coordinator: -1}, action{offsets: part})
+			if err := cmp.Or(err, client.JoinErrors(slices.Collect(maps.Values(errs))...)); err != nil {
+				return fmt.Errorf("commit to the upstream group: %w", err)
+			}
+		}
+		return nil
+	}
+	// The first commit proves that Kafka takes all offsets, while nothing is lost yet.
+	if err := commit(); err != nil || !anew {
+		return err
+	}
+	if err := h.deleteGroup(ctx, name); err != nil && err != kerr.GroupIDNotFound {
+		return fmt.Errorf("delete the upstream group: %w", err)
+	}
+	return commit()
+}
