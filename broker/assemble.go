@@ -70,6 +70,7 @@ func (d *Daemon) assemble() {
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
 	d.assembleShares()
+	d.assembleHolds()
 	d.assembleCutover()
 	d.assembleCoordinator()
 	d.assembleLeaders()
@@ -102,7 +103,6 @@ func (d *Daemon) assembleCoordinator() {
 		BrokerID: cfg.ID, Topic: groupcoord.Topic(cfg.OffsetsTopicPartitions), PreferEtcd: d.prefersEtcd,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Logger: d.log,
 	})
-	d.assembleHolds()
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(d.metrics)
 	transactions := groupcoord.Transactions{
 		Config:  txn.Config{MaxTimeout: cfg.TransactionMaxTimeout, Expiration: cfg.TransactionalIDExpiration},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/broker/internal/copier"
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -24,10 +25,19 @@ func (d *Daemon) assembleCutover() {
 		if address == "" { // this daemon only reads there, without a login
 			address = d.gate.Source()
 		}
+		if address == "" {
+			return nil, errors.New(cutover.NoFlag)
+		}
 		return cutovercoord.Dial(ctx, address, d.zooKeeperLogin, d.kafka.ID())
 	}
 	d.oldZooKeeper = cutovercoord.NewReader(dial)
+	d.copier = copier.New(copier.Options{
+		BrokerID: d.cfg.ID, ClusterID: d.dir.ClusterID, Kafka: d.kafka, Holds: d.holds, Gate: d.gate,
+		Address: d.Address(), Dialer: d.Dialer(), Session: d.registration.Session,
+		Store: d.store, ViewStore: &d.copierStore, Root: d.cfg.Root, Logger: d.log,
+	})
 	d.cutover = cutovercoord.New(cutovercoord.Options{
+		ClusterID: d.dir.ClusterID, Audit: d.copier.Audit,
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
 		Dial: dial, Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
 	})
@@ -41,9 +51,10 @@ func (d *Daemon) openCutover(ctx context.Context) error {
 	if d.kafka == nil {
 		return nil
 	}
-	d.cutoverStore.Store = d.store
+	d.cutoverStore.Store, d.copierStore.Store = d.store, d.store
 	if d.server != nil {
 		d.cutoverStore.Store = d.server.Filtered(d.store, cutovercoord.Keep(d.cfg.Root))
+		d.copierStore.Store = d.server.Filtered(d.store, copier.Keep(d.cfg.Root))
 	}
 	if err := d.cutover.Announce(ctx); err != nil {
 		return err

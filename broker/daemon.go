@@ -28,6 +28,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/coord/txncoord"
+	"github.com/muster-io/muster/broker/internal/copier"
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
@@ -109,6 +110,8 @@ type Daemon struct {
 	cutover        *cutovercoord.Coordinator
 	oldZooKeeper   *cutovercoord.Reader
 	cutoverStore   connectedStore
+	copier         *copier.Copier
+	copierStore    connectedStore
 	zooKeeperLogin oldzk.Login
 
 	wire        *wire.Server

@@ -31,6 +31,7 @@ func (d *Daemon) connectKafka(ctx context.Context) error {
 		return nil
 	}
 	d.phase.enter(stepKafka)
+	dialer.Dial = d.dial
 	d.kafka = upstream.New(upstream.Options{Seeds: d.cfg.Kafka, Dialer: dialer, BrokerID: d.cfg.ID, Topics: topics, Metrics: d.metrics, Logger: d.log})
 	d.undo = append(d.undo, func() error { d.kafka.Close(); return nil })
 	err = d.kafka.Connect(ctx)
@@ -95,7 +96,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	d.mirror, err = mirror.Open(limited, mirror.Options{
-		Self: d.self(), Kafka: d.kafka, Pattern: d.cfg.KafkaTopics,
+		Self: d.self(), Kafka: d.kafka, Pattern: d.cfg.KafkaTopics, Inspect: d.holds.Inspect,
 		Store: d.store, Root: d.cfg.Root, Cluster: d.state, Dialer: d.Dialer(), Metrics: d.metrics, Logger: d.log,
 	})
 	if err != nil {
@@ -104,6 +105,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	d.undo = append(d.undo, func() error { d.mirror.Close(); return nil })
 	d.work.Go(func() { d.mirror.Run(d.ctx) })
 	d.work.Go(func() { d.cutover.Run(d.ctx) })
+	d.work.Go(func() { d.copier.Run(d.ctx) })
 	return nil
 }
 

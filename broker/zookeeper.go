@@ -90,8 +90,9 @@ func (d *Daemon) assembleZooKeeper() {
 		otherBytes = 0
 	}
 	var gate zookeeper.Cutover
+	var kafka zookeeper.Upstream
 	if d.gate != nil {
-		gate = d.gate
+		gate, kafka = d.gate, d.copier
 	}
 	d.zk.server = zookeeper.New(zookeeper.Options{
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
@@ -104,7 +105,7 @@ func (d *Daemon) assembleZooKeeper() {
 		Memory:         memoryLimit(),
 		CreateTopic:    d.zk.createTopic,
 		KafkaSettings:  d.kafkaTopicSettings,
-		Offsets:        d.offsets, Cutover: gate, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Cutover: gate, Upstream: kafka, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

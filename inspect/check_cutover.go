@@ -1,10 +1,15 @@
 package inspect
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,6 +26,8 @@ func (c *checker) checkCutover() {
 	if why := c.estate.Standstill(); why != "" {
 		c.suspect(CodeOldZooKeeperUnreachable, registry.KV{Key: paths.Outage()}, why).quiet = nil // its text may change
 	}
+	c.checkStranded(paths)
+	c.checkCopies(paths)
 	for name := range c.estate.Reports {
 		for _, p := range c.estate.Group(name).Problems() {
 			f := c.find(cutoverCodes[p.Kind], registry.KV{Key: paths.Report(name)}, "group "+name+" "+p.What+": "+p.Why)
@@ -29,6 +36,43 @@ func (c *checker) checkCutover() {
 				f.Severity = Notice
 			}
 		}
+	}
+}
+
+// checkStranded finds the groups that wait for a --zookeeper-from that no daemon has.
+func (c *checker) checkStranded(paths cutover.Paths) {
+	var resting []string
+	for _, name := range slices.Sorted(maps.Keys(c.estate.Pending)) {
+		switch g := c.groups[name]; {
+		case !c.estate.Group(name).Stranded():
+		case c.estate.Wanted[name], g != nil && len(g.IDs) > 0:
+			c.find(CodeCutoverBlocked, registry.KV{Key: paths.Pending(name)}, "group "+name+" cannot change sides: "+cutover.NoFlag).Group = &name
+		default:
+			resting = append(resting, name)
+		}
+	}
+	if len(resting) > 0 {
+		c.find(CodeCutoverBlocked, registry.KV{Key: paths.Census()}, "group "+safetext.List(resting, 5)+" is still in ZooKeeper, and cannot start at Muster: "+cutover.NoFlag).Severity = Notice
+	}
+}
+
+// checkCopies finds the groups that may skip records if they start at Kafka, and offsets that are set aside.
+func (c *checker) checkCopies(paths cutover.Paths) {
+	for name, copies := range c.estate.Copies {
+		why := copies.Problem
+		if n := copies.Doubts.Causes[cutover.NoCopy]; n > 0 {
+			why = cmp.Or(why, "Kafka has expired or deleted "+safetext.Count(n, "offset"))
+		}
+		if why != "" && !copies.Passing && c.estate.Records[name].State == cutover.Here && !c.estate.Ignored.Match(name) {
+			f := c.find(CodeKafkaGroupUnknown, registry.KV{Key: paths.Copies(name)}, "group "+name+" lacks copies of its offsets in Kafka: "+why+"; see: muster cutover status")
+			f.Group = &name
+		}
+	}
+	for _, kv := range c.estate.Aside {
+		why, _, _ := strings.Cut(strings.TrimPrefix(string(kv.Value), "# "), "\n")
+		f := c.find(CodeOffsetsSetAside, kv, why)
+		f.Repair = deleteKey(kv)
+		f.Repair.Loses = "the offsets from before the topic's new id"
 	}
 }
 

@@ -35,6 +35,8 @@ func (c *checker) checkStores(name string, g *keys.Group) {
 // compareStores notes where one of two stores has not what the other has.
 func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]int64) {
 	seen := map[groupapi.Partition]bool{}
+	// After the roll to Kafka, its clients commit only there. Members that wait for them own nothing.
+	left := c.inKafka && len(g.Owners) == 0 && g.Protocol.Key == ""
 	for _, o := range g.Offsets {
 		inRegistry := o.Record
 		if o.Err != nil || !c.knows(o.Partition) {
@@ -45,13 +47,14 @@ func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]in
 		switch offset, there := inTopic[p]; {
 		case !there:
 			c.differ(g, o.Partition, o.KV, fmt.Sprintf("offset %d in the registry, none in the topic", inRegistry))
+		case left && offset > inRegistry:
 		case offset != inRegistry:
 			c.differ(g, o.Partition, o.KV, fmt.Sprintf("offset %d in the registry, %d in the topic", inRegistry, offset))
 		}
 	}
 	for p, offset := range inTopic {
 		t := c.topics[p.Topic]
-		if seen[p] || t == nil || t.rec == nil {
+		if left || seen[p] || t == nil || t.rec == nil {
 			continue
 		}
 		if home, ok := t.homes[p.Number]; ok {

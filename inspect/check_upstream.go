@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/behind"
@@ -231,6 +232,8 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 		return
 	case c.aheadInKafka(name, g) > 0:
 		f = c.suspect(CodeKafkaOffsetsAhead, kv, "group "+name+": "+kafkagroup.AheadText(c.aheadInKafka(name, g)))
+	case c.estate.Records[name].State == cutover.Here && c.estate.Copies[name].Version > 0: // see checkCopies
+		return
 	default:
 		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry, and no migration to Kafka")
 	}

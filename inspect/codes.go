@@ -83,6 +83,7 @@ const (
 	CodeKafkaGroupKept         Code = "kafka-group-kept"
 	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
 	CodeKafkaOffsetsAhead      Code = "kafka-offsets-ahead"
+	CodeOffsetsSetAside        Code = "offsets-set-aside"
 	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
 	CodeStandInWithoutMember   Code = "stand-in-without-member"
 	CodeStandInsUnattended     Code = "stand-ins-without-coordinator"
@@ -429,6 +430,9 @@ var codeTable = []codeRow{
 	{CodeShareGroupsRefused, Notice, nil,
 		"the daemons refuse share groups while one of them is too old, or an ordinary topic has the name __share_group_state; it is an error if the cluster has had share groups",
 		"upgrade or stop that daemon; or copy what you need from that topic, and delete it"},
+	{CodeOffsetsSetAside, Notice, nil,
+		"a topic has a new id in Kafka, and nothing proves that it has its old log, so a group's offsets were set aside",
+		"if the topic was not created anew, stop the group, save the key's value in a file, and run muster offsets import; then delete the key"},
 	{CodeKafkaGroupUnknown, Notice, nil,
 		"a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not resume where the group has stopped",
 		"before you start such a client, move the offsets to Kafka with muster offsets migrate"},

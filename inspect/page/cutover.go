@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -47,24 +48,31 @@ type estate struct {
 }
 
 type placeRow struct {
-	ID         string        `json:"id"` // empty unless Muster can show the group
-	Name       name          `json:"name"`
-	At         survey.Place  `json:"at"`
-	Idle       bool          `json:"idle"`
-	Sides      [3]sideRow    `json:"sides"` // ZooKeeper, Muster, Kafka
-	Clients    []string      `json:"clients"`
-	Phase      text          `json:"phase"`
-	LastCommit int64         `json:"lastCommit"`
-	Lag        *int64        `json:"lag"`
-	BlockedBy  []obstacleRow `json:"blockedBy"`
-	Next       text          `json:"next"`
-	Command    string        `json:"command"`
+	ID         string          `json:"id"` // empty unless Muster can show the group
+	Name       name            `json:"name"`
+	At         survey.Place    `json:"at"`
+	Idle       bool            `json:"idle"`
+	Sides      [3]sideRow      `json:"sides"` // ZooKeeper, Muster, Kafka
+	Clients    []string        `json:"clients"`
+	Phase      text            `json:"phase"`
+	LastCommit int64           `json:"lastCommit"`
+	Lag        *int64          `json:"lag"`
+	BlockedBy  []obstacleRow   `json:"blockedBy"`
+	Moves      []sideChangeRow `json:"moves"`
+	Next       text            `json:"next"`
+	Command    string          `json:"command"`
 }
 
 type sideRow struct {
 	Members      *int   `json:"members"`
 	Hosts        []name `json:"hosts"`
 	Unregistered bool   `json:"unregistered"`
+}
+
+type sideChangeRow struct {
+	At      int64          `json:"at"` // 0 if it is unknown
+	Result  cutover.Result `json:"result"`
+	Summary text           `json:"summary"`
 }
 
 type obstacleRow struct {
@@ -93,7 +101,7 @@ func (s *site) surveyEstate(ctx context.Context) *estate {
 		return e
 	}
 	e.Verdict, e.Released, e.Totals = text(r.Verdict), r.Released(), r.Totals
-	e.First, e.Unknown = texts(r.First), texts(r.Unknown)
+	e.First, e.Unknown = texts(slices.Concat(r.First, r.Warnings)), texts(r.Unknown)
 	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
 		e.TakeIdle = s.commands.Plain("cutover take --all-idle")
 	}
@@ -128,6 +136,7 @@ func (s *site) placeRow(g survey.Group) placeRow {
 		LastCommit: millis(g.LastCommit),
 		Lag:        g.Lag,
 		BlockedBy:  []obstacleRow{},
+		Moves:      []sideChangeRow{},
 		Next:       text(s.commands.Complete(orZero(g.Next))),
 		Command:    s.commands.On("cutover status", g.Name),
 	}
@@ -139,6 +148,9 @@ func (s *site) placeRow(g survey.Group) placeRow {
 		for _, host := range side.Hosts {
 			r.Sides[i].Hosts = append(r.Sides[i].Hosts, name(host))
 		}
+	}
+	for _, m := range g.Moves {
+		r.Moves = append(r.Moves, sideChangeRow{max(m.Time.UnixMilli(), 0), m.Result, text(m.Summary())})
 	}
 	for _, o := range g.BlockedBy {
 		r.BlockedBy = append(r.BlockedBy, obstacleRow{o.Kind, text(s.commands.Complete(o.What)), text(s.commands.Complete(o.Do))})

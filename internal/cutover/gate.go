@@ -58,6 +58,7 @@ func NewGate(st registry.Store, root registry.Root) *Gate {
 
 // Open reads the state of the cut-over. The caller then calls run, which returns when its context ends.
 func (g *Gate) Open(ctx context.Context, o registry.ViewOptions) (run func(context.Context), err error) {
+	o.Keep = func(key string) bool { return !g.paths.IsDetail(key) }
 	view, err := registry.OpenView(ctx, g.store, []string{g.paths.Prefix()}, o, func(s registry.Snapshot, _ []registry.Event) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -119,6 +120,13 @@ func (g *Gate) Admit(ctx context.Context, group string) ([]registry.Cond, error)
 	ctx, cancel := context.WithTimeout(ctx, gateWait)
 	defer cancel()
 	return admit(ctx, g.store, group, func() (*Group, error) { return g.Side(group), nil }, func() error { g.Ask(group); return nil })
+}
+
+// Begun reports whether groups may move, or have moved, or the copier has other work.
+func (g *Gate) Begun() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.snapshot.WithPrefix(g.paths.Sources(), g.paths.Records(), g.paths.Dir(DirRecopy), g.paths.Recommitted())) > 0
 }
 
 // Source returns the --zookeeper-from of some daemon, or "".

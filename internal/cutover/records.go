@@ -4,7 +4,7 @@
 //
 // All keys are below /cluster/cutover/, so a group's record outlasts the group's deletion:
 //
-//	sources/<broker>   a Source for each daemon with --zookeeper-from; without one, no group waits
+//	sources/<broker>   a Source for each daemon with --zookeeper-from; without one, only pending groups wait
 //	ended              empty: rewritten whenever a source is deleted
 //	coordinator        ephemeral: the id of the daemon that moves groups
 //	outage             ephemeral: why that daemon cannot reach the old ZooKeeper
@@ -12,6 +12,16 @@
 //	reports/<group>    ephemeral: a Report, while the group is split or blocked
 //	wanted/<group>     empty: a client that does not register waits for the group
 //	requests/<group>   ephemeral: a Request of "muster cutover take" or "return"
+//	census             empty: pending is complete, as of the last time that a daemon had the flag
+//	pending/<group>    empty: the old ZooKeeper has the group, so it waits even without a source
+//	waived/<group>     what an operator has done instead of a take: "ignored" or "imported"
+//	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
+//	moves/<group>      the Handovers between the old ZooKeeper and Muster
+//	aside/<name>       the offsets that a group had before a topic got a new id, as an export
+//	copier             ephemeral: the id of the daemon that copies offsets to Kafka
+//	copies/<group>     the Copies of a group that is here
+//	recommitted        empty: a copier is needed even without a cut-over, to finish a recommit
+//	recopy/<lease>     ephemeral: a Request to that daemon
 package cutover
 
 import (
@@ -38,6 +48,13 @@ const (
 	DirReports  = "reports"
 	DirWanted   = "wanted"
 	DirRequests = "requests"
+	DirPending  = "pending"
+	DirWaived   = "waived"
+	DirIgnored  = "ignored"
+	DirAside    = "aside"
+	DirMoves    = "moves"
+	DirCopies   = "copies"
+	DirRecopy   = "recopy"
 )
 
 func (p Paths) Prefix() string              { return p.base }
@@ -51,6 +68,22 @@ func (p Paths) Record(group string) string  { return p.ofGroup(DirRecords, group
 func (p Paths) Report(group string) string  { return p.ofGroup(DirReports, group) }
 func (p Paths) Wanted(group string) string  { return p.ofGroup(DirWanted, group) }
 func (p Paths) Request(group string) string { return p.ofGroup(DirRequests, group) }
+
+func (p Paths) Dir(dir string) string       { return p.base + dir + "/" }
+func (p Paths) Census() string              { return p.base + "census" }
+func (p Paths) Recommitted() string         { return p.base + "recommitted" }
+func (p Paths) Copier() string              { return p.base + "copier" }
+func (p Paths) Pending(group string) string { return p.ofGroup(DirPending, group) }
+func (p Paths) Moves(group string) string   { return p.ofGroup(DirMoves, group) }
+func (p Paths) Copies(group string) string  { return p.ofGroup(DirCopies, group) }
+
+func (p Paths) Aside(topic, group string) string { return p.ofGroup(DirAside, topic+":"+group) }
+
+// IsDetail reports whether a key is one of the large ones that do not decide which side has a group.
+func (p Paths) IsDetail(key string) bool {
+	rest, ok := strings.CutPrefix(key, p.base)
+	return ok && (strings.HasPrefix(rest, DirCopies+"/") || strings.HasPrefix(rest, DirMoves+"/") || strings.HasPrefix(rest, DirAside+"/"))
+}
 
 func (p Paths) ofGroup(dir, group string) string {
 	return p.base + dir + "/" + strings.TrimSuffix(strings.TrimPrefix(registry.Root("").Group(group).Prefix(), "/consumers/"), "/")
@@ -165,6 +198,12 @@ const (
 	ActionReturn = "return"
 	// ActionInquire moves nothing. It is refused if the old ZooKeeper has offsets or consumers of the group.
 	ActionInquire = "inquire"
+
+	// These go to the copier.
+	ActionCopy = "copy"
+	// ActionRecommit creates the groups in Kafka anew, with lasting offsets. ActionExpire does so with ordinary ones.
+	ActionRecommit = "recommit"
+	ActionExpire   = "expire"
 )
 
 // A Request asks the coordinator to move a group now. The coordinator deletes the key when the move
@@ -172,22 +211,16 @@ const (
 //
 // A take of a group that is Here copies the offsets that the old ZooKeeper has raised since.
 type Request struct {
-	Version       int32  `json:"version"`
-	Action        string `json:"action"`
-	IgnoreReaders bool   `json:"ignore_readers,omitempty"` // those that never register
-	Refused       string `json:"refused,omitempty"`        // the reason, and what to do
+	Version       int32    `json:"version"`
+	Action        string   `json:"action"`
+	IgnoreReaders bool     `json:"ignore_readers,omitempty"` // those that never register
+	Refused       string   `json:"refused,omitempty"`        // the reason, and what to do
+	Groups        []string `json:"groups,omitempty"`         // for the copier; none means all
 }
-
-// BlockerID returns the registration in the old ZooKeeper that keeps a group's consumers there
-// without partitions. It sorts before their ids, which begin with the group and "_".
-func BlockerID(group string) string { return group + "!muster" }
-
-// BlockerThread returns the value of the owner nodes that belong to the blocker.
-func BlockerThread(group string) string { return BlockerID(group) + "-0" }
 
 // An Estate is all keys of a cut-over at one revision.
 type Estate struct {
-	// Sources has the address of each daemon with --zookeeper-from. Without one there is no cut-over.
+	// Sources has the address of each daemon with --zookeeper-from.
 	Sources map[int32]string
 	// Coordinated means that a daemon is moving groups.
 	Coordinated bool
@@ -195,6 +228,14 @@ type Estate struct {
 	Outage  string
 	Records map[string]Record
 	Reports map[string]Report
+	// Counted means that Pending has all groups that needed the old ZooKeeper when a daemon last read it.
+	Counted bool
+	Pending map[string]bool
+	Wanted  map[string]bool
+	Aside   []registry.KV
+	Ignored Patterns
+	Copies  map[string]Copies
+	Moves   map[string][]Handover
 
 	paths Paths
 }
@@ -214,7 +255,8 @@ func (e Estate) Source() string {
 
 // Parse returns the Estate that kvs show. It ignores other keys.
 func (p Paths) Parse(kvs []registry.KV) Estate {
-	e := Estate{paths: p, Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{}}
+	e := Estate{paths: p, Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{},
+		Pending: map[string]bool{}, Wanted: map[string]bool{}, Copies: map[string]Copies{}, Moves: map[string][]Handover{}}
 	for _, kv := range kvs {
 		dir, group, _ := p.Locate(kv.Key)
 		switch id, isSource := strings.CutPrefix(kv.Key, p.Sources()); {
@@ -229,6 +271,22 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Outage = string(kv.Value)
 		case dir == DirRecords:
 			e.Records[group], _ = ParseRecord(kv) // the coordinator reports an unreadable one
+		case kv.Key == p.Census():
+			e.Counted = true
+		case dir == DirAside:
+			e.Aside = append(e.Aside, kv)
+		case dir == DirWanted:
+			e.Wanted[group] = true
+		case dir == DirPending:
+			e.Pending[group] = true
+		case dir == DirIgnored:
+			if pattern, err := ParsePattern(group); err == nil {
+				e.Ignored = append(e.Ignored, pattern)
+			}
+		case dir == DirCopies:
+			e.Copies[group] = ParseCopies(kv)
+		case dir == DirMoves:
+			e.Moves[group] = ParseMoves(kv)
 		case dir == DirReports:
 			var r Report
 			if json.Unmarshal(kv.Value, &r) == nil {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,7 @@ const (
 	// OpenRequests is how many moves a command has asked for at a time.
 	OpenRequests = 32
 	callLimit    = 10 * time.Second
+	releaseLimit = 2 * time.Second
 	pollEvery    = 50 * time.Millisecond
 )
 
@@ -33,6 +35,21 @@ const (
 	// ErrKnown answers ActionInquire.
 	ErrKnown Refusal = "ZooKeeper has offsets or consumers of the group"
 )
+
+// Lead waits until a daemon owns a key, and calls serve with a context that ends with that ownership.
+func Lead(ctx context.Context, session *registry.Session, key string, broker int32, serve func(context.Context, *registry.Ownership) error) error {
+	own, err := registry.Own(ctx, session, key, []byte(strconv.Itoa(int(broker))))
+	if err != nil {
+		return err
+	}
+	elected, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(own.Context(), cancel)()
+	err = serve(elected, own)
+	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), releaseLimit)
+	defer stop()
+	return errors.Join(err, own.Release(limited))
+}
 
 // withSession calls f with a session, whose end withdraws the open requests.
 func withSession(ctx context.Context, st registry.Store, f func(*registry.Session) error) error {

@@ -48,22 +48,30 @@ type Group struct {
 	Outage string
 
 	paths Paths
+	// stranded means that the group waits although no daemon has --zookeeper-from.
+	stranded bool
 	// Inquire sets these.
 	absent bool
 	doubt  string
 }
 
-// Group returns nil if there is no cut-over.
+// Group returns nil if no cut-over concerns the group.
 func (e Estate) Group(group string) *Group {
-	if !e.Active() {
-		return nil
-	}
 	rec, recorded := e.Records[group]
 	if !recorded {
 		rec.State = There
 	}
-	return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: e.Standstill(), paths: e.paths}
+	switch {
+	case e.Active():
+		return &Group{Name: group, Record: rec, Report: e.Reports[group], Outage: e.Standstill(), paths: e.paths}
+	case e.Pending[group] && rec.State != Here:
+		return &Group{Name: group, Record: rec, Outage: NoFlag, paths: e.paths, stranded: true}
+	}
+	return nil
 }
+
+// NoFlag says why a pending group cannot move, and what to do.
+const NoFlag = "no daemon has --zookeeper-from; restart them with it, import the group's offsets, or give those up with muster cutover ignore"
 
 // ReadVisible is like Read, but a user who may not read the keys finds no cut-over.
 func ReadVisible(ctx context.Context, st registry.Store, root registry.Root) (Estate, error) {
@@ -79,13 +87,13 @@ func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group
 	paths := In(root)
 	var kvs []registry.KV
 	var revision int64
-	for _, key := range []string{paths.Sources(), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)} {
+	for i, key := range []string{paths.Sources(), paths.Pending(group), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)} {
 		res, err := st.Range(ctx, registry.RangeRequest{Key: key, Prefix: key == paths.Sources(), Revision: revision})
 		if err != nil && !errors.Is(err, registry.ErrPermission) {
 			return nil, fmt.Errorf("read the state of the cut-over: %w", err)
 		}
 		kvs = append(kvs, res.KVs...)
-		if err != nil || len(kvs) == 0 {
+		if unconcerned := i > 0 && len(kvs) == 0; err != nil || unconcerned {
 			return nil, nil
 		}
 		revision = cmp.Or(revision, res.Revision)
@@ -95,10 +103,13 @@ func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group
 
 // GroupIn is like ReadGroup for a snapshot.
 func (p Paths) GroupIn(s registry.Snapshot, prefix int, group string) *Group {
-	if len(s.WithPrefix(p.Sources())) == 0 {
-		return nil
-	}
 	kvs := []registry.KV{{Key: p.Source(0)}}
+	if len(s.WithPrefix(p.Sources())) == 0 {
+		var pending bool
+		if kvs[0], pending = s.Get(prefix, p.Pending(group)); !pending {
+			return nil
+		}
+	}
 	for _, key := range []string{p.Coordinator(), p.Outage(), p.Record(group), p.Report(group)} {
 		if kv, exists := s.Get(prefix, key); exists {
 			kvs = append(kvs, kv)
@@ -112,7 +123,7 @@ func (g *Group) Facts(name string) authority.Facts {
 	if g == nil {
 		return authority.Facts{Group: name}
 	}
-	return authority.Facts{Group: name, InZooKeeper: !g.Here() && !g.absent, Doubt: g.doubt, Returned: g.Record.Returned, OldConsumers: g.Report.Members}
+	return authority.Facts{Group: name, InZooKeeper: !g.Here() && !g.absent, Doubt: g.doubt, Returned: g.Record.Returned && !g.stranded, OldConsumers: g.Report.Members}
 }
 
 // Absence explains why Muster may know nothing of a group, or returns "". g may be nil.
@@ -139,6 +150,19 @@ func (g *Group) Unchanged() []registry.Cond {
 
 // Here reports whether Muster has the group.
 func (g *Group) Here() bool { return g.Record.State == Here }
+
+// Stranded reports whether the group waits for a flag that no daemon has. g may be nil.
+func (g *Group) Stranded() bool { return g != nil && g.stranded }
+
+// WithMembers returns g for a group that has members at Muster. No coordinator reports on a stranded one.
+func (g *Group) WithMembers() *Group {
+	if !g.Stranded() {
+		return g
+	}
+	blocked := *g
+	blocked.Report.Blocked = NoFlag
+	return &blocked
+}
 
 // Reported reports whether the coordinator has anything to say about the group. g may be nil.
 func (g *Group) Reported() bool { return g != nil && (g.Report.Members > 0 || g.Report.Blocked != "") }

@@ -33,11 +33,13 @@ type Enrollment struct {
 	Version int32  `json:"version"`
 	Host    string `json:"host"`
 	Port    int32  `json:"port"`
+	// KnowsCopies means that the daemon can tell a copy of an offset from a commit; see package copier.
+	KnowsCopies bool `json:"knows_copies,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
 func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32) error {
-	value, err := registry.Encode(Enrollment{1, host, port})
+	value, err := registry.Encode(Enrollment{1, host, port, true})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
 	}
@@ -120,7 +122,7 @@ func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
 	m.addPartitions(states, withGroups)
 	for id, rec := range m.Registered {
 		d := m.Expected[id]
-		d.Enrollment = Enrollment{1, rec.Host, rec.Port}
+		d.Enrollment = Enrollment{1, rec.Host, rec.Port, d.KnowsCopies && rec.MusterVersion != ""}
 		m.Expected[id] = d
 	}
 	for id, d := range m.Expected {

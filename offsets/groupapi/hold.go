@@ -34,6 +34,9 @@ type Hold struct {
 	Passing bool
 	// Waiting names up to 100 clients at Muster that cannot join or commit until the group is held.
 	Waiting []string
+	// Fragile says that the group has had members, and is kept alive by offsets from Muster. Once it has
+	// been empty for offsets.retention.minutes, Kafka drops commits without membership within minutes.
+	Fragile bool
 }
 
 // KafkaMember is a client that has joined a group at Kafka itself.
@@ -94,7 +97,7 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 	if !ok {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
-	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting}
+	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting, Fragile: in.Fragile}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

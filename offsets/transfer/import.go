@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
@@ -161,7 +162,15 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 			return nil, err
 		}
 	}
-	return runJobs(ctx, in, jobs)
+	result, err := runJobs(ctx, in, jobs)
+	if err != nil || in.DryRun || !in.inKafka {
+		return result, err
+	}
+	groups := map[string]bool{}
+	for _, r := range result {
+		groups[r.Group] = true
+	}
+	return result, cutover.Imported(ctx, s.Registry, s.Root, slices.Collect(maps.Keys(groups)))
 }
 
 // checkRoom fails if the new offset keys would crowd out the consumers of a ZooKeeper port.

@@ -44,7 +44,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic && !g.mixed { // Import refuses these
 			notes = append(notes, note)
 		}
-		if estate.Group(name).Facts(name).InZooKeeper {
+		if estate.Active() && estate.Group(name).Facts(name).InZooKeeper {
 			notes = append(notes, fmt.Sprintf("group %s has not moved from ZooKeeper to Muster; larger offsets there will replace the imported ones", name))
 		}
 		if len(listed[name]) > 0 {

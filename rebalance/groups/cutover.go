@@ -34,6 +34,9 @@ func (d *Description) setCutover(g *cutover.Group) {
 	if g == nil || d.Kind == KindShare {
 		return
 	}
+	if len(d.Members) > 0 {
+		g = g.WithMembers()
+	}
 	d.Cutover = &Cutover{
 		State:       string(g.Record.State),
 		Summary:     g.Summary(),

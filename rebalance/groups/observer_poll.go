@@ -48,6 +48,7 @@ type polled struct {
 	name        string
 	layout      *Layout
 	coordinated bool // ask for its members
+	rests       bool // it has the coordinator's last answers already
 	askHold     bool // ask who has the group in Kafka
 
 	positions
@@ -153,7 +154,9 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 	}
 	var names []string
 	for i := range p.groups {
-		names = append(names, p.groups[i].name)
+		if !p.groups[i].rests {
+			names = append(names, p.groups[i].name)
+		}
 	}
 	var found map[string]map[groupapi.Partition]groupapi.Offset
 	var pending map[string]groupapi.Pending
@@ -164,6 +167,9 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
 	for i := range p.groups {
 		g := &p.groups[i]
+		if g.rests {
+			continue
+		}
 		if !isPartial {
 			g.answer.Err = err
 		} else if _, failed := slices.BinarySearch(partial.Groups, g.name); failed {
@@ -180,7 +186,7 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 func (r *poller) readMembers(ctx context.Context, p *poll) {
 	var names []string
 	for i := range p.groups {
-		if g := &p.groups[i]; g.coordinated && g.answer.Err == nil && p.hasCoordinators() {
+		if g := &p.groups[i]; g.coordinated && !g.rests && g.answer.Err == nil && p.hasCoordinators() {
 			names = append(names, g.name)
 		}
 	}

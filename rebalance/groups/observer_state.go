@@ -24,6 +24,8 @@ const (
 	pollCost   = 2 * time.Millisecond
 	// holdPoll is the least time between two questions about a group in Kafka, which cost Kafka work.
 	holdPoll = 5 * time.Second
+	// restCost is how long each group beyond minResting delays the next question about one that rests.
+	restCost, minResting = 100 * time.Millisecond, 100
 	// startPoll is the least time between two questions about the starts of logs.
 	startPoll = 10 * time.Second
 	// namesPerPartition is how many listed groups cost as much as one polled partition.
@@ -103,6 +105,9 @@ type observed struct {
 
 	hold      *groupapi.Hold // nil if it is unknown
 	holdAsked time.Time
+
+	topicAsked time.Time
+	unchanged  bool // its offsets in the topic were the same in the last two polls
 
 	progress progress
 	troubles troubles
@@ -259,6 +264,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 	}
 	for i := range p.groups {
 		g := s.groups[p.groups[i].name]
+		s.planRest(now, &p.groups[i], g, wanted[g.name])
 		g.urgent = false
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 	}
@@ -267,6 +273,17 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 	p.stalled = p.all || len(wanted) > 0
 	s.polling = true
 	return p, next
+}
+
+// planRest lets a poll reuse the offsets in Kafka of a group whose last two answers were equal, because
+// Kafka answers for one group at a time. That matters only from hundreds of groups on.
+func (s *observerState) planRest(now time.Time, p *polled, g *observed, wanted bool) {
+	rests := s.topics.AnyInKafka && g.unchanged && len(g.layout.Members) == 0 && !g.active && !g.urgent && !wanted
+	if rests && now.Sub(g.topicAsked) < time.Duration(len(s.groups)-minResting)*restCost {
+		p.rests, p.inTopic, p.answer = true, g.last.inTopic, g.answer
+		return
+	}
+	g.topicAsked = now
 }
 
 // planStarts adds the logs whose starts the poll asks for, if that is due.
@@ -367,6 +384,7 @@ func (s *observerState) apply(now time.Time, p *poll) {
 		if news.askHold {
 			g.hold = news.hold
 		}
+		g.unchanged = g.last != nil && news.topicErr == nil && maps.EqualFunc(g.last.inTopic, news.inTopic, func(a, b groupapi.Offset) bool { return a.Offset == b.Offset })
 		g.last, g.ends, news.layout = news, p.ends, nil
 		if g.facts != nil || !s.outdated(g) {
 			s.judge(now, g, true)
@@ -485,6 +503,6 @@ func (s *observerState) observation(now, at time.Time) *Observation {
 	if !s.complete {
 		return &Observation{}
 	}
-	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), Cutover: s.estate.Active(), polled: s.polled,
+	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), Cutover: s.estate.Active() || s.estate.Counted, polled: s.polled,
 		behind: s.backlog(now), kafkaTrouble: s.kafkaTrouble}
 }

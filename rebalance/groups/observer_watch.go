@@ -84,11 +84,11 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 // keeper returns the filter of the keys that matter. An offset does only while its group is
 // not known to have keys, because it may be the only one.
 func (w *watcher) keeper() func(key string) bool {
-	prefix, estate := w.root.Groups(), cutover.In(w.root).Prefix()
+	prefix, estate := w.root.Groups(), cutover.In(w.root)
 	return func(key string) bool {
 		path, ok := strings.CutPrefix(key, prefix)
 		if !ok {
-			return strings.HasPrefix(key, estate) || daemons.Needs(w.root, key)
+			return !estate.IsDetail(key) && (strings.HasPrefix(key, estate.Prefix()) || daemons.Needs(w.root, key))
 		}
 		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
 			_, muted := w.muted.Load(name)

@@ -119,6 +119,7 @@ func (t *turn) blockerPath() string { return t.idsPath() + "/" + cutover.Blocker
 // force is set, a new one needs a group without consumers.
 func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) {
 	create := oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: s.registration()}
+	name := t.nameOp()
 	value, _, err := t.old.Get(create.Path)
 	switch {
 	case err == nil && (len(t.Members)+t.OldConsumers == 0 || string(value) == string(create.Value)):
@@ -130,13 +131,13 @@ func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) 
 	}
 	switch _, _, err := t.old.Get(t.idsPath()); {
 	case errors.Is(err, zk.ErrNoNode):
-		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath()}, create}, nil
+		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath(), Value: name.Value}, create}, nil
 	case err != nil:
 		return nil, err
 	case force:
-		return []oldzk.Op{create}, nil
+		return []oldzk.Op{create, name}, nil
 	}
-	return []oldzk.Op{{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, create}, nil
+	return []oldzk.Op{{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, create, name}, nil
 }
 
 // An ownedError means that a consumer in the old ZooKeeper owns a partition.
@@ -234,6 +235,7 @@ func (t *turn) block(offsets []oldzk.PartitionNode, force bool) error {
 	if err != nil {
 		return err
 	}
+	t.group.blockerName = cutover.BlockerName(t.opts.ClusterID())
 	t.group.blocker = true // the watch may fire later than the next turn begins
 	ops, foreign, err := t.planOwners(owned)
 	if err == nil {
@@ -243,6 +245,58 @@ func (t *turn) block(offsets []oldzk.PartitionNode, force bool) error {
 		return err
 	}
 	return foreign
+}
+
+func (t *turn) nameOp() oldzk.Op {
+	return oldzk.Op{Kind: oldzk.Set, Path: t.idsPath(), Value: []byte(cutover.BlockerName(t.opts.ClusterID()))}
+}
+
+func (t *turn) readBlockerName() (string, error) {
+	name, _, err := t.old.Get(t.idsPath())
+	if errors.Is(err, zk.ErrNoNode) {
+		err = nil
+	}
+	return string(name), err
+}
+
+// checkBlocker fails if another cluster has taken the group, which the watch may not have shown yet.
+func (t *turn) checkBlocker() error {
+	name, err := t.readBlockerName()
+	if err != nil || t.foreign || !cutover.IsForeign(name, t.opts.ClusterID(), cutover.Here) {
+		return err
+	}
+	if registered, err := t.hasBlocker(); !registered {
+		return err
+	}
+	return errChanged
+}
+
+// nameBlocker registers a foreign blocker again, so that the watch of its cluster fires.
+func (t *turn) nameBlocker() error {
+	ops := []oldzk.Op{t.nameOp()}
+	value, _, err := t.old.Get(t.blockerPath())
+	if err != nil {
+		return err
+	}
+	if t.foreign {
+		ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.blockerPath()}, oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: value})
+	}
+	if err := t.writeOld(ops); err != nil {
+		return err
+	}
+	if t.foreign {
+		t.log.Warn("group is taken over from another cluster of Muster", "group", t.name, "was", safetext.Abridge(t.group.blockerName, 100))
+	}
+	t.group.blockerName = string(ops[0].Value)
+	return errChanged // the next step follows
+}
+
+// yield fails for as long as anything here needs a group whose blocker is foreign.
+func (t *turn) yield() error {
+	if !t.relevant() {
+		return nil
+	}
+	return fmt.Errorf("%s; if this cluster should have it, run muster cutover take %s", cutover.ForeignText, safetext.ShellWord(t.name))
 }
 
 func (t *turn) hasBlocker() (bool, error) {
@@ -283,13 +337,15 @@ func (t *turn) unblock(registered bool) error {
 
 // deleteDirectories deletes the group's node, if only empty directories are left of it.
 func (t *turn) deleteDirectories() {
-	topics, _ := t.old.Children(t.path + "/owners")
 	var ops []oldzk.Op
-	for _, topic := range topics {
-		ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.path + "/owners/" + topic})
-	}
-	if len(topics) > 0 {
-		ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.path + "/owners"})
+	for _, dir := range []string{t.path + "/owners", t.path + "/offsets"} {
+		topics, err := t.old.Children(dir)
+		for _, topic := range topics {
+			ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: dir + "/" + topic})
+		}
+		if err == nil {
+			ops = append(ops, oldzk.Op{Kind: oldzk.Delete, Path: dir})
+		}
 	}
 	// It fails if a consumer uses them, and empty directories do no harm.
 	_ = t.writeOld(append(ops, oldzk.Op{Kind: oldzk.Delete, Path: t.idsPath()}, oldzk.Op{Kind: oldzk.Delete, Path: t.path}))

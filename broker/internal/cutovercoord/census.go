@@ -3,38 +3,163 @@ package cutovercoord
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
 )
 
-// censusEvery is how often the old ZooKeeper is asked for the names of its groups.
-const censusEvery = 15 * time.Second
+const (
+	// censusEvery is how often the old ZooKeeper is asked for the names of its groups. After a change it
+	// is asked sooner, but the census rests for censusCost for each group.
+	censusEvery, censusCost = 15 * time.Second, time.Millisecond
+	// idleLasts is how long the census believes that an ignored group has no consumers.
+	idleLasts = 10 * time.Minute
+	// maxPending bounds the groups that get a key. Beyond it, the source of overflowID makes all groups wait.
+	maxPending, overflowID = 50_000, -1
+)
 
-// keepCensus exports how many groups each side has, until ctx ends. Unknown counts have no series.
+// A census keeps a key for each group that the old ZooKeeper has, so that the group waits even when
+// --zookeeper-from is gone. An outage changes no key.
+type census struct {
+	*Coordinator
+	old  ZooKeeper
+	idle map[string]time.Time // when each ignored group was last seen without consumers
+}
+
+// firstCensus precedes a daemon's first start with an address.
+func (c *Coordinator) firstCensus(ctx context.Context, session ZooKeeper) error {
+	kvs, _, err := registry.List(ctx, c.opts.Store, c.paths.Prefix(), 0)
+	if err == nil {
+		_, err = (&census{c, session, map[string]time.Time{}}).update(ctx, kvs)
+	}
+	if errors.Is(err, zk.ErrNoAuth) { // the survey names that
+		return nil
+	}
+	return err
+}
+
+// keepCensus also exports how many groups each side has, until ctx ends. Unknown counts have no series.
 func (t *term) keepCensus(ctx context.Context, session ZooKeeper) {
 	defer t.census.Reset()
-	for ok := true; ok; ok = pause.Sleep(ctx, censusEvery) {
-		names, err := session.Children("/consumers")
-		if err != nil && !errors.Is(err, zk.ErrNoNode) {
-			t.census.Reset()
-			continue
+	c, changed, watching := &census{t.Coordinator, session, map[string]time.Time{}}, make(chan struct{}, 1), false
+	for ctx.Err() == nil {
+		if !watching {
+			_, err := session.Watch("/consumers", func() { pause.Signal(changed) })
+			watching = err == nil
 		}
-		records := t.paths.Parse(t.view.Snapshot().WithPrefix(t.paths.Records())).Records
-		counts := map[cutover.State]int{}
-		for _, name := range names {
-			if _, recorded := records[name]; !recorded {
-				counts[cutover.There]++
+		counts, err := c.update(ctx, t.view.Snapshot().Under(viewCutover))
+		for _, state := range []cutover.State{cutover.There, cutover.Taking, cutover.Here, cutover.Returning} {
+			if err != nil {
+				t.census.DeleteLabelValues(string(state))
+			} else {
+				t.census.WithLabelValues(string(state)).Set(float64(counts[state]))
 			}
 		}
-		for _, r := range records {
-			counts[r.State]++
+		rest := min(minRetry+time.Duration(counts[cutover.There]+counts[cutover.Here])*censusCost, censusEvery)
+		pause.Sleep(ctx, rest)
+		select {
+		case <-changed:
+			watching = false
+		case <-time.After(censusEvery - rest):
+		case <-ctx.Done():
 		}
-		for _, state := range []cutover.State{cutover.There, cutover.Taking, cutover.Here, cutover.Returning} {
-			t.census.WithLabelValues(string(state)).Set(float64(counts[state]))
+	}
+}
+
+// update makes the keys agree with the old ZooKeeper, and counts the groups. kvs are the keys of the cut-over.
+func (c *census) update(ctx context.Context, kvs []registry.KV) (map[cutover.State]int, error) {
+	names, err := c.old.Children("/consumers")
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		return nil, fmt.Errorf("list the groups in ZooKeeper: %w", err)
+	}
+	e := c.paths.Parse(slices.DeleteFunc(slices.Clone(kvs), func(kv registry.KV) bool { return c.paths.IsDetail(kv.Key) }))
+	e.Sources[c.opts.BrokerID] = c.opts.Address
+	names = slices.DeleteFunc(names, func(name string) bool { return e.Records[name].State == cutover.Here })
+	c.findIdle(names, e)
+	counts, wanted := map[cutover.State]int{}, make(map[string]string, len(names))
+	for _, r := range e.Records {
+		counts[r.State]++
+	}
+	for _, name := range names {
+		wanted[name] = cutover.DirPending
+		if _, ignored := c.idle[name]; ignored {
+			wanted[name] = cutover.DirWaived
+		} else if _, recorded := e.Records[name]; !recorded {
+			counts[cutover.There]++
+		}
+	}
+	overflows := len(names)-len(c.idle) > maxPending
+	maps.DeleteFunc(wanted, func(name, dir string) bool {
+		return len(names) > maxPending && (overflows || dir == cutover.DirWaived)
+	})
+
+	var ops []registry.Op
+	_, overflowed := e.Sources[overflowID]
+	if overflows && !overflowed {
+		ops = append(ops, registry.Put(c.paths.Source(overflowID), []byte("{}"), 0))
+	}
+	ops = append(ops, c.planKeys(e, kvs, wanted)...)
+	if overflowed && !overflows {
+		ops = append(ops, c.paths.DeleteSource(overflowID))
+	}
+	if !e.Counted {
+		ops = append(ops, registry.Put(c.paths.Census(), nil, 0))
+	}
+	return counts, cutover.WriteAll(ctx, c.opts.Store, ops)
+}
+
+// planKeys returns the writes after which each group has a key only in the directory that wanted names.
+func (c *census) planKeys(e cutover.Estate, kvs []registry.KV, wanted map[string]string) (ops []registry.Op) {
+	write := func(name string, then []registry.Op) {
+		ops = append(ops, registry.Nested(registry.Txn{If: e.Group(name).Unchanged(), Then: then}))
+	}
+	for _, kv := range kvs {
+		switch dir, name, _ := c.paths.Locate(kv.Key); {
+		case dir != cutover.DirPending && dir != cutover.DirWaived:
+		case wanted[name] == dir:
+			delete(wanted, name)
+		case wanted[name] == "":
+			write(name, c.paths.ClearPending(name))
+		}
+	}
+	for name, dir := range wanted {
+		if dir == cutover.DirPending {
+			write(name, c.paths.SetPending(name))
+		} else {
+			write(name, c.paths.SetIgnored(name))
+		}
+	}
+	return ops
+}
+
+// findIdle leaves those of the names in c.idle that are ignored, and known to have no consumers.
+func (c *census) findIdle(names []string, e cutover.Estate) {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !e.Ignored.Match(name) || e.Reports[name].Members > 0 })
+	seen := make([]time.Time, len(names))
+	_ = oldzk.Each(len(names), func(i int) error { // a group that cannot be read is not idle
+		if at := c.idle[names[i]]; time.Since(at) < idleLasts {
+			seen[i] = at
+			return nil
+		}
+		ids, err := c.old.Children("/consumers/" + names[i] + "/ids")
+		ids = slices.DeleteFunc(ids, func(id string) bool { return id == cutover.BlockerID(names[i]) })
+		if len(ids) == 0 && (err == nil || errors.Is(err, zk.ErrNoNode)) {
+			seen[i] = time.Now()
+		}
+		return nil
+	})
+	clear(c.idle)
+	for i, at := range seen {
+		if !at.IsZero() {
+			c.idle[names[i]] = at
 		}
 	}
 }

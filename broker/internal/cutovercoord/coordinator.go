@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"sync"
 	"time"
 
@@ -39,6 +38,10 @@ type ZooKeeper interface {
 // Options configure a Coordinator. All fields are required.
 type Options struct {
 	BrokerID int32
+	// ClusterID returns the id of Muster's cluster.
+	ClusterID func() string
+	// Audit compares a group's offsets in the registry with the logs; see copier.Copier.Audit.
+	Audit func(ctx context.Context, group string) cutover.Findings
 	// Address is --zookeeper-from, or empty.
 	Address string
 	// Dial opens a session there; see the function Dial.
@@ -105,13 +108,17 @@ func (c *Coordinator) Announce(ctx context.Context) error {
 		return nil
 	case c.opts.Address == "":
 		op = c.paths.DeleteSource(c.opts.BrokerID)
-		c.log.Info("--zookeeper-from is gone; once no daemon has it, groups start without a look at the old ZooKeeper")
+		c.log.Info("--zookeeper-from is gone; once no daemon has it, the groups that have not moved from the old ZooKeeper wait, and all others start without it")
 	default:
 		session, err := c.opts.Dial(ctx)
 		if err != nil {
 			return fmt.Errorf("--zookeeper-from: %w", err)
 		}
-		session.Close()
+		defer session.Close()
+		defer context.AfterFunc(ctx, session.Close)()
+		if err := c.firstCensus(ctx, session); err != nil {
+			return fmt.Errorf("--zookeeper-from: %w", err)
+		}
 	}
 	if _, err := c.opts.Store.Txn(ctx, registry.Txn{Then: []registry.Op{op}}); err != nil {
 		return fmt.Errorf("write %s: %w", key, err)
@@ -130,18 +137,10 @@ func (c *Coordinator) Run(ctx context.Context) {
 
 func (c *Coordinator) campaign(ctx context.Context) error {
 	session := c.opts.Session()
-	own, err := registry.Own(ctx, session, c.paths.Coordinator(), []byte(strconv.Itoa(int(c.opts.BrokerID))))
-	if err != nil {
-		return err
-	}
-	elected, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(own.Context(), cancel)()
-	c.log.Info("coordinating the cut-over", "zookeeper", c.opts.Address)
-	err = c.runTerm(elected, own, session.Lease())
-	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), maxRetry)
-	defer stop()
-	return errors.Join(err, own.Release(limited))
+	return cutover.Lead(ctx, session, c.paths.Coordinator(), c.opts.BrokerID, func(ctx context.Context, own *registry.Ownership) error {
+		c.log.Info("coordinating the cut-over", "zookeeper", c.opts.Address)
+		return c.runTerm(ctx, own, session.Lease())
+	})
 }
 
 // keepSession keeps a session in the old ZooKeeper until ctx ends.
@@ -229,7 +228,7 @@ func (t *term) publishOutage(ctx context.Context, outage error) {
 		return
 	}
 	if outage != nil {
-		t.log.Warn("groups that are not at Muster yet wait for the old ZooKeeper; if it is switched off, remove --zookeeper-from", "error", outage)
+		t.log.Warn("groups that are not at Muster yet wait for the old ZooKeeper; if it is switched off, remove --zookeeper-from, so that new groups can start; muster cutover status then names those that still wait", "error", outage)
 	} else {
 		t.log.Info("the old ZooKeeper answers again")
 	}

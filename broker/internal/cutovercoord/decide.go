@@ -29,6 +29,8 @@ type facts struct {
 	impossible bool // it cannot have a group of this name
 	known      bool // OldConsumers and blocker have been read
 	blocker    bool
+	unnamed    bool // it does not name this cluster
+	foreign    bool // and is not this cluster's
 }
 
 func (f facts) runsHere() bool {
@@ -37,7 +39,8 @@ func (f facts) runsHere() bool {
 
 // relevant reports whether the coordinator has to follow the group.
 func (f facts) relevant() bool {
-	return f.record.State != cutover.There || f.runsHere() || f.Wanted || f.request != "" || f.blocker
+	ownBlocker := f.blocker && !f.foreign
+	return f.record.State != cutover.There || f.runsHere() || f.Wanted || f.request != "" || ownBlocker
 }
 
 // leaves reports whether a step presumes that nothing reads the group here.
@@ -48,12 +51,14 @@ type step int
 const (
 	stepNone         step = iota
 	stepAdopt             // record that a group is here, without a take
+	stepNameBlocker       // make the blocker this cluster's
+	stepYield             // leave the group to the cluster of its blocker
 	stepBeginTake         // begin a take
 	stepOvertake          // begin a take for members that have not waited
 	stepFinishTake        // create the blocker, copy the offsets, and finish the take
 	stepUndo              // begin a return without offsets
 	stepForgetGroup       // stepUndo for a group of which nothing is left
-	stepRenewBlocker      // bring the blocker up to date
+	stepRenewBlocker      // bring the blocker and the offsets in the old ZooKeeper up to date
 	stepRefresh           // copy the offsets that an unregistered reader has committed since the take
 	stepBeginReturn       // begin a return
 	stepFinishReturn      // copy the offsets back, delete the blocker, and finish the return
@@ -79,6 +84,10 @@ func decide(f facts) (next step, refusal string) {
 		return stepForgetGroup, ""
 	case !f.known:
 		return stepNone, ""
+	case f.foreign && f.request != cutover.ActionTake:
+		return stepYield, ""
+	case f.unnamed:
+		return stepNameBlocker, ""
 	case state == cutover.There:
 		return decideThere(f)
 	case state == cutover.Taking:

@@ -7,7 +7,9 @@
 //	decide.go       the facts of a group, and its next step
 //	steps.go        the steps
 //	blocker.go      the nodes that keep the old ZooKeeper's consumers idle
-//	offsets.go      which offsets are copied
+//	offsets.go      which offsets a take copies
+//	writeback.go    which ones go back
+//	census.go       the keys of the groups that have yet to move
 //	term.go         the driver: watches and workers
 //	turn.go         how a worker gathers the facts, and reports on the group
 //	coordinator.go  the election, and the session in the old ZooKeeper
@@ -24,7 +26,7 @@
 //  5. Write "here". The members at Muster wake up.
 //
 // The blocker is persistent, so a group that is here does not need the old ZooKeeper, and stays here
-// while Muster is down.
+// while Muster is down. It names its cluster, and no other touches the group until an operator takes it there.
 //
 // # Returning a group
 //

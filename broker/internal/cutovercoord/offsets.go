@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -25,6 +26,15 @@ type oldOffset struct {
 
 func (t *turn) readOffsetNodes() ([]oldzk.PartitionNode, error) {
 	return oldzk.ReadPartitionNodes(t.old, t.path+"/offsets")
+}
+
+// readCommits is readOffsetNodes for a group that is here, in which the write-backs have no zxid.
+func (t *turn) readCommits() ([]oldzk.PartitionNode, error) {
+	nodes, err := t.readOffsetNodes()
+	if err != nil || t.copied == 0 { // nothing has been written back
+		return nodes, err
+	}
+	return nodes, oldzk.HideWriteBacks(t.old, t.name, nodes, min(t.record.Zxid, cmp.Or(t.record.SeenZxid, t.record.Zxid)))
 }
 
 func lastZxid(nodes []oldzk.PartitionNode) (zxid int64) {
@@ -116,20 +126,20 @@ func (c choice) replaces(have storedOffset, o oldOffset) bool {
 	return o.stat.Mtime > c.migratedMs
 }
 
-// storeOffsets writes offsets to the registry. It returns how many it has changed, and describes the others that differ.
-func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) (copied int, kept string, _ error) {
+// storeOffsets writes offsets to the registry. It returns how many it has changed, and the others that differ,
+// each as a range from the old ZooKeeper's offset.
+func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) (copied int, kept []cutover.Range, _ error) {
 	stored, err := t.readOffsetKeys()
 	if err != nil {
-		return 0, "", err
+		return 0, nil, err
 	}
 	u, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
 	if err == nil {
 		err = t.storePositions(u, list, choice{returned: c.returned, decided: c.decided}, conds)
 	}
 	if err != nil {
-		return 0, "", err
+		return 0, nil, err
 	}
-	var differing []string
 	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		key := t.keys.Offset(o.partition)
@@ -139,7 +149,7 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 		}
 		stays := !premature(key) && !c.replaces(storedOffset{have, stored[key].ModRevision, u.Nodes[o.partition].WrittenMs}, o)
 		if stays && have != o.offset {
-			differing = append(differing, fmt.Sprintf("%s/%d at %d (ZooKeeper has %d)", o.partition.Topic, o.partition.Number, have, o.offset))
+			kept = append(kept, cutover.Range{Topic: o.partition.Topic, Partition: o.partition.Number, From: o.offset, To: have, Cause: cutover.Larger})
 		}
 		return stays
 	})
@@ -157,10 +167,18 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 			txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(o.offset), 0))
 		}
 		if _, err := t.commit(txn); err != nil {
-			return 0, "", err
+			return 0, nil, err
 		}
 	}
-	return len(list), safetext.List(differing, 5), nil
+	return len(list), kept, nil
+}
+
+func keptText(kept []cutover.Range) string {
+	texts := make([]string, len(kept))
+	for i, r := range kept {
+		texts[i] = fmt.Sprintf("%s/%d at %d (ZooKeeper has %d)", r.Topic, r.Partition, r.To, r.From)
+	}
+	return safetext.List(texts, 5)
 }
 
 // storePositions does the same for the positions that the ZooKeeper port shows in place of some offsets.
@@ -185,7 +203,7 @@ func (t *turn) storeMissingOffsets() error {
 	if t.KafkaGroup || t.Migrating { // the topic may have offsets that the registry lacks
 		return nil
 	}
-	nodes, err := t.readOffsetNodes()
+	nodes, err := t.readCommits()
 	nodes = slices.DeleteFunc(nodes, func(n oldzk.PartitionNode) bool { return n.Stat.Mzxid <= t.record.Zxid })
 	if err != nil || len(nodes) == 0 {
 		return err
@@ -204,51 +222,4 @@ func (t *turn) storeMissingOffsets() error {
 		}
 	}
 	return nil
-}
-
-// returnOffsets writes the registry's offsets to the old ZooKeeper. It keeps a larger one that a
-// reader there has committed since the take. As at the ZooKeeper port, a position replaces the offset
-// unless consumers are registered.
-func (t *turn) returnOffsets() error {
-	unregistered, err := keys.ReadUnregistered(t.ctx, t.opts.Store, t.opts.Root, t.name, time.Now())
-	if err != nil {
-		return err
-	}
-	stored, err := t.readOffsetKeys()
-	if err != nil {
-		return err
-	}
-	nodes, err := t.readOffsetNodes()
-	if err != nil {
-		return err
-	}
-	w, err := t.newWriter(t.path+"/offsets", nodes)
-	if err != nil {
-		return err
-	}
-	byPath := make(map[string]oldzk.PartitionNode, len(nodes))
-	for _, n := range nodes {
-		byPath[n.Path] = n
-	}
-	for key, kv := range stored {
-		p, errKey := t.keys.ParsePartition(key)
-		offset, errValue := registry.ParseOffset(kv)
-		if position := unregistered.Position(p); position != nil && t.OldConsumers == 0 {
-			offset, errValue = *position, nil
-		}
-		if errKey != nil || errValue != nil || !t.topics.InKafka(p.Topic) {
-			continue
-		}
-		name, value := strconv.Itoa(int(p.Number)), registry.FormatOffset(offset)
-		if w.create(p.Topic, name, value) {
-			continue
-		}
-		n := byPath[w.dir+"/"+p.Topic+"/"+name]
-		there, err := strconv.ParseInt(string(n.Value), 10, 64)
-		newer := there > offset && n.Stat.Mzxid > t.record.Zxid
-		if err != nil || there != offset && !newer {
-			w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Set, Path: n.Path, Value: value})
-		}
-	}
-	return t.writeOld(w.ops)
 }

@@ -40,6 +40,7 @@ type turn struct {
 	requestLease                  registry.LeaseID
 	ignoreReaders                 bool // by the request
 	reported                      registry.KV
+	copied                        int64 // see cutover.Copies.Seen
 	migratedMs                    int64 // see choice
 	here                          *keys.Group
 	topics                        *keys.Topics
@@ -53,6 +54,10 @@ func (t *turn) run(next step, refusal string) error {
 	switch next {
 	case stepAdopt:
 		return t.adopt()
+	case stepNameBlocker:
+		return t.nameBlocker()
+	case stepYield:
+		return t.yield()
 	case stepBeginTake:
 		return t.beginTake()
 	case stepOvertake:
@@ -65,7 +70,7 @@ func (t *turn) run(next step, refusal string) error {
 	case stepForgetGroup:
 		return t.forgetGroup()
 	case stepRenewBlocker:
-		return t.renewBlocker()
+		return cmp.Or(t.renewBlocker(), t.writeBack())
 	case stepRefresh:
 		return t.refresh()
 	case stepBeginReturn:
@@ -106,6 +111,11 @@ func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...regis
 	if rec.State != t.record.State {
 		rec.Timestamp = strconv.FormatInt(time.Now().UnixMilli(), 10)
 	}
+	if rec.State == cutover.Here {
+		ops = append(ops, t.paths.ClearPending(t.name)...)
+	} else {
+		ops = append(ops, t.paths.SetPending(t.name)...)
+	}
 	value, _ := registry.Encode(rec) // it holds only text and numbers
 	revision, err := t.commit(registry.Txn{If: conds, Then: append(ops, registry.Put(t.paths.Record(t.name), value, 0))})
 	if err == nil {
@@ -124,8 +134,24 @@ func (t *turn) fenceOld() error {
 	if _, err := t.commit(registry.Txn{}); err != nil {
 		return err
 	}
+	if err := t.checkBlocker(); err != nil {
+		return err
+	}
 	t.version = version
 	return nil
+}
+
+// recordMove is setRecord for the end of a move.
+func (t *turn) recordMove(rec cutover.Record, h cutover.Handover, conds []registry.Cond, ops ...registry.Op) error {
+	ctx, cancel := context.WithTimeout(t.ctx, callTimeout)
+	defer cancel()
+	kv, revision, err := registry.GetKey(ctx, t.opts.Store, t.paths.Moves(t.name))
+	if err != nil {
+		return fmt.Errorf("read the group's moves: %w", err)
+	}
+	h.Time, h.Revision = time.Now().UTC().Truncate(time.Millisecond), revision
+	value, _ := registry.Encode(cutover.AppendHandover(cutover.ParseMoves(*cmp.Or(kv, &registry.KV{})), h)) // it holds only text and numbers
+	return t.setRecord(rec, conds, append(ops, registry.Put(t.paths.Moves(t.name), value, 0))...)
 }
 
 func (t *turn) writeOld(ops []oldzk.Op) error {
@@ -252,12 +278,19 @@ func (t *turn) finishTake() error {
 	if err != nil {
 		return err
 	}
+	move := cutover.Handover{From: cutover.ZooKeeper, To: cutover.Muster, Partitions: len(list)}
 	copied, kept, err := t.storeOffsets(list, choice{returned: t.record.Returned, migratedMs: t.migratedMs})
 	if err != nil {
 		return err
 	}
-	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes), Kept: kept}
-	if err := t.setRecord(rec, nil, t.fulfil(cutover.ActionTake)...); err != nil {
+	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes), Kept: keptText(kept)}
+	move.Findings = t.opts.Audit(t.ctx, t.name)
+	for _, r := range kept {
+		if r.To > r.From {
+			move.Add(r)
+		}
+	}
+	if err := t.recordMove(rec, move, nil, t.fulfil(cutover.ActionTake)...); err != nil {
 		return err
 	}
 	t.moves.WithLabelValues("muster").Inc()
@@ -280,7 +313,7 @@ func (t *turn) undo(refusal string) error {
 		return cmp.Or(err, errChanged)
 	}
 	t.log.Warn("the blocker of a group was deleted in ZooKeeper, so the group goes on at the offsets there", "group", t.name)
-	return t.setRecord(rec, t.unused())
+	return t.recordMove(rec, cutover.Unrecorded(cutover.Muster, cutover.ZooKeeper), t.unused())
 }
 
 func (t *turn) renewBlocker() error {
@@ -332,7 +365,7 @@ func (t *turn) refresh() error {
 // copyLateCommits copies what the old ZooKeeper has got since the take, and returns the record that says so.
 func (t *turn) copyLateCommits() (cutover.Record, error) {
 	rec := t.record
-	nodes, err := t.readOffsetNodes()
+	nodes, err := t.readCommits()
 	if err != nil || lastZxid(nodes) <= rec.Zxid {
 		return rec, err
 	}
@@ -348,9 +381,9 @@ func (t *turn) copyLateCommits() (cutover.Record, error) {
 	if err != nil {
 		return rec, err
 	}
-	t.log.Info("offsets were committed to ZooKeeper after the take", "group", t.name, "copied", copied, "kept", kept)
+	t.log.Info("offsets were committed to ZooKeeper after the take", "group", t.name, "copied", copied, "kept", keptText(kept))
 	rec.New, rec.Zxid = false, lastZxid(nodes)
-	rec.Kept, rec.Unseen = kept, kept != ""
+	rec.Kept, rec.Unseen = keptText(kept), len(kept) > 0
 	return rec, nil
 }
 
@@ -383,13 +416,20 @@ func (t *turn) finishReturn() error {
 	if err != nil {
 		return err
 	}
+	move := cutover.Unrecorded(cutover.Muster, cutover.ZooKeeper) // if an earlier turn has written the offsets
 	if registered && !t.record.Undo {
 		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && len(t.Members) > 0 {
 			return t.cancelReturn("its members at Muster commit to Kafka, which refuses other commits meanwhile; stop them")
 		} else if err != nil {
 			return err
 		}
-		if err := t.returnOffsets(); err != nil {
+		move.Findings = t.opts.Audit(t.ctx, t.name)
+		if err := t.returnOffsets(&move); err != nil {
+			return err
+		}
+	}
+	if registered && t.record.New {
+		if err := t.deleteWriteBacks(); err != nil {
 			return err
 		}
 	}
@@ -402,7 +442,10 @@ func (t *turn) finishReturn() error {
 	}
 	undo := t.record.Undo
 	rec := cutover.Record{State: cutover.There, Returned: t.record.Returned || !undo, Joined: t.record.Joined}
-	if err := t.setRecord(rec, nil, t.fulfil(cutover.ActionReturn)...); err != nil || undo {
+	if undo {
+		return t.setRecord(rec, nil, t.fulfil(cutover.ActionReturn)...)
+	}
+	if err := t.recordMove(rec, move, nil, t.fulfil(cutover.ActionReturn)...); err != nil {
 		return err
 	}
 	t.moves.WithLabelValues("zookeeper").Inc()
@@ -427,6 +470,10 @@ func (t *turn) forgetGroup() error {
 }
 
 func (t *turn) deleteRecord(conds []registry.Cond) (err error) {
-	t.group.written, err = t.commit(registry.Txn{If: conds, Then: []registry.Op{registry.Delete(t.paths.Record(t.name))}})
+	ops := t.paths.ClearPending(t.name)
+	for _, key := range []string{t.paths.Moves(t.name), t.paths.Copies(t.name), t.paths.Record(t.name)} {
+		ops = append(ops, registry.Delete(key))
+	}
+	t.group.written, err = t.commit(registry.Txn{If: conds, Then: ops})
 	return err
 }

@@ -34,14 +34,17 @@ const (
 
 // Keep returns the filter of the keys that the coordinator needs.
 func Keep(root registry.Root) func(key string) bool {
-	own, groups := cutover.In(root).Prefix(), root.Groups()
+	own, moves, groups := cutover.In(root).Prefix(), cutover.In(root).Dir(cutover.DirMoves), root.Groups()
 	return func(key string) bool {
 		if path, ok := strings.CutPrefix(key, groups); ok {
 			_, path, _ = strings.Cut(path, "/")
 			dir, _, _ := strings.Cut(path, "/")
 			return dir == "ids" || dir == "owners" || path == "protocol" || path == "mixed" || path == "migration"
 		}
-		return strings.HasPrefix(key, own) || root.Locate(key).Kind == registry.KindTopic
+		if strings.HasPrefix(key, own) {
+			return !strings.HasPrefix(key, moves)
+		}
+		return root.Locate(key).Kind == registry.KindTopic
 	}
 }
 
@@ -74,17 +77,19 @@ type group struct {
 	watchedOn       ZooKeeper // the session whose watch on the registrations has not fired yet
 
 	// Only the running turn uses these.
-	consumers []string
-	strays    []registry.KV // their registrations; nil until they are read
-	blocker   bool
-	covered   *subscription // by the blocker, when it was last found complete
-	written   int64         // the revision of the last write of the record or the report
-	record    seen
-	wanted    seen
-	used      time.Time // when the group last ran here
-	failing   time.Time // since when its steps have failed, or zero
-	retry     time.Duration
-	timer     *time.Timer
+	consumers   []string
+	strays      []registry.KV // their registrations; nil until they are read
+	blocker     bool
+	blockerName string        // the value of "ids"
+	wroteBack   int64         // the Copies.Seen of the last write-back
+	covered     *subscription // by the blocker, when it was last found complete
+	written     int64         // the revision of the last write of the record or the report
+	record      seen
+	wanted      seen
+	used        time.Time // when the group last ran here
+	failing     time.Time // since when its steps have failed, or zero
+	retry       time.Duration
+	timer       *time.Timer
 }
 
 // seen notes when a revision of a key was first seen.
@@ -126,7 +131,9 @@ func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 	defer t.mu.Unlock()
 	topicsChanged := false
 	for _, e := range events {
-		if _, name, ok := t.paths.Locate(e.Key); ok {
+		if dir, name, ok := t.paths.Locate(e.Key); dir == cutover.DirPending || dir == cutover.DirWaived {
+			continue
+		} else if ok {
 			t.wakeLocked(name)
 		} else if at := t.opts.Root.Locate(e.Key); at.Kind == registry.KindTopic {
 			topicsChanged = true

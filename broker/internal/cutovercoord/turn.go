@@ -48,6 +48,8 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 		u.request, u.requestAt, u.requestLease = request.Action, kv.ModRevision, kv.Lease
 	}
 
+	kv, _ = s.Get(viewCutover, t.paths.Copies(g.name))
+	u.copied = cutover.ParseCopies(kv).Seen
 	u.reported, _ = s.Get(viewCutover, t.paths.Report(g.name))
 
 	u.latecomers = cmp.Or(firstCreation(u.here.IDs), firstCreation(s.WithPrefix(u.keys.Owners()))) > firstCreation(s.WithPrefix(t.paths.Sources()))
@@ -125,6 +127,9 @@ func (t *turn) readConsumers() error {
 			}
 		}
 		names, err := t.old.Watch(t.idsPath(), func() { unwatch(true) })
+		if err == nil && slices.Contains(names, cutover.BlockerID(g.name)) {
+			g.blockerName, err = t.readBlockerName()
+		}
 		if err != nil {
 			unwatch(false)
 			return err
@@ -136,6 +141,8 @@ func (t *turn) readConsumers() error {
 		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
 	}
 	t.known, t.OldConsumers, t.blocker = true, len(g.consumers), g.blocker
+	t.foreign = t.blocker && cutover.IsForeign(g.blockerName, t.opts.ClusterID(), t.record.State)
+	t.unnamed = t.blocker && g.blockerName != cutover.BlockerName(t.opts.ClusterID())
 	return nil
 }
 

@@ -32,6 +32,7 @@ type conn struct {
 	newTopics    map[string]map[string]string // the settings of topics that the client is about to create
 	startup      startup
 	try          try
+	foundFree    time.Time       // when parksForKafka last found the group without clients at Kafka
 	chrootNamed  bool            // warnOfChroot has warned
 	awaitedGroup string          // by the last awaitCutover
 	oldDirs      map[string]bool // see createOldDirs
@@ -42,6 +43,7 @@ type conn struct {
 	// These are guarded by the replica's lock.
 	out        encoder
 	flushing   bool // a goroutine is about to take out
+	parked     bool // see parksForKafka
 	hungUp     bool // it only waits to end the session
 	watches    map[watch]struct{}
 	watchBytes int

@@ -25,20 +25,33 @@ type Cutover interface {
 	Admit(ctx context.Context, group string) ([]registry.Cond, error)
 }
 
+func (t *tree) hasChildren(path string) bool {
+	n := t.nodes[path]
+	return n != nil && len(n.children) > 0
+}
+
+// inCutover reports whether any group may have to wait.
 func (t *tree) inCutover() bool {
-	sources := t.nodes[t.cutoverSources]
-	return sources != nil && len(sources.children) > 0
+	return t.hasChildren(t.cutoverSources) || t.hasChildren(t.cutoverPending)
 }
 
 // waits reports whether a group's members get no partitions. It takes an escaped group.
-func (t *tree) waits(group string) bool { return t.inCutover() && t.wouldWait(group) }
+func (t *tree) waits(group string) bool { return !t.side(group).Facts(group).Allows(authority.Join) }
 
 // wouldWait is waits for a cut-over that may have ended.
 func (t *tree) wouldWait(group string) bool {
-	return !t.side(group).Facts(group).Allows(authority.Join)
+	return !t.recordedSide(group).Facts(group).Allows(authority.Join)
 }
 
+// side returns nil if no cut-over concerns the group.
 func (t *tree) side(group string) *cutover.Group {
+	if !t.hasChildren(t.cutoverSources) && t.nodes[t.cutoverPending+"/"+group] == nil {
+		return nil
+	}
+	return t.recordedSide(group)
+}
+
+func (t *tree) recordedSide(group string) *cutover.Group {
 	side := &cutover.Group{Record: cutover.Record{State: cutover.There}}
 	if n := t.nodes[t.cutover.Records()+group]; n != nil {
 		side.Record, _ = cutover.ParseRecord(n.kv) // an unreadable one has no State
@@ -61,13 +74,14 @@ func (t *tree) isParked(id registry.LeaseID) bool {
 
 // applyCutover takes a change of a key of the cut-over, and wakes the members that it concerns.
 func (t *tree) applyCutover(e registry.Event, nowMs int64) {
-	group, isRecord := strings.CutPrefix(e.Key, t.cutover.Records())
-	waited := isRecord && t.waits(group)
+	dir, group, _ := strings.Cut(strings.TrimPrefix(e.Key, t.cutover.Prefix()), "/")
+	decides := dir == cutover.DirRecords || dir == cutover.DirPending
+	waited := decides && t.waits(group)
 	t.applyNode(e.Key, e, nowMs)
 	switch {
-	case isRecord && t.waits(group) != waited:
+	case decides && t.waits(group) != waited:
 		t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
-	case e.Key == t.cutover.Ended() && !t.inCutover():
+	case e.Key == t.cutover.Ended() && !t.hasChildren(t.cutoverSources):
 		for group := range t.nodes[strings.TrimSuffix(t.groups, "/")].children {
 			if t.wouldWait(group) {
 				t.events = append(t.events, event{kind: childrenChanged, path: t.ids(group)})
@@ -82,7 +96,8 @@ func (t *tree) missedCutover(path string, since int64) bool {
 	if group == "" || path != t.ids(group) {
 		return false
 	}
-	return t.znode(t.cutover.Records()+group).mzxid > since || t.wouldWait(group) && t.znode(t.cutover.Ended()).mzxid > since
+	released := max(t.znode(t.cutover.Ended()).mzxid, t.znode(t.cutover.Dir(cutover.DirWaived)+group).mzxid) > since && t.wouldWait(group)
+	return released || t.znode(t.cutover.Records()+group).mzxid > since
 }
 
 // admitCutover lets a claim pass only while Muster has its group.
@@ -112,7 +127,7 @@ func (p *plan) admitOffsetInCutover(group string) error {
 // outsiderIn returns the name of the group at a path, if there is a cut-over and the client is no member of it.
 func (c *conn) outsiderIn(g groupPath) string {
 	t := c.replica.tree
-	if c.replica.opts.Cutover == nil || g.group == "" || !t.inCutover() || t.member(g.group, c.id) != "" {
+	if c.replica.opts.Cutover == nil || g.group == "" || t.side(g.group) == nil || t.member(g.group, c.id) != "" {
 		return ""
 	}
 	return t.root.Locate(t.ids(g.group)).Group

@@ -44,7 +44,7 @@ func (c *conn) readOld(req *request, lists bool) bool {
 		return false
 	}
 	path := t.resolve(req.wirePath)
-	if lists && path+"/" == t.groups && r.opts.Cutover != nil {
+	if lists && path+"/" == t.groups && r.opts.Cutover != nil && t.hasChildren(t.cutoverSources) {
 		c.listAllGroups(req, path)
 		return true
 	}

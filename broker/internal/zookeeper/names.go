@@ -15,7 +15,7 @@ import (
 func Keep(root registry.Root) func(key string) bool {
 	l, coordination := newLayout(root), root.Coordination()
 	return func(key string) bool {
-		return !strings.HasPrefix(key, coordination) && l.inGroup(key).dir != "history"
+		return !strings.HasPrefix(key, coordination) && !l.cutover.IsDetail(key) && l.inGroup(key).dir != "history"
 	}
 }
 
@@ -24,13 +24,13 @@ type layout struct {
 	root   registry.Root
 	groups string // the prefix of all groups
 
-	cutover        cutover.Paths
-	cutoverSources string // the path of that directory
+	cutover                        cutover.Paths
+	cutoverSources, cutoverPending string // the paths of those directories
 }
 
 func newLayout(root registry.Root) layout {
 	paths := cutover.In(root)
-	return layout{root, root.Groups(), paths, strings.TrimSuffix(paths.Sources(), "/")}
+	return layout{root, root.Groups(), paths, strings.TrimSuffix(paths.Sources(), "/"), paths.Prefix() + cutover.DirPending}
 }
 
 // A groupPath holds the escaped elements of /consumers/<group>/<dir>/<name>/<rest>.

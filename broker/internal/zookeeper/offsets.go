@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -146,7 +147,7 @@ func (c *conn) completeClaim(wirePath string) error {
 // the partition next. It needs the replica's lock, and may release it meanwhile.
 func (c *conn) readOffset(z *znode) error {
 	r, t := c.replica, c.replica.tree
-	if err := c.inheritOffsets(z); err != nil {
+	if err := cmp.Or(c.inheritOffsets(z), c.rescueOffset(z)); err != nil {
 		return err
 	}
 	if r.mayUseTopic(z.path) && !z.positioned {

@@ -196,7 +196,7 @@ func (c *conn) read(req *request) error {
 		z.Serialized = t.isSerialized(z)
 	} else if g.dir == "ids" && g.name != "" && req.op == opGetData {
 		c.noteTry(g.group)
-	} else if z.exists && t.isTopic(z.path) && t.isParked(c.id) {
+	} else if z.exists && t.isTopic(z.path) && (t.isParked(c.id) || c.parksForKafka(&z)) {
 		z.data = []byte(noPartitions)
 	} else if err := c.readSettings(&z); err != nil {
 		answer, ok := codeOf(err)

@@ -56,6 +56,7 @@ type Options struct {
 	KafkaSettings func(ctx context.Context, topic string) (map[string]string, error)
 	Offsets       Offsets
 	Cutover       Cutover
+	Upstream      Upstream
 	// ReadOld calls a function with a session in the old ZooKeeper. It is required with Cutover.
 	ReadOld func(context.Context, func(oldzk.Reader) error) error
 	Metrics prometheus.Registerer

@@ -133,7 +133,7 @@ func (c *conn) setWatches(req *request) error {
 		switch {
 		case !z.exists:
 			c.notify(nodeDeleted, wirePath)
-		case z.pzxid > since || lostChild || t.missedWakeup(z.path, c.id) || t.missedCutover(z.path, since):
+		case z.pzxid > since || lostChild || t.missedWakeup(z.path, c.id) || t.missedCutover(z.path, since) || c.mayHaveParked(z.path):
 			c.notify(childrenChanged, wirePath)
 		default:
 			c.addWatch(z.path, wirePath, true)

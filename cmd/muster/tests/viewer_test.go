@@ -122,7 +122,7 @@ func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
 		"acls create --user alice --operation all --cluster", "acls delete --user * --all", "registry delete /old-app --execute",
 		"registry repair /config/groups/bad --delete --settle 1ms", "registry backup " + n.dir + "/stolen",
 		"registry compact", "registry rotate-key",
-		"offsets release shop", "cutover take shop", "cutover return shop", "cutover copy-spout /storm/clicks"} {
+		"offsets release shop", "cutover take shop", "cutover return shop", "cutover ignore shop", "cutover recommit shop", "cutover finish", "cutover copy-spout /storm/clicks"} {
 		try(1, line, "a viewer may only read")
 	}
 	try(1, "registry restore "+n.dir+"/backup --registry-root /other", "permission denied")
@@ -136,6 +136,7 @@ func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
 
 	mustCall(t, 0, "registry rotate-key"+n.admin)
 	try(0, "consume orders --from-beginning -e", "input")
+	try(0, "cutover verify", "0 moves")
 
 	// These run until they are stopped, or read the old ZooKeeper. The next test has a watch.
 	others := []string{"muster groups watch", "muster registry watch", "muster cutover status"}

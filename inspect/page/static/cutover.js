@@ -14,6 +14,7 @@ import { cell, commandCell, groupLink, rowHead, status } from './parts.js';
 const labels = { zookeeper: 'in ZooKeeper', split: 'split', muster: 'at Muster', kafka: 'at Kafka' };
 const places = /** @type {Place[]} */ (Object.keys(labels));
 const shownHosts = 3;
+const tones = /** @type {const} */ ({ intact: 'good', gap: 'bad', unknown: 'warn' });
 
 const active = new List('active-groups', row, 100);
 const idle = new List('idle-groups', row, 0);
@@ -71,7 +72,8 @@ function row(g) {
     cell('last commit', '', g.lastCommit ? ago(g.lastCommit) : '–'),
     cell('lag', 'num', number(g.lag)),
     cell('next', 'next', g.next.startsWith('muster ') ? commandLine(g.next) : g.next || '–',
-      ...g.blockedBy.map((o) => h('span', 'detail', status('bad', o.kind), `: ${o.what}; ${o.do}.`))),
+      ...g.blockedBy.map((o) => h('span', 'detail', status('bad', o.kind), `: ${o.what}; ${o.do}.`)),
+      ...g.moves.map((m) => h('span', 'detail', status(tones[m.result], sentence(m.summary)), ' ', m.at > 0 && ago(m.at)))),
     commandCell(g.command));
 }
 

@@ -67,7 +67,8 @@
  * @typedef {{at: number, problem: string, verdict: string, released: boolean, first: string[], unknown: string[],
  *   totals: Record<Place, {groups: number, idle: number, blocked: number}>, omitted: number, command: string, takeIdle: string}} Estate
  * @typedef {{id: string, name: string, at: Place, idle: boolean, sides: [Side, Side, Side], clients: string[], phase: string, lastCommit: number,
- *   lag: Amount, blockedBy: {kind: string, what: string, do: string}[], next: string, command: string}} Placed
+ *   lag: Amount, blockedBy: {kind: string, what: string, do: string}[], next: string, command: string,
+ *   moves: {at: number, result: 'intact' | 'gap' | 'unknown', summary: string}[]}} Placed
  * @typedef {{members: Amount, hosts: string[], unregistered: boolean}} Side
  */
 

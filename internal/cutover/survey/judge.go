@@ -42,6 +42,9 @@ func (f *facts) standingOf(name string) standing {
 	if f.old != nil && f.old.groups[name] != nil {
 		s.inOld, s.old = true, f.old.groups[name]
 	}
+	if f.old == nil && f.estate.Group(name).Stranded() {
+		s.inOld = true
+	}
 	s.here = f.muster[name]
 	s.kafka = cmp.Or(f.kafka.groups[name], &kafkaGroup{described: f.kafka.absent})
 	s.record = f.estate.Records[name]
@@ -58,7 +61,7 @@ func (s standing) exists() bool {
 func (s standing) topics() []string {
 	topics := s.old.topics()
 	if len(s.old.members) == 0 {
-		for p := range s.inKafka() {
+		for p := range s.atKafka() {
 			topics = append(topics, p.Topic)
 		}
 	}
@@ -72,7 +75,7 @@ func (s standing) topics() []string {
 // taken reports whether the group has left ZooKeeper for Muster. Without a cut-over that is known,
 // its traces tell.
 func (s standing) taken() bool {
-	if s.record.State == cutover.Here || s.estate.Active() {
+	if s.record.State == cutover.Here || s.estate.Group(s.name) != nil {
 		return s.record.State == cutover.Here
 	}
 	return s.old.blocker || s.here != nil && (s.here.inRegistry > 0 || s.here.Members > 0 || s.here.Migration != "")
@@ -120,7 +123,7 @@ func (s standing) judge() Group {
 			g.Lag = s.here.Lag
 		}
 	case g.At == AtKafka || g.At == AtMuster && s.kafka.held:
-		g.Lag = s.lag(s.inKafka())
+		g.Lag = s.lag(s.atKafka())
 	case !left:
 		g.LastCommit, g.Lag = s.old.writtenAt, s.lag(s.oldPositions())
 		if s.old.commitsElsewhere(s.now) && recordsAhead(s.old.offsets, s.inKafka()) > 0 {
@@ -130,12 +133,14 @@ func (s standing) judge() Group {
 	if s.lateCommits() && g.LastCommit == nil {
 		g.LastCommit = s.old.writtenAt
 	}
+	s.addMoves(&g)
 	s.addObstacles(&g)
 	unsettled := len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
 	g.NeedsZooKeeper = unsettled || g.ZooKeeper.inUse() || g.At == AtZooKeeper || s.inOld && !s.taken() && g.At == Split
 	inUse := g.At == Split || g.ZooKeeper.inUse() || g.Muster.inUse() || g.Kafka.inUse()
 	unknownHere := s.here != nil && s.here.State == groups.StateUnknown
 	g.Idle = !inUse && !unsettled && !unknownHere && !s.isRecent(g.LastCommit) && !(s.muster == nil && g.At == AtMuster)
+	s.addTransit(&g)
 	if next := s.nextStep(&g); next != "" {
 		g.Next = &next
 	}
@@ -202,6 +207,7 @@ func clientOf(m groups.Member) string {
 func (s standing) place(g *Group) Place {
 	there, here, atKafka := g.ZooKeeper.inUse(), g.Muster.inUse(), g.Kafka.inUse()
 	waits := s.here != nil && s.here.State == groups.StateWaiting
+	quietThere := !s.isRecent(s.old.writtenAt) && (s.old.membersKnown || s.facts.old == nil)
 	left := s.taken() || !s.inOld
 	switch {
 	case there && (here || atKafka || left || waits), here && atKafka:
@@ -209,7 +215,7 @@ func (s standing) place(g *Group) Place {
 	case there:
 		return AtZooKeeper
 	// The clients at Kafka may be a trial beside consumers that have only just stopped.
-	case atKafka && (left || !s.isRecent(s.old.writtenAt) && s.old.membersKnown):
+	case atKafka && (left || quietThere):
 		return AtKafka
 	case !left || waits:
 		return AtZooKeeper
@@ -294,8 +300,8 @@ func (s standing) command(words string) string {
 
 // addObstacles adds the gravest first.
 func (s standing) addObstacles(g *Group) {
-	for _, find := range []func(*Group) Obstacle{s.unreadable, s.refused, s.committedLate, s.hiddenTopic, s.groupDenied, s.outsideLog, s.kafkaAhead,
-		s.cannotMix, s.cannotRoll, s.notRegistered} {
+	for _, find := range []func(*Group) Obstacle{s.unreadable, s.foreignBlocker, s.refused, s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
+		s.cannotMix, s.cannotRoll, s.notRegistered, s.notCopied, s.missingAtKafka, s.mayExpire, s.skipped} {
 		if o := find(g); o.Kind != "" {
 			g.BlockedBy = append(g.BlockedBy, o)
 		}
@@ -319,7 +325,7 @@ func (s standing) unreadable(*Group) Obstacle {
 
 func (s standing) refused(*Group) Obstacle {
 	why := s.estate.Reports[s.name].Blocked
-	if why == "" {
+	if why == "" || strings.HasPrefix(why, cutover.ForeignText) {
 		return Obstacle{}
 	}
 	return Obstacle{Refused, why, "the group moves by itself when the cause is gone", "remove the cause"}
@@ -445,17 +451,21 @@ func (s standing) notRegistered(g *Group) Obstacle {
 
 // nextStep returns "" if nothing is left to do.
 func (s standing) nextStep(g *Group) string {
-	switch {
-	case g.At == AtKafka && len(g.BlockedBy) == 0:
+	switch first := slices.IndexFunc(g.BlockedBy, func(o Obstacle) bool { return o.next != "" }); {
+	case g.At == AtKafka && first < 0:
 		return ""
 	case s.tooOld() != "":
 		return upgradeFirst
-	case len(g.BlockedBy) > 0:
-		return g.BlockedBy[0].next
+	case s.estate.Group(s.name).Stranded() && g.At != AtKafka:
+		return restoreFlag
+	case first >= 0:
+		return g.BlockedBy[first].next
 	case g.At == Split && g.ZooKeeper.inUse() && (s.taken() || g.Kafka.inUse()):
 		return "stop the consumers in ZooKeeper"
 	case g.At == Split && g.ZooKeeper.inUse():
 		return "finish the roll to Muster"
+	case g.At == Split && !s.kafka.held && s.here != nil && s.phase() != registry.StorageRegistry:
+		return "finish the roll back to Muster"
 	case g.At == Split:
 		return "finish the roll to Kafka"
 	case g.At == AtZooKeeper && g.ZooKeeper.inUse():

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -140,7 +141,9 @@ func (f *facts) readKafkaOffsets(ctx context.Context, upstream kafkaAsker, descr
 	for name := range topics {
 		f.kafka.offsets[name] = make(map[groupapi.Partition]int64, len(found[name]))
 		for p, o := range found[name] {
-			f.kafka.offsets[name][p] = o.Offset
+			if !private.IsCopy(o.Metadata, o.Offset) || f.muster != nil { // the daemons hide their own
+				f.kafka.offsets[name][p] = o.Offset
+			}
 		}
 	}
 	return err
@@ -155,7 +158,7 @@ func (f *facts) readLogs(ctx context.Context, upstream kafkaAsker) {
 		for _, topic := range s.topics() {
 			topics[topic] = true
 		}
-		for _, offsets := range []map[groupapi.Partition]int64{s.old.offsets, k.offsets[name]} {
+		for _, offsets := range []map[groupapi.Partition]int64{s.old.offsets, s.atKafka()} {
 			for p := range offsets {
 				partitions[p] = true
 			}

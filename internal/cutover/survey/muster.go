@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,11 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 	if err != nil {
 		return fmt.Errorf("list the daemons: %w", err)
 	}
+	id, _, err := registry.GetKey(ctx, o.Store, o.Root.ClusterID())
+	if err != nil {
+		return fmt.Errorf("read the cluster id: %w", err)
+	}
+	f.cluster = string(cmp.Or(id, &registry.KV{}).Value)
 	coordinated, err := client.HasOffsetsTopic(ctx, o.Store, o.Root)
 	if err != nil {
 		return err

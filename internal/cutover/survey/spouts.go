@@ -26,9 +26,9 @@ func (f *facts) readSpoutCopies(ctx context.Context, o Options) (err error) {
 	if f.old == nil {
 		return nil
 	}
-	f.copies = map[string]*spout.Spout{}
+	f.spouts = map[string]*spout.Spout{}
 	for _, s := range f.old.besides.Spouts {
-		if f.copies[s.Path], err = spout.ReadMuster(ctx, o.Store, o.Root, s.Path); err != nil {
+		if f.spouts[s.Path], err = spout.ReadMuster(ctx, o.Store, o.Root, s.Path); err != nil {
 			return err
 		}
 	}
@@ -43,7 +43,7 @@ func (f *facts) judgeSpouts(o Options) []Spout {
 	spouts := []Spout{}
 	for _, old := range f.old.besides.Spouts {
 		s := Spout{Path: old.Path, At: AtMuster, Topology: old.Nodes[0].Topology, Topics: old.Topics(), Partitions: len(old.Nodes), LastCommit: old.LastCommit}
-		if copied := f.copies[old.Path]; copied == nil || !copied.Covers(old) {
+		if copied := f.spouts[old.Path]; copied == nil || !copied.Covers(old) {
 			s.At, s.NeedsZooKeeper = AtZooKeeper, true
 			s.Next = new("stop it, then " + spout.CopyCommand(old.Path, address))
 		}

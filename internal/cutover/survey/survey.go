@@ -96,9 +96,14 @@ type Result struct {
 	Unknown []string `json:"unknown"` // what could not be found out
 	Totals  Totals   `json:"totals"`
 	Groups  []Group  `json:"groups"` // by name
+	// Warnings name dangers that stop no move, each with its remedy.
+	Warnings []string `json:"warnings"`
+	Ignored  int      `json:"ignored"` // counts the groups that muster cutover ignore leaves out
 	// Spouts and Others are empty if the Options name groups.
 	Spouts []Spout  `json:"spouts"`           // by path
 	Others []string `json:"zookeeper_others"` // see spout.Found
+
+	gaps []string // those of Unknown that concern groups
 }
 
 // Released reports whether it is known that none of the groups needs ZooKeeper.
@@ -143,6 +148,12 @@ type Group struct {
 	Lag        *int64     `json:"lag"`
 	BlockedBy  []Obstacle `json:"blocked_by"`
 	Next       *string    `json:"next"`
+
+	Moves []Move `json:"moves"` // oldest first
+	// Fragile means that Kafka may drop commits without membership; see groupapi.Hold.
+	Fragile bool `json:"fragile"`
+
+	needsMuster string // why Muster may not be switched off
 }
 
 // A Side has the consumers of a group in one place.
@@ -169,21 +180,27 @@ type Obstacle struct {
 	What string `json:"what"`
 	Do   string `json:"do"`
 
-	next string // Do in a few words
+	next string // Do in a few words; empty if the group can take its ordinary next step
 }
 
 // The kinds of Obstacle.
 const (
-	Unreadable    = "unreadable-node"
-	Refused       = "refused"
-	LateCommits   = "late-commits"
-	HiddenTopic   = "hidden-topic"
-	GroupDenied   = "group-denied"
-	OutsideLog    = "offset-outside-log"
-	KafkaAhead    = "kafka-ahead"
-	CannotMix     = "cannot-mix"
-	CannotRoll    = "cannot-roll"
-	NotRegistered = "unregistered-reader"
+	Unreadable     = "unreadable-node"
+	Refused        = "refused"
+	LateCommits    = "late-commits"
+	HiddenTopic    = "hidden-topic"
+	GroupDenied    = "group-denied"
+	OutsideLog     = "offset-outside-log"
+	KafkaAhead     = "kafka-ahead"
+	CannotMix      = "cannot-mix"
+	CannotRoll     = "cannot-roll"
+	NotRegistered  = "unregistered-reader"
+	ForeignBlocker = "foreign-blocker"
+	NotCopied      = "not-copied"
+	MayExpire      = "may-expire"
+	MissingAtKafka = "missing-at-kafka"
+	Bypassed       = "bypassed"
+	Skipped        = "may-have-skipped"
 )
 
 // facts is all that a survey has read. Each map lacks what is unknown.
@@ -191,12 +208,13 @@ type facts struct {
 	now       time.Time
 	idleAfter time.Duration
 	estate    cutover.Estate
+	cluster   string // the id of Muster's
 	unknown   []string
 
 	old    *oldTree                // nil without a ZooKeeper
 	muster map[string]*musterGroup // nil without a registry
 	kafka  kafkaFacts
-	copies map[string]*spout.Spout // what Muster has of the spouts of old, by their old path
+	spouts map[string]*spout.Spout // what Muster has of the spouts of old, by their old path
 }
 
 // Run surveys the groups. It fails if ZooKeeper, the registry or the Kafka of the Options cannot be read.
@@ -246,7 +264,7 @@ func dialZooKeeper(ctx context.Context, o Options) (*oldzk.Conn, error) {
 // read takes nil for a ZooKeeper or a Kafka that there is not.
 func (f *facts) read(ctx context.Context, o Options, conn *oldzk.Conn, upstream kafkaAsker) (err error) {
 	if conn != nil {
-		if f.old, err = readOldTree(conn, o, f.kafka.clusterID); err != nil {
+		if f.old, err = readOldTree(conn, o, f.kafka.clusterID, f.estate); err != nil {
 			return fmt.Errorf("read ZooKeeper %s: %w", o.ZooKeeper, err)
 		}
 	}
@@ -279,6 +297,8 @@ func (f *facts) names(o Options) []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(f.muster)), maps.Keys(f.kafka.groups))
 	if f.old != nil {
 		names = slices.AppendSeq(names, maps.Keys(f.old.groups))
+	} else {
+		names = slices.AppendSeq(names, maps.Keys(f.estate.Pending))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -298,6 +318,10 @@ func (f *facts) result(o Options) (*Result, error) {
 			continue
 		}
 		g := s.judge()
+		if s.leftBehind(&g) && len(o.Groups) == 0 {
+			r.Ignored++
+			continue
+		}
 		count := r.Totals.Of(g.At)
 		count.Groups++
 		if g.Idle {
@@ -320,7 +344,14 @@ func (f *facts) result(o Options) (*Result, error) {
 		r.Unknown = append(r.Unknown, f.old.besides.Gaps...)
 		needed += r.spoutsInZooKeeper()
 		r.ZooKeeper, r.Brokers, r.NeededBy = &o.ZooKeeper, &f.old.brokers, &needed
+	} else if f.estate.Counted {
+		r.NeededBy = &needed
+		if needed > 0 {
+			r.First = append(r.First, "groups that have not moved cannot start at Muster: "+cutover.NoFlag)
+		}
+		r.Unknown = append(r.Unknown, "ZooKeeper was not read, so its groups are those that a daemon last saw there, and its consumers and spouts are unknown")
 	}
+	r.Warnings, r.gaps = f.warnings(r), f.unknown
 	r.Verdict = r.verdict(len(o.Groups) > 0)
 	return r, nil
 }
@@ -359,6 +390,8 @@ func (r *Result) verdict(named bool) string {
 		return "ZooKeeper may not be switched off: it is needed by " + r.neededByText()
 	case named:
 		return "ZooKeeper is not needed by the named groups"
+	case r.Brokers == nil:
+		return "no group needs ZooKeeper"
 	case *r.Brokers > 0:
 		return "no group needs ZooKeeper: it may be switched off after the move of its " + safetext.Count(*r.Brokers, "broker") + " to KRaft"
 	}

@@ -28,13 +28,18 @@ type oldTree struct {
 	topics        map[string]bool
 	brokers       int
 	lacksTopicIDs bool
+	lostIDs       []string    // the topics whose nodes lack an id that the others have
 	besides       spout.Found // empty if groups are named
 }
 
 type oldGroup struct {
+	name    string
+	takenAt int64 // see cutover.Record.Zxid
+
 	members      []oldMember
 	membersKnown bool
 	blocker      bool
+	blockerName  string // see cutover.BlockerName
 	// hasGroupDirs and hasOtherNodes tell which kinds of children its node has.
 	hasGroupDirs, hasOtherNodes bool
 	// membersChanged is the zxid of the last arrival or departure of a member.
@@ -66,7 +71,7 @@ func (t *oldTree) hasBlocker() bool {
 
 // readOldTree fails unless ZooKeeper belongs to the Kafka with that id. It is empty if no Kafka was
 // asked, and before Kafka 0.10.1.
-func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error) {
+func readOldTree(conn *oldzk.Conn, o Options, clusterID string, estate cutover.Estate) (*oldTree, error) {
 	if err := conn.CheckChroot(); err != nil {
 		return nil, err
 	}
@@ -87,7 +92,7 @@ func readOldTree(conn *oldzk.Conn, o Options, clusterID string) (*oldTree, error
 	found := make([]*oldGroup, len(names))
 	err = oldzk.Each(len(names), func(i int) (err error) {
 		defer o.Progress.done.Add(1)
-		found[i], err = readOldGroup(conn, names[i])
+		found[i], err = readOldGroup(conn, names[i], estate.Records[names[i]])
 		return err
 	})
 	var unusual []string
@@ -128,10 +133,18 @@ func (t *oldTree) readCluster(conn *oldzk.Conn) error {
 		t.topics[name] = true
 	}
 	// A controller of 2.8 gives every topic an id. The node may have gone, and only serves for advice.
-	if len(topics) > 0 && len(brokers) > 0 {
-		value, _, err := conn.Get("/brokers/topics/" + slices.Min(topics))
-		t.lacksTopicIDs = err == nil && !bytes.Contains(value, []byte(`"topic_id"`))
+	if len(topics) == 0 || len(brokers) == 0 {
+		return nil
 	}
+	slices.Sort(topics)
+	_ = oldzk.Each(len(topics), func(i int) error {
+		if value, _, err := conn.Get("/brokers/topics/" + topics[i]); err != nil || bytes.Contains(value, []byte(`"topic_id"`)) {
+			topics[i] = ""
+		}
+		return nil
+	})
+	t.lacksTopicIDs = !slices.Contains(topics, "")
+	t.lostIDs = slices.DeleteFunc(topics, func(name string) bool { return name == "" })
 	return nil
 }
 
@@ -160,8 +173,8 @@ func groupNames(conn *oldzk.Conn, named []string) ([]string, error) {
 }
 
 // readOldGroup returns nil if there is no such group. A node that ZooKeeper denies is no error.
-func readOldGroup(conn *oldzk.Conn, name string) (*oldGroup, error) {
-	g, path := &oldGroup{}, "/consumers/"+name
+func readOldGroup(conn *oldzk.Conn, name string, rec cutover.Record) (*oldGroup, error) {
+	g, path := &oldGroup{name: name, takenAt: rec.Zxid}, "/consumers/"+name
 	dirs, err := conn.Children(path)
 	if errors.Is(err, zk.ErrNoNode) {
 		return nil, nil
@@ -203,6 +216,9 @@ func (g *oldGroup) excuse(err error) error {
 
 func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) error {
 	nodes, err := oldzk.ReadPartitionNodes(conn, path+"/offsets")
+	if _, _, noBlocker := conn.Get(path + "/ids/" + cutover.BlockerID(g.name)); err == nil && noBlocker == nil {
+		err = oldzk.HideWriteBacks(conn, g.name, nodes, g.takenAt)
+	}
 	g.offsets = make(map[groupapi.Partition]int64, len(nodes))
 	for _, n := range nodes {
 		if n.Stat.Mzxid > g.written {
@@ -251,12 +267,12 @@ func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
 			g.members = append(g.members, *m)
 		}
 	}
-	if err != nil || len(g.members) > 0 {
+	if err != nil {
 		return err
 	}
-	_, stat, err := conn.Get(dir)
+	name, stat, err := conn.Get(dir)
 	if err == nil {
-		g.membersChanged = stat.Pzxid
+		g.blockerName, g.membersChanged = string(name), stat.Pzxid
 	}
 	return unlessGone(err)
 }

@@ -29,6 +29,7 @@ type Hold struct {
 	Problem string        `json:"problem,omitempty"`
 	Waiting []string      `json:"waiting,omitempty"`
 	Passing bool          `json:"passing,omitempty"`
+	Fragile bool          `json:"fragile,omitempty"`
 }
 
 // KafkaMember is a member of a group in Kafka; see groupapi.KafkaMember.

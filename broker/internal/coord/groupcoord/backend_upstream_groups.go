@@ -189,7 +189,7 @@ func (b upstreamBackend) taken(name string) bool {
 // DescribeHolds implements api.KafkaHolds.
 func (b upstreamBackend) DescribeHolds(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
 	list, errs := make([]kmsg.DescribeGroupsResponseGroup, len(names)), make([]error, len(names))
-	for i, hold := range b.holds.Describe(ctx, names) {
+	for i, hold := range b.holds.DescribeFully(ctx, names) {
 		list[i].State = group.Empty.String()
 		client.SetHold(&list[i].UnknownTags, hold)
 	}

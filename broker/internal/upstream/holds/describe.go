@@ -34,6 +34,10 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	views, errs := h.look(ctx, names)
+	return h.describe(names, views, errs)
+}
+
+func (h *Holds) describe(names []string, views []view, errs []error) []client.Hold {
 	list := make([]client.Hold, len(names))
 	h.mu.Lock()
 	defer h.mu.Unlock()

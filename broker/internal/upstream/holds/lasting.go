@@ -107,6 +107,11 @@ func (h *Holds) Inspect(ctx context.Context, names []string) []Upstream {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
 	views, errs := h.look(ctx, names)
+	return h.inspect(ctx, names, views, errs)
+}
+
+// inspect adds the offsets to the views of known groups.
+func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs []error) []Upstream {
 	list, at := make([]Upstream, len(names)), map[string]*Upstream{}
 	var known []kmsg.OffsetFetchRequestGroup
 	for i, v := range views {
@@ -134,6 +139,21 @@ func (h *Holds) Inspect(ctx context.Context, names []string) []Upstream {
 				}
 			}
 		}
+	}
+	return list
+}
+
+// DescribeFully is Describe, and also finds the groups in which Kafka may drop an ordinary commit.
+func (h *Holds) DescribeFully(ctx context.Context, names []string) []client.Hold {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	views, errs := h.look(ctx, names)
+	list := h.describe(names, views, errs)
+	for i, v := range views {
+		views[i].known = v.joined && v.own == ""
+	}
+	for i, u := range h.inspect(ctx, names, views, errs) {
+		list[i].Fragile = slices.ContainsFunc(u.Offsets, func(o Offset) bool { return o.Lasting })
 	}
 	return list
 }

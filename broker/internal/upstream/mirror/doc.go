@@ -11,7 +11,7 @@
 //     offsets in the registry are deleted after 24 hours, unless the same id comes back.
 //   - A topic is missing after an outage or a change of brokers. Kafka may be starting, so clients
 //     wait: for 30 s, or up to 5 minutes while Kafka shows no topic at all.
-//   - A topic has a new id. It is a new topic. The old one's offsets are deleted at once.
+//   - A topic has a new id. Its offsets stay if it has its old log. Otherwise they are set aside; see successor.go.
 //   - The daemons' user may not see a topic. Clients get Kafka's error. Nothing is deleted.
 //
 // A topic that --kafka-topics no longer matches is gone too, but keeps its offsets. Topics without

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -48,6 +49,8 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Dialer  client.Dialer // of the other daemons
+	// Inspect is holds.Holds.Inspect.
+	Inspect func(ctx context.Context, groups []string) []holds.Upstream
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }
@@ -64,15 +67,17 @@ type Mirror struct {
 	searches   chan struct{} // one token for each FindProducer under way
 
 	mu       sync.Mutex
-	records  map[string]record // as the view has them
-	patterns map[int32]string  // --kafka-topics of the live daemons
-	problems map[string]string // the last that was logged, by topic
-	created  map[string]bool   // names that Kafka was asked to create since the last sweep
+	records  map[string]record    // as the view has them
+	patterns map[int32]string     // --kafka-topics of the live daemons
+	problems map[string]string    // the last that was logged, by topic
+	listed   map[string]time.Time // see noteListed
+	created  map[string]bool      // names that Kafka was asked to create since the last sweep
 }
 
 // Open mirrors the topics that Kafka has now. Call Run, and then Close.
 func Open(ctx context.Context, o Options) (*Mirror, error) {
 	m := &Mirror{opts: o, records: map[string]record{}, patterns: map[int32]string{}, problems: map[string]string{}, created: map[string]bool{}}
+	m.listed = map[string]time.Time{}
 	m.substitute.Store(-1)
 	m.searches = make(chan struct{}, maxSearches)
 	m.brokers = o.Kafka.NewClient()
@@ -208,6 +213,7 @@ func (m *Mirror) pass(ctx context.Context, expire time.Time) bool {
 func (m *Mirror) differing(expire time.Time) (names []string) {
 	routes, agreed := m.opts.Kafka.Routes(), m.agreed()
 	m.mu.Lock()
+	m.noteListed(routes)
 	records := maps.Clone(m.records)
 	maps.DeleteFunc(m.problems, func(name, _ string) bool {
 		return name != "" && records[name].revision == 0 && routes.Topics[name] == nil

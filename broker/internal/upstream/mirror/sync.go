@@ -228,7 +228,15 @@ func (m *Mirror) write(ctx context.Context, bound registry.Cond, changes []chang
 
 // remove deletes a topic that is gone, unless its record is that of a successor by now.
 func (m *Mirror) remove(ctx context.Context, c change) error {
-	done, err := registry.DeleteTopic(ctx, m.opts.Store, m.opts.Root, c.name, registry.DeleteOptions{If: func(rec registry.TopicRecord) error {
+	succeeded := exists(m.opts.Kafka.Routes().Topics[c.name])
+	if succeeded {
+		if err := m.settleOffsets(ctx, c); err == errUndecided {
+			return nil // the next round tries again
+		} else if err != nil {
+			return err
+		}
+	}
+	done, err := registry.DeleteTopic(ctx, m.opts.Store, m.opts.Root, c.name, registry.DeleteOptions{KeepOffsets: succeeded, If: func(rec registry.TopicRecord) error {
 		if !rec.Kafka || rec.ID() != c.before.id {
 			return registry.ErrNoTopic
 		}
@@ -237,7 +245,7 @@ func (m *Mirror) remove(ctx context.Context, c change) error {
 	switch {
 	case errors.Is(err, registry.ErrNoTopic), errors.Is(err, registry.ErrInKafka):
 		return nil
-	case err == nil && !done.Resumed:
+	case err == nil && !done.Resumed && !succeeded:
 		m.opts.Logger.Info("topic that is gone from Kafka deleted", "topic", c.name, "groups", done.Groups, "owners", done.Owners, "offsets", done.Offsets)
 	}
 	return err

@@ -179,6 +179,20 @@ muster cutover take --all-idle`,
 # After the topology has stopped, for zkRoot /kafkastorm and id clicks
 muster cutover copy-spout /kafkastorm/clicks`,
 
+	"muster cutover ignore": `
+muster cutover ignore 'console-consumer-*'`,
+
+	"muster cutover verify": `
+muster cutover verify shop`,
+
+	"muster cutover recommit": `
+# After its consumers have stopped
+muster cutover recommit shop`,
+
+	"muster cutover finish": `
+# If a producer writes only once an hour
+muster cutover finish --idle-after 2h`,
+
 	"muster cutover return": `
 # After the group's consumers at Muster have stopped
 muster cutover return shop`,

@@ -26,7 +26,7 @@ func (cl *Client) isViewer(ctx context.Context) bool {
 // wouldWaitToWrite reports whether the command should turn a viewer away by itself. The servers would too, but
 // only after it has waited for input, a daemon or the old ZooKeeper.
 func wouldWaitToWrite(c *cli.Context) bool {
-	return slices.Contains([]string{"produce", "release", "take", "return", "copy-spout"}, c.Command.Name) && !c.Bool("dry-run")
+	return slices.Contains([]string{"produce", "release", "take", "return", "copy-spout", "recommit", "finish"}, c.Command.Name) && !c.Bool("dry-run")
 }
 
 // explainViewer adds the reason to a refusal by etcd or a daemon.

@@ -33,9 +33,10 @@ const (
 // Command returns muster cutover.
 func Command() *cli.Command {
 	return &cli.Command{
-		Name:        "cutover",
-		Usage:       "survey and move groups on their way from ZooKeeper through Muster to Kafka",
-		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand(), cutoverCopySpoutCommand()},
+		Name:  "cutover",
+		Usage: "survey and move groups on their way from ZooKeeper through Muster to Kafka",
+		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand(), cutoverCopySpoutCommand(),
+			ignoreCommand(), verifyCommand(), recommitCommand(), finishCommand()},
 	}
 }
 
@@ -183,6 +184,9 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 	if folded := len(r.Groups) - len(shown); folded > 0 {
 		output.Say(w, "not shown: %s; --all lists them", safetext.Count(folded, "idle group"))
 	}
+	if r.Ignored > 0 {
+		output.Say(w, "not counted: %s; muster cutover ignore lists the patterns", safetext.Count(r.Ignored, "ignored group"))
+	}
 	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
 		output.Say(w, "an idle group may be a job that runs rarely; move those in ZooKeeper with muster cutover take --all-idle")
 	}
@@ -198,6 +202,9 @@ func printEstateNotes(w io.Writer, r *survey.Result) {
 	}
 	if len(r.Others) > 0 {
 		output.Say(w, "note: %s", spout.OthersText(r.Others))
+	}
+	for _, text := range r.Warnings {
+		output.Say(w, "warning: %s", text)
 	}
 	for _, text := range r.First {
 		output.Say(w, "%s", text)

@@ -132,6 +132,9 @@ func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action 
 		err = cutover.Request{Action: action, IgnoreReaders: c.IsSet("force")}.Send(ctx, cl.Store, cl.Root, moves, c.Duration("timeout"), &done)
 		stop()
 	}
+	if action == cutover.ActionTake && !c.Bool("dry-run") && err == nil {
+		cl.AwaitCopies(ctx, c, names...)
+	}
 	var refusals []error
 	for _, r := range moves {
 		if r.Error != nil {

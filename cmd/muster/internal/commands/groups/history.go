@@ -1,9 +1,11 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -65,6 +68,9 @@ func groupHistory(c *cli.Context) error {
 			return err
 		}
 		cl.Warn(bad)
+		if list, err = withMoves(ctx, cl, name, list, f); err != nil {
+			return err
+		}
 		if len(list) == 0 && !output.WantsData(c) && !c.IsSet("partition") && !c.IsSet("since") {
 			output.Notice(c, "none yet: no member of group %s has claimed a partition", name)
 		}
@@ -89,6 +95,18 @@ func groupHistory(c *cli.Context) error {
 			}
 		})
 	})
+}
+
+// withMoves adds the group's changes of sides in a cut-over, which concern all its partitions.
+func withMoves(ctx context.Context, cl *connect.Client, name string, list []groups.Entry, f groups.HistoryFilter) ([]groups.Entry, error) {
+	moves, err := cutover.ReadHandovers(ctx, cl.Store, cl.Root, name)
+	for _, h := range moves {
+		if !h.Time.IsZero() && !h.Time.Before(f.Since) {
+			at, _ := slices.BinarySearchFunc(list, h.Revision+1, func(e groups.Entry, revision int64) int { return cmp.Compare(e.Revision, revision) })
+			list = slices.Insert(list, at, groups.Entry{Revision: h.Revision, Time: &h.Time, Action: "moved", Partitions: []groups.PartitionName{}, Reason: new(h.Summary())})
+		}
+	}
+	return list[max(len(list)-cmp.Or(f.Limit, len(list)), 0):], err
 }
 
 func historyFilter(c *cli.Context) (f groups.HistoryFilter, err error) {

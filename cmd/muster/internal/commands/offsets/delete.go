@@ -53,6 +53,7 @@ func deleteOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d tran
 	if err != nil {
 		return err
 	}
+	s.Client.AwaitCopies(ctx, c, d.Group)
 	topic := "the topic"
 	if s.Client.InKafka(ctx) {
 		topic = "Kafka"

@@ -196,6 +196,13 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 		if err != nil {
 			return hinted(err)
 		}
+		if !in.DryRun {
+			var names []string
+			for _, r := range result {
+				names = append(names, r.Group)
+			}
+			cl.AwaitCopies(ctx, c, slices.Compact(names)...)
+		}
 		if len(c.StringSlice("group")) != 1 && !output.WantsData(c) {
 			noticeWrittenGroups(c, result, in.DryRun)
 		}

@@ -129,6 +129,9 @@ func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *trans
 	if c.Bool("execute") {
 		tell := output.EverySecond(c, "partitions that wait for their owners: %d")
 		failed = s.Execute(ctx, plan, transfer.Execution{By: connect.Operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: tell})
+		if plan.Executed {
+			s.Client.AwaitCopies(ctx, c, plan.Group)
+		}
 	}
 	err := output.Show(c, plan, func(w io.Writer) { printReset(w, plan) })
 	return errors.Join(rangeHint(failed), err)

@@ -1,0 +1,163 @@
+package copier
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// logsLimit bounds a question about logs. A consumer waits no longer than consumerLimit.
+	logsLimit, consumerLimit = 5 * time.Second, 2 * time.Second
+	// logsLast is how long an answer serves consumers, and silenceLasts how long the lack of one does.
+	logsLast, silenceLasts = time.Second, 10 * time.Second
+)
+
+// bounds are the start and the end of a log, or none.
+type bounds struct{ start, end int64 }
+
+func (b bounds) known() bool               { return b.start != none }
+func (b bounds) has(offset int64) bool     { return b.known() && b.start <= offset && offset <= b.end }
+func (b bounds) dropped(offset int64) bool { return offset < b.start }
+
+// logs knows the bounds of Kafka's logs. Callers share questions, so thousands of groups cost few.
+type logs struct {
+	kafka  *upstream.Cluster
+	client *upstream.Client
+	asking chan struct{} // has a token during a question
+
+	mu     sync.Mutex
+	topics map[string]topicLogs
+}
+
+type topicLogs struct {
+	asked      time.Time
+	partitions []bounds
+}
+
+// read returns the bounds of each partition of the served topics, as of since or later.
+func (l *logs) read(ctx context.Context, topics []string, since time.Time) map[string][]bounds {
+	found, stale := l.lookUp(topics, since)
+	if len(stale) == 0 || l.kafka.Up() != nil {
+		return found
+	}
+	ctx, cancel := context.WithTimeout(ctx, logsLimit)
+	defer cancel()
+	select {
+	case l.asking <- struct{}{}:
+		defer func() { <-l.asking }()
+	case <-ctx.Done():
+		return found
+	}
+	found, stale = l.lookUp(topics, since)
+	asked := time.Now()
+	starts, ends := l.client.ListOffsets(ctx, stale, groupapi.Earliest), l.client.ListOffsets(ctx, stale, groupapi.Latest)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.topics, func(_ string, t topicLogs) bool { return asked.Sub(t.asked) > logsLimit })
+	for _, topic := range stale {
+		for number := range found[topic] {
+			p := client.Partition{Topic: topic, Number: int32(number)}
+			start, hasStart := starts[p]
+			if end, hasEnd := ends[p]; hasStart && hasEnd {
+				found[topic][number] = bounds{start, end}
+			}
+		}
+		l.topics[topic] = topicLogs{asked, found[topic]}
+	}
+	return found
+}
+
+// lookUp gives the stale topics unknown bounds.
+func (l *logs) lookUp(topics []string, since time.Time) (found map[string][]bounds, stale []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	found = make(map[string][]bounds, len(topics))
+	for _, topic := range topics {
+		switch route, known := l.kafka.Routes().Topics[topic], l.topics[topic]; {
+		case route == nil || !l.kafka.Serves(topic) || found[topic] != nil:
+		case known.asked.After(since):
+			found[topic] = known.partitions
+		default:
+			found[topic], stale = slices.Repeat([]bounds{{none, none}}, len(route.Partitions)), append(stale, topic)
+		}
+	}
+	return found, stale
+}
+
+// Rescue precedes a consumer's start at an offset from the registry. If the log has dropped that offset
+// while the group ran at Kafka, it does what Audit does, and reports true. A failure delays no consumer for long.
+func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition, offset int64) bool {
+	if silent := c.silent.Load(); silent != nil && time.Since(*silent) < silenceLasts {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, consumerLimit)
+	defer cancel()
+	logs := c.logs.read(ctx, []string{p.Topic}, time.Now().Add(-logsLast))[p.Topic]
+	dropped := int(p.Number) < len(logs) && logs[p.Number].dropped(offset)
+	if dropped {
+		c.Audit(ctx, group)
+	}
+	if ctx.Err() == context.DeadlineExceeded {
+		c.silent.Store(new(time.Now()))
+	}
+	return dropped
+}
+
+// Audit compares a group's offset keys with the logs, before consumers go on at them. It raises those that
+// the log has dropped to Kafka's larger offsets. It returns the partitions that are not known to be intact.
+func (c *Copier) Audit(ctx context.Context, group string) (found cutover.Findings) {
+	f := &facts{name: group}
+	err := c.readKeys(ctx, []*facts{f})
+	c.addRows(ctx, []*facts{f}, time.Now().Add(-logsLast))
+	if slices.ContainsFunc(f.rows, func(r row) bool { return r.here != none && r.log.known() && !r.log.has(r.here) }) {
+		f.Upstream = c.opts.Holds.Inspect(ctx, []string{group})[0]
+		c.addRows(ctx, []*facts{f}, time.Now())
+	}
+	if err != nil {
+		found.Add(cutover.Range{Cause: cutover.Unseen})
+	}
+	for _, r := range f.rows {
+		switch {
+		case !r.log.known():
+			found.Add(r.span(max(r.here, 0), none, cutover.Unseen))
+		case r.here == none && r.log.start < r.log.end:
+			found.Add(r.span(r.log.start, r.log.end, cutover.NoOffset))
+		case r.here == none || r.log.has(r.here):
+		case r.needsRescue() && c.raiseKeys(ctx, group, r) == nil:
+			found.Add(r.span(r.here, r.there(), cutover.Unseen))
+		default:
+			found.Add(r.span(r.here, r.log.start, cutover.OutsideLog))
+		}
+	}
+	return found
+}
+
+// raiseKeys gives partitions the offsets that Kafka has, unless their keys have changed.
+func (c *Copier) raiseKeys(ctx context.Context, group string, rows ...row) error {
+	var ops []registry.Op
+	for _, r := range rows {
+		key := c.opts.Root.Group(group).Offset(registry.Partition{Topic: r.Topic, Number: r.Number})
+		ops = append(ops, registry.Nested(registry.Txn{
+			If:   []registry.Cond{registry.ModifiedAt(key, r.key.ModRevision)},
+			Then: []registry.Op{registry.Put(key, registry.FormatOffset(r.there()), 0)},
+		}))
+		c.opts.Logger.Info("offset taken from Kafka, because the registry's is missing or has left the log",
+			"group", group, "topic", r.Topic, "partition", r.Number, "from", r.here, "to", r.there())
+	}
+	return cutover.WriteAll(ctx, c.opts.Store, ops)
+}
+
+// Taken reports whether Kafka says that its own clients have a group.
+func (c *Copier) Taken(ctx context.Context, group string) bool {
+	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
+	return !hold.Held && len(hold.Others) > 0
+}

@@ -1,0 +1,347 @@
+package copier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// passBatch is how many groups share the questions to Kafka.
+	passBatch = 500
+	// writeLimit bounds the writes for one group.
+	writeLimit = 10 * time.Second
+	// maxWriters is how many groups are written at a time.
+	maxWriters = 16
+	maxProblem = 500
+)
+
+// readKeys adds what the registry has of the groups.
+func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
+	const opsEach = 2
+	root := c.opts.Root
+	for part := range slices.Chunk(list, registry.MaxNested/opsEach) {
+		var txn registry.Txn
+		for _, f := range part {
+			for _, prefix := range [opsEach]string{root.Group(f.name).Offsets(), keys.OffsetStats(root, f.name)} {
+				txn.Then = append(txn.Then, registry.Op{Kind: registry.OpGet, Key: prefix, Prefix: true})
+			}
+		}
+		limited, cancel := context.WithTimeout(ctx, writeLimit)
+		res, err := c.opts.Store.Txn(limited, txn)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("read the offsets in the registry: %w", err)
+		}
+		for i, f := range part {
+			f.now, f.revision, f.keys = time.Now(), res.Revision, res.Items[opsEach*i].KVs
+			g := keys.Parse(root, f.name, f.keys)
+			readers := keys.FindUnregistered(root, g, res.Items[opsEach*i+1].KVs, f.now)
+			for _, k := range slices.Concat(g.Offsets, g.Empty) {
+				r := row{Partition: client.Partition{Topic: k.Partition.Topic, Number: k.Partition.Number}, key: k.KV, here: none}
+				if offset, err := registry.ParseOffset(k.KV); err == nil {
+					r.here = min(offset, *cmp.Or(readers.Position(k.Partition), &offset))
+				}
+				f.rows = append(f.rows, r)
+			}
+		}
+	}
+	return nil
+}
+
+// addRows completes the rows of the groups, for all partitions of their topics. The bounds are from after since.
+func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
+	topics := make([][]string, len(list))
+	for i, f := range list {
+		for _, r := range f.rows {
+			topics[i] = append(topics[i], r.Topic)
+		}
+		for _, o := range f.Offsets {
+			if o.Lasting || len(f.keys) == 0 { // the others are of topics that only Kafka's clients have read
+				topics[i] = append(topics[i], o.Topic)
+			}
+		}
+		topics[i] = slices.Compact(slices.Sorted(slices.Values(topics[i])))
+	}
+	logs := c.logs.read(ctx, slices.Concat(topics...), since)
+	for i, f := range list {
+		stored, inKafka := map[client.Partition]row{}, map[client.Partition]*holds.Offset{}
+		for _, r := range f.rows {
+			stored[r.Partition] = r
+		}
+		for j, o := range f.Offsets {
+			inKafka[client.Partition(o.Partition)] = &f.Offsets[j]
+		}
+		f.rows = nil
+		for _, topic := range topics[i] {
+			for number, log := range logs[topic] {
+				p := client.Partition{Topic: topic, Number: int32(number)}
+				r, exists := stored[p]
+				if !exists {
+					r = row{Partition: p, here: none}
+				}
+				r.inKafka, r.log = inKafka[p], log
+				f.rows = append(f.rows, r)
+				delete(stored, p)
+			}
+		}
+		f.unserved = len(stored) > 0
+	}
+}
+
+// gather returns the facts of groups. It reads Kafka first and the logs last, so that a commit in
+// between makes no offset seem too large.
+func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*facts, error) {
+	list, upstreams := make([]*facts, len(names)), slices.Repeat([]holds.Upstream{{Err: refusal}}, len(names))
+	if refusal == nil {
+		upstreams = t.opts.Holds.Inspect(ctx, names)
+	}
+	for i, name := range names {
+		list[i] = &facts{name: name, Upstream: upstreams[i]}
+	}
+	if err := t.readKeys(ctx, list); err != nil {
+		return nil, err
+	}
+	s, err := t.snapshotAt(ctx, list[len(list)-1].revision)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range list {
+		record, _ := s.Get(viewCutover, t.paths.Record(f.name))
+		copies, _ := s.Get(viewCutover, t.paths.Copies(f.name))
+		f.takenAt, f.before = record.ModRevision, cutover.ParseCopies(copies)
+		g := keys.Parse(t.opts.Root, f.name, s.WithPrefix(t.opts.Root.Group(f.name).Prefix()))
+		users := g.Authority(f.name, nil, keys.Unregistered{})
+		f.members, f.kafkaGroup = len(users.Members) > 0 || users.KafkaGroup, users.KafkaGroup
+		f.phase = registry.StorageRegistry
+		if users.Migrating {
+			f.phase = g.Migration.Record.Phase
+		}
+		if last := t.sightings[f.name]; last != nil && f.now.Sub(last.at) < 2*copyEvery {
+			f.last = last
+		}
+	}
+	if refusal == nil {
+		t.addRows(ctx, list, time.Now())
+	}
+	return list, nil
+}
+
+// pass compares the offsets of some groups with Kafka's, and writes what is due. Offsets that have only
+// advanced wait, unless all is set. The error is about groups whose Copies do not tell of it.
+func (t *term) pass(ctx context.Context, names []string, all bool) (failure error) {
+	refusal := t.checkReleases()
+	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
+	for part := range slices.Chunk(names, passBatch) {
+		list, err := t.gather(ctx, part, refusal)
+		if err != nil {
+			return err
+		}
+		var work sync.WaitGroup
+		errs, slots := make([]error, len(list)), make(chan struct{}, maxWriters)
+		for i, f := range list {
+			job := t.jobFor(f, all, refusal != nil, mayExpire)
+			slots <- struct{}{}
+			work.Go(func() {
+				errs[i] = job(ctx)
+				<-slots
+			})
+		}
+		work.Wait()
+		for _, f := range list {
+			t.sightings[f.name] = f.last
+		}
+		failure = cmp.Or(failure, cmp.Or(errs...))
+	}
+	return failure
+}
+
+// jobFor returns the function that brings a group's copies up to date, and renews f.last.
+func (t *term) jobFor(f *facts, all, refused bool, mayExpire func() bool) func(context.Context) error {
+	if f.Err != nil {
+		c := f.countKeys()
+		if c.Revision >= c.Seen && !c.Deleted {
+			return func(context.Context) error {
+				return fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), f.Err)
+			}
+		}
+		if waits := !all && f.before.Problem != ""; refused || waits { // Seen would start a write-back
+			c = f.before
+		}
+		return func(ctx context.Context) error { return t.save(ctx, f, c, f.Err) }
+	}
+	if len(f.before.Saved) > 0 {
+		return func(ctx context.Context) error { return t.restoreSaved(ctx, f) }
+	}
+	observed := f.observe()
+	p := f.decide(observed)
+	f.last = f.sightingOf(f.rows)
+	if p.routine && !all {
+		return func(context.Context) error { return nil }
+	}
+	if len(p.commits) > 0 {
+		p.after.MayExpire = mayExpire()
+	}
+	return func(ctx context.Context) error {
+		if err := t.write(ctx, f.name, p); err != nil {
+			return t.save(ctx, f, observed, err)
+		}
+		f.last = f.sightingOf(p.rows)
+		return t.save(ctx, f, p.after, nil)
+	}
+}
+
+// write goes through the group's coordinator, which orders these commits among all others.
+func (t *term) write(ctx context.Context, group string, p plan) error {
+	ctx, cancel := context.WithTimeout(ctx, writeLimit)
+	defer cancel()
+	errs := []error{t.raiseKeys(ctx, group, p.rescues...)}
+	for part := range slices.Chunk(p.commits, client.CommitBatch) {
+		req := client.CommitRequest{Group: group}
+		req.Tags.Set(offsets.TagEcho, nil)
+		for _, c := range part {
+			o := client.NewOffset(c.Topic, c.Number, c.Offset)
+			o.Metadata = t.metadataOf(c)
+			offsets.SetExpected(&o.Tags, c.Expected)
+			req.Offsets = append(req.Offsets, o)
+		}
+		errs = append(errs, t.coordinators.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
+			errs, err := client.Commit(ctx, b, req)
+			return cmp.Or(err, cmp.Or(errs...))
+		}))
+	}
+	deletes := make([]groupapi.Partition, len(p.deletes))
+	for i, partition := range p.deletes {
+		deletes[i] = groupapi.Partition(partition)
+	}
+	return cmp.Or(cmp.Or(errs...), t.tool.DeleteOffsets(ctx, group, deletes))
+}
+
+func (t *term) metadataOf(o holds.Offset) string {
+	if o.Copy {
+		return private.CopyMark(t.opts.ClusterID(), o.Offset)
+	}
+	return o.Metadata
+}
+
+// save stores the state of a group, with the failure of its copy, unless nothing has changed.
+func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure error) error {
+	c.Version = 1
+	// Another commit or a member has come first. The next pass sees that.
+	if errors.Is(failure, kerr.IllegalGeneration) || errors.Is(failure, kerr.UnknownMemberID) {
+		failure, c.Passing = nil, true
+		if f.before.Passing {
+			c.Problem = "other clients keep using the group in Kafka"
+		}
+	}
+	if failure != nil {
+		c.Problem, c.Passing = safetext.Abridge(failure.Error(), maxProblem), client.Moving(failure)
+	}
+	if reflect.DeepEqual(c, f.before) {
+		return nil
+	}
+	if c.Problem != "" && f.before.Problem == "" && t.warnings.Allow() {
+		t.opts.Logger.Warn("offsets are not copied to Kafka; a consumer that starts there may skip records", "group", f.name, "error", c.Problem)
+	}
+	value, _ := registry.Encode(c) // it holds only text and numbers
+	op := registry.Put(t.paths.Copies(f.name), value, 0)
+	if f.takenAt == 0 && len(c.Saved) == 0 { // it had the key only for a recommit
+		op = registry.Delete(op.Key)
+	}
+	if err := t.commit(ctx, op); err != nil {
+		return err
+	}
+	f.before = c
+	return nil
+}
+
+// recommit creates a stopped group anew in Kafka, with its offsets there and those that only the registry has.
+func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
+	if hold := t.opts.Holds.Describe(ctx, []string{name})[0]; hold.Held && len(hold.Others) == 0 {
+		users, err := keys.ReadAuthority(ctx, t.opts.Store, t.opts.Root, name, 0)
+		if err == nil && users.Allows(authority.Release) {
+			_, _ = t.tool.Release(ctx, name) // a hold that remains is refused below
+		}
+	}
+	list, err := t.gather(ctx, []string{name}, t.checkReleases())
+	if err != nil {
+		return err
+	}
+	f := list[0]
+	switch {
+	case f.Err != nil:
+		return f.Err
+	case f.Taken:
+		return errors.New("it has consumers at Kafka; stop them first")
+	case f.Held:
+		return errors.New("the daemons hold it in Kafka; stop its consumers first")
+	case len(f.before.Saved) > 0:
+		return errors.New("an earlier attempt has not finished: " + f.before.Problem)
+	}
+	all, c := slices.Clone(f.Offsets), f.before
+	for _, r := range f.rows {
+		if r.inKafka == nil && r.here != none && (f.phase != registry.StorageRegistry || len(t.groupsHere([]string{name})) > 0) {
+			all = append(all, holds.Offset{Partition: holds.Partition(r.Partition), Offset: r.here, Epoch: -1, Copy: f.phase == registry.StorageRegistry})
+		}
+	}
+	for i := range all {
+		o := &all[i]
+		o.Lasting, o.Metadata = lasting, t.metadataOf(*o)
+		if o.Copy && !lasting {
+			o.Metadata = ""
+		}
+		c.Saved = append(c.Saved, cutover.SavedOffset{Topic: o.Topic, Partition: o.Number, Offset: o.Offset, Metadata: o.Metadata})
+	}
+	if len(all) == 0 {
+		return errors.New("it has no offsets for Kafka; see: muster cutover status")
+	}
+	if err := cmp.Or(t.commit(ctx, registry.Put(t.paths.Recommitted(), nil, 0)), t.save(ctx, f, c, nil)); err != nil {
+		return err
+	}
+	if err := t.opts.Holds.Recreate(ctx, name, all, f.Joined); err != nil {
+		return err
+	}
+	c.Saved = nil
+	return t.save(ctx, f, c, nil)
+}
+
+// restoreSaved commits what Kafka lacks after a recommit that has failed.
+func (t *term) restoreSaved(ctx context.Context, f *facts) error {
+	present := map[holds.Partition]bool{}
+	for _, o := range f.Offsets {
+		present[o.Partition] = true
+	}
+	var missing []holds.Offset
+	for _, o := range f.before.Saved {
+		if p := (holds.Partition{Topic: o.Topic, Number: o.Partition}); !present[p] && t.opts.Kafka.Routes().Topics[o.Topic] != nil {
+			missing = append(missing, holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true})
+		}
+	}
+	f.last = nil
+	c := f.before
+	if err := t.opts.Holds.Recreate(ctx, f.name, missing, false); err != nil {
+		c.AtKafka = false // the start of its clients is another move
+		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after muster cutover recommit; stop the group's consumers: %v", err))
+	}
+	c.Saved = nil
+	t.wake(f.name)
+	return t.save(ctx, f, c, nil)
+}

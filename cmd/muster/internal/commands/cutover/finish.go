@@ -1,0 +1,101 @@
+package cutover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+func finishCommand() *cli.Command {
+	return &cli.Command{
+		Name: "finish", Usage: "say whether Muster may be switched off; the exit status is 1 if not",
+		Description: "It copies the offsets to Kafka once more, and changes nothing else.",
+		Flags: connect.Flags(append(settings.ZooKeeperLoginFlags(),
+			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "a client is in use for this long after it has read or written"})...),
+		Action: finishCutover,
+	}
+}
+
+func finishCutover(c *cli.Context) error {
+	if c.Args().Present() {
+		return cmdline.WrongUse("want no arguments, because the answer is about all groups")
+	}
+	return withSurvey(c, func(ctx context.Context, o survey.Options) error {
+		clients, err := inspect.Clients(ctx, o.Store, o.Root, nil)
+		if err != nil {
+			return err
+		}
+		e, err := survey.Finish(ctx, o, clients)
+		if err != nil {
+			return err
+		}
+		err = output.Show(c, e, func(w io.Writer) {
+			for _, text := range e.Reasons {
+				output.Say(w, "%s", text)
+			}
+			for _, text := range e.Warnings {
+				output.Say(w, "warning: %s", text)
+			}
+			if e.Finished {
+				output.Say(w, "Muster may be switched off: no client uses it, and Kafka has the offsets of all groups")
+			}
+		})
+		if !e.Finished {
+			err = errors.Join(err, errors.New("the daemons may not be switched off yet"))
+		}
+		return err
+	})
+}
+
+func recommitCommand() *cli.Command {
+	return &cli.Command{
+		Name: "recommit", ArgsUsage: "GROUP…", Usage: "create stopped groups anew in Kafka, with offsets that do not expire",
+		Description: `Kafka then keeps commits without membership again, until the group next has members. Offsets that Kafka lacks come from
+the registry. Start no consumer meanwhile. The daemons' user needs Delete on the group, and must see all its topics.`,
+		Flags:  connect.Flags(&cli.BoolFlag{Name: "expire", Usage: "let the offsets expire as usual, which ends that danger for good"}),
+		Action: recommitGroups,
+	}
+}
+
+func recommitGroups(c *cli.Context) error {
+	names, err := cmdline.SomeGroups(c)
+	if err != nil {
+		return err
+	}
+	action, how := cutover.ActionRecommit, "do not expire"
+	if c.Bool("expire") {
+		action, how = cutover.ActionExpire, "expire after offsets.retention.minutes"
+	}
+	return connect.WithLimit(c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
+		if !cl.InKafka(ctx) {
+			return groupapi.ErrNoKafka
+		}
+		done, errs := []string{}, []error(nil)
+		for _, name := range names {
+			if err := cutover.AskCopier(ctx, cl.Store, cl.Root, time.Minute, action, name); err != nil {
+				errs = append(errs, fmt.Errorf("recommit group %s: %w", safetext.Name(name), err))
+			} else {
+				done = append(done, name)
+			}
+		}
+		return errors.Join(append(errs, output.Show(c, done, func(w io.Writer) {
+			for _, name := range done {
+				output.Say(w, "group %s is new in Kafka, with offsets that %s", safetext.Name(name), how)
+			}
+		}))...)
+	})
+}

@@ -1,0 +1,139 @@
+package cutover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// Limits of muster cutover ignore.
+const maxPatterns, maxPatternBytes = 1000, 1000
+
+// The values of the keys below DirWaived.
+const waivedByPattern, waivedByImport = "ignored", "imported"
+
+// A Pattern matches whole names of groups.
+type Pattern struct {
+	Text string
+	re   *regexp.Regexp
+}
+
+// plainPattern matches the patterns that are names, perhaps with a shell's asterisks.
+var plainPattern = regexp.MustCompile(`^[^\\()\[\]{}|+?^$]*$`)
+
+// ParsePattern reads a name in which * stands for any text, or else a regular expression.
+func ParsePattern(text string) (Pattern, error) {
+	if text == "" || len(text) > maxPatternBytes {
+		return Pattern{}, fmt.Errorf("want a pattern of 1 to %d bytes", maxPatternBytes)
+	}
+	expr := text
+	if plainPattern.MatchString(text) && !strings.Contains(text, ".*") {
+		expr = strings.ReplaceAll(regexp.QuoteMeta(text), `\*`, ".*")
+	}
+	re, err := regexp.Compile(expr)
+	if err == nil {
+		re, err = regexp.Compile("^(?:" + expr + ")$")
+	}
+	return Pattern{text, re}, err
+}
+
+// PatternOf returns the text of a Pattern that matches only the given name.
+func PatternOf(group string) string {
+	if plainPattern.MatchString(group) && !strings.Contains(group, "*") {
+		return group
+	}
+	return regexp.QuoteMeta(group)
+}
+
+// Patterns are those of the groups that the operator leaves behind.
+type Patterns []Pattern
+
+// Match reports whether any pattern matches the name.
+func (list Patterns) Match(group string) bool {
+	return slices.ContainsFunc(list, func(p Pattern) bool { return p.re.MatchString(group) })
+}
+
+// Ignore stores a pattern, or removes it if undo is set. It returns the groups that are no longer
+// pending, or are pending again. A daemon with --zookeeper-from then corrects that by what it finds.
+func Ignore(ctx context.Context, st registry.Store, root registry.Root, pattern Pattern, undo bool) (groups []string, _ error) {
+	p := In(root)
+	kvs, _, err := registry.List(ctx, st, p.Prefix(), 0)
+	if err != nil {
+		return nil, fmt.Errorf("read the state of the cut-over: %w", err)
+	}
+	stored := p.Parse(kvs).Ignored
+	others := slices.DeleteFunc(slices.Clone(stored), func(other Pattern) bool { return other.Text == pattern.Text })
+	last := registry.Put(p.ofGroup(DirIgnored, pattern.Text), nil, 0)
+	switch {
+	case undo && len(others) == len(stored):
+		return nil, fmt.Errorf("%s is not one of the patterns; see: muster cutover ignore", safetext.Name(pattern.Text))
+	case undo:
+		last = registry.Delete(last.Key)
+	case len(others) >= maxPatterns:
+		return nil, fmt.Errorf("there are %d patterns already, which is the limit", maxPatterns)
+	}
+	var ops []registry.Op
+	for _, kv := range kvs {
+		switch dir, group, _ := p.Locate(kv.Key); {
+		case !pattern.re.MatchString(group):
+		case dir == DirPending && !undo:
+			groups, ops = append(groups, group), append(ops, p.waive(group, waivedByPattern))
+		case dir == DirWaived && undo && string(kv.Value) == waivedByPattern && !others.Match(group):
+			groups, ops = append(groups, group), append(ops, registry.Nested(registry.Txn{Then: p.SetPending(group)}))
+		}
+	}
+	return groups, WriteAll(ctx, st, append(ops, last))
+}
+
+// SetPending returns the operations that make a group wait even without --zookeeper-from.
+func (p Paths) SetPending(group string) []registry.Op {
+	return []registry.Op{registry.Put(p.Pending(group), nil, 0), registry.Delete(p.ofGroup(DirWaived, group))}
+}
+
+// SetIgnored returns the operations that let a group start without --zookeeper-from, until its pattern is removed.
+func (p Paths) SetIgnored(group string) []registry.Op {
+	return p.waive(group, waivedByPattern).Txn.Else
+}
+
+// ClearPending returns the operations for a group that the old ZooKeeper no longer has.
+func (p Paths) ClearPending(group string) []registry.Op {
+	return []registry.Op{registry.Delete(p.Pending(group)), registry.Delete(p.ofGroup(DirWaived, group))}
+}
+
+func (p Paths) waive(group, how string) registry.Op {
+	return registry.Nested(registry.Txn{
+		If:   []registry.Cond{registry.Absent(p.Pending(group))},
+		Else: []registry.Op{registry.Delete(p.Pending(group)), registry.Put(p.ofGroup(DirWaived, group), []byte(how), 0)},
+	})
+}
+
+// Imported ends the wait of those groups that no daemon can take, because they have got their offsets by hand.
+func Imported(ctx context.Context, st registry.Store, root registry.Root, groups []string) error {
+	e, err := ReadVisible(ctx, st, root)
+	var ops []registry.Op
+	for _, group := range groups {
+		if e.Group(group).Stranded() {
+			ops = append(ops, e.paths.waive(group, waivedByImport))
+		}
+	}
+	return cmp.Or(err, WriteAll(ctx, st, ops))
+}
+
+// WriteAll applies operations in order, in as many transactions as they need.
+func WriteAll(ctx context.Context, st registry.Store, ops []registry.Op) error {
+	for part := range slices.Chunk(ops, registry.MaxNested) {
+		limited, cancel := context.WithTimeout(ctx, callLimit)
+		_, err := st.Txn(limited, registry.Txn{Then: part})
+		cancel()
+		if err != nil {
+			return fmt.Errorf("write the state of the cut-over: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// RunFresh is Run after the daemons have compared the offsets with Kafka's once more.
+func RunFresh(ctx context.Context, o Options) (*Result, error) {
+	_, stale := cutover.Recopy(ctx, o.Store, o.Root, o.Groups...)
+	r, err := Run(ctx, o)
+	if err == nil && stale != nil {
+		gap := "the copies in Kafka are as the daemons last saw them: " + stale.Error()
+		r.Unknown, r.gaps = append(r.Unknown, gap), append(r.gaps, gap)
+	}
+	return r, err
+}
+
+// An Ending says whether Muster may be switched off.
+type Ending struct {
+	Finished bool     `json:"finished"`
+	Reasons  []string `json:"reasons"` // why not
+	Warnings []string `json:"warnings"`
+}
+
+// Finish answers whether Muster may be switched off. A client is in use if a daemon has seen it within o.IdleAfter.
+func Finish(ctx context.Context, o Options, daemons []inspect.BrokerClients) (*Ending, error) {
+	if id, err := registry.KafkaClusterID(ctx, o.Store, o.Root); err != nil || id == "" {
+		return nil, cmp.Or(err, errors.New("the daemons have no --kafka, so they store the records themselves"))
+	}
+	r, err := RunFresh(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	e := &Ending{Reasons: append([]string{}, r.gaps...), Warnings: r.Warnings}
+	e.addGroups(r)
+	e.addClients(daemons, o.IdleAfter)
+	sessions, _, err := registry.List(ctx, o.Store, keys.ZooKeeperPrefix(o.Root)+keys.ZooKeeperSessionsDir+"/", 0)
+	if err != nil {
+		return nil, fmt.Errorf("list the sessions at the ZooKeeper port: %w", err)
+	}
+	var hosts []string
+	for _, kv := range sessions {
+		var session keys.ZooKeeperSessionRecord
+		if json.Unmarshal(kv.Value, &session) != nil || !session.Closed {
+			hosts = append(hosts, session.Host)
+		}
+	}
+	if len(hosts) > 0 {
+		e.Reasons = append(e.Reasons, "the ZooKeeper port has "+safetext.Count(len(hosts), "session")+", from "+safetext.List(newSide(hosts).Hosts, 10))
+	}
+	e.Finished = len(e.Reasons) == 0
+	return e, nil
+}
+
+func (e *Ending) addGroups(r *Result) {
+	byReason := map[string][]string{}
+	var suspects []string
+	for _, g := range r.Groups {
+		if g.needsMuster != "" {
+			byReason[g.needsMuster] = append(byReason[g.needsMuster], g.Name)
+		}
+		if g.Has(Skipped, Bypassed) {
+			suspects = append(suspects, g.Name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		e.Reasons = append(e.Reasons, "group "+safetext.List(byReason[reason], 10)+" "+reason+"; see: muster cutover status --all")
+	}
+	if n := r.spoutsInZooKeeper(); n > 0 {
+		e.Reasons = append(e.Reasons, safetext.Count(n, "spout")+" of Storm must still leave ZooKeeper; see: muster cutover status")
+	} else if len(r.Spouts) > 0 {
+		e.Warnings = append(e.Warnings, "the offsets of Storm's spouts reach Kafka only by muster offsets import --spout")
+	}
+	if len(suspects) > 0 {
+		e.Warnings = append(e.Warnings, "group "+safetext.List(suspects, 10)+" may have skipped records; see: muster cutover verify")
+	}
+	if r.NeededBy == nil {
+		e.Warnings = append(e.Warnings, "whether groups are left in ZooKeeper is unknown; see: muster cutover status --zookeeper")
+	}
+}
+
+// addClients counts only those that read or write records, as Muster's own tools and daemons do not.
+func (e *Ending) addClients(daemons []inspect.BrokerClients, within time.Duration) {
+	var recent, earlier []string
+	for _, d := range daemons {
+		if d.Report == nil {
+			e.Reasons = append(e.Reasons, fmt.Sprintf("the clients of daemon %d are unknown: %s", d.ID, *d.Trouble))
+			continue
+		}
+		if age := time.Since(d.Report.Since); age < within {
+			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d started only %s ago, so it may not have seen all clients", d.ID, age.Round(time.Second)))
+		}
+		if d.Report.Others > 0 {
+			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d has seen more clients than it can list; restart it", d.ID))
+		}
+		for _, c := range d.Report.Clients {
+			for _, v := range c.Versions {
+				verb := map[kmsg.Key]string{kmsg.Produce: "writes", kmsg.Fetch: "reads"}[kmsg.Key(v.Key)]
+				switch text := fmt.Sprintf("%s on %s (%s)", safetext.Name(c.ID), v.Host, verb); {
+				case verb == "" || c.ID == private.ClientOffsets:
+				case time.Since(v.LastSeen) < within:
+					recent = append(recent, text)
+				case verb == "writes":
+					earlier = append(earlier, text)
+				}
+			}
+		}
+	}
+	if len(recent) > 0 {
+		e.Reasons = append(e.Reasons, fmt.Sprintf("clients have used the daemons within %s: %s; see: muster brokers clients", within, safetext.List(newSide(recent).Hosts, 10)))
+	}
+	if len(earlier) > 0 {
+		e.Warnings = append(e.Warnings, "check that these earlier producers have moved to Kafka: "+safetext.List(newSide(earlier).Hosts, 10))
+	}
+}
