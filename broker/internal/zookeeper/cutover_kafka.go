@@ -37,7 +37,7 @@ func (c *conn) startingIn() (group string) {
 		}
 	}
 	record := t.nodes[t.groups+group+"/migration"]
-	if record == nil || !canMix(t.registration(group, c.id)) {
+	if record == nil || !t.isJVM(group, c.id) {
 		return ""
 	}
 	if m, err := registry.ParseMigration(record.kv); err != nil || m.Phase == registry.StorageRegistry {
