@@ -17,6 +17,7 @@
 //	waived/<group>     what an operator has done instead of a take: "ignored" or "imported"
 //	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
 //	moves/<group>      the Handovers between the old ZooKeeper and Muster
+//	extra/<group>      what package extra has copied
 //	aside/<name>       the offsets that a group had before a topic got a new id, as an export
 //	copier             ephemeral: the id of the daemon that copies offsets to Kafka
 //	copies/<group>     the Copies of a group that is here
@@ -74,6 +75,7 @@ func (p Paths) Census() string              { return p.base + "census" }
 func (p Paths) Recommitted() string         { return p.base + "recommitted" }
 func (p Paths) Copier() string              { return p.base + "copier" }
 func (p Paths) Pending(group string) string { return p.ofGroup(DirPending, group) }
+func (p Paths) Extra(group string) string   { return p.ofGroup("extra", group) }
 func (p Paths) Moves(group string) string   { return p.ofGroup(DirMoves, group) }
 func (p Paths) Copies(group string) string  { return p.ofGroup(DirCopies, group) }
 
@@ -190,6 +192,8 @@ type Report struct {
 	IDs     []string `json:"ids,omitempty"`
 	// Blocked says why the group cannot move although the rule says so, and what to do.
 	Blocked string `json:"blocked,omitempty"`
+	// Unread has the first MaxReported topics to which only the members that wait subscribe.
+	Unread []string `json:"unread,omitempty"`
 }
 
 // The actions of a Request.

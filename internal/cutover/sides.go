@@ -195,6 +195,9 @@ func (g *Group) Problems() (list []Problem) {
 	if g.Report.Blocked != "" {
 		add(Blocked, blockedAfter, "cannot change sides", g.Report.Blocked)
 	}
+	if len(g.Report.Unread) > 0 {
+		add(Blocked, blockedAfter, "has topics that nobody reads", UnreadText(g.Report.Unread)+"; "+MoveTogether)
+	}
 	take := "muster cutover take " + safetext.ShellWord(g.Name)
 	switch {
 	case g.Report.Members == 0:
@@ -209,6 +212,14 @@ func (g *Group) Problems() (list []Problem) {
 			"Muster has the group, but it would go back to "+g.consumers()+" if its members here stopped; stop them, or point them to Muster")
 	}
 	return list
+}
+
+// MoveTogether is the advice for a group whose members have different topics.
+const MoveTogether = "move all its consumers in one deploy"
+
+// UnreadText describes the topics to which the side that has a group does not subscribe.
+func UnreadText(topics []string) string {
+	return "only consumers that wait for the group subscribe to topic " + safetext.List(topics, 3)
 }
 
 // Hosts returns those of the consumers in ZooKeeper that the report names.

@@ -15,7 +15,7 @@ func (c *Conn) CheckRights(group string, offsets bool) error {
 		return c.checkTree(group+"/offsets", zk.PermCreate, zk.PermCreate, zk.PermWrite)
 	}
 	const children = zk.PermCreate | zk.PermDelete
-	return cmp.Or(c.checkTree(group, children|zk.PermWrite), c.checkTree(group+"/ids", children), c.checkTree(group+"/owners", zk.PermCreate, children))
+	return cmp.Or(c.checkTree(group, children|zk.PermWrite), c.checkTree(group+"/ids", children|zk.PermWrite), c.checkTree(group+"/owners", zk.PermCreate, children))
 }
 
 // checkTree takes the permissions for each level.

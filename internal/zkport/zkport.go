@@ -107,8 +107,8 @@ func CheckRoom(ctx context.Context, st registry.Store, root registry.Root, need 
 		}
 		if limit > 0 {
 			limit = (limit+limit/10)>>20 + 1
-			return fmt.Errorf("the ZooKeeper port of daemon %d has no room for %s more, so nothing was written: give the daemons %d MiB of memory and --zookeeper-max-bytes %dMiB",
-				r.Broker, mebibytes(need.Groups+need.Other), 8*limit, limit)
+			return fmt.Errorf("the ZooKeeper port of daemon %d has no room for %s more, so nothing was written: give the daemons %d MiB of memory and --zookeeper-max-bytes %d",
+				r.Broker, mebibytes(need.Groups+need.Other), 8*limit, limit<<20)
 		}
 	}
 	return err

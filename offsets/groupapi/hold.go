@@ -34,6 +34,10 @@ type Hold struct {
 	Passing bool
 	// Waiting names up to 100 clients at Muster that cannot join or commit until the group is held.
 	Waiting []string
+	// Topics has up to 1,000 of the topics to which the Others of a held group subscribe, sorted.
+	Topics []string
+	// Denied says that the daemons' user lacks the right Read on the group, and so could not hold it.
+	Denied bool
 	// Fragile says that the group has had members, and is kept alive by offsets from Muster. Once it has
 	// been empty for offsets.retention.minutes, Kafka drops commits without membership within minutes.
 	Fragile bool
@@ -97,7 +101,8 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 	if !ok {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
-	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting, Fragile: in.Fragile}
+	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting, Fragile: in.Fragile,
+		Topics: in.Topics, Denied: in.Denied}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

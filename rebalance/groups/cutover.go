@@ -45,6 +45,7 @@ func (d *Description) setCutover(g *cutover.Group) {
 		Blocked:     unlessZero(g.Report.Blocked),
 		group:       g,
 	}
+	d.countInLag(g.Report.Unread)
 	// A group with owners runs here, and its record is about to say so.
 	owned := slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.Owner != nil })
 	// Kafka clients are no members while they wait, so only the report tells of them.
@@ -56,6 +57,15 @@ func (d *Description) setCutover(g *cutover.Group) {
 	for i := range d.Partitions {
 		if r := &d.Partitions[i]; r.Standing == StandingOwnerless {
 			r.Standing, r.Why = StandingWaiting, nil
+		}
+	}
+}
+
+// countInLag takes the topics of consumers that wait on another side.
+func (d *Description) countInLag(topics []string) {
+	for i := range d.Partitions {
+		if r := &d.Partitions[i]; r.Unsubscribed && slices.Contains(topics, r.Topic) {
+			r.Unsubscribed = false
 		}
 	}
 }

@@ -57,6 +57,7 @@ func (d *Description) SetHold(h groupapi.Hold) {
 	for _, m := range h.Others {
 		k.Clients = append(k.Clients, KafkaClient{m.ID, m.ClientID, strings.TrimPrefix(m.Host, "/")})
 	}
+	d.countInLag(d.readers.Unread(h))
 	k.conflict, k.why = d.readers.Conflict(h)
 	switch {
 	case k.conflict != kafkagroup.NoConflict:

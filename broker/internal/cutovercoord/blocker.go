@@ -23,6 +23,7 @@ type subscription struct {
 	pattern string         // of the filter that all members share, or registry.PatternStatic
 	filter  string
 	filters []*rebalance.Filter
+	byRange bool // see strategy.go
 }
 
 // subscriptionOf returns the union of the members' subscriptions. A topic that the daemons do not
@@ -68,7 +69,29 @@ func (s subscription) includes(topic string) bool {
 }
 
 func (s subscription) equal(other subscription) bool {
-	return s.pattern == other.pattern && s.filter == other.filter && maps.Equal(s.topics, other.topics)
+	return s.byRange == other.byRange && s.pattern == other.pattern && s.filter == other.filter && maps.Equal(s.topics, other.topics)
+}
+
+func (s subscription) partitions() (all, largest int) {
+	for _, n := range s.topics {
+		all += n
+		largest = max(largest, n)
+	}
+	return all, largest
+}
+
+// unreadTopics returns the first topics to which only the side without the group subscribes.
+func (t *turn) unreadTopics() (topics []string) {
+	reading, waiting := subscriptionOf(t.group.strays, t.topics), subscriptionOf(t.here.IDs, t.topics)
+	if t.record.State == cutover.Here {
+		reading, waiting = waiting, reading
+	}
+	for _, topic := range slices.Sorted(maps.Keys(waiting.topics)) {
+		if len(reading.topics) > 0 && waiting.topics[topic] > 0 && !reading.includes(topic) && len(topics) < cutover.MaxReported {
+			topics = append(topics, topic)
+		}
+	}
+	return topics
 }
 
 // readStrays reads the registrations of the consumers in the old ZooKeeper. One of them may subscribe
@@ -94,14 +117,15 @@ func (t *turn) readStrays() error {
 
 // registration returns the blocker's value. A roundrobin consumer fails unless all members name the
 // same topics, and gets nothing only if the blocker has a stream for each partition of all of them.
-// Each stream costs that consumer time, so there are few to spare.
+// Each stream costs that consumer time, so there are few to spare. For range, the largest topic counts.
 func (s subscription) registration() []byte {
-	partitions := 0
-	for _, n := range s.topics {
-		partitions += n
+	partitions, largest := s.partitions()
+	mark := "0"
+	if s.byRange {
+		partitions, mark = largest, rangeMark
 	}
 	streams := int32(partitions + partitions/4 + 4)
-	rec := registry.ConsumerRecord{Version: 1, Pattern: s.pattern, Timestamp: "0", Subscription: map[string]int32{s.filter: streams}}
+	rec := registry.ConsumerRecord{Version: 1, Pattern: s.pattern, Timestamp: mark, Subscription: map[string]int32{s.filter: streams}}
 	if s.pattern == registry.PatternStatic {
 		clear(rec.Subscription)
 		for name := range s.topics {
@@ -134,7 +158,7 @@ func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) 
 		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath(), Value: name.Value}, create}, nil
 	case err != nil:
 		return nil, err
-	case force:
+	case force || t.group.inert: // the owner nodes keep out a consumer that has just come
 		return []oldzk.Op{create, name}, nil
 	}
 	return []oldzk.Op{{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, create, name}, nil
@@ -148,7 +172,7 @@ func (e ownedError) Error() string {
 }
 
 // planOwners returns the creations of the owner nodes that the topics lack, and an ownedError for the
-// first node that is not the blocker's.
+// first node that a session has.
 func (t *turn) planOwners(topics map[string]int) (ops []oldzk.Op, owned, err error) {
 	dir, thread := t.path+"/owners", cutover.BlockerThread(t.name)
 	nodes, err := oldzk.ReadPartitionNodes(t.old, dir)
@@ -156,7 +180,7 @@ func (t *turn) planOwners(topics map[string]int) (ops []oldzk.Op, owned, err err
 		return nil, nil, err
 	}
 	for _, n := range nodes {
-		if string(n.Value) != thread && owned == nil {
+		if n.Stat.EphemeralOwner != 0 && owned == nil {
 			owned = ownedError(n)
 		}
 	}
@@ -212,7 +236,9 @@ func (w *nodeWriter) create(topic, name string, value []byte) bool {
 
 // toBlock returns the union of the subscriptions of both sides.
 func (t *turn) toBlock() subscription {
-	return subscriptionOf(slices.Concat(t.here.IDs, t.group.strays), t.topics)
+	s := subscriptionOf(slices.Concat(t.here.IDs, t.group.strays), t.topics)
+	s.byRange = t.group.strategy == byRange
+	return s
 }
 
 // block brings the blocker up to date. Its owner nodes also cover the topics that only have offsets,

@@ -150,7 +150,9 @@ func (c *census) findIdle(names []string, e cutover.Estate) {
 			return nil
 		}
 		ids, err := c.old.Children("/consumers/" + names[i] + "/ids")
-		ids = slices.DeleteFunc(ids, func(id string) bool { return id == cutover.BlockerID(names[i]) })
+		if err == nil {
+			ids, err = oldzk.WithSession(c.old, "/consumers/"+names[i]+"/ids", ids)
+		}
 		if len(ids) == 0 && (err == nil || errors.Is(err, zk.ErrNoNode)) {
 			seen[i] = time.Now()
 		}

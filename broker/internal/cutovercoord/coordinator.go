@@ -32,6 +32,7 @@ type ZooKeeper interface {
 	Watch(path string, changed func()) ([]string, error)
 	Touch(path string) (version int32, err error)
 	Multi(ops ...oldzk.Op) error
+	CheckRights(group string, offsets bool) error
 	Close()
 }
 

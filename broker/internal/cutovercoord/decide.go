@@ -53,6 +53,7 @@ const (
 	stepAdopt             // record that a group is here, without a take
 	stepNameBlocker       // make the blocker this cluster's
 	stepYield             // leave the group to the cluster of its blocker
+	stepCheckTake         // see whether a take could follow, while the old side still reads
 	stepBeginTake         // begin a take
 	stepOvertake          // begin a take for members that have not waited
 	stepFinishTake        // create the blocker, copy the offsets, and finish the take
@@ -111,6 +112,8 @@ func decideThere(f facts) (step, string) {
 		return stepAnswer, f.Objections(authority.Take)[0].Text
 	case f.request == cutover.ActionTake, waiting && f.OldConsumers == 0:
 		return stepBeginTake, ""
+	case len(f.Members) > 0:
+		return stepCheckTake, ""
 	}
 	return stepNone, ""
 }

@@ -9,6 +9,8 @@
 //	blocker.go      the nodes that keep the old ZooKeeper's consumers idle
 //	offsets.go      which offsets a take copies
 //	writeback.go    which ones go back
+//	extra.go        the nodes outside Kafka's layout
+//	strategy.go     when the blocker may be small
 //	census.go       the keys of the groups that have yet to move
 //	term.go         the driver: watches and workers
 //	turn.go         how a worker gathers the facts, and reports on the group

@@ -11,17 +11,20 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // An oldOffset is an offset node that a take copies.
 type oldOffset struct {
-	partition registry.Partition
-	offset    int64
-	stat      zk.Stat
+	partition  registry.Partition
+	offset     int64
+	stat       zk.Stat
+	serialized bool
 }
 
 func (t *turn) readOffsetNodes() ([]oldzk.PartitionNode, error) {
@@ -76,10 +79,10 @@ func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err
 		}
 		offset, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: correct or delete it", safetext.Name(n.Path), n.Value)
+			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: %s", safetext.Name(n.Path), n.Value, extra.Advice)
 		}
 		if offset >= 0 {
-			list = append(list, oldOffset{p, offset, n.Stat})
+			list = append(list, oldOffset{p, offset, n.Stat, n.Serialized})
 		}
 	}
 	return list, nil
@@ -140,6 +143,10 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 	if err != nil {
 		return 0, nil, err
 	}
+	serialized := make(map[groupapi.Partition]bool, len(list))
+	for _, o := range list {
+		serialized[groupapi.Partition{Topic: o.partition.Topic, Number: o.partition.Number}] = o.serialized
+	}
 	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {
 		key := t.keys.Offset(o.partition)
@@ -170,7 +177,7 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 			return 0, nil, err
 		}
 	}
-	return len(list), kept, nil
+	return len(list), kept, t.keepEncodings(serialized)
 }
 
 func keptText(kept []cutover.Range) string {

@@ -39,6 +39,7 @@ type turn struct {
 	recordAt, requestAt, wantedAt int64 // the last revisions of those keys, or 0
 	requestLease                  registry.LeaseID
 	ignoreReaders                 bool // by the request
+	awaitsOwners                  bool // see judgeStrategy
 	reported                      registry.KV
 	copied                        int64 // see cutover.Copies.Seen
 	migratedMs                    int64 // see choice
@@ -58,6 +59,8 @@ func (t *turn) run(next step, refusal string) error {
 		return t.nameBlocker()
 	case stepYield:
 		return t.yield()
+	case stepCheckTake:
+		return cmp.Or(t.readStrays(), t.checkTakeOnce())
 	case stepBeginTake:
 		return t.beginTake()
 	case stepOvertake:
@@ -82,6 +85,11 @@ func (t *turn) run(next step, refusal string) error {
 	case stepInquire:
 		return t.inquire()
 	case stepAnswer:
+		if refusal == "" && t.known && t.record.State == cutover.Here { // jobs that share the name move one by one
+			if _, err := t.takeExtra(); err != nil {
+				return err
+			}
+		}
 		return t.answer(refusal)
 	}
 	return nil
@@ -238,12 +246,28 @@ func (t *turn) adopt() error {
 	return err
 }
 
-func (t *turn) beginTake() error {
+// checkTake fails for what would stop a take half way.
+func (t *turn) checkTake() error {
 	nodes, err := t.readOffsetNodes()
 	if err != nil {
 		return err
 	}
 	if _, err := t.usableOffsets(nodes); err != nil {
+		return err
+	}
+	return t.old.CheckRights(t.path, false)
+}
+
+func (t *turn) checkTakeOnce() (err error) {
+	if !t.group.permitted {
+		err = t.checkTake()
+		t.group.permitted = err == nil
+	}
+	return err
+}
+
+func (t *turn) beginTake() error {
+	if err := cmp.Or(t.checkTake(), t.checkNestedGroups()); err != nil {
 		return err
 	}
 	if err := t.fenceOld(); err != nil { // fails if the daemon may not write there
@@ -283,7 +307,11 @@ func (t *turn) finishTake() error {
 	if err != nil {
 		return err
 	}
-	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes) == 0, Zxid: lastZxid(nodes), Kept: keptText(kept)}
+	others, err := t.takeExtra()
+	if err != nil {
+		return err
+	}
+	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes)+others == 0, Zxid: lastZxid(nodes), Kept: keptText(kept)}
 	move.Findings = t.opts.Audit(t.ctx, t.name)
 	for _, r := range kept {
 		if r.To > r.From {
@@ -320,6 +348,9 @@ func (t *turn) renewBlocker() error {
 	if err := t.readStrays(); err != nil {
 		return err
 	}
+	if err := t.judgeStrategy(); err != nil {
+		return err
+	}
 	s := t.toBlock()
 	if covered := t.group.covered; t.blocker && !t.record.Adopted && covered != nil && (len(t.Members)+t.OldConsumers == 0 || covered.equal(s)) {
 		return nil
@@ -346,8 +377,13 @@ func (t *turn) renewBlocker() error {
 }
 
 func (t *turn) refresh() error {
+	copied := make(chan error)
+	go func() { // a reader waits for both
+		_, err := t.takeExtra()
+		copied <- err
+	}()
 	rec, err := t.copyLateCommits()
-	if err != nil {
+	if err := cmp.Or(err, <-copied); err != nil {
 		return err
 	}
 	if t.request != "" {
@@ -389,12 +425,20 @@ func (t *turn) copyLateCommits() (cutover.Record, error) {
 
 var errNoBrokers = errors.New("no broker is registered in ZooKeeper, so a consumer there cannot read; start it at Muster")
 
+// checkReturn fails if the daemon lacks a right, so that the group stays usable here.
+func (t *turn) checkReturn() error {
+	return cmp.Or(t.old.CheckRights(t.path, false), t.old.CheckRights(t.path, true))
+}
+
 func (t *turn) beginReturn() error {
 	switch brokers, err := t.old.Children("/brokers/ids"); {
 	case err != nil && !errors.Is(err, zk.ErrNoNode):
 		return err
 	case len(brokers) == 0:
 		return errNoBrokers
+	}
+	if err := t.checkReturn(); err != nil {
+		return err
 	}
 	rec := cutover.Record{State: cutover.Returning, Forced: len(t.Members) > 0, Zxid: t.record.Zxid}
 	conds := t.unused()
@@ -425,6 +469,9 @@ func (t *turn) finishReturn() error {
 		}
 		move.Findings = t.opts.Audit(t.ctx, t.name)
 		if err := t.returnOffsets(&move); err != nil {
+			return err
+		}
+		if err := t.returnExtra(); err != nil {
 			return err
 		}
 	}
@@ -471,7 +518,7 @@ func (t *turn) forgetGroup() error {
 
 func (t *turn) deleteRecord(conds []registry.Cond) (err error) {
 	ops := t.paths.ClearPending(t.name)
-	for _, key := range []string{t.paths.Moves(t.name), t.paths.Copies(t.name), t.paths.Record(t.name)} {
+	for _, key := range []string{t.paths.Extra(t.name), t.paths.Moves(t.name), t.paths.Copies(t.name), t.paths.Record(t.name)} {
 		ops = append(ops, registry.Delete(key))
 	}
 	t.group.written, err = t.commit(registry.Txn{If: conds, Then: ops})

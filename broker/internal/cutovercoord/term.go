@@ -80,6 +80,9 @@ type group struct {
 	consumers   []string
 	strays      []registry.KV // their registrations; nil until they are read
 	blocker     bool
+	inert       bool // "ids" has nodes without a session, beside the blocker
+	permitted   bool // checkTake has passed since the consumers last changed
+	strategy    strategy
 	blockerName string        // the value of "ids"
 	wroteBack   int64         // the Copies.Seen of the last write-back
 	covered     *subscription // by the blocker, when it was last found complete
@@ -270,7 +273,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 // nextDeadline returns how soon time alone can change the decision, or 0.
 func (t *turn) nextDeadline() time.Duration {
 	switch {
-	case t.Wanted, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
+	case t.Wanted, t.awaitsOwners, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
 		return maxRetry
 	case t.record.New && !t.runsHere():
 		return unusedLimit

@@ -130,12 +130,17 @@ func (t *turn) readConsumers() error {
 		if err == nil && slices.Contains(names, cutover.BlockerID(g.name)) {
 			g.blockerName, err = t.readBlockerName()
 		}
+		others := slices.DeleteFunc(slices.Clone(names), func(id string) bool { return id == cutover.BlockerID(g.name) })
+		if err == nil {
+			g.consumers, err = oldzk.WithSession(t.old, t.idsPath(), others)
+		}
 		if err != nil {
 			unwatch(false)
 			return err
 		}
 		g.blocker = slices.Contains(names, cutover.BlockerID(g.name))
-		g.consumers = slices.DeleteFunc(names, func(id string) bool { return id == cutover.BlockerID(g.name) })
+		g.inert = len(others) > len(g.consumers)
+		g.permitted = false
 		slices.Sort(g.consumers)
 		g.strays = nil
 		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
@@ -168,6 +173,7 @@ func (t *turn) report(failure error) error {
 	var r cutover.Report
 	if t.known && t.OldConsumers > 0 && t.relevant() {
 		r.Members, r.IDs = t.OldConsumers, g.consumers[:min(t.OldConsumers, cutover.MaxReported)]
+		r.Unread = t.unreadTopics()
 	}
 	var ops []registry.Op
 	if failure != nil && failure != errChanged && time.Since(g.failing) >= reportAfter {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
@@ -14,9 +15,10 @@ import (
 
 // A difference is an offset of the registry that the old ZooKeeper does not have.
 type difference struct {
-	partition registry.Partition
-	offset    int64
-	node      oldzk.PartitionNode // without a Path if it is missing
+	partition  registry.Partition
+	offset     int64
+	node       oldzk.PartitionNode // without a Path if it is missing
+	serialized bool                // as its reader expects it
 }
 
 // compareOffsets returns the differences, how many offsets there are, and a writer for their nodes.
@@ -27,6 +29,10 @@ func (t *turn) compareOffsets(choose func(offset, position int64) int64) (list [
 		return nil, 0, nil, err
 	}
 	stored, err := t.readOffsetKeys()
+	if err != nil {
+		return nil, 0, nil, err
+	}
+	stats, err := extra.OffsetStats(t.ctx, t.opts.Store, t.opts.Root, t.name)
 	if err != nil {
 		return nil, 0, nil, err
 	}
@@ -54,7 +60,12 @@ func (t *turn) compareOffsets(choose func(offset, position int64) int64) (list [
 			continue
 		}
 		total++
-		if d := (difference{p, offset, byPath[w.pathOf(p)]}); d.there() != offset {
+		d := difference{partition: p, offset: offset, node: byPath[w.pathOf(p)]}
+		d.serialized = d.node.Serialized
+		if len(d.node.Value) == 0 {
+			d.serialized = keys.IsSerialized(stats[key]) || byPath[w.pathOf(registry.Partition{Topic: p.Topic})].Serialized
+		}
+		if d.there() != offset {
 			list = append(list, d)
 		}
 	}
@@ -70,7 +81,9 @@ func (d difference) there() int64 {
 	return offset
 }
 
-func (d difference) value() []byte { return registry.FormatOffset(d.offset) }
+func (d difference) value() []byte {
+	return oldzk.Serialize(registry.FormatOffset(d.offset), d.serialized)
+}
 
 func (w *nodeWriter) pathOf(p registry.Partition) string {
 	return w.dir + "/" + p.Topic + "/" + strconv.Itoa(int(p.Number))
@@ -146,7 +159,7 @@ func (t *turn) writeWithOwners(list []difference, offsets *nodeWriter) error {
 	for part := range slices.Chunk(list, maxMulti/mostOps) {
 		offsets.ops, owners.ops = nil, nil
 		for _, d := range part {
-			if owner, exists := byPath[owners.pathOf(d.partition)]; !exists || string(owner.Value) == thread {
+			if owner, exists := byPath[owners.pathOf(d.partition)]; !exists || owner.Stat.EphemeralOwner == 0 {
 				offsets.put(d.partition, d.value(), d.node.Stat.Version)
 				owners.put(d.partition, []byte(thread), owner.Stat.Version)
 			}

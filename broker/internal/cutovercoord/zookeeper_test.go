@@ -166,11 +166,13 @@ func (s *session) Get(path string) ([]byte, *zk.Stat, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return []byte(n.value), &zk.Stat{Version: n.version, Mzxid: n.mzxid, Mtime: n.mzxid}, nil
+	return []byte(n.value), &zk.Stat{EphemeralOwner: int64(n.owner), Version: n.version, Mzxid: n.mzxid, Mtime: n.mzxid}, nil
 }
 
 // unreadable is the value of a node whose ACL keeps the daemons out.
 const unreadable = "secret"
+
+func (s *session) CheckRights(string, bool) error { return nil }
 
 func (s *session) Touch(path string) (int32, error) {
 	var version int32

@@ -35,6 +35,10 @@ port-member/running no    no   no     no     no     no    no           no       
 port-member/stopped 2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 port-job/running    no    no   8      no     no     no    no           no           5       5       5        no      5    no     no    no   no    2    no  5
 port-job/stopped    2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
+old-spark/running   no    no   5      no     no     no    no           no           no      no      no       no      5    5      5     5    2     2    -   5
+old-spark/stopped   no    no   5      no     no     no    no           no           no      no      no       no      5    5      5     5    2     2    -   5
+port-spark/running  no    no   8      no     no     no    no           no           5       5       5        no      5    no     no    no   no    2    no  5
+port-spark/stopped  2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 consumer/running    2     2    no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
 consumer/stopped    2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 worker/running      no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
@@ -233,7 +237,7 @@ var operations = map[string]func(*scene) error{
 	},
 	// ImportZkOffsets sets the node, as a job's first commit does.
 	"node": func(s *scene) error {
-		return s.withShell(func(c *zk.Conn) error { _, err := c.Set(s.node, []byte("2"), -1); return err })
+		return s.withShell(func(c *zk.Conn) error { _, err := c.Set(s.node, s.encode(2), -1); return err })
 	},
 	"look": func(s *scene) error {
 		state, held := s.side().Record.State, s.hold().Held

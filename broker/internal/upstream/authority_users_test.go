@@ -20,6 +20,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -72,6 +73,7 @@ type scene struct {
 	dir, node  string // of the group and its offset, in ZooKeeper
 
 	runs, refuses, visited bool
+	serialized             bool // the user writes and expects Java's strings
 }
 
 func (e estate) scene(t *testing.T, group string) *scene {
@@ -93,6 +95,8 @@ var userKinds = map[string]func(*scene) user{
 	"old-job":     func(s *scene) user { return s.zooKeeperUser(s.oldAddress, oldChroot, false) },
 	"port-member": func(s *scene) user { return s.zooKeeperUser(s.daemon.ZooKeeperAddress(), "", true) },
 	"port-job":    func(s *scene) user { return s.zooKeeperUser(s.daemon.ZooKeeperAddress(), "", false) },
+	"old-spark":   func(s *scene) user { return s.sparkJob(s.oldAddress, oldChroot) },
+	"port-spark":  func(s *scene) user { return s.sparkJob(s.daemon.ZooKeeperAddress(), "") },
 	"consumer":    (*scene).musterConsumer,
 	"worker":      (*scene).worker,
 	"manual":      func(s *scene) user { return s.manual(0) },
@@ -137,7 +141,7 @@ func (s *scene) zooKeeperUser(address, chroot string, registers bool) user {
 	s.create(c, chroot+s.node, "", 0)
 	u := user{next: s.readNode, unseen: chroot != "" && !registers}
 	u.commit = func(offset int64) error {
-		return s.retry(func() error { _, err := c.Set(chroot+s.node, registry.FormatOffset(offset), -1); return err })
+		return s.retry(func() error { _, err := c.Set(chroot+s.node, s.encode(offset), -1); return err })
 	}
 	u.stop = func() {
 		if registers && chroot != "" { // this old ZooKeeper lacks the multi that proves a directory empty
@@ -147,6 +151,21 @@ func (s *scene) zooKeeperUser(address, chroot string, registers bool) user {
 	}
 	s.must(u.commit(4))
 	return u
+}
+
+// sparkJob has persistent registrations, a node of its own, and zkclient's default serializer.
+func (s *scene) sparkJob(address, chroot string) user {
+	s.serialized = true
+	c := s.connect(address)
+	for _, path := range []string{"/ids/Receiver-0", "/owners/t/0", "/processed/t/0"} {
+		s.create(c, chroot+s.dir+path, "Receiver-0", 0)
+	}
+	s.disconnect(c)
+	return s.zooKeeperUser(address, chroot, false)
+}
+
+func (s *scene) encode(offset int64) []byte {
+	return oldzk.Serialize(registry.FormatOffset(offset), s.serialized)
 }
 
 func (s *scene) musterConsumer() user {
@@ -283,6 +302,8 @@ func (s *scene) readNode() int64 {
 		return -1
 	}
 	s.must(err)
+	value, serialized := oldzk.Deserialize(value)
+	s.want("whether the offset is serialized", serialized, s.serialized)
 	offset, err := strconv.ParseInt(string(value), 10, 64)
 	s.must(err)
 	return offset

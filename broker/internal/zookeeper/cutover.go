@@ -133,19 +133,26 @@ func (c *conn) outsiderIn(g groupPath) string {
 	return t.root.Locate(t.ids(g.group)).Group
 }
 
+// moves reports whether a take would bring the node at g; see package extra. Without --zookeeper-from,
+// nodes outside Kafka's layout may have come by copy-spout.
+func (t *tree) moves(g groupPath) bool {
+	return g.dir == "offsets" || t.hasChildren(t.cutoverSources) || !t.Has(t.groups+g.group)
+}
+
 // takeForWrite has an idle group taken from the old ZooKeeper before a client that is no member changes
 // its offsets. If the move takes long, the connection ends and the client tries again.
 func (c *conn) takeForWrite(o operation) error {
 	r, t := c.replica, c.replica.tree
 	changes := o.op == opDelete || len(o.data) > 0
-	if g := t.inGroup(o.wirePath); g.dir != "offsets" || !g.isPartition() || !changes {
+	asked := t.inGroup(o.wirePath)
+	if !asked.holdsPositions() || !changes {
 		return nil
 	}
 	var group string
 	r.mu.Lock()
 	if t.inCutover() {
 		g := t.inGroup(t.resolve(o.wirePath))
-		if !t.isOwned(g) && t.waits(g.group) && c.mayWrite(g) {
+		if t.moves(g) && !t.isOwned(g) && t.waits(g.group) && c.mayWrite(g) {
 			group = c.outsiderIn(g)
 		}
 	}
@@ -155,7 +162,9 @@ func (c *conn) takeForWrite(o operation) error {
 	}
 	return c.askCoordinator(func(ctx context.Context) error {
 		_, err := r.opts.Cutover.Admit(ctx, group)
-		if _, refused := errors.AsType[*authority.Objection](err); refused {
+		if _, refused := errors.AsType[*authority.Objection](err); refused && !asked.isPartition() {
+			return nil // the node may be a lock of a consumer that waits here, and the take keeps the later value
+		} else if refused {
 			return errNoAuth.because("%v", err)
 		} else if err != nil {
 			return err
@@ -174,7 +183,10 @@ func (c *conn) awaitLateCommits(req *request) error {
 	}
 	g := t.inGroup(t.resolve(req.wirePath))
 	group := c.outsiderIn(g)
-	if group == "" || g.dir != "offsets" || c.awaitedGroup == g.group || t.waits(g.group) || !c.mayWrite(g) {
+	isOwnKey := t.root.Locate(req.wirePath).Kind != registry.KindUnknown
+	listsGroup := g.dir == "" && req.op != opGetData
+	needless := g.dir != "offsets" && (isOwnKey || listsGroup)
+	if group == "" || needless || !g.holdsPositions() || c.awaitedGroup == g.group || t.waits(g.group) || !c.mayWrite(g) {
 		return nil
 	}
 	c.awaitedGroup = g.group

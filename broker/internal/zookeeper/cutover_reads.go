@@ -28,11 +28,13 @@ type oldNode struct {
 func (t *tree) showsOld(path string, lists bool) bool {
 	switch g := t.inGroup(path); g.dir {
 	case "":
-		return lists || !t.znode(path).exists
+		return lists || !t.znode(path).exists || t.recordedSide(g.group).Record.Returned
 	case "owners":
 		return lists && g.name == ""
-	default:
+	case "ids", "offsets":
 		return g.dir == "offsets"
+	default: // a value here is the later one, unless the group has returned since
+		return t.moves(g) && (lists || len(t.znode(path).data) == 0 || t.recordedSide(g.group).Record.Returned)
 	}
 }
 
@@ -119,11 +121,21 @@ func (c *conn) fetchOld(group string, g groupPath, lists bool) (n oldNode, err e
 	if g.isPartition() {
 		g.rest = zkpath.PartitionNumber(g.rest)
 	}
-	path = strings.TrimRight(strings.Join([]string{path, g.dir, g.name, g.rest}, "/"), "/")
+	for element := range strings.SplitSeq(g.dir+"/"+g.name+"/"+g.rest, "/") {
+		path = strings.TrimSuffix(path+"/"+zkpath.WireName(element), "/")
+	}
 	err = c.askCoordinator(func(ctx context.Context) error {
 		return c.replica.opts.ReadOld(ctx, func(old oldzk.Reader) (err error) {
 			if n.data, n.stat, err = old.Get(path); err == nil && lists {
 				n.children, err = old.Children(path)
+			}
+			if err == nil && g.holdsPositions() && g.dir != "offsets" { // no watch here would fire when a lock there ends
+				var locks []string
+				locks, err = oldzk.WithSession(old, path, n.children)
+				n.children = slices.DeleteFunc(n.children, func(name string) bool { return slices.Contains(locks, name) })
+				if n.stat.EphemeralOwner != 0 {
+					return zk.ErrNoNode
+				}
 			}
 			return err
 		})

@@ -70,7 +70,11 @@ func setNode(t *testing.T, conn *zk.Conn, path, value string) {
 		}
 	}
 	if err == zk.ErrNoNode {
-		_, err = conn.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll))
+		var flags int32
+		if strings.Contains(path, "/ids/") && !strings.HasSuffix(path, cutover.BlockerID("")) {
+			flags = zk.FlagEphemeral
+		}
+		_, err = conn.Create(path, []byte(value), flags, zk.WorldACL(zk.PermAll))
 	}
 	if err != nil {
 		t.Fatal(path, err)

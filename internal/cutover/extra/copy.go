@@ -49,7 +49,7 @@ type Copies struct {
 // ReadCopies reads them from the registry.
 func ReadCopies(ctx context.Context, st registry.Store, root registry.Root, group string) (*Copies, error) {
 	dir := strings.TrimSuffix(root.Group(group).Prefix(), "/")
-	c := &Copies{root: root, markKey: cutover.In(root).Prefix() + "extra/" + strings.TrimPrefix(dir, root.Groups()), stored: map[string]registry.KV{}}
+	c := &Copies{root: root, markKey: cutover.In(root).Extra(group), stored: map[string]registry.KV{}}
 	node, stat := keys.ZooKeeperNode(root, dir), keys.ZooKeeperStat(root, dir)
 	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(c.markKey), registry.Get(node), registry.Get(stat),
 		{Kind: registry.OpGet, Key: node + "/", Prefix: true}, {Kind: registry.OpGet, Key: stat + "/", Prefix: true}}})

@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/go-zookeeper/zk"
 
@@ -46,7 +47,7 @@ type Found struct {
 func Paths(nodes []Node) string {
 	var paths []string
 	for _, n := range nodes {
-		if len(n.Value) > 0 || n.Stat.NumChildren == 0 {
+		if len(n.Value) > 0 || n.Stat.NumChildren == 0 || n.Path == nodes[len(nodes)-1].Path {
 			paths = append(paths, safetext.Name(n.Path))
 		}
 	}
@@ -123,11 +124,15 @@ func (v *visit) read(r oldzk.Reader, wirePath string) error {
 		v.stuck = fmt.Errorf("%s: Muster's registry uses that name", safetext.Name(wirePath))
 		return nil
 	}
-	value, stat, err := r.Get(wirePath)
 	var children []string
-	if isTopic := len(names) == 2 && names[0] == "offsets"; err == nil && !isTopic {
-		children, err = r.Children(wirePath)
+	var errChildren error
+	var listing sync.WaitGroup
+	if isTopic := len(names) == 2 && names[0] == "offsets"; !isTopic {
+		listing.Go(func() { children, errChildren = r.Children(wirePath) })
 	}
+	value, stat, err := r.Get(wirePath)
+	listing.Wait()
+	err = cmp.Or(err, errChildren)
 	switch {
 	case errors.Is(err, zk.ErrNoAuth):
 		v.stuck = err

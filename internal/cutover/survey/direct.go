@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 
@@ -101,11 +100,6 @@ func (d *direct) listTopics(ctx context.Context, b *client.Broker, k *kafkaFacts
 	return nil
 }
 
-// lacksRead takes the authorized operations of a response, which old versions do not have.
-func lacksRead(operations int32) bool {
-	return operations != math.MinInt32 && operations != 0 && operations&(1<<kmsg.ACLOperationRead) == 0
-}
-
 func (d *direct) describeTopics(_ context.Context, names []string) (map[string]kafkaTopic, error) {
 	found := make(map[string]kafkaTopic, len(names))
 	for _, name := range names {
@@ -113,7 +107,7 @@ func (d *direct) describeTopics(_ context.Context, names []string) (map[string]k
 		topic := kafkaTopic{partitions: int32(len(t.Partitions))}
 		if !listed {
 			topic.denial = "Kafka does not show topic " + name + " to this user"
-		} else if lacksRead(t.AuthorizedOperations) {
+		} else if client.LacksRead(t.AuthorizedOperations) {
 			topic.denial = "this user lacks the right Read on topic " + name
 		}
 		found[name] = topic
@@ -190,7 +184,7 @@ func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
 	for _, m := range in.Members {
 		g.addUnlessHolder(m.InstanceID, m.ClientHost)
 	}
-	if lacksRead(in.AuthorizedOperations) {
+	if client.LacksRead(in.AuthorizedOperations) {
 		g.denial = "this user lacks the right Read on the group"
 	}
 	return g

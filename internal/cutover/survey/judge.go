@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -59,7 +61,7 @@ func (s standing) exists() bool {
 
 // topics returns those that the group reads on any side, sorted.
 func (s standing) topics() []string {
-	topics := s.old.topics()
+	topics := append(s.old.topics(), s.estate.Reports[s.name].Unread...)
 	if len(s.old.members) == 0 {
 		for p := range s.atKafka() {
 			topics = append(topics, p.Topic)
@@ -98,6 +100,9 @@ func (s standing) goesOnHere() bool {
 // unregisteredThere reports whether a client that is no member has lately committed to ZooKeeper.
 func (s standing) unregisteredThere() bool {
 	g := s.old
+	if g.membersKnown && len(g.members) == 0 && (len(g.extra.Live) > 0 || s.isRecent(s.extraWrittenAt())) {
+		return true
+	}
 	afterMembers := g.membersKnown && len(g.members) == 0 && g.written > g.membersChanged
 	seenByTake := s.record.State == cutover.Here && g.written <= s.record.Zxid
 	byReturn := s.record.State == cutover.Returning
@@ -120,7 +125,7 @@ func (s standing) judge() Group {
 			g.LastCommit = &s.here.unregistered.LastCommit
 		}
 		if !s.here.LagPartial {
-			g.Lag = s.here.Lag
+			g.Lag = s.lagHere()
 		}
 	case g.At == AtKafka || g.At == AtMuster && s.kafka.held:
 		g.Lag = s.lag(s.atKafka())
@@ -133,9 +138,11 @@ func (s standing) judge() Group {
 	if s.lateCommits() && g.LastCommit == nil {
 		g.LastCommit = s.old.writtenAt
 	}
+	s.addExtra(&g)
 	s.addMoves(&g)
 	s.addObstacles(&g)
-	unsettled := len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
+	uncopied := len(s.unseenExtra()) > 0 && g.At != AtZooKeeper
+	unsettled := uncopied || len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
 	g.NeedsZooKeeper = unsettled || g.ZooKeeper.inUse() || g.At == AtZooKeeper || s.inOld && !s.taken() && g.At == Split
 	inUse := g.At == Split || g.ZooKeeper.inUse() || g.Muster.inUse() || g.Kafka.inUse()
 	unknownHere := s.here != nil && s.here.State == groups.StateUnknown
@@ -300,8 +307,9 @@ func (s standing) command(words string) string {
 
 // addObstacles adds the gravest first.
 func (s standing) addObstacles(g *Group) {
-	for _, find := range []func(*Group) Obstacle{s.unreadable, s.foreignBlocker, s.refused, s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
-		s.cannotMix, s.cannotRoll, s.notRegistered, s.notCopied, s.missingAtKafka, s.mayExpire, s.skipped} {
+	for _, find := range []func(*Group) Obstacle{s.unreadable, s.foreignBlocker, s.nodeDenied, s.refused, s.secondAddress,
+		s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
+		s.cannotMix, s.cannotRoll, s.ownLayout, s.notRegistered, s.differentTopics, s.notCopied, s.missingAtKafka, s.mayExpire, s.skipped} {
 		if o := find(g); o.Kind != "" {
 			g.BlockedBy = append(g.BlockedBy, o)
 		}
@@ -320,7 +328,7 @@ func (s standing) unreadable(*Group) Obstacle {
 	for i, err := range s.old.unreadable {
 		texts[i] = err.Error()
 	}
-	return Obstacle{Unreadable, some(texts), "open the node's ACL, correct its value or delete it", "repair the node"}
+	return Obstacle{Unreadable, some(texts), "if its ACL keeps Muster out, open that; otherwise " + extra.Advice, "repair the node"}
 }
 
 func (s standing) refused(*Group) Obstacle {
@@ -438,11 +446,11 @@ func (s standing) cannotRoll(*Group) Obstacle {
 		return Obstacle{}
 	}
 	return Obstacle{CannotRoll, "only the JVM consumer is known to wait while the other side has its group, and this one has: " + strings.Join(others, ", "),
-		"stop all its consumers, then start them at Muster; the offsets follow by themselves", stopAndStart}
+		"stop all its consumers, then start them at Muster; the offsets follow by themselves; for pykafka, kafka-pixy or poseidon, " + kafkagroup.BothAddresses, stopAndStart}
 }
 
 func (s standing) notRegistered(g *Group) Obstacle {
-	if !g.ZooKeeper.Unregistered || s.lateCommits() {
+	if !g.ZooKeeper.Unregistered || s.lateCommits() || g.Has(OwnLayout) {
 		return Obstacle{}
 	}
 	return Obstacle{NotRegistered, "a client commits to ZooKeeper without registering, as Flink and Spark do, so nothing can make it wait",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -24,8 +25,9 @@ import (
 
 type musterGroup struct {
 	*groups.Facts
-	inRegistry   int // offsets
-	unregistered keys.Unregistered
+	inRegistry    int // offsets
+	unregistered  keys.Unregistered
+	secondAddress string // see kafkagroup.SecondAddress
 }
 
 func (f *facts) readMuster(ctx context.Context, o Options) error {
@@ -73,7 +75,7 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 		f.muster[s.Facts.Group] = &musterGroup{Facts: s.Facts, inRegistry: s.Overview.Offsets}
 	}
 	return oldzk.Each(len(found), func(i int) (err error) {
-		if g := f.muster[found[i].Facts.Group]; g.Members == 0 && g.inRegistry > 0 {
+		if g := f.muster[found[i].Facts.Group]; g.Members == 0 && (g.inRegistry > 0 || f.estate.Records[g.Group].State == cutover.Here) {
 			g.unregistered, err = keys.ReadUnregistered(ctx, o.Store, o.Root, g.Group, time.Now())
 		}
 		return err
@@ -131,6 +133,8 @@ func (d throughDaemons) describeGroups(ctx context.Context, names []string) (map
 			g.denial = "Kafka denies the group to the daemons' user"
 		} else if h.Problem != "" {
 			problem = errors.New(h.Problem)
+		} else if h.Denied {
+			g.denial = "the daemons' user lacks the right Read on the group"
 		}
 		found[name] = g
 	}

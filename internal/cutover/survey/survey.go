@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -153,6 +154,9 @@ type Group struct {
 	// Fragile means that Kafka may drop commits without membership; see groupapi.Hold.
 	Fragile bool `json:"fragile"`
 
+	// Room is what a take would add at the ZooKeeper port.
+	Room zkport.Need `json:"-"`
+
 	needsMuster string // why Muster may not be switched off
 }
 
@@ -185,22 +189,26 @@ type Obstacle struct {
 
 // The kinds of Obstacle.
 const (
-	Unreadable     = "unreadable-node"
-	Refused        = "refused"
-	LateCommits    = "late-commits"
-	HiddenTopic    = "hidden-topic"
-	GroupDenied    = "group-denied"
-	OutsideLog     = "offset-outside-log"
-	KafkaAhead     = "kafka-ahead"
-	CannotMix      = "cannot-mix"
-	CannotRoll     = "cannot-roll"
-	NotRegistered  = "unregistered-reader"
-	ForeignBlocker = "foreign-blocker"
-	NotCopied      = "not-copied"
-	MayExpire      = "may-expire"
-	MissingAtKafka = "missing-at-kafka"
-	Bypassed       = "bypassed"
-	Skipped        = "may-have-skipped"
+	Unreadable      = "unreadable-node"
+	Refused         = "refused"
+	LateCommits     = "late-commits"
+	HiddenTopic     = "hidden-topic"
+	GroupDenied     = "group-denied"
+	OutsideLog      = "offset-outside-log"
+	KafkaAhead      = "kafka-ahead"
+	CannotMix       = "cannot-mix"
+	CannotRoll      = "cannot-roll"
+	NotRegistered   = "unregistered-reader"
+	OwnLayout       = "own-layout"
+	NodeDenied      = "node-denied"
+	SecondAddress   = "second-address"
+	DifferentTopics = "different-topics"
+	ForeignBlocker  = "foreign-blocker"
+	NotCopied       = "not-copied"
+	MayExpire       = "may-expire"
+	MissingAtKafka  = "missing-at-kafka"
+	Bypassed        = "bypassed"
+	Skipped         = "may-have-skipped"
 )
 
 // facts is all that a survey has read. Each map lacks what is unknown.
@@ -208,6 +216,8 @@ type facts struct {
 	now       time.Time
 	idleAfter time.Duration
 	estate    cutover.Estate
+	root      registry.Root
+	ports     []zkport.Report
 	cluster   string // the id of Muster's
 	unknown   []string
 
@@ -220,7 +230,7 @@ type facts struct {
 // Run surveys the groups. It fails if ZooKeeper, the registry or the Kafka of the Options cannot be read.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Progress = cmp.Or(o.Progress, &Progress{})
-	f := &facts{idleAfter: o.IdleAfter}
+	f := &facts{idleAfter: o.IdleAfter, root: o.Root}
 	if o.Store != nil {
 		var err error
 		if f.estate, err = cutover.Read(ctx, o.Store, o.Root); err != nil {
@@ -273,7 +283,7 @@ func (f *facts) read(ctx context.Context, o Options, conn *oldzk.Conn, upstream 
 		if err := f.readMuster(ctx, o); err != nil {
 			return err
 		}
-		if err := f.readSpoutCopies(ctx, o); err != nil {
+		if err := cmp.Or(f.readSpoutCopies(ctx, o), f.readPort(ctx, o)); err != nil {
 			return err
 		}
 	}
@@ -286,7 +296,7 @@ func (f *facts) read(ctx context.Context, o Options, conn *oldzk.Conn, upstream 
 	}
 	o.Progress.begin("asking Kafka about topics", 0)
 	f.readLogs(ctx, upstream)
-	return nil
+	return f.readSecondAddresses(ctx, o)
 }
 
 // names returns the groups that the survey is about, sorted.

@@ -253,6 +253,7 @@ func (f *facts) warnings(r *Result) []string {
 			fragile = append(fragile, g.Name)
 		}
 	}
+	list = append(list, f.portWarnings(r)...)
 	if len(fragile) > 0 {
 		list = append(list, "group "+safetext.List(fragile, 10)+" has had members in Kafka, and offsets from Muster keep it alive there; after a pause of "+
 			"offsets.retention.minutes, Kafka drops a reset by its own tool and the commits of clients that assign their partitions; "+

@@ -14,6 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -49,15 +50,18 @@ type oldGroup struct {
 	written   int64 // the zxid of the last write to an offset
 	writtenAt *time.Time
 	owned     []string // the topics that members have ever claimed
+	extra     extra.Found
+	copies    *extra.Copies // of those nodes; nil if Muster was not asked
+	denial    error         // why the daemons could not move the group, or move it back
 	// unreadable has an error for each node that cannot be read or parsed.
 	unreadable []error
 }
 
 type oldMember struct {
-	host, client string
-	registration registry.ConsumerRecord
-	created      int64 // zxid
-	createdAt    time.Time
+	id, host, client string
+	registration     registry.ConsumerRecord
+	created          int64 // zxid
+	createdAt        time.Time
 }
 
 func (t *oldTree) hasBlocker() bool {
@@ -112,7 +116,16 @@ func readOldTree(conn *oldzk.Conn, o Options, clusterID string, estate cutover.E
 	// With the zkRoot /consumers, a spout looks like an empty group.
 	for _, s := range t.besides.Spouts {
 		name, _, _ := strings.Cut(strings.TrimPrefix(s.Path, conn.Path("/consumers/")), "/")
-		if g := t.groups[name]; g != nil && !g.hasGroupDirs {
+		g := t.groups[name]
+		if g == nil {
+			continue
+		}
+		g.extra.Nodes = slices.DeleteFunc(g.extra.Nodes, func(n extra.Node) bool {
+			path := conn.Path(n.Path)
+			leadsThere := len(n.Value) == 0 && strings.HasPrefix(s.Path+"/", path+"/")
+			return leadsThere || strings.HasPrefix(path, s.Path+"/partition_")
+		})
+		if !g.hasGroupDirs && len(g.extra.Nodes)+len(g.extra.Live)+len(g.unreadable) == 0 {
 			delete(t.groups, name)
 		}
 	}
@@ -186,10 +199,15 @@ func readOldGroup(conn *oldzk.Conn, name string, rec cutover.Record) (*oldGroup,
 	g.hasOtherNodes = slices.ContainsFunc(dirs, func(name string) bool { return !spout.IsGroupDir(name) })
 	// A consumer commits before it leaves. With the offsets read first, such a commit cannot seem
 	// to come after the last member.
+	var offsets []oldzk.PartitionNode
 	if slices.Contains(dirs, "offsets") {
-		if err := g.excuse(g.readOffsets(conn, path)); err != nil {
-			return nil, err
-		}
+		offsets, err = g.readOffsets(conn, path)
+	}
+	if err == nil {
+		err = g.readExtra(conn, path, offsets)
+	}
+	if err := g.excuse(err); err != nil {
+		return nil, err
 	}
 	if slices.Contains(dirs, "owners") {
 		g.owned, err = children(conn, path+"/owners")
@@ -200,6 +218,11 @@ func readOldGroup(conn *oldzk.Conn, name string, rec cutover.Record) (*oldGroup,
 	var membersErr error
 	if slices.Contains(dirs, "ids") {
 		membersErr = g.readMembers(conn, name, path+"/ids")
+	}
+	for i, m := range g.members {
+		if slices.Contains(dirs, keys.ElodinaDir) && !keys.HasJVMName(name, m.id) {
+			g.members[i].client = keys.ClientElodina
+		}
 	}
 	g.membersKnown = membersErr == nil
 	return g, g.excuse(membersErr)
@@ -214,7 +237,20 @@ func (g *oldGroup) excuse(err error) error {
 	return err
 }
 
-func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) error {
+// readExtra reads the nodes outside Kafka's layout, and the rights.
+func (g *oldGroup) readExtra(conn *oldzk.Conn, path string, offsets []oldzk.PartitionNode) (err error) {
+	if g.extra, err = extra.Read(conn, path, offsets); err != nil {
+		return err
+	}
+	g.unreadable = append(g.unreadable, g.extra.Stuck...)
+	err = cmp.Or(conn.CheckRights(path, false), conn.CheckRights(path, true))
+	if errors.Is(err, zk.ErrNoAuth) {
+		g.denial, err = err, nil
+	}
+	return err
+}
+
+func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) ([]oldzk.PartitionNode, error) {
 	nodes, err := oldzk.ReadPartitionNodes(conn, path+"/offsets")
 	if _, _, noBlocker := conn.Get(path + "/ids/" + cutover.BlockerID(g.name)); err == nil && noBlocker == nil {
 		err = oldzk.HideWriteBacks(conn, g.name, nodes, g.takenAt)
@@ -228,7 +264,7 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) error {
 		if text == "" || text == "-1" { // nothing is committed
 			continue
 		}
-		number, nameErr := strconv.ParseUint(n.Name[strings.LastIndexByte(n.Name, '-')+1:], 10, 31)
+		number, nameErr := strconv.ParseUint(n.Name, 10, 31)
 		offset, valueErr := registry.ParseOffset(registry.KV{Value: n.Value})
 		switch {
 		case nameErr != nil:
@@ -239,7 +275,7 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) error {
 			g.offsets[groupapi.Partition{Topic: n.Topic, Number: int32(number)}] = offset
 		}
 	}
-	return err
+	return nodes, err
 }
 
 func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
@@ -253,10 +289,10 @@ func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
 	found := make([]*oldMember, len(ids))
 	err = oldzk.Each(len(ids), func(i int) error {
 		value, stat, err := conn.Get(dir + "/" + ids[i])
-		if err != nil {
+		if err != nil || stat.EphemeralOwner == 0 { // nothing ends such a node with its writer
 			return unlessGone(err)
 		}
-		m := &oldMember{created: stat.Czxid, createdAt: time.UnixMilli(stat.Ctime)}
+		m := &oldMember{id: ids[i], created: stat.Czxid, createdAt: time.UnixMilli(stat.Ctime)}
 		m.host, _ = cutover.Host(group, ids[i])
 		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: value})
 		found[i] = m
@@ -335,6 +371,7 @@ func (f *facts) rereadOvertaken(conn *oldzk.Conn) error {
 	}
 	return oldzk.Each(len(names), func(i int) error {
 		g := f.old.groups[names[i]]
-		return g.excuse(g.readOffsets(conn, "/consumers/"+names[i]))
+		_, err := g.readOffsets(conn, "/consumers/"+names[i])
+		return g.excuse(err)
 	})
 }

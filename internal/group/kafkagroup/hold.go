@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -21,15 +22,26 @@ type Readers struct {
 	FromRegistry []string
 
 	hasMembers bool
+	topics     map[string]bool // that the members name or own
 }
 
 // ReadersOf returns the Readers of a group, given its keys and its coordinator's answer.
 func ReadersOf(g *keys.Group, c groupapi.Classic) (r Readers) {
 	r.hasMembers = len(c.Members)+len(g.Members) > 0
+	r.topics = map[string]bool{}
+	for _, o := range g.Owners {
+		r.topics[o.Partition.Topic] = true
+	}
 	for _, m := range c.Members {
+		for _, topic := range m.Topics {
+			r.topics[topic] = true
+		}
 		r.FromKafka = append(r.FromKafka, m.ID)
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.Members)) {
+		for topic := range g.Members[id].Record.Subscription {
+			r.topics[topic] = true
+		}
 		storage, stated := g.Storages[id]
 		switch {
 		case stated && storage.Record.Offsets == registry.StorageRegistry && len(g.Offsets) > 0: // without any, it asks Kafka
@@ -74,6 +86,8 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 		return Kept, WantedText(h) + "; it is kept for a client that has committed without membership: stop that client, and run muster offsets release"
 	case h.Wanted() && len(r.FromKafka) == 0 && len(r.FromRegistry) > 0:
 		return Kept, WantedText(h) + "; its members here keep their offsets in the registry: run muster offsets migrate, and then stop them"
+	case len(r.Unread(h)) > 0:
+		return Kept, WantedText(h) + "; " + cutover.UnreadText(r.Unread(h)) + "; " + cutover.MoveTogether
 	case len(r.FromKafka) == 0:
 	case h.Taken():
 		return Taken, "upstream clients are using the group: " + Clients(h) + "; these members wait: " + Names(r.FromKafka)
@@ -81,6 +95,14 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 		return Refused, h.Problem
 	}
 	return NoConflict, ""
+}
+
+// Unread returns the topics that only the clients which wait at Kafka want.
+func (r Readers) Unread(h groupapi.Hold) []string {
+	if !h.Wanted() || len(r.topics) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(h.Topics), func(topic string) bool { return r.topics[topic] })
 }
 
 // WantedText describes a hold for whose end clients wait.

@@ -2,6 +2,7 @@ package client
 
 import (
 	"encoding/json"
+	"math"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -29,6 +30,8 @@ type Hold struct {
 	Problem string        `json:"problem,omitempty"`
 	Waiting []string      `json:"waiting,omitempty"`
 	Passing bool          `json:"passing,omitempty"`
+	Topics  []string      `json:"topics,omitempty"`
+	Denied  bool          `json:"denied,omitempty"`
 	Fragile bool          `json:"fragile,omitempty"`
 }
 
@@ -72,4 +75,9 @@ func SetHold[T Hold | Release | Unlisted](tags *kmsg.Tags, answer T) {
 // ReadHold returns the answer in the tags of a response, if it has a valid one.
 func ReadHold[T Hold | Release | Unlisted](tags *kmsg.Tags) (T, bool) {
 	return readJSON[T](tags, TagHold)
+}
+
+// LacksRead takes the authorized operations of a response, which old versions do not have.
+func LacksRead(operations int32) bool {
+	return operations != math.MinInt32 && operations != 0 && operations&(1<<kmsg.ACLOperationRead) == 0
 }

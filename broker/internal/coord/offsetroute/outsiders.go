@@ -183,6 +183,7 @@ func (r *Router) fillFromOld(ctx context.Context, group string, list []api.Offse
 			case err != nil:
 				return err
 			default:
+				value, _ = oldzk.Deserialize(value)
 				f.Offset, err = registry.ParseOffset(registry.KV{Key: node, Value: value})
 				return err
 			}

@@ -25,6 +25,7 @@ const (
 	askTimeout = 4 * time.Second
 	// maxOthers bounds the members that a description names.
 	maxOthers = 100
+	maxTopics = 1000 // likewise
 
 	stateEmpty, stateDead = "Empty", "Dead"
 )
@@ -43,7 +44,11 @@ func (h *Holds) describe(names []string, views []view, errs []error) []client.Ho
 	defer h.mu.Unlock()
 	now := time.Now()
 	for i, v := range views {
-		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others}
+		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others, Denied: v.denied}
+		if v.own != "" {
+			wanted := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(v.wanted))), func(topic string) bool { return h.partitions(topic) == 0 })
+			list[i].Topics = wanted[:min(len(wanted), maxTopics)]
+		}
 		g := h.groups[names[i]]
 		if g != nil {
 			list[i].Waiting = slices.Sorted(maps.Keys(g.waiting))
@@ -102,7 +107,7 @@ func (h *Holds) look(ctx context.Context, names []string) ([]view, []error) {
 }
 
 func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[string]*view, failed map[string]error) (err error) {
-	for _, shard := range h.asker.AskSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: names}) {
+	for _, shard := range h.asker.AskSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}) {
 		if shard.Err != nil {
 			for _, name := range shard.Req.(*kmsg.DescribeGroupsRequest).Groups {
 				failed[name] = shard.Err
@@ -116,11 +121,14 @@ func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[str
 				continue
 			}
 			v := &view{known: g.ErrorCode == 0 && g.State != stateDead, joined: g.ProtocolType != "", assignor: g.Protocol}
+			v.denied = client.LacksRead(g.AuthorizedOperations)
 			found[g.Group] = v
 			for _, m := range g.Members {
+				subscription, _ := consumerproto.ParseSubscription(m.ProtocolMetadata) // empty during a rebalance
 				if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
-					subscription, _ := consumerproto.ParseSubscription(m.ProtocolMetadata) // empty during a rebalance
 					v.topics = subscription.Topics
+				} else {
+					v.wanted = append(v.wanted, subscription.Topics...)
 				}
 			}
 		}
@@ -165,6 +173,7 @@ func (h *Holds) addNewerMembers(v *view, members []kmsg.ConsumerGroupDescribeRes
 			v.topics = m.SubscribedTopics
 			continue
 		}
+		v.wanted = append(v.wanted, m.SubscribedTopics...)
 		for _, t := range m.Assignment.TopicPartitions {
 			for _, number := range t.Partitions {
 				if lowest, ok := v.lowest[t.Topic]; !ok || number < lowest {

@@ -74,6 +74,9 @@ type view struct {
 	otherIDs []string             // of all
 	// lowest has, by topic, the first partition that one of the others has. It is nil for a classic group.
 	lowest map[string]int32
+
+	wanted []string // the topics of the others, with repetitions
+	denied bool     // see groupapi.Hold
 }
 
 // finish takes in the result of an action that next has returned.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +29,8 @@ const (
 	surveyLimit = 10 * time.Minute
 	// shownHosts is how many hosts of a side the table names without -o wide.
 	shownHosts = 2
+	// shownAlike is how many obstacles of one kind are explained without -o wide.
+	shownAlike = 5
 )
 
 // Command returns muster cutover.
@@ -170,14 +173,21 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 		fmt.Fprintln(w)
 	}
 	printSpouts(w, r.Spouts, now)
-	explained := false
+	kinds := map[string]int{}
 	for _, g := range shown {
 		for _, o := range g.BlockedBy {
-			output.Say(w, "%s: %s: %s; %s", safetext.Name(g.Name), o.Kind, o.What, o.Do)
-			explained = true
+			kinds[o.Kind]++
+			if kinds[o.Kind] <= shownAlike || style.wide {
+				output.Say(w, "%s: %s: %s; %s", safetext.Name(g.Name), o.Kind, o.What, o.Do)
+			}
 		}
 	}
-	if explained {
+	for _, kind := range slices.Sorted(maps.Keys(kinds)) {
+		if more := kinds[kind] - shownAlike; more > 0 && !style.wide {
+			output.Say(w, "%s: and %s; -o wide explains all", kind, safetext.Count(more, "more group"))
+		}
+	}
+	if len(kinds) > 0 {
 		fmt.Fprintln(w)
 	}
 	output.Say(w, "%s", totalsText(r))

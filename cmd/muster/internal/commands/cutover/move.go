@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkport"
 )
 
 func moveTimeoutFlag() cli.Flag {
@@ -68,13 +69,19 @@ func takeGroups(c *cli.Context) error {
 			return err
 		}
 		var names []string
+		var need zkport.Need
 		for _, g := range r.Groups {
 			if len(o.Groups) > 0 || g.Idle && g.At == survey.AtZooKeeper {
 				names = append(names, g.Name)
+				need.Groups += g.Room.Groups
+				need.Other += g.Room.Other
 				if g.ZooKeeper.Unregistered {
 					output.Notice(c, "group %s has lately had a reader in ZooKeeper that nothing can make wait: stop it before a consumer starts at Muster", safetext.Name(g.Name))
 				}
 			}
+		}
+		if err := zkport.CheckRoom(ctx, cl.Store, cl.Root, need); err != nil && len(o.Groups) != 1 { // one group would also move by itself
+			return fmt.Errorf("take %s: %w; or leave dead groups behind with muster cutover ignore PATTERN", safetext.Count(len(names), "group"), err)
 		}
 		if len(names) == 0 && !output.WantsData(c) {
 			output.Notice(c, "no group in ZooKeeper is idle")
