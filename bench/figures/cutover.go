@@ -9,6 +9,9 @@ import (
 
 var cutoverParts = []part{
 	{"survey", (*bench).measureSurvey},
+	{"dead", (*bench).measureDeadGroups},
+	{"blocker", (*bench).measureBlocker},
+	{"restarts", (*bench).measureRestarts},
 	{"roll", (*bench).measureRolls},
 }
 

@@ -18,7 +18,7 @@ const (
 // measureSurvey times "muster cutover status" for a small and a large estate, before any daemon runs
 // and through one.
 func (b *bench) measureSurvey(ctx context.Context) error {
-	kafka, err := b.startOldKafka(ctx, "forceSync=no") // only the preparation writes
+	kafka, err := b.startOldKafka(ctx, "forceSync=no", "minSessionTimeout=3600000", "maxSessionTimeout=3600000") // only the preparation writes, and its session does not ping
 	if err != nil {
 		return err
 	}
@@ -46,9 +46,14 @@ func (b *bench) measureSurvey(ctx context.Context) error {
 		{name: "through a daemon", argv: d.client(old...)}, // its first run makes Kafka create the offsets topic
 		{name: "without a daemon", argv: append([]string{b.binary}, append(old, "--kafka", kafka.address)...)},
 	}
+	z, err := dialZooKeeper(kafka.zookeeper)
+	if err != nil {
+		return err
+	}
+	defer z.close()
 	groups := 0
 	for _, size := range []int{200, 2000} {
-		if err := addOldGroups(kafka.zookeeper, groups, size); err != nil {
+		if err := addOldGroups(z, groups, size); err != nil {
 			return err
 		}
 		groups = size
@@ -98,13 +103,8 @@ func (b *bench) timeSurvey(ctx context.Context, argv []string, groups int, compl
 	return took, nil
 }
 
-// addOldGroups creates the nodes of some groups. Its registrations are persistent, so they need no session.
-func addOldGroups(address string, from, to int) error {
-	z, err := dialZooKeeper(address)
-	if err != nil {
-		return err
-	}
-	defer z.close()
+// addOldGroups creates the nodes of some groups.
+func addOldGroups(z zkSession, from, to int) error {
 	for i := from; i < to; i++ {
 		group, topic := fmt.Sprint("group-", i), fmt.Sprint("topic-", i%surveyTopics)
 		base := oldChroot + "/consumers/" + group
@@ -117,7 +117,11 @@ func addOldGroups(address string, from, to int) error {
 				fmt.Sprintf(`{"version":1,"subscription":{%q:1},"pattern":"static","timestamp":"0"}`, topic)})
 		}
 		for _, node := range nodes {
-			if err := z.create(node[0], node[1], zkPersistent); err != nil {
+			flags := zkPersistent
+			if strings.Contains(node[0], "/ids/") {
+				flags = zkEphemeral
+			}
+			if err := z.create(node[0], node[1], flags); err != nil {
 				return err
 			}
 		}

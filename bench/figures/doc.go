@@ -40,6 +40,7 @@
 //	upstream_clients.go  producers that wait, many readers, and the death of a leader
 //	cutover.go     Kafka 3.9 on ZooKeeper 3.8, which groups leave
 //	cutover_status.go  muster cutover status for 200 and 2,000 groups
+//	cutover_estate.go  dead groups under a cap, the blocker of a wide group, restarts after a take
 //	security.go    what 10,000 ACLs cost, and how soon a revocation holds
 //	security_tls.go  records over TLS beside Kafka 4.4
 //	security_login.go  logins among silent connections

@@ -233,10 +233,10 @@ func withOldGroups(ctx context.Context, address, prefix, pattern string, n int, 
 	keep := func(ctx context.Context, z zkSession) error {
 		err := z.startConsumer(fmt.Sprint(prefix, "-", number.Add(1)), pattern, sharedTopic, map[string]int{sharedTopic: sharedPartitions})
 		started <- err
-		for err == nil && sleep(ctx, lease/3) == nil {
-			_, err = z.do(zkPing)
+		if err != nil {
+			return err
 		}
-		return err
+		return keepAlive(ctx, z)
 	}
 	return withSessions(ctx, address, n, func(zkSession) error { return nil }, keep, func() error {
 		for range n {

@@ -49,6 +49,9 @@ var zooKeeperParts = []part{
 	{"requests", func(b *bench, ctx context.Context) error {
 		return b.withKeepers(ctx, "zookeeper-load", b.measureRequests, b.measureWatches)
 	}},
+	{"writes", func(b *bench, ctx context.Context) error {
+		return b.withKeepers(ctx, "zookeeper-writes", b.compareWrites)
+	}},
 	{"owners", func(b *bench, ctx context.Context) error {
 		return b.withKeepers(ctx, "zookeeper-owners", b.measureOldTakeover)
 	}},
@@ -146,6 +149,41 @@ func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
 	return nil
 }
 
+// compareWrites runs setData with 16 connections at this build, ZooKeeper and -baseline in turns.
+func (b *bench) compareWrites(ctx context.Context, servers []*keeper) error {
+	builds, err := b.builds()
+	if b.baseline == "" || err != nil {
+		b.progress("writes needs -baseline FILE")
+		return err
+	}
+	d, address, err := builds[0].startWire(ctx, "zookeeper-baseline")
+	if err != nil {
+		return err
+	}
+	defer d.kill()
+	servers = append(servers, &keeper{d.process, b, "baseline: ", address, d.kafka})
+	for run := -3; run < b.runs; run++ { // the first ones are for the JVM's compiler
+		var rates []float64
+		for _, s := range servers {
+			l := load{address: s.address, zookeeper: zkSetData, topic: commitTopic, connections: 16, of: commitOf, prefix: fmt.Sprint("writes", run)}
+			r, cpu, err := b.commit(ctx, &l, s.process)
+			if err != nil {
+				return fmt.Errorf("%ssetData: %w", s.label, err)
+			}
+			rates = append(rates, r.rate())
+			if run >= 0 {
+				s.record("writes", "requests/s", 0, r.rate())
+				s.record("… writes, CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
+			}
+		}
+		if run >= 0 {
+			b.figure("zookeeper", "writes, of ZooKeeper's", "times").atLeast(0.7).add(rates[0] / rates[1])
+			b.figure("zookeeper", "baseline: writes, of ZooKeeper's", "times").add(rates[2] / rates[1])
+		}
+	}
+	return nil
+}
+
 // withSessions opens n sessions, and calls open for each. Each then runs keep in a goroutine
 // of its own, while f runs.
 func withSessions(ctx context.Context, address string, n int, open func(zkSession) error, keep func(context.Context, zkSession) error, f func() error) error {
@@ -160,7 +198,7 @@ func withSessions(ctx context.Context, address string, n int, open func(zkSessio
 		running.Go(func() {
 			z, err := dialZooKeeper(address)
 			if err == nil {
-				defer func() { slots <- struct{}{}; z.close(); <-slots }()
+				defer z.closeInTurn(slots)
 				err = open(z)
 			}
 			if <-slots; err != nil {
@@ -181,6 +219,20 @@ func withSessions(ctx context.Context, address string, n int, open func(zkSessio
 	stop()
 	running.Wait()
 	return context.Cause(ctx)
+}
+
+// closeInTurn keeps the session alive while it waits for a slot.
+func (z zkSession) closeInTurn(slots chan struct{}) {
+	for {
+		select {
+		case slots <- struct{}{}:
+			z.close()
+			<-slots
+			return
+		case <-time.After(lease / 3):
+			_, _ = z.do(zkPing) // it is closed in any case
+		}
+	}
 }
 
 // measureWatches takes the time from sending a setData until the last of many sessions has
@@ -237,16 +289,8 @@ func (k *keeper) notifyAll(ctx context.Context, path string) (took time.Duration
 
 // measureIdleSessions keeps sessions open as idle consumers do. A lost session fails the run.
 func (b *bench) measureIdleSessions(ctx context.Context, servers []*keeper) error {
-	ping := func(ctx context.Context, z zkSession) error {
-		for sleep(ctx, lease/3) == nil {
-			if _, err := z.do(zkPing); err != nil {
-				return fmt.Errorf("ping: %w", err)
-			}
-		}
-		return nil
-	}
 	for _, s := range servers {
-		err := withSessions(ctx, s.address, idleSessions, func(zkSession) error { return nil }, ping, func() error {
+		err := withSessions(ctx, s.address, idleSessions, func(zkSession) error { return nil }, keepAlive, func() error {
 			before, err := s.cpu()
 			if err != nil {
 				return err
