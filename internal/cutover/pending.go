@@ -15,8 +15,12 @@ import (
 // Limits of muster cutover ignore.
 const maxPatterns, maxPatternBytes = 1000, 1000
 
-// The values of the keys below DirWaived.
-const waivedByPattern, waivedByImport = "ignored", "imported"
+// The values of the keys below DirWaived say why a group of the old ZooKeeper starts without --zookeeper-from.
+const (
+	WaivedByPattern = "ignored"
+	waivedByImport  = "imported"
+	WaivedAsBare    = "no offsets" // as with offsets.storage=kafka
+)
 
 // A Pattern matches whole names of groups.
 type Pattern struct {
@@ -83,8 +87,8 @@ func Ignore(ctx context.Context, st registry.Store, root registry.Root, pattern 
 		switch dir, group, _ := p.Locate(kv.Key); {
 		case !pattern.re.MatchString(group):
 		case dir == DirPending && !undo:
-			groups, ops = append(groups, group), append(ops, p.waive(group, waivedByPattern))
-		case dir == DirWaived && undo && string(kv.Value) == waivedByPattern && !others.Match(group):
+			groups, ops = append(groups, group), append(ops, p.waive(group, WaivedByPattern))
+		case dir == DirWaived && undo && string(kv.Value) == WaivedByPattern && !others.Match(group):
 			groups, ops = append(groups, group), append(ops, registry.Nested(registry.Txn{Then: p.SetPending(group)}))
 		}
 	}
@@ -96,9 +100,9 @@ func (p Paths) SetPending(group string) []registry.Op {
 	return []registry.Op{registry.Put(p.Pending(group), nil, 0), registry.Delete(p.ofGroup(DirWaived, group))}
 }
 
-// SetIgnored returns the operations that let a group start without --zookeeper-from, until its pattern is removed.
-func (p Paths) SetIgnored(group string) []registry.Op {
-	return p.waive(group, waivedByPattern).Txn.Else
+// SetWaived returns the operations that let a group start without --zookeeper-from.
+func (p Paths) SetWaived(group, why string) []registry.Op {
+	return []registry.Op{registry.Delete(p.Pending(group)), registry.Put(p.ofGroup(DirWaived, group), []byte(why), 0)}
 }
 
 // ClearPending returns the operations for a group that the old ZooKeeper no longer has.
@@ -106,11 +110,8 @@ func (p Paths) ClearPending(group string) []registry.Op {
 	return []registry.Op{registry.Delete(p.Pending(group)), registry.Delete(p.ofGroup(DirWaived, group))}
 }
 
-func (p Paths) waive(group, how string) registry.Op {
-	return registry.Nested(registry.Txn{
-		If:   []registry.Cond{registry.Absent(p.Pending(group))},
-		Else: []registry.Op{registry.Delete(p.Pending(group)), registry.Put(p.ofGroup(DirWaived, group), []byte(how), 0)},
-	})
+func (p Paths) waive(group, why string) registry.Op {
+	return registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(p.Pending(group))}, Else: p.SetWaived(group, why)})
 }
 
 // Imported ends the wait of those groups that no daemon can take, because they have got their offsets by hand.

@@ -14,7 +14,7 @@
 //	requests/<group>   ephemeral: a Request of "muster cutover take" or "return"
 //	census             empty: pending is complete, as of the last time that a daemon had the flag
 //	pending/<group>    empty: the old ZooKeeper has the group, so it waits even without a source
-//	waived/<group>     what an operator has done instead of a take: "ignored" or "imported"
+//	waived/<group>     why such a group does not wait
 //	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
 //	moves/<group>      the Handovers between the old ZooKeeper and Muster
 //	extra/<group>      what package extra has copied
@@ -234,7 +234,7 @@ type Estate struct {
 	Reports map[string]Report
 	// Counted means that Pending has all groups that needed the old ZooKeeper when a daemon last read it.
 	Counted bool
-	Pending map[string]bool
+	Pending map[string]bool // false for a group without offsets there, which need not wait
 	Wanted  map[string]bool
 	Aside   []registry.KV
 	Ignored Patterns
@@ -281,8 +281,8 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Aside = append(e.Aside, kv)
 		case dir == DirWanted:
 			e.Wanted[group] = true
-		case dir == DirPending:
-			e.Pending[group] = true
+		case dir == DirPending, dir == DirWaived && string(kv.Value) == WaivedAsBare:
+			e.Pending[group] = dir == DirPending
 		case dir == DirIgnored:
 			if pattern, err := ParsePattern(group); err == nil {
 				e.Ignored = append(e.Ignored, pattern)

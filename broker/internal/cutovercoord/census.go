@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,15 +31,17 @@ const (
 // --zookeeper-from is gone. An outage changes no key.
 type census struct {
 	*Coordinator
-	old  ZooKeeper
-	idle map[string]time.Time // when each ignored group was last seen without consumers
+	old     ZooKeeper
+	idle    map[string]time.Time // when each ignored group was last seen without consumers
+	hasData map[string]time.Time // since when each group has not been bare
+	looked  time.Time            // for such groups
 }
 
 // firstCensus precedes a daemon's first start with an address.
 func (c *Coordinator) firstCensus(ctx context.Context, session ZooKeeper) error {
 	kvs, _, err := registry.List(ctx, c.opts.Store, c.paths.Prefix(), 0)
 	if err == nil {
-		_, err = (&census{c, session, map[string]time.Time{}}).update(ctx, kvs)
+		_, err = (&census{Coordinator: c, old: session}).update(ctx, kvs)
 	}
 	if errors.Is(err, zk.ErrNoAuth) { // the survey names that
 		return nil
@@ -49,7 +52,7 @@ func (c *Coordinator) firstCensus(ctx context.Context, session ZooKeeper) error 
 // keepCensus also exports how many groups each side has, until ctx ends. Unknown counts have no series.
 func (t *term) keepCensus(ctx context.Context, session ZooKeeper) {
 	defer t.census.Reset()
-	c, changed, watching := &census{t.Coordinator, session, map[string]time.Time{}}, make(chan struct{}, 1), false
+	c, changed, watching := &census{Coordinator: t.Coordinator, old: session}, make(chan struct{}, 1), false
 	for ctx.Err() == nil {
 		if !watching {
 			_, err := session.Watch("/consumers", func() { pause.Signal(changed) })
@@ -84,21 +87,25 @@ func (c *census) update(ctx context.Context, kvs []registry.KV) (map[cutover.Sta
 	e.Sources[c.opts.BrokerID] = c.opts.Address
 	names = slices.DeleteFunc(names, func(name string) bool { return e.Records[name].State == cutover.Here })
 	c.findIdle(names, e)
+	c.findData(names)
 	counts, wanted := map[cutover.State]int{}, make(map[string]string, len(names))
 	for _, r := range e.Records {
 		counts[r.State]++
 	}
 	for _, name := range names {
-		wanted[name] = cutover.DirPending
+		wanted[name] = cutover.WaivedAsBare
+		if !c.hasData[name].IsZero() {
+			wanted[name] = cutover.DirPending
+		}
 		if _, ignored := c.idle[name]; ignored {
-			wanted[name] = cutover.DirWaived
+			wanted[name] = cutover.WaivedByPattern
 		} else if _, recorded := e.Records[name]; !recorded {
 			counts[cutover.There]++
 		}
 	}
 	overflows := len(names)-len(c.idle) > maxPending
-	maps.DeleteFunc(wanted, func(name, dir string) bool {
-		return len(names) > maxPending && (overflows || dir == cutover.DirWaived)
+	maps.DeleteFunc(wanted, func(_, how string) bool {
+		return len(names) > maxPending && (overflows || how == cutover.WaivedByPattern)
 	})
 
 	var ops []registry.Op
@@ -116,7 +123,7 @@ func (c *census) update(ctx context.Context, kvs []registry.KV) (map[cutover.Sta
 	return counts, cutover.WriteAll(ctx, c.opts.Store, ops)
 }
 
-// planKeys returns the writes after which each group has a key only in the directory that wanted names.
+// planKeys returns the writes after which the groups of wanted are pending, or waived for the reason that it has.
 func (c *census) planKeys(e cutover.Estate, kvs []registry.KV, wanted map[string]string) (ops []registry.Op) {
 	write := func(name string, then []registry.Op) {
 		ops = append(ops, registry.Nested(registry.Txn{If: e.Group(name).Unchanged(), Then: then}))
@@ -124,17 +131,17 @@ func (c *census) planKeys(e cutover.Estate, kvs []registry.KV, wanted map[string
 	for _, kv := range kvs {
 		switch dir, name, _ := c.paths.Locate(kv.Key); {
 		case dir != cutover.DirPending && dir != cutover.DirWaived:
-		case wanted[name] == dir:
+		case wanted[name] == cmp.Or(string(kv.Value), dir):
 			delete(wanted, name)
 		case wanted[name] == "":
 			write(name, c.paths.ClearPending(name))
 		}
 	}
-	for name, dir := range wanted {
-		if dir == cutover.DirPending {
+	for name, how := range wanted {
+		if how == cutover.DirPending {
 			write(name, c.paths.SetPending(name))
 		} else {
-			write(name, c.paths.SetIgnored(name))
+			write(name, c.paths.SetWaived(name, how))
 		}
 	}
 	return ops
@@ -158,10 +165,37 @@ func (c *census) findIdle(names []string, e cutover.Estate) {
 		}
 		return nil
 	})
-	clear(c.idle)
+	c.idle = map[string]time.Time{}
 	for i, at := range seen {
 		if !at.IsZero() {
 			c.idle[names[i]] = at
 		}
 	}
+}
+
+// findData renews c.hasData. A group that cannot be read counts as having data.
+func (c *census) findData(names []string) {
+	// A consumer creates its nodes one by one, so the first look at its group may be too early.
+	settled := func(name string) bool {
+		return !c.hasData[name].IsZero() && c.looked.Sub(c.hasData[name]) >= censusEvery
+	}
+	found, now := make([]bool, len(names)), time.Now()
+	_ = oldzk.Each(len(names), func(i int) error {
+		found[i] = settled(names[i]) || !isBare(c.old, "/consumers/"+names[i])
+		return nil
+	})
+	since := make(map[string]time.Time, len(names))
+	for i, name := range names {
+		if found[i] {
+			since[name] = cmp.Or(c.hasData[name], now)
+		}
+	}
+	c.hasData, c.looked = since, now
+}
+
+// isBare reports whether a group's consumers have claimed partitions, and have stored nothing else.
+func isBare(old oldzk.Reader, path string) bool {
+	dirs, _ := old.Children(path)
+	slices.Sort(dirs)
+	return slices.Equal(dirs, []string{"ids", "owners"})
 }

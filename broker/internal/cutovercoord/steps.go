@@ -121,6 +121,8 @@ func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...regis
 	}
 	if rec.State == cutover.Here {
 		ops = append(ops, t.paths.ClearPending(t.name)...)
+	} else if rec.State == cutover.There && isBare(t.old, t.path) {
+		ops = append(ops, t.paths.SetWaived(t.name, cutover.WaivedAsBare)...)
 	} else {
 		ops = append(ops, t.paths.SetPending(t.name)...)
 	}

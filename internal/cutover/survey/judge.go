@@ -44,7 +44,7 @@ func (f *facts) standingOf(name string) standing {
 	if f.old != nil && f.old.groups[name] != nil {
 		s.inOld, s.old = true, f.old.groups[name]
 	}
-	if f.old == nil && f.estate.Group(name).Stranded() {
+	if _, counted := f.estate.Pending[name]; counted && f.old == nil {
 		s.inOld = true
 	}
 	s.here = f.muster[name]
@@ -464,7 +464,7 @@ func (s standing) nextStep(g *Group) string {
 		return ""
 	case s.tooOld() != "":
 		return upgradeFirst
-	case s.estate.Group(s.name).Stranded() && g.At != AtKafka:
+	case s.estate.Group(s.name).Stranded() && g.At != AtKafka, s.facts.old == nil && g.At == AtZooKeeper:
 		return restoreFlag
 	case first >= 0:
 		return g.BlockedBy[first].next

@@ -145,7 +145,9 @@ func (s standing) addTransit(g *Group) {
 	case g.Kafka.inUse() || s.here == nil || s.here.inRegistry == 0:
 	case endangered:
 		g.needsMuster = "lacks lasting offsets in Kafka"
-	case s.copies().Doubts.Causes[cutover.Larger] > 0:
+	case s.copies().Doubts.Causes[cutover.Larger] > 0,
+		// The log may drop those while it still has the group's next record.
+		s.phase() == registry.StorageRegistry && !s.copies().AtKafka && recordsAhead(s.inKafka(), s.inRegistry()) > 0:
 		g.needsMuster = "has another client's offsets in Kafka"
 	case g.Has(HiddenTopic) && s.phase() == registry.StorageRegistry,
 		!s.copies().Inspected && s.phase() == registry.StorageRegistry && len(s.inRegistry()) > 0:
