@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/internal/oldzk"
 )
 
 // connectKafka reaches the Kafka of --kafka, before the other parts are assembled. A daemon that has
@@ -31,7 +32,7 @@ func (d *Daemon) connectKafka(ctx context.Context) error {
 		return nil
 	}
 	d.phase.enter(stepKafka)
-	dialer.Dial = d.dial
+	dialer.Dial, d.zooKeeperLogin = d.dial, oldzk.Through(d.zooKeeperLogin, d.dial)
 	d.kafka = upstream.New(upstream.Options{Seeds: d.cfg.Kafka, Dialer: dialer, BrokerID: d.cfg.ID, Topics: topics, Metrics: d.metrics, Logger: d.log})
 	d.undo = append(d.undo, func() error { d.kafka.Close(); return nil })
 	err = d.kafka.Connect(ctx)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/telemetry"
+	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -30,6 +31,14 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	}
 	d.undo = append(d.undo, d.dir.Close)
 	d.metrics = telemetry.New(d.log)
+	if err := d.connectKafka(d.ctx); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	if ln.zooKeeper != nil {
+		d.zk.listener, d.zk.stopRefusing, d.zk.store.Store = ln.zooKeeper, func() {}, store
+		d.zk.quota = func(context.Context) (int64, error) { return 0, nil }
+		d.zk.renew = func(ctx context.Context, id registry.LeaseID) error { return zookeeper.RenewOnce(ctx, store, id) }
+	}
 	d.assemble()
 	d.store.Store, d.rosterStore.Store = store, store
 	if err := d.runParts(d.ctx); err != nil {
@@ -45,8 +54,9 @@ type pipeListener struct {
 	once   sync.Once
 	dialed atomic.Int32 // numbers the clients' ports, by which the daemon tells connections apart
 
-	port     int
-	dialPeer func(context.Context, string) (net.Conn, error) // how its daemon reaches the others
+	zooKeeper *pipeListener // for its daemon's ZooKeeper port, or nil
+	port      int
+	dialPeer  func(context.Context, string) (net.Conn, error) // how its daemon reaches the others
 }
 
 func newPipeListener() *pipeListener {

@@ -21,7 +21,7 @@ import (
 
 // zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
 type zooKeeperWire struct {
-	listener     *forksafe.Listener
+	listener     net.Listener
 	stopRefusing func()
 	server       *zookeeper.Server
 
@@ -31,6 +31,7 @@ type zooKeeperWire struct {
 
 	// connectZooKeeper sets these.
 	store connectedStore
+	quota func(context.Context) (int64, error) // of etcd
 	renew func(context.Context, registry.LeaseID) error
 }
 
@@ -56,8 +57,8 @@ func (d *Daemon) listenZooKeeper() error {
 	if err != nil {
 		return err
 	}
-	d.zk.listener = ln.(*forksafe.Listener)
-	d.zk.stopRefusing = refuseClients(d.zk.listener)
+	d.zk.listener = ln
+	d.zk.stopRefusing = refuseClients(ln.(*forksafe.Listener))
 	d.undo = append(d.undo, func() error {
 		d.zk.stopRefusing()
 		return closeListener(ln)
@@ -152,6 +153,10 @@ func (d *Daemon) connectZooKeeper(client *etcd.Store) {
 	if d.zk.server == nil {
 		return
 	}
+	d.zk.quota = func(ctx context.Context) (int64, error) {
+		health, err := client.Health(ctx, d.cfg.Root)
+		return health.Quota, err
+	}
 	if d.server == nil {
 		d.zk.store.Store, d.zk.renew = d.store, client.Renew
 		if d.cfg.Root == "" {
@@ -234,11 +239,11 @@ func (d *Daemon) serveZooKeeper(ctx context.Context) error {
 	d.phase.enter(stepZooKeeper)
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	health, err := d.client.Health(ctx, d.cfg.Root)
+	quota, err := d.zk.quota(ctx)
 	if err != nil {
 		d.log.Warn("the limit of the ZooKeeper tree assumes etcd's default quota", "error", err)
 	}
-	d.zk.maxTreeBytes = cmp.Or(d.cfg.ZooKeeperMaxBytes, defaultZooKeeperBytes(memoryLimit(), health.Quota))
+	d.zk.maxTreeBytes = cmp.Or(d.cfg.ZooKeeperMaxBytes, defaultZooKeeperBytes(memoryLimit(), quota))
 	d.zk.stopRefusing()
 	d.work.Go(func() {
 		if err := d.zk.server.Serve(d.ctx, d.zk.listener); err != nil && d.ctx.Err() == nil {

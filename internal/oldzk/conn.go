@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -61,6 +62,7 @@ type Conn struct {
 	OnRead func()
 
 	conn        *zk.Conn
+	closed      *atomic.Bool
 	stopDialing func()
 	chroot      string
 	user        string        // of the scheme digest, or empty
@@ -78,7 +80,7 @@ func Dial(ctx context.Context, address string, login Login) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{chroot: chroot, slots: make(chan struct{}, Readers)}
+	c := &Conn{chroot: chroot, closed: new(atomic.Bool), slots: make(chan struct{}, Readers)}
 	if err := c.connect(ctx, servers, login); err != nil {
 		return nil, fmt.Errorf("connect to ZooKeeper %s: %w", strings.Join(servers, ","), err)
 	}
@@ -133,6 +135,10 @@ func (c *Conn) addDigest(ctx context.Context, login Login) error {
 
 // Close ends the session, and the calls that are under way.
 func (c *Conn) Close() {
+	if c.closed.Swap(true) { // the library would make this call wait for the first
+		return
+	}
+
 	c.stopDialing()
 	c.conn.Close()
 }

@@ -33,6 +33,21 @@ type Login struct {
 	TLS func(host string) *tls.Config
 	// Digest, if not nil, returns USER:PASSWORD for the scheme digest. It is called for each session.
 	Digest func() (string, error)
+
+	dial func(ctx context.Context, address string) (net.Conn, error)
+}
+
+// Through returns a Login that connects by dial instead of TCP, unless dial is nil.
+func Through(l Login, dial func(ctx context.Context, address string) (net.Conn, error)) Login {
+	l.dial = dial
+	return l
+}
+
+func (l Login) connect(ctx context.Context, address string) (net.Conn, error) {
+	if l.dial != nil {
+		return l.dial(ctx, address)
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
 // A dialer opens the connections of a session, and keeps their failures, which the library only logs.
@@ -103,7 +118,7 @@ func (d *dialer) greetAny(handshake []byte) (greeted, error) {
 	defer cancel()
 	g, failures := hedge.First(search, d.servers, nextServerAfter, func(ctx context.Context, server string) (greeted, error) {
 		return hedge.Resolved(ctx, server, nextServerAfter, func(ctx context.Context, target string) (greeted, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", target)
+			conn, err := d.login.connect(ctx, target)
 			if err != nil {
 				return greeted{}, err
 			}

@@ -89,7 +89,7 @@ func New(o Options) *Server {
 	o.MaxTxnOps = cmp.Or(o.MaxTxnOps, registry.MaxTxnOps)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.Renew == nil {
-		o.Renew = func(ctx context.Context, id registry.LeaseID) error { return renewOnce(ctx, o.Store, id) }
+		o.Renew = func(ctx context.Context, id registry.LeaseID) error { return RenewOnce(ctx, o.Store, id) }
 	}
 	if o.MaxConnections == nil {
 		o.MaxConnections = func() int { return maxConnections }

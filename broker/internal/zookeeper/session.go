@@ -183,8 +183,8 @@ func (c *conn) renew(ctx context.Context) error {
 	}
 }
 
-// renewOnce is the default of Options.Renew.
-func renewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) error {
+// RenewOnce is the default of Options.Renew.
+func RenewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := st.KeepAlive(ctx, id)

@@ -1,0 +1,228 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/oldzk/fakezk"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// byClient is the metadata with which the consumers at Kafka commit.
+const byClient = "client"
+
+// An app is a group with at most one consumer at each address. Like most, it has auto.offset.reset=latest.
+type app struct {
+	e     *estate
+	group string
+	job   bool // it stops when it has caught up
+	pods  map[string]*pod
+
+	// The estate's lock covers these.
+	next, highest map[groupapi.Partition]int64 // the first record that it should read, and that it never has
+	restored      bool                         // so its last reset may or may not count
+	repeated      int64
+	expired       map[groupapi.Partition]bool // Kafka has expired a commit of its own client
+	unprotected   bool                        // it has started at Kafka while Muster did not have it
+	skipped       bool                        // for that reason, since the last check
+}
+
+type pod struct {
+	stop         func()
+	ready, reads atomic.Bool
+}
+
+// newApp returns an app that has run in ZooKeeper.
+func (e *estate) newApp(group string, job bool) *app {
+	a := &app{e: e, group: group, job: job, pods: map[string]*pod{},
+		next: map[groupapi.Partition]int64{}, highest: map[groupapi.Partition]int64{}, expired: map[groupapi.Partition]bool{}}
+	for _, p := range estateLogs {
+		e.old.Put("/consumers/"+group+"/offsets/"+p.String(), "0")
+	}
+	e.mu.Lock()
+	e.apps = append(e.apps, a)
+	e.mu.Unlock()
+	a.deploy(cutover.ZooKeeper)
+	return a
+}
+
+// read handles all records of a partition from an offset on, and checks that none is skipped.
+func (a *app) read(topic string, number int32, offset int64) int64 {
+	p, log := groupapi.Partition{Topic: topic, Number: number}, a.e.kafka.PartitionInfo(topic, number)
+	from := offset
+	if offset < log.LogStartOffset {
+		from = log.HighWatermark
+	}
+	a.e.mu.Lock()
+	defer a.e.mu.Unlock()
+	switch {
+	case from <= a.next[p]:
+		a.repeated += a.next[p] - from
+	case a.restored && from <= a.highest[p]:
+	case a.expired[p] && from != offset:
+	case a.unprotected:
+		a.skipped = a.skipped || !a.expired[p]
+	default:
+		a.e.violate("%s skips %s from %d to %d; it has found offset %d", a.group, p, a.next[p], from, offset)
+	}
+	a.next[p], a.highest[p] = log.HighWatermark, log.HighWatermark
+	return log.HighWatermark
+}
+
+// forgetResets follows a restore.
+func (a *app) forgetResets() {
+	a.e.mu.Lock()
+	defer a.e.mu.Unlock()
+	a.restored = true
+}
+
+func (a *app) isHere() bool {
+	state, err := cutover.Read(a.e.ctx, a.e.store, "")
+	a.e.must(err)
+	return state.Records[a.group].State == cutover.Here
+}
+
+// start returns when a consumer is ready, which it must become wherever the group is.
+func (a *app) start(at string) {
+	e := a.e
+	if a.pods[at] != nil {
+		return
+	}
+	e.note("%s starts at %s", a.group, at)
+	if at == cutover.Kafka && !a.isHere() {
+		e.mu.Lock()
+		a.unprotected = true
+		e.mu.Unlock()
+	}
+	ctx, cancel := context.WithCancel(e.ctx)
+	var running sync.WaitGroup
+	p := &pod{stop: func() { cancel(); running.Wait() }}
+	a.pods[at] = p
+	if at == cutover.Kafka {
+		c := e.kafkaClient()
+		running.Go(func() { a.runAtKafka(ctx, c, p) })
+	} else {
+		running.Go(func() { a.runOld(ctx, at, p) })
+	}
+	e.await(a.group+" has started at "+at, p.ready.Load)
+}
+
+// stop stops the consumers, except those at the given places.
+func (a *app) stop(except ...string) {
+	for _, at := range slices.Sorted(maps.Keys(a.pods)) {
+		if !slices.Contains(except, at) {
+			a.stopAt(at)
+		}
+	}
+}
+
+func (a *app) stopAt(at string) {
+	if p := a.pods[at]; p != nil {
+		a.e.note("%s stops at %s", a.group, at)
+		p.stop()
+		delete(a.pods, at)
+	}
+}
+
+// deploy is a roll to an address, or a run of a job there.
+func (a *app) deploy(at string) {
+	a.e.produce(estateLogs...)
+	a.start(at)
+	a.stop(at)
+	time.Sleep(8 * time.Second)
+	if a.job && a.reads() {
+		a.stop()
+	}
+}
+
+func (a *app) reads() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(a.pods)), func(p *pod) bool { return p.reads.Load() })
+}
+
+func (a *app) runOld(ctx context.Context, at string, p *pod) {
+	var dials atomic.Int32
+	c := fakezk.Consumer{Group: a.group, Name: at, Topics: []string{"busy", "quiet"}, Address: oldAddress, Interval: 2 * time.Second, Read: a.read}
+	c.Dial = func(_, address string, _ time.Duration) (net.Conn, error) {
+		if at == cutover.Muster {
+			address = fmt.Sprint("127.0.0.1:", zooKeeperPorts+1+dials.Add(1)%2)
+		}
+		return a.e.dial(a.e.ctx, address)
+	}
+	c.Owns = func(owned map[string][]int32) {
+		p.ready.CompareAndSwap(false, owned != nil)
+		p.reads.Store(len(owned) > 0)
+	}
+	_ = c.Run(ctx) // a failed commit only repeats records
+}
+
+// runAtKafka is a client of the classic protocol. Like kcat, it commits only where it has read something.
+func (a *app) runAtKafka(ctx context.Context, c *kgo.Client, p *pod) {
+	defer c.Close()
+	b, all := c.SeedBrokers()[0], []consumerproto.AssignedTopic{{Topic: "busy", Partitions: []int32{0, 1}}, {Topic: "quiet", Partitions: []int32{0}}}
+	join := &kmsg.JoinGroupRequest{Group: a.group, SessionTimeoutMillis: 30_000, RebalanceTimeoutMillis: 60_000, ProtocolType: "consumer",
+		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: consumerproto.EncodeSubscription([]string{"busy", "quiet"})}}}
+	for ok := true; ok; ok = pause.Sleep(ctx, 100*time.Millisecond) {
+		joined, err := join.RequestWith(ctx, b)
+		if err != nil {
+			continue
+		}
+		join.MemberID = joined.MemberID
+		if joined.ErrorCode == kerr.UnknownMemberID.Code {
+			join.MemberID = ""
+		}
+		if joined.ErrorCode != 0 {
+			continue
+		}
+		req := &kmsg.SyncGroupRequest{Group: a.group, MemberID: joined.MemberID, Generation: joined.Generation, ProtocolType: joined.ProtocolType, Protocol: joined.Protocol}
+		if joined.LeaderID == joined.MemberID {
+			req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: consumerproto.EncodeAssignment(0, all)}}
+		}
+		if synced, err := req.RequestWith(ctx, b); err == nil && synced.ErrorCode == 0 {
+			p.ready.Store(true)
+			p.reads.Store(joined.LeaderID == joined.MemberID)
+			a.readAtKafka(ctx, b, joined)
+			p.reads.Store(false)
+		}
+	}
+	_, _ = b.Request(a.e.ctx, &kmsg.LeaveGroupRequest{Group: a.group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: join.MemberID}}}) // or its session ends
+}
+
+func (a *app) readAtKafka(ctx context.Context, b *kgo.Broker, m *kmsg.JoinGroupResponse) {
+	positions, g := map[groupapi.Partition]int64{}, a.e.kafka.GroupInfo(a.group)
+	for _, p := range estateLogs {
+		if c, exists := g.Commits[p.Topic][p.Number]; m.LeaderID == m.MemberID && exists {
+			positions[p] = c.Offset
+		} else if m.LeaderID == m.MemberID {
+			positions[p] = -1
+		}
+	}
+	for ok := true; ok; ok = pause.Sleep(ctx, 2*time.Second) {
+		for p, offset := range positions {
+			positions[p] = a.read(p.Topic, p.Number, offset)
+			if positions[p] != offset {
+				_, _ = b.Request(a.e.ctx, kafkaCommit(a.group, m.MemberID, m.Generation, p, positions[p])) // a failure only repeats records
+			}
+		}
+		if beat, err := (&kmsg.HeartbeatRequest{Group: a.group, MemberID: m.MemberID, Generation: m.Generation}).RequestWith(a.e.ctx, b); err != nil || beat.ErrorCode != 0 {
+			return
+		}
+	}
+}
+
+func kafkaCommit(group, member string, generation int32, p groupapi.Partition, offset int64) *kmsg.OffsetCommitRequest {
+	return &kmsg.OffsetCommitRequest{Group: group, MemberID: member, Generation: generation, Topics: []kmsg.OffsetCommitRequestTopic{{Topic: p.Topic,
+		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: p.Number, Offset: offset, LeaderEpoch: -1, Metadata: new(byClient)}}}}}
+}

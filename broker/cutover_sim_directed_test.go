@@ -1,0 +1,268 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/testkit/mutate"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/registry"
+)
+
+// Each case begins with a group that has run in ZooKeeper, and has stopped. Its consumers check that they skip nothing.
+var cutoverCases = map[string]func(*estate, *app){
+	"guide": func(e *estate, a *app) {
+		a.deploy(cutover.ZooKeeper)
+		for a.followNext() {
+			e.pause()
+			a.wantObstacles()
+		}
+		a.wantMoves(cutover.Intact, cutover.Intact)
+		e.want("repeated records", a.repeats(), int64(0))
+		e.want("finished", e.finish().Finished, true)
+	},
+	"resting job": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		a.migrate(migrate.Migrate, nil)
+		revision := func() int64 {
+			e.pause()
+			kvs, _, err := registry.List(e.ctx, e.store, cutover.In("").Copies(a.group), 0)
+			e.must(err)
+			return kvs[0].ModRevision + e.kafka.GroupInfo(a.group).Commits["quiet"][0].At.Unix()
+		}
+		e.pause()
+		a.wantObstacles()
+		e.want("the last writes", revision(), revision())
+		e.finishByNext()
+	},
+	"no migration": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.stop()
+		a.reset()
+		e.pause()
+		a.deploy(cutover.Kafka)
+		a.wantObstacles()
+		a.wantMoves(cutover.Intact, cutover.Intact)
+	},
+	"dropped flag": func(e *estate, a *app) {
+		e.setFlag(false)
+		a.deploy(cutover.Muster)
+		e.want("it reads", a.reads(), false)
+		e.want("ZooKeeper is released", e.survey().Released(), false)
+		e.want("finished", e.finish().Finished, false)
+		e.setFlag(true)
+		e.await("it reads", a.reads)
+		e.setFlag(false)
+		e.want("ZooKeeper is released", e.survey().Released(), true)
+	},
+	"ignore and import": func(e *estate, a *app) {
+		pattern, err := cutover.ParsePattern("sh*")
+		e.must(err)
+		for _, flag := range []bool{true, false} {
+			e.setFlag(flag)
+			for _, undo := range []bool{false, true} {
+				_, err := cutover.Ignore(e.ctx, e.store, "", pattern, undo)
+				e.must(err)
+				time.Sleep(20 * time.Second)
+				e.want("ZooKeeper is released", e.survey().Released(), !undo)
+			}
+		}
+		var lines []transfer.Line
+		for _, p := range estateLogs {
+			lines = append(lines, transfer.Line{Group: a.group, Topic: p.Topic, Partition: p.Number, Offset: 1})
+		}
+		e.withTool(func(tool *groupapi.Client) {
+			_, err := transfer.Stores{Registry: e.store, Topic: tool}.Import(e.ctx, transfer.Import{Lines: lines})
+			e.must(err)
+		})
+		e.want("finished without copies", e.finish().Finished, false)
+		a.deploy(cutover.Muster)
+		e.want("it reads", a.reads(), true)
+	},
+	"write-back": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.stop()
+		time.Sleep(time.Second)
+		e.want("the old ZooKeeper's offset", e.old.Get("/consumers/shop/offsets/busy/0"), a.key())
+		a.wantObstacles()
+		a.reset()
+		a.request(cutover.ActionTake)
+		e.want("the old ZooKeeper's offset after a reset", e.old.Get("/consumers/shop/offsets/busy/0"), "0")
+		a.deploy(cutover.Muster)
+		e.old.Put("/consumers/shop/offsets/busy/0", "1")
+		e.pause()
+		e.want("another client's commit", e.old.Get("/consumers/shop/offsets/busy/0"), "1")
+	},
+	"wiped cluster": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		e.pause()
+		e.pause()
+		a.stop()
+		e.wipe()
+		a.start(cutover.ZooKeeper)
+		a.deploy(cutover.Muster)
+		e.want("it reads", a.reads(), false)
+		e.want("the obstacle", a.status().Has(survey.ForeignBlocker), true)
+		e.want("the refusal", a.request(cutover.ActionTake), "")
+		e.await("it reads", a.reads)
+	},
+	"opposite roll": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.migrate(migrate.Migrate, nil)
+		a.deploy(cutover.Kafka)
+		a.start(cutover.Muster)
+		e.restartAll()
+		e.want("it reads at Muster", a.pods[cutover.Muster].reads.Load(), false)
+		a.stopAt(cutover.Kafka)
+		e.await("it reads", a.reads)
+		e.want("repeated records", a.repeats(), int64(0))
+	},
+	"offset leaves the log": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		a.deploy(cutover.Kafka)
+		a.stop()
+		e.must(e.kafka.DeleteRecords("busy", 0, e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset))
+		time.Sleep(time.Second)
+		a.deploy(cutover.Muster)
+	},
+	"namesake": func(e *estate, a *app) {
+		time.Sleep(10 * time.Second)
+		a.commitAtKafka(e.kafka.PartitionInfo("busy", 0).HighWatermark)
+		a.request(cutover.ActionTake)
+		a.wantObstacles(survey.KafkaAhead)
+		e.want("finished", e.finish().Finished, false)
+		a.unprotected = true
+		a.deploy(cutover.Kafka)
+		a.wantMoves(cutover.Intact, cutover.Gap)
+		a.wantObstacles(survey.Skipped)
+	},
+	"bypass": func(e *estate, a *app) {
+		a.deploy(cutover.Kafka)
+		a.wantObstacles(survey.Bypassed)
+		a.wantMoves(cutover.Unknown)
+	},
+	"recommit": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.migrate(migrate.Migrate, nil)
+		a.stop()
+		e.pause()
+		e.want("fragile", a.status().Fragile, true)
+		a.commitAtKafka(1)
+		time.Sleep(10 * time.Second)
+		a.wantObstacles(survey.MissingAtKafka)
+		a.followNext()
+		e.want("fragile", a.status().Fragile, false)
+		a.commitAtKafka(1)
+		time.Sleep(retention / 2)
+		a.wantObstacles()
+	},
+	"deletion": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		e.withTool(func(tool *groupapi.Client) {
+			_, err := transfer.Stores{Registry: e.store, Topic: tool}.Delete(e.ctx,
+				transfer.Deletion{Group: a.group, From: transfer.Which{Registry: true, Topic: true}, Only: []transfer.Selection{{Topic: "busy"}}})
+			e.must(cmp.Or(err, cutover.AwaitCopies(e.ctx, e.store, "", a.group)))
+		})
+		commits := e.kafka.GroupInfo(a.group).Commits
+		e.want("the copies of each topic", [2]int{len(commits["busy"]), len(commits["quiet"])}, [2]int{0, 1})
+	},
+	"earlier release": func(e *estate, a *app) {
+		_, err := e.store.Txn(e.ctx, registry.Txn{Then: []registry.Op{registry.Put(daemons.Prefix("")+"3", []byte(`{"version":1}`), 0)}})
+		e.must(err)
+		before := e.old.Get("/consumers/shop/offsets/busy/0")
+		a.deploy(cutover.Muster)
+		a.stop()
+		e.want("finished", e.finish().Finished, false)
+		a.wantObstacles(survey.NotCopied)
+		e.want("Kafka has the group", e.kafka.GroupInfo(a.group) != nil, false)
+		e.want("the old ZooKeeper's offset", e.old.Get("/consumers/shop/offsets/busy/0"), before)
+		e.must(daemons.Forget(e.ctx, e.store, "", 3))
+		e.want("finished", e.finish().Finished, true)
+	},
+	"denied group": func(e *estate, a *app) {
+		denial := e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.GroupAuthorizationFailed, Count: -1})
+		a.deploy(cutover.Muster)
+		e.want("it reads", a.reads(), true)
+		a.wantObstacles(survey.NotCopied)
+		denial.Remove()
+		time.Sleep(10 * time.Second)
+		a.wantObstacles()
+	},
+}
+
+func TestCutoverCases(t *testing.T) {
+	t.Parallel()
+	for name, play := range cutoverCases {
+		t.Run(name, func(t *testing.T) {
+			inEstate(t, 1, func(e *estate) {
+				a := e.newApp("shop", false)
+				a.stop()
+				play(e, a)
+			})
+		})
+	}
+}
+
+func (e *estate) want(what string, got, want any) {
+	e.t.Helper()
+	if got != want {
+		e.t.Fatalf("violation: %s: got %v, want %v", what, got, want)
+	}
+}
+
+func (a *app) wantObstacles(kinds ...string) {
+	a.e.t.Helper()
+	if got := a.status().BlockedBy; !slices.EqualFunc(got, kinds, func(o survey.Obstacle, kind string) bool { return o.Kind == kind }) {
+		a.e.t.Fatalf("violation: obstacles %v, want %v", got, kinds)
+	}
+}
+
+func (a *app) wantMoves(results ...cutover.Result) {
+	a.e.t.Helper()
+	a.e.want("the moves", fmt.Sprint(a.verify()), fmt.Sprint(results))
+}
+
+func (a *app) repeats() int64 {
+	a.e.mu.Lock()
+	defer a.e.mu.Unlock()
+	return a.repeated
+}
+
+// key returns the registry's offset of the first partition.
+func (a *app) key() string {
+	kv, _, err := registry.GetKey(a.e.ctx, a.e.store, registry.Root("").Group(a.group).Offset(registry.Partition{Topic: "busy"}))
+	a.e.must(err)
+	return string(kv.Value)
+}
+
+// commitAtKafka resets the first partition as Kafka's own tool does.
+func (a *app) commitAtKafka(offset int64) {
+	_, err := a.e.direct.Request(a.e.ctx, kafkaCommit(a.group, "", -1, estateLogs[0], offset))
+	a.e.must(err)
+}
+
+var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
+	{"offsets expire", "internal/upstream/holds/lasting.go", "if !lasting {", "if !lasting || req != nil {", "TestCutoverByAnOperator"},
+	{"no copies", "internal/copier/plan.go", "true, due || f.members", "true, false", "TestCutoverByAnOperator"},
+	{"copies only rise", "internal/copier/plan.go", "wanted = r.there() != r.here", "wanted = r.there() < r.here", "TestCutoverCases"},
+	{"the flag ends all waiting", "internal/zookeeper/cutover.go", ` && t.nodes[t.cutoverPending+"/"+group] == nil`, "", "TestCutoverByAnOperator"},
+	{"the way back hangs", "internal/zookeeper/cutover_kafka.go", "if !taken {", "if !taken || z != nil {", "TestCutoverCases"},
+	{"the way back skips", "internal/copier/plan.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
+	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
+	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
+	{"every move is intact", "internal/copier/plan.go", `span.Cause != ""`, `span.Cause == "x"`, "TestCutoverCases"},
+}
+
+func TestCutoverMutants(t *testing.T) { mutate.Run(t, cutoverMutants, "violation: .*", "SEEDS=20") }

@@ -1,0 +1,279 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/offsets/transfer"
+)
+
+// A simulated operator migrates a service and a job. At each step it follows the NEXT column of the
+// survey, or slips. It calls the packages that the commands call. No record may be skipped outside the
+// exceptions of docs/migrate.md, the survey must tell of each wait and each skip, and following NEXT
+// must end where Muster can be switched off.
+func TestCutoverByAnOperator(t *testing.T) {
+	t.Parallel()
+	for _, seed := range soak.Seeds(t, soak.Rounds(2, 60)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inEstate(t, seed, func(e *estate) {
+				e.newApp("service", false)
+				e.newApp("monthly", true)
+				e.takeBackup()
+				for i := 0; i < 16 && !e.t.Failed(); i++ {
+					if a := e.apps[e.random.IntN(len(e.apps))]; e.random.IntN(3) == 0 {
+						a.followNext()
+					} else {
+						a.slip()
+					}
+					e.checkStatus()
+				}
+				e.finishByNext()
+			})
+		})
+	}
+}
+
+func (a *app) slip() {
+	e := a.e
+	at := []string{cutover.ZooKeeper, cutover.Muster, cutover.Muster, cutover.Kafka}[e.random.IntN(4)]
+	if at == cutover.Kafka && !a.isHere() && e.random.IntN(3) > 0 { // that ends most checks
+		at = cutover.Muster
+	}
+	slips := []func(){
+		func() { a.deploy(at) },
+		func() { a.deploy(at) },
+		func() { a.start(at) }, // and the roll gets stuck
+		func() { a.start(at); a.stopAt(at) },
+		func() { a.stop() },
+		func() { a.request(cutover.ActionTake) },
+		func() { a.request(cutover.ActionReturn) },
+		func() {
+			a.migrate([]migrate.Command{migrate.Migrate, migrate.Advance, migrate.Rollback}[e.random.IntN(3)], nil)
+		},
+		a.reset,
+		func() { e.setFlag(!e.flag) },
+		e.takeBackup,
+		e.restore,
+		func() {
+			n := e.random.IntN(2)
+			e.note("kill %d", n+1)
+			e.kill(n)
+			time.Sleep(15 * time.Second)
+			e.start(n)
+		},
+		e.pause,
+		e.pause,
+	}
+	slips[e.random.IntN(len(slips))]()
+}
+
+// pause lets twice the retention pass. Meanwhile the logs drop what all groups had read before.
+func (e *estate) pause() {
+	e.note("pause")
+	read := map[groupapi.Partition][]int64{}
+	e.mu.Lock()
+	for _, a := range e.apps {
+		for _, p := range estateLogs {
+			read[p] = append(read[p], a.next[p])
+		}
+	}
+	e.mu.Unlock()
+	time.Sleep(2 * retention)
+	for p, offsets := range read {
+		if keep := slices.Min(offsets) - 2; keep > e.kafka.PartitionInfo(p.Topic, p.Number).LogStartOffset { // the last commits may have failed
+			e.must(e.kafka.DeleteRecords(p.Topic, p.Number, keep))
+		}
+	}
+	time.Sleep(6 * time.Second)
+}
+
+func (e *estate) options() survey.Options {
+	dialer := groupapi.NewDialer(e.store, "")
+	dialer.Dial = e.dial
+	return survey.Options{Store: e.store, Dialer: dialer, ZooKeeperLogin: oldzk.Through(oldzk.Login{}, e.dial), IdleAfter: 5 * time.Second}
+}
+
+func (e *estate) survey() *survey.Result {
+	r, err := survey.Run(e.ctx, e.options())
+	e.must(err)
+	return r
+}
+
+func (a *app) status() *survey.Group {
+	for _, g := range a.e.survey().Groups {
+		if g.Name == a.group {
+			return &g
+		}
+	}
+	a.e.t.Fatalf("violation: the survey lacks %s", a.group)
+	return nil
+}
+
+func (a *app) verify() (results []cutover.Result) {
+	o := a.e.options()
+	o.Groups = []string{a.group}
+	r, err := survey.RunFresh(a.e.ctx, o)
+	a.e.must(err)
+	for _, m := range r.Groups[0].Moves {
+		a.e.note("verify %s: %s", a.group, m.Summary())
+		results = append(results, m.Result)
+	}
+	return results
+}
+
+func (e *estate) checkStatus() {
+	time.Sleep(6 * time.Second)
+	for _, a := range e.apps {
+		e.await("the survey says why "+a.group+" waits", func() bool {
+			// Without the flag, it says that ZooKeeper's consumers are unknown.
+			if unseen := !e.flag && len(a.pods) == 1 && a.pods[cutover.ZooKeeper] != nil; unseen || len(a.pods) == 0 || a.reads() {
+				return true
+			}
+			g := a.status()
+			return g.NeedsZooKeeper && (g.At == survey.Split || !e.flag)
+		})
+		e.mu.Lock()
+		skipped := a.skipped
+		a.skipped = false
+		e.mu.Unlock()
+		if !skipped {
+			continue
+		}
+		if !slices.ContainsFunc(a.verify(), func(r cutover.Result) bool { return r != cutover.Intact }) {
+			e.violate("%s has skipped records, and verify finds nothing", a.group)
+		}
+		if g := a.status(); len(g.BlockedBy) == 0 {
+			e.violate("%s has skipped records, and the survey shows no obstacle at %s", a.group, g.At)
+		}
+	}
+}
+
+// followNext reports whether there was a step to take.
+func (a *app) followNext() bool {
+	g := a.status()
+	next := strings.TrimSuffix(*cmp.Or(g.Next, new("")), " "+a.group)
+	a.e.note("%s is at %s with %v; next: %s", a.group, g.At, g.BlockedBy, next)
+	if rest, ok := strings.CutPrefix(next, "stop all, then "); ok {
+		a.stop()
+		next = rest
+	}
+	switch next {
+	case "":
+		return false
+	case "wait: it moves by itself":
+	case "roll to Muster", "finish the roll to Muster", "finish the roll back to Muster", "check auto.offset.reset":
+		a.deploy(cutover.Muster)
+	case "roll to Kafka", "finish the roll to Kafka", "start at Kafka":
+		a.deploy(cutover.Kafka)
+	case "stop the consumers in ZooKeeper":
+		a.stopAt(cutover.ZooKeeper)
+	case "restart the daemons with --zookeeper-from":
+		a.e.setFlag(true)
+	case "muster cutover take", "stop the reader, then muster cutover take":
+		a.stopAt(cutover.ZooKeeper)
+		a.request(cutover.ActionTake)
+	case "muster offsets migrate":
+		a.migrate(migrate.Migrate, nil)
+	case "muster cutover recommit":
+		a.e.note("recommit: %v", cutover.AskCopier(a.e.ctx, a.e.store, "", time.Minute, cutover.ActionRecommit, a.group))
+	case "muster cutover verify":
+		a.verify()
+	case "find who commits to Kafka": // it was the group itself
+		a.deploy(cutover.Muster)
+		a.migrate(migrate.Migrate, migrate.Force{migrate.ByAhead: true})
+	default:
+		a.e.t.Fatalf("violation: the operator cannot follow %q: %v", next, g.BlockedBy)
+	}
+	return true
+}
+
+func (e *estate) finish() *survey.Ending {
+	ending, err := survey.Finish(e.ctx, e.options(), nil)
+	e.must(err)
+	e.note("finish: %v", ending.Reasons)
+	return ending
+}
+
+// finishByNext also switches Muster off, and starts all groups at Kafka much later.
+func (e *estate) finishByNext() {
+	for round := 0; !e.t.Failed() && !e.finish().Finished; round++ {
+		if round == 10 {
+			e.t.Fatalf("violation: following NEXT does not end: %v", e.finish().Reasons)
+		}
+		for _, a := range e.apps {
+			a.followNext()
+			e.checkStatus()
+		}
+	}
+	e.killAll()
+	e.pause()
+	for _, a := range e.apps {
+		a.job = false
+		a.deploy(cutover.Kafka)
+		e.await(a.group+" reads at Kafka", a.reads)
+	}
+}
+
+// request returns the refusal of a take or a return.
+func (a *app) request(action string) string {
+	e, moves := a.e, []cutover.Move{{Group: a.group}}
+	if !e.flag {
+		return cutover.NoFlag
+	}
+	e.must(cutover.Request{Action: action}.Send(e.ctx, e.store, "", moves, 2*time.Minute, new(atomic.Int64)))
+	refusal := *cmp.Or(moves[0].Error, new(""))
+	e.note("%s %s: %s, %v", action, a.group, refusal, cutover.AwaitCopies(e.ctx, e.store, "", a.group))
+	return refusal
+}
+
+func (e *estate) withTool(f func(*groupapi.Client)) {
+	tool, err := groupapi.OpenWith(e.options().Dialer, "127.0.0.1:1")
+	e.must(err)
+	defer tool.Close()
+	f(tool)
+}
+
+func (a *app) migrate(c migrate.Command, force migrate.Force) {
+	e := a.e
+	topic, err := migrate.NewCoordinatorWith(e.options().Dialer, "127.0.0.1:1")
+	e.must(err)
+	defer topic.Close()
+	e.withTool(func(tool *groupapi.Client) {
+		_, err := (&migrate.Migrator{Store: e.store, Topic: topic, Holder: tool}).Run(e.ctx, a.group, c, migrate.Options{Force: force, Timeout: 30 * time.Second})
+		e.note("%v %s: %v", c, a.group, err)
+	})
+}
+
+// reset stops the group, and has it read all that the logs have.
+func (a *app) reset() {
+	e := a.e
+	a.stop()
+	e.withTool(func(tool *groupapi.Client) {
+		stores := transfer.Stores{Registry: e.store, Topic: tool}
+		plan, _, err := stores.PlanReset(e.ctx, transfer.Reset{Group: a.group, Aim: transfer.ToEarliest}, tool)
+		if err == nil {
+			err = stores.Execute(e.ctx, plan, transfer.Execution{Now: time.Now(), Wait: time.Second})
+		}
+		if err == nil {
+			e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
+			e.mu.Lock()
+			a.restored = false
+			for _, r := range plan.Rows {
+				a.next[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = *r.LogStart
+			}
+			e.mu.Unlock()
+		}
+		e.note("reset %s: %v", a.group, err)
+	})
+}

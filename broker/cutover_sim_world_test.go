@@ -1,0 +1,333 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/oldzk/fakezk"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/scratch"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+const (
+	kafkaAddress, oldAddress = "localhost:9092", "127.0.0.1:2181"
+	// retention stands for the week of Kafka's offsets.retention.minutes.
+	retention = 70 * time.Second
+	// zooKeeperPorts is added to a daemon's port for that of its ZooKeeper port.
+	zooKeeperPorts = 100
+)
+
+// A producer writes to busy all the time, and to quiet only between the operator's steps.
+var estateLogs = []groupapi.Partition{{Topic: "busy"}, {Topic: "busy", Number: 1}, {Topic: "quiet"}}
+
+// An estate is two whole daemons between a fake ZooKeeper and a fake Kafka, in virtual time.
+type estate struct {
+	t      *testing.T
+	ctx    context.Context
+	log    *slog.Logger
+	random *rand.Rand
+	work   sync.WaitGroup
+
+	network kfake.VirtualNetwork
+	kafka   *kfake.Cluster
+	direct  *kgo.Client
+	old     *fakezk.Server
+
+	store   *memory.Store
+	flag    bool // the daemons have --zookeeper-from
+	dirs    [2]string
+	daemons [2]atomic.Pointer[estateDaemon]
+	backup  []registry.Event
+
+	mu      sync.Mutex
+	apps    []*app
+	lasting map[committed]bool
+	emptied map[string]time.Time // when each group in Kafka last had members
+}
+
+type committed struct {
+	group     string
+	partition groupapi.Partition
+	offset    int64
+	metadata  string
+}
+
+func inEstate(t *testing.T, seed uint64, play func(*estate)) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(context.Background())
+		e := &estate{t: t, ctx: ctx, log: soak.Logger(t), random: rand.New(rand.NewPCG(seed, 0)), flag: true,
+			old: fakezk.New("kafka", map[string]int{"busy": 2, "quiet": 1}), lasting: map[committed]bool{}, emptied: map[string]time.Time{}}
+		e.startKafka()
+		ln, err := e.network.Listen("tcp", oldAddress)
+		e.must(err)
+		e.work.Go(func() { e.old.Serve(ctx, ln) })
+		t.Cleanup(func() {
+			for _, a := range e.apps {
+				a.stop()
+			}
+			e.killAll()
+			cancel()
+			e.work.Wait()
+			e.direct.Close()
+			e.kafka.Close()
+			time.Sleep(time.Minute) // for the libraries' goroutines
+		})
+		e.wipe()
+		play(e)
+	})
+}
+
+func (e *estate) must(err error) {
+	e.t.Helper()
+	if err != nil {
+		e.t.Fatalf("violation: %v", err)
+	}
+}
+
+func (e *estate) violate(format string, args ...any) {
+	e.t.Helper()
+	e.log.Error("violation")
+	e.t.Errorf("violation: "+format, args...)
+}
+
+func (e *estate) note(format string, args ...any) { e.log.Info("== " + fmt.Sprintf(format, args...)) }
+
+func (e *estate) await(what string, done func() bool) {
+	e.t.Helper()
+	for began := time.Now(); !done(); time.Sleep(250 * time.Millisecond) {
+		if time.Since(began) > 100*time.Second {
+			e.t.Fatalf("violation: waiting in vain until %s", what)
+		}
+	}
+}
+
+func (e *estate) dial(ctx context.Context, address string) (net.Conn, error) {
+	if address == kafkaAddress || address == oldAddress {
+		return e.network.DialContext(ctx, "tcp", address)
+	}
+	port := netip.MustParseAddrPort(address).Port()
+	switch d := e.daemons[port%zooKeeperPorts-1].Load(); {
+	case d == nil || d.power.Err() != nil:
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	case port > zooKeeperPorts:
+		return d.powered(d.ln.zooKeeper.Dial())
+	default:
+		return d.powered(d.ln.Dial())
+	}
+}
+
+func (e *estate) kafkaClient() *kgo.Client {
+	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{kafkaAddress}, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite(),
+		kgo.ProducerLinger(0), kgo.DisableClientMetrics(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	e.must(err)
+	return c
+}
+
+func (e *estate) startKafka() {
+	var err error
+	e.kafka, err = kfake.NewCluster(kfake.Ports(9092), kfake.ListenFn(e.network.Listen), kfake.ClusterID("kafka"), kfake.SeedTopics(2, "busy"), kfake.SeedTopics(1, "quiet"))
+	e.must(err)
+	e.kafka.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
+		e.kafka.KeepControl()
+		e.observe(req)
+		return nil, nil, false
+	})
+	e.direct = e.kafkaClient()
+	e.produce(estateLogs...)
+	e.work.Go(func() {
+		for pause.Sleep(e.ctx, 3*time.Second) {
+			e.produce(estateLogs[:2]...)
+			e.mu.Lock()
+			apps := e.apps
+			e.mu.Unlock()
+			for _, a := range apps {
+				e.expireOffsets(a)
+			}
+		}
+	})
+}
+
+func (e *estate) produce(logs ...groupapi.Partition) {
+	for _, p := range logs {
+		e.direct.ProduceSync(e.ctx, &kgo.Record{Topic: p.Topic, Partition: p.Number})
+	}
+}
+
+// observe notes what the fake Kafka does not keep.
+func (e *estate) observe(req kmsg.Request) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch r := req.(type) {
+	case *kmsg.JoinGroupRequest:
+		e.emptied[r.Group] = time.Now()
+	case *kmsg.DeleteGroupsRequest:
+		delete(e.emptied, r.Groups[0])
+	case *kmsg.OffsetCommitRequest:
+		for _, t := range r.Topics {
+			for _, p := range t.Partitions {
+				c := committed{r.Group, groupapi.Partition{Topic: t.Topic, Number: p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(""))}
+				e.lasting[c] = r.Version <= 4 && r.RetentionTimeMillis > (365*24*time.Hour).Milliseconds()
+			}
+		}
+	}
+}
+
+// expireOffsets does what Kafka 2.8 to 4.4 do. A commit with its own retention stays. Another one expires
+// after the group's last member, or by its own time if the group has never had one or none subscribes to it.
+func (e *estate) expireOffsets(a *app) {
+	g := e.kafka.GroupInfo(a.group)
+	if g == nil {
+		return
+	}
+	req, left := &kmsg.OffsetDeleteRequest{Group: a.group}, len(g.Members)
+	e.mu.Lock()
+	if len(g.Members) > 0 {
+		e.emptied[a.group] = time.Now()
+	}
+	for _, p := range estateLogs {
+		c, exists := g.Commits[p.Topic][p.Number]
+		if emptied, joined := e.emptied[a.group]; joined && len(g.Members) == 0 {
+			c.At = emptied
+		}
+		if exists && !e.lasting[committed{a.group, p, c.Offset, c.Metadata}] && time.Since(c.At) > retention {
+			req.Topics = append(req.Topics, kmsg.OffsetDeleteRequestTopic{Topic: p.Topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: p.Number}}})
+			a.expired[p] = a.expired[p] || (c.Metadata == byClient && len(g.Members) == 0)
+		} else if exists {
+			left++
+		}
+	}
+	e.mu.Unlock()
+	if left == 0 {
+		_, _ = e.direct.Request(e.ctx, &kmsg.DeleteGroupsRequest{Groups: []string{a.group}}) // the next sweep tries again
+	} else if len(req.Topics) > 0 {
+		_, _ = e.direct.Request(e.ctx, req) // Kafka keeps those of subscribed topics
+	}
+}
+
+// An estateDaemon is a daemon from its start to its power cut, after which nothing gets out of it.
+type estateDaemon struct {
+	registry.Store
+	daemon *Daemon
+	ln     *pipeListener
+	power  context.Context
+	cut    context.CancelFunc
+}
+
+func (d *estateDaemon) powered(conn net.Conn, err error) (net.Conn, error) {
+	if err == nil {
+		context.AfterFunc(d.power, func() { conn.Close() })
+	}
+	return conn, cmp.Or(err, d.power.Err())
+}
+
+func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if d.power.Err() != nil {
+		return registry.TxnResult{}, errInjected
+	}
+	return d.Store.Txn(ctx, t)
+}
+
+func (d *estateDaemon) Revoke(ctx context.Context, id registry.LeaseID) error {
+	if d.power.Err() != nil {
+		return errInjected
+	}
+	return d.Store.Revoke(ctx, id)
+}
+
+func (e *estate) start(n int) {
+	d := &estateDaemon{Store: e.store, ln: newPipeListener()}
+	d.power, d.cut = context.WithCancel(e.ctx)
+	d.ln.port, d.ln.zooKeeper = n+1, newPipeListener()
+	d.ln.dialPeer = func(ctx context.Context, address string) (net.Conn, error) { return d.powered(e.dial(ctx, address)) }
+	e.daemons[n].Store(d)
+	cfg := Config{ID: int32(n + 1), DataDir: e.dirs[n], FS: storage.NewMemFS(), Kafka: []string{kafkaAddress}, ZooKeeperListen: "127.0.0.1:101",
+		OffsetsTopicPartitions: 2, Logger: e.log}
+	if e.flag {
+		cfg.ZooKeeperFrom = oldAddress
+	}
+	var err error
+	d.daemon, err = startVirtual(cfg, d, d.ln)
+	e.must(err)
+}
+
+func (e *estate) kill(n int) {
+	if d := e.daemons[n].Swap(nil); d != nil && d.daemon != nil {
+		d.cut()
+		_ = d.daemon.Close() // it can reach nobody
+	}
+}
+
+func (e *estate) killAll() {
+	e.kill(1)
+	e.kill(0)
+}
+
+func (e *estate) restartAll() {
+	for n := range e.daemons {
+		e.kill(n)
+		e.start(n)
+	}
+	time.Sleep(10 * time.Second)
+}
+
+func (e *estate) setFlag(on bool) {
+	e.note("--zookeeper-from: %v", on)
+	e.flag = on
+	e.restartAll()
+}
+
+// wipe starts a new cluster.
+func (e *estate) wipe() {
+	e.killAll()
+	e.store, e.dirs = memory.New(), [2]string{scratch.Dir(e.t), scratch.Dir(e.t)}
+	e.restartAll()
+}
+
+func (e *estate) takeBackup() {
+	e.note("backup")
+	e.backup = e.store.History(0)
+}
+
+// restore replays the backup into a new registry, with its revisions and without its sessions.
+func (e *estate) restore() {
+	e.note("restore")
+	e.killAll()
+	e.store = memory.New()
+	for events := range safetext.Runs(e.backup, func(a, b registry.Event) bool { return a.ModRevision == b.ModRevision }) {
+		ops := []registry.Op{registry.Put("/replayed", nil, 0)}
+		for _, event := range events {
+			if event.Deleted || event.Lease != 0 {
+				ops = append(ops, registry.Delete(event.Key))
+			} else if event.Key != ops[0].Key {
+				ops = append(ops, registry.Put(event.Key, event.Value, 0))
+			}
+		}
+		_, err := e.store.Txn(e.ctx, registry.Txn{Then: ops})
+		e.must(err)
+	}
+	for _, a := range e.apps {
+		a.forgetResets()
+	}
+	e.restartAll()
+}
