@@ -148,6 +148,7 @@ func TestDemoScenes(t *testing.T) {
 			`read_committed: Ann pays 10, Bob gets 10 read_uncommitted: Ann pays 10, Ann pays 10, Bob gets 10\n`},
 		"share":   {`[12] in flight, 4 redelivered, 1 dead-lettered`, `job 1 \(#2\)`, `0 in flight, [56] redelivered, 1 dead-lettered. The lag is 0`},
 		"zombie":  {`node-a says: PRODUCER_FENCED`, `got: invoice 1 by node-b\.`},
+		"migrate": {`0 old-zk -> old-m`, once, `0 old-m -> new`, once, `2 moves: 2 intact`},
 		"replace": {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
 	}
 	names := soak.Choose([]string{"share", "zombie", "lost-response", "replace", "commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
@@ -162,7 +163,7 @@ func TestDemoScenes(t *testing.T) {
 	d := startDemo(t, false, env, append(names, "--pause", "0")...)
 	for i, s := range scenes {
 		d.await(fmt.Sprintf("Scene %d of %d: %s", i+1, len(scenes), regexp.QuoteMeta(s.Title)))
-		d.await(`We do (?s:.*)Watch http://127.0.0.1:\d+/\?group=\w`)
+		d.await(`We do (?s:.*)Watch http://127.0.0.1:\d+/\?(?:group=\w|view=cutover)`)
 		for _, pattern := range want[s.Name] {
 			d.await(pattern)
 		}

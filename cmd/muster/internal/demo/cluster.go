@@ -80,7 +80,7 @@ func (c *cluster) startDaemon(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return waitFor(ctx, func(ctx context.Context) error { return c.get(ctx, "readyz", "") })
+	return waitFor(ctx, func(ctx context.Context) error { return get(ctx, c.page, "readyz", "") })
 }
 
 // reserveAddress returns a free address, which close releases.
@@ -101,9 +101,9 @@ func (c *cluster) spawnDaemon(name string, flags ...string) (*process, error) {
 		"--topic-config", "segment.bytes=1048576,retention.bytes=1048576,flush.ms=60000"}, flags...)...)
 }
 
-// get asks the daemon's HTTP port for a path. Unless line is empty, the answer must contain it.
-func (c *cluster) get(ctx context.Context, path, line string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.page+path, nil)
+// get asks a daemon's HTTP port for a path. Unless line is empty, the answer must contain it.
+func get(ctx context.Context, page, path, line string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, page+path, nil)
 	if err != nil {
 		return err
 	}

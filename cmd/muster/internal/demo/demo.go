@@ -4,7 +4,8 @@
 //
 //	demo.go      the order of events
 //	scenes.go    what each scene does and says
-//	replace.go   the scene of a migration
+//	replace.go   the scene of a trial
+//	migrate.go   the scene of a whole migration
 //	daemon.go    the scene of a daemon's death
 //	once.go      the scenes of idempotence and transactions
 //	writer.go    their producers

@@ -107,7 +107,7 @@ func (g *group) kill(ctx context.Context, name string) error {
 	// A member asks the daemon to watch it in the background, so it may not be watched yet.
 	if runtime.GOOS == "linux" {
 		all := fmt.Sprint("muster_vigil_sessions ", g.c.consumers())
-		if err := waitFor(ctx, func(ctx context.Context) error { return g.c.get(ctx, "metrics", all) }); err != nil {
+		if err := waitFor(ctx, func(ctx context.Context) error { return get(ctx, g.c.page, "metrics", all) }); err != nil {
 			return err
 		}
 	}

@@ -36,8 +36,8 @@ type process struct {
 	err      error // how it ended
 }
 
-// spawn starts the program. If the child ends before it is told to, the demo fails.
-func (ps *processes) spawn(name string, stdout io.Writer, args ...string) (*process, error) {
+// command returns a child that has not started.
+func (ps *processes) command(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ps.ctx, ps.program, args...)
 	// The user's settings are for the user's cluster, and NOTIFY_SOCKET is for the user's service.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
@@ -47,6 +47,12 @@ func (ps *processes) spawn(name string, stdout io.Writer, args ...string) (*proc
 	if ps.leader != nil {
 		cmd.SysProcAttr.Pgid = ps.leader.pid.Pid
 	}
+	return cmd
+}
+
+// spawn starts the program. If the child ends before it is told to, the demo fails.
+func (ps *processes) spawn(name string, stdout io.Writer, args ...string) (*process, error) {
+	cmd := ps.command(args...)
 	var log logTail
 	cmd.Stdout, cmd.Stderr = stdout, &log
 	stdin, err := cmd.StdinPipe()

@@ -28,6 +28,7 @@ func Scenes() []Scene {
 		{"commit-after", "commit after the work, then crash", (*show).commitAfter},
 		{"commit-before", "commit before the work, then crash", (*show).commitBefore},
 		{"replace", "a migration: Kafka clients replace old consumers", (*show).replace},
+		{"migrate", "a migration: from ZooKeeper through Muster to Kafka", (*show).migrateToKafka},
 		{"lost-response", "a producer's response is lost", (*show).lostResponse},
 		{"transaction", "a crash inside a transaction", (*show).crashInTransaction},
 		{"zombie", "a producer that seemed dead is fenced", (*show).zombie},
