@@ -12,6 +12,7 @@ var cutoverParts = []part{
 	{"dead", (*bench).measureDeadGroups},
 	{"blocker", (*bench).measureBlocker},
 	{"restarts", (*bench).measureRestarts},
+	{"resting", (*bench).measureResting},
 	{"roll", (*bench).measureRolls},
 }
 
