@@ -100,7 +100,7 @@ func TestAppsStorm(t *testing.T) {
 // asInGuide runs a command that the migration guide has.
 func asInGuide(c *cluster, command string) []byte {
 	c.t.Helper()
-	if !strings.Contains(readText(c.t, "../docs/migrate.md"), "\nmuster "+command+"\n") {
+	if !strings.Contains(readText(c.t, "../docs/migrate-other.md"), "\nmuster "+command+"\n") {
 		c.t.Errorf("the guide lacks the command %s", command)
 	}
 	return c.tool(strings.Fields(command)...)

@@ -17,17 +17,17 @@ import (
 // releasedCommit is the commit that users run. It keeps __consumer_offsets on disk only.
 const releasedCommit = "214069f65ae58dd69ef5c32517e8493fc92b8d02"
 
-// releasedBinary builds that commit from the repository's history.
-func releasedBinary(t *testing.T) string {
+// releasedBinary builds a commit from the repository's history.
+func releasedBinary(t *testing.T, commit string) string {
 	t.Helper()
-	if exec.Command("git", "cat-file", "-e", releasedCommit+"^{commit}").Run() != nil {
-		missing(t, "the released commit "+releasedCommit[:7]+" is not in this clone; if it is shallow, run: git fetch --unshallow")
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		missing(t, "the released commit "+commit[:7]+" is not in this clone; if it is shallow, run: git fetch --unshallow")
 	}
-	dir := cached(t, "released", []string{releasedCommit}, func(part string) {
+	dir := cached(t, "released", []string{commit}, func(part string) {
 		build := exec.Command("sh", "-c", `git -C .. archive "$1" | tar -x -C "$2" && go build -C "$2" -buildvcs=false -o "$3" ./cmd/muster`,
-			"sh", releasedCommit, t.TempDir(), filepath.Join(part, "muster"))
+			"sh", commit, t.TempDir(), filepath.Join(part, "muster"))
 		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", releasedCommit[:7], err, out)
+			t.Fatalf("build %s: %v\n%s", commit[:7], err, out)
 		}
 	})
 	return filepath.Join(dir, "muster")
@@ -45,7 +45,7 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	c := newThree(newSandbox(t), offsetsPartitionsFlag())
-	old, current := releasedBinary(t), c.muster
+	old, current := releasedBinary(t, releasedCommit), c.muster
 	c.use(old)
 	c.startAll()
 	w := newCrowd(c)

@@ -25,13 +25,14 @@ type estate struct {
 	from     string // --zookeeper-from, which leads through proxy
 	proxy    network
 	produced atomic.Int64
-	stop     func() // ends the producer
+	quiet    atomic.Bool // the producer leaves out the topic ordinals
+	stop     func()      // ends the producer
 }
 
-func newEstate(t *testing.T) *estate {
+func newEstate(t *testing.T, settings ...string) *estate {
 	t.Helper()
 	b := newSandbox(t)
-	e := &estate{cluster: newCluster(b).withZooKeeper(), behind: startKafka39(b)}
+	e := &estate{cluster: newCluster(b).withZooKeeper(), behind: startKafka39(b, settings...)}
 	e.from = strings.TrimPrefix(e.proxy.proxy(e.cluster, strings.TrimSuffix(e.behind.zookeeper, "/kafka")), "http://") + "/kafka"
 	for topic, partitions := range estateTopics {
 		e.behind.createTopic(topic, partitions)
@@ -40,6 +41,9 @@ func newEstate(t *testing.T) *estate {
 	e.stop = b.repeat(func(context.Context) {
 		var records []*kgo.Record
 		for topic, partitions := range estateTopics {
+			if topic == "ordinals" && e.quiet.Load() {
+				continue
+			}
 			for p := range int32(partitions) {
 				records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: fmt.Append(nil, e.produced.Load()+int64(len(records)))})
 			}

@@ -70,10 +70,8 @@ func (r *rollout) coordinator() *cluster {
 func TestCutoverByRolls(t *testing.T) {
 	soakOnly(t, "rolls six groups of JVM consumers six times")
 	t.Parallel()
-	e := newEstate(t)
-	r := &rollout{estate: e, daemons: newThree(e.sandbox, e.flags()...).withZooKeeper()}
-	// The proxy knows the daemons by this pointer.
-	*e.cluster = *r.daemons.cluster
+	r := newRollout(t)
+	e := r.estate
 	const roundrobin, inKafka, alone = "partition.assignment.strategy=roundrobin", "offsets.storage=kafka", "dual.commit.enabled=false"
 	r.groups = []*deployment{
 		e.newDeployment("range-08", "0.8.2.2", ""),

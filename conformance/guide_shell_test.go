@@ -16,7 +16,7 @@ type guideCommands map[string]bool
 // chapter, "Without Kafka", or all others. That chapter refers to the others, so it may run them too.
 func readGuide(t *testing.T, withoutKafka bool) guideCommands {
 	t.Helper()
-	steps, variant, _ := strings.Cut(readText(t, "../docs/migrate.md"), "\n## Without Kafka\n")
+	steps, variant, _ := strings.Cut(readText(t, "../docs/migrate.md")+readText(t, "../docs/migrate-other.md"), "\n## Without Kafka\n")
 	steps = regexp.MustCompile(`(?s)\n## Storm\n.*?\n## `).ReplaceAllString(steps, "\n## ") // TestAppsStorm runs that section
 	commands := guideCommands{}
 	add := func(text string, optional bool) {
@@ -57,7 +57,7 @@ func (s *guideShell) words(command string) []string {
 		s.t.Fatalf("the page does not have %q", command)
 	}
 	s.commands[command] = true
-	words := strings.Fields(s.hosts.Replace(command))
+	words := strings.Fields(strings.ReplaceAll(s.hosts.Replace(command), "'", ""))
 	switch {
 	case strings.HasPrefix(command, "muster server"):
 		return s.serverArgs(words[2:]...)

@@ -23,11 +23,11 @@
 //	errors_test.go    the coordinator fails as clients ask for their offsets; errors_gate_test.go holds their requests
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
-//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/migrate.md
+//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/migrate-other.md
 //	upstream_guide_test.go   follows docs/migrate.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
 //	cutover_test.go   groups roll from ZooKeeper to Muster and on to Kafka; cutover_run_test.go has their pods and judges them,
-//	                  and cutover_slips_test.go makes the usual mistakes
+//	                  and cutover_slips_test.go makes the usual mistakes; cutover_transit_test.go pauses between the steps
 //	apps_test.go      Spark, Flink and other released applications move to Muster; apps_storm_test.go has Storm
 //	replacement_test.go    the consumers of a running group are replaced one by one; replacement_run_test.go drives them, replacement_members_test.go
 //	                  starts them, replacement_judge_test.go judges, and replacement_clients_test.go tries the other clients

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// pageWalk runs the commands of docs/migrate.md against Kafka 0.8.2.2 and a daemon.
+// pageWalk runs the commands of docs/migrate-other.md against Kafka 0.8.2.2 and a daemon.
 type pageWalk struct {
 	guideShell
 	batches      *batches

@@ -22,7 +22,7 @@ type upgradedKafka struct {
 }
 
 // startKafka39 starts ZooKeeper and the broker, which uses the chroot /kafka.
-func startKafka39(b *sandbox) *upgradedKafka {
+func startKafka39(b *sandbox, settings ...string) *upgradedKafka {
 	b.t.Helper()
 	ports := freePorts(b, 3)
 	k := &upgradedKafka{v39: newPeer(b, "kafka-3.9"), v44: newPeer(b, "kafka-4.4"), zookeeper: "127.0.0.1:" + ports[1], quorum: "127.0.0.1:" + ports[2],
@@ -33,7 +33,7 @@ func startKafka39(b *sandbox) *upgradedKafka {
 	k.zooKeeperServer = k.start("zookeeper", nil, nil, k.v39.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
 	until(b.t, javaPatience, "ZooKeeper answers", func() bool { return zooKeeperAnswers(k.zookeeper) })
 	k.zookeeper += "/kafka"
-	k.startBroker(k.v39, k.onZooKeeper())
+	k.startBroker(k.v39, append(k.onZooKeeper(), settings...))
 	k.admin = kadm.NewClient(k.connect())
 	return k
 }

@@ -307,5 +307,8 @@ func TestFromZooKeeperToKafka4(t *testing.T) {
 	w.upgradeKafka()
 	w.replaceConsumers()
 	w.restoreOldConsumers()
+	w.do("muster cutover ignore 'console-consumer-*'")
+	w.do("muster cutover verify", `^billing .* zookeeper +muster +intact`)
+	w.doWithStatus(1, "muster cutover finish", `billing has consumers at Muster`, `\(writes\)`)
 	commands.wantAllRun(t)
 }

@@ -232,7 +232,7 @@ func (k *realKafka) startThreeInFront(flags ...string) *three {
 }
 
 // startKafka2 starts one broker of a Kafka 2.x with its ZooKeeper. All its listeners are the same.
-func startKafka2(b *sandbox, version string) *realKafka {
+func startKafka2(b *sandbox, version string, settings ...string) *realKafka {
 	b.t.Helper()
 	k := &realKafka{peer: newPeer(b, "kafka-2", "-Dkafka="+version)}
 	ports := freePorts(b, 2)
@@ -240,7 +240,7 @@ func startKafka2(b *sandbox, version string) *realKafka {
 	config := k.file("zookeeper-"+ports[0]+".properties", "dataDir="+k.path("zookeeper-"+ports[0]), "clientPort="+ports[0],
 		"clientPortAddress=127.0.0.1", "admin.enableServer=false")
 	k.start("zookeeper", nil, nil, k.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
-	config = k.file("kafka-"+ports[1]+".properties", append(smallKafka(1), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
+	config = k.file("kafka-"+ports[1]+".properties", append(slices.Concat(smallKafka(1), settings), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
 		"log.dirs="+k.path("kafka-"+ports[1]), "zookeeper.connect=127.0.0.1:"+ports[0], "zookeeper.connection.timeout.ms=90000")...)
 	k.brokers = []*kafkaBroker{{jars: k.peer, id: 1, config: config}}
 	k.brokers[0].restart()

@@ -42,7 +42,7 @@ func TestMigrationPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkQuotes(t, "docs/migrate.md", "cmd/muster/tests/"+migrationPage)
+	checkQuotes(t, "docs/migrate-other.md", "cmd/muster/tests/"+migrationPage)
 	p := newMigrationStage(t)
 	var stopOld func()
 	scenes := map[string]func(){
