@@ -88,6 +88,15 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 	m.prune()
 }
 
+// retireToken deletes the owner key of a refused token, in case it still exists. A coordinator refuses the
+// owner too once somebody has sent its token with a higher sequence number, and only a new key ends that.
+func (m *Membership) retireToken(o *Ownership) {
+	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	defer cancel()
+	// After a failure, the token is refused again.
+	_, _ = registry.Release(ctx, m.store, 0, []registry.OwnerRelease{{Key: m.group.Owner(o.Partition), Token: o.Token}}, nil)
+}
+
 // propose writes the group's target record.
 func (m *Membership) propose(s *registry.Session, a rebalance.Propose) {
 	answer := m.writeTarget(a)

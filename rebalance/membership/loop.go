@@ -275,7 +275,10 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 func (m *Membership) own(a rebalance.Deliver) *Ownership {
 	o := newOwnership(context.WithoutCancel(m.ctx), m.session, a.Want, a.Token)
 	o.fenced = func() {
-		m.post(func() { m.step(rebalance.Fenced{Partition: o.Partition, Token: o.Token}) })
+		m.post(func() {
+			m.step(rebalance.Fenced{Partition: o.Partition, Token: o.Token})
+			m.tasks.Go(func() { m.retireToken(o) })
+		})
 	}
 	m.owned[o.Partition] = o
 	return o
