@@ -2,6 +2,7 @@ package broker
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/pemfile"
 )
@@ -40,8 +42,10 @@ func (d *Daemon) watchExpiries() {
 	if d.cfg.Etcd.CACert != "" {
 		_, e.etcdCAs, _ = pemfile.Authorities("--etcd-cacert", d.cfg.Etcd.CACert)
 	}
-	if _, list, err := pemfile.Authorities("--etcd-viewer-cacert", d.cfg.EtcdViewerCACert); err == nil {
-		e.byFlag["--etcd-viewer-cacert"] = pemfile.InUse(list, nil)
+	for flag, file := range map[string]string{"--etcd-viewer-cacert": d.cfg.EtcdViewerCACert, "--etcd-profile-cacert": d.cfg.EtcdProfileCACert} {
+		if _, list, err := pemfile.Authorities(flag, file); err == nil {
+			e.byFlag[flag] = pemfile.InUse(list, nil)
+		}
 	}
 	e.kafkaCAs = login.Kafka(d.cfg.KafkaCredentials).Authorities()
 	e.zooKeeperCAs = login.ZooKeeper(d.cfg.ZooKeeperCredentials).Authorities()
@@ -121,5 +125,39 @@ func (e *expiries) Collect(out chan<- prometheus.Metric) {
 	e.refresh()
 	for flag, list := range e.byFlag {
 		out <- prometheus.MustNewConstMetric(e.desc, prometheus.GaugeValue, float64(pemfile.End(list).Unix()), flag)
+	}
+}
+
+// certificateChecks returns what a renewed --tls-cert must pass.
+func (d *Daemon) certificateChecks() (checks []pemfile.Check) {
+	for _, l := range d.listeners {
+		if l.protocol.usesTLS() {
+			checks = append(checks, func(chain []*x509.Certificate) error { return login.CheckServer(chain, l.advertise.host) })
+		}
+	}
+	// Only for a file that etcd uses too is it known which CA the clients trust.
+	if _, cas, err := pemfile.Authorities("--etcd-cacert", d.cfg.Etcd.CACert); err == nil && d.cfg.TLSCert == d.cfg.Etcd.Cert {
+		checks = append(checks, pemfile.IssuedBy(cas, x509.ExtKeyUsageServerAuth))
+	}
+	return checks
+}
+
+// reportCertificates fills in the fields of r about TLS.
+func (d *Daemon) reportCertificates(r *checkup.Report) {
+	r.Certificates, r.UnfitCertificate = d.expiries.describe()
+	var unusable error
+	if d.server != nil {
+		state := d.server.TLSState()
+		r.Trust, unusable = state.Trust, state.Unusable
+		r.Certificates = strings.Trim(r.Certificates+"; "+state.Expiring, "; ")
+	} else if d.client != nil {
+		unusable = d.client.TLSError()
+	}
+	toldAlready := unusable != nil && d.cfg.TLSCert == d.cfg.Etcd.Cert
+	if d.certificates != nil && !toldAlready {
+		unusable = errors.Join(unusable, d.certificates.Err())
+	}
+	if unusable != nil {
+		r.UnusableFiles = strings.ReplaceAll(unusable.Error(), "\n", "; ")
 	}
 }

@@ -116,6 +116,7 @@ type Config struct {
 	EtcdInitialCluster      string
 	EtcdInitialClusterState string
 	EtcdViewerCACert        string
+	EtcdProfileCACert       string
 	// Insecure, --insecure, lets the embedded etcd listen where other machines can reach
 	// it without TLS, and so without authentication. It also allows PLAIN passwords without
 	// TLS, from clients and for Kafka.

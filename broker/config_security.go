@@ -132,4 +132,8 @@ func (c *Config) checkSecurity() error {
 func (c *Config) checksACLs() bool { return c.ACLs == access.ModeLog || c.ACLs == access.ModeEnforce }
 
 // keyed reports whether Muster's own processes need the cluster key at this daemon.
-func (c *Config) keyed() bool { return c.checksACLs() || len(c.ListenAllow) > 0 }
+func (c *Config) keyed() bool {
+	return c.restrictsClients() || c.EtcdViewerCACert+c.EtcdProfileCACert != ""
+}
+
+func (c *Config) restrictsClients() bool { return c.checksACLs() || len(c.ListenAllow) > 0 }

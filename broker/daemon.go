@@ -269,6 +269,8 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		})
 		d.work.Go(func() {
 			select {
+			case <-server.Stopped():
+				d.fail(fmt.Errorf("embedded etcd has stopped; if the cluster has removed this member, it can join again once %s is moved away", d.dir.Etcd()))
 			case err, failed := <-server.Err():
 				if failed {
 					d.fail(fmt.Errorf("embedded etcd failed: %w", err))

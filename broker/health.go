@@ -165,7 +165,7 @@ type selfCheck struct{ *Daemon }
 
 func (d selfCheck) Report() checkup.Report {
 	r := checkup.Report{NoLeader: d.alarms.NoLeader()}
-	r.Certificates, r.UnfitCertificate = d.expiries.describe()
+	d.reportCertificates(&r)
 	if d.server != nil {
 		r.SilentVoters = strings.Join(d.server.SilentVoters(), " ")
 	}

@@ -69,6 +69,7 @@ func (d *Daemon) listen(listen, advertise address) error {
 	}
 	if cfg := &d.cfg; d.listeners.any(protocol.usesTLS) || cfg.HTTPTLS {
 		d.certificates = &guard.Certificates{Cert: cfg.TLSCert, Key: cfg.TLSKey, CACert: cfg.TLSCACert, EtcdCACert: cfg.Etcd.CACert, Logger: d.log}
+		d.certificates.Checks = d.certificateChecks()
 		if err := d.certificates.Load(); err != nil {
 			return err
 		}
@@ -136,11 +137,21 @@ func (d *Daemon) assembleGuard() {
 // openGuard loads users and ACLs if the daemon needs them. It runs before the registration, so that
 // the cluster key exists when a record says that it is accepted.
 func (d *Daemon) openGuard(ctx context.Context) error {
-	if !d.cfg.keyed() && !d.cfg.HTTPLogin && !d.listeners.any(protocol.authenticates) {
+	if !d.cfg.keyed() && !d.hasLogins() {
 		return nil
 	}
 	d.undo = append(d.undo, d.guard.Close)
 	return d.retryStep(ctx, d.guard.Open)
+}
+
+func (d *Daemon) hasLogins() bool { return d.cfg.HTTPLogin || d.listeners.any(protocol.authenticates) }
+
+// accessEditor returns nil if the daemon has loaded the users only for viewers and profiles.
+func (d *Daemon) accessEditor() *access.Editor {
+	if !d.cfg.restrictsClients() && !d.hasLogins() {
+		return nil
+	}
+	return d.guard.Editor()
 }
 
 // endpoint returns how the clients of a listener log in, or nil if the daemon has no such settings.
@@ -150,7 +161,7 @@ func (d *Daemon) endpoint(l *listener) *wire.Endpoint {
 		return nil
 	}
 	e := &wire.Endpoint{Name: l.name, Users: d.guard.Table(), ClusterKey: l.name == "" && cfg.keyed(), OnLogin: d.guard.OnLogin(l.label()),
-		Viewers: cfg.checksACLs(), SASL: l.protocol.usesSASL(), InsecurePlain: cfg.Insecure, SessionLifetime: cfg.ConnectionsMaxReauth}
+		Viewers: true, SASL: l.protocol.usesSASL(), InsecurePlain: cfg.Insecure, SessionLifetime: cfg.ConnectionsMaxReauth}
 	if !l.protocol.authenticates() {
 		e.Allow = cfg.ListenAllow
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -19,7 +20,8 @@ var ErrRestored = registration.ErrRestored
 // Recovered describes the result of [Recover].
 type Recovered struct {
 	etcd.Recovered
-	Backup registry.BackupHeader // zero without a backup
+	Backup  registry.BackupHeader // zero without a backup
+	Warning string                // names the profiles that the backup has made valid, if any
 }
 
 // Recover lets a stopped node go on without the other members of its embedded etcd: from its own
@@ -50,6 +52,13 @@ func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovere
 		}
 	}
 	result.Recovered, err = etcd.Recover(ctx, cfg.etcdServer(dir), from)
+	if err == nil {
+		table := access.NewTable(cfg.Root)
+		for _, kv := range from.Keys {
+			table.Apply(registry.Event{KV: kv})
+		}
+		result.Warning = table.DescribeRestored()
+	}
 	return result, err
 }
 
@@ -58,13 +67,14 @@ func (c *Config) etcdServer(dir *datadir.Dir) etcd.ServerOptions {
 	return etcd.ServerOptions{Name: c.EtcdName, Dir: dir.Etcd(),
 		ListenClient: c.EtcdListenClient, ListenPeer: c.EtcdListenPeer, AdvertiseClient: c.EtcdAdvertiseClient,
 		InitialCluster: c.EtcdInitialCluster, InitialClusterState: c.EtcdInitialClusterState, MaxTxnOps: uint(c.maxTxnOps()),
-		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, ViewerCACert: c.EtcdViewerCACert, Insecure: c.Insecure}
+		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, ViewerCACert: c.EtcdViewerCACert, ProfileCACert: c.EtcdProfileCACert, Insecure: c.Insecure}
 }
 
 // startEtcd starts the embedded etcd as a voting member of its cluster.
 func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
 	o := d.cfg.etcdServer(d.dir)
 	o.Reserve, o.Logger = d.disk, d.log
+	o.Rights = d.guard
 	o, err := etcd.Admit(ctx, o, d.dir.ClusterID() != "", d.cfg.Etcd)
 	if err != nil {
 		return nil, err

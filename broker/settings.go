@@ -89,6 +89,8 @@ func (c *Config) etcdSettings() []Setting {
 			Help: `"new" forms an etcd cluster; "existing" joins a running one`},
 		{Flag: "etcd-viewer-cacert", field: &c.EtcdViewerCACert, Default: "",
 			Help: "PEM `FILE` of a second CA for the embedded etcd, whose clients may only read and get no secrets"},
+		{Flag: "etcd-profile-cacert", field: &c.EtcdProfileCACert, Default: "",
+			Help: "PEM `FILE` of a third CA for the embedded etcd, which signs the profiles of users"},
 		{Flag: "insecure", field: &c.Insecure, Default: false,
 			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow SASL with a plain password or a token without TLS"},
 	}

@@ -5,6 +5,7 @@ package deploy
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -100,7 +101,8 @@ func TestClusterLife(t *testing.T) {
 muster topics create orders --partitions 6
 seq 1 10 | muster produce orders
 muster consume orders --group shop --from-beginning >shop.out 2>shop.log & shop=$!`))
-	w.reader.follow(slices.Concat(w.next("Create users"), w.next("Grant rights"), w.next("Connect the clients"))...)
+	w.reader.follow(slices.Concat(w.next("Create users"), w.next("Grant rights"), w.next("Connect the clients"), w.next("Profiles"))...)
+	w.reader.follow(script("here", "./muster groups delete crawl"))
 	w.reader.follow(script("here", `./muster acls create --user billing --operation read --group '*'
 page="curl -s -o /dev/null -w %{http_code} --cacert prod/ca.pem https://node1:8080/"
 test $($page) = 401
@@ -139,7 +141,7 @@ for node in node{1,2,3}; do until kcat -F billing.conf -b $node:9093 -L >/dev/nu
 	step(script("node2", "systemctl start muster"))
 
 	stopCheckout()
-	step(slices.Concat(w.next("Remove a user"), w.next("Replace the cluster key"))...)
+	step(slices.Concat(w.next("Remove a user"), w.next("Replace the CAs"))...)
 	if len(w.unread) > 0 {
 		t.Errorf("the chapter %q has not run", w.unread[0].title)
 	}
@@ -148,6 +150,91 @@ for node in node{1,2,3}; do until kcat -F billing.conf -b $node:9093 -L >/dev/nu
 test -z "$(grep -l 10.90.2.23 prod/*.profile prod/node[12]/*)"`), script("here", healthy))
 	commits()
 	w.reader.follow(script("node1", "kill $shop; wait $shop"))
+	w.reader.end()
+}
+
+// TestSlipsAndRotation makes an operator's slips under systemd, and runs the commands that the daemons suggest.
+// In between it replaces the CAs without their keys, while clients produce, consume and commit.
+func TestSlipsAndRotation(t *testing.T) {
+	soakOnly(t, "boots three machines, and restarts each daemon twice")
+	w := newSecureWalk(t, securePage, "", "prod/ca.pem")
+	deploy, follow := titled(t, onPage(t, deployPage), threeMachines), w.reader.follow
+	follow(deploy.section(t, "Create the cluster").blocks...)
+	follow(script("here", `export MUSTER_PROFILE=prod/admin.profile
+for node in node{1,2,3}; do echo 'ignore-groups=ledger-.*' >>prod/$node/muster.conf; done`))
+	follow(deploy.section(t, "Install").blocks...)
+	follow(script("each", `refused() {
+  systemctl start --no-block muster
+  until grep -q "$1" <<<"$(journalctl -u muster)"; do sleep 0.5; done
+  systemctl stop muster
+}`), script("here", "scp -r prod/node1 deploy/release/muster.env root@node2:"),
+		script("node2", `install -m 0640 -g muster muster.env node1/* /etc/muster
+refused 'would ignore /etc/muster/muster.conf'
+$(journalctl -u muster | grep -o 'cp /usr.*' | tail -1)
+refused "this folder is node1's"`))
+	follow(deploy.section(t, "Start").blocks...)
+	follow(script("here", threeVoters), script("each", "systemctl start muster"), script("here", `./muster topics create orders --partitions 6
+seq 1 10 | ./muster produce orders
+./muster profiles create shopper --dir prod
+./muster acls create --user shopper --user billing --operation read --topic orders --group '*'
+scp prod/shopper.profile root@node1:`),
+		script("node1", "muster consume orders --group shop --from-beginning --profile shopper.profile >shop.out 2>shop.log & shop=$!"))
+	follow(slices.Concat(w.next("Create users"), w.next("Grant rights"))...)
+
+	// The test's Kafka clients read ca.pem at each connection, as if they were restarted with it.
+	login := func(user string) []kgo.Opt {
+		return append(w.userClient(user), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			return w.tlsDialer(appsAddress).DialContext(ctx, network, address)
+		}))
+	}
+	follow(script("here", "cp prod/ca.pem clients.pem"))
+	w.ca = "clients.pem"
+	stopCheckout, stopBilling := w.produce("checkout", login("checkout")), w.consume(login("billing"))
+	commits := w.commit(login("billing"))
+	step := func(blocks ...*block) {
+		t.Helper()
+		w.step(blocks...)
+		commits()
+	}
+	step(script("here", "scp prod/node1/node*.pem root@node2:"), script("node2", "install -m 0640 -g muster node*.pem /etc/muster"),
+		script("here", `until grep 'daemon 2 does not use.*node.pem.*not node2' <<<"$(./muster status)"; do sleep 1; done`), script("here", threeVoters))
+
+	rotate := script("here", `until ./muster cluster rotate-ca --dir prod --profile ''; do sleep 2; done
+for node in node{1,2,3}; do scp -r prod/$node root@$node:; done`)
+	install := script("each", "install -m 0640 -g muster $(hostname)/* /etc/muster && rm -r $(hostname)")
+	handOut := script("here", "scp prod/shopper.profile root@node1:; cp prod/ca.pem next.pem; mv next.pem clients.pem")
+	restart := func() {
+		for _, node := range machineNames {
+			step(script(node, "systemctl restart muster"))
+			if node == "node1" {
+				follow(script("here", `until grep cas-differ <<<"$(./muster doctor --profile prod/node1/node.profile)"; do sleep 1; done`))
+			}
+		}
+	}
+	step(script("here", "mv prod lost; mkdir prod; cp -r lost/node? prod"), rotate, install)
+	restart()
+	step(rotate, script("here", `grep 'old profiles: "shopper"' <<<"$(./muster cluster rotate-ca --dir prod 2>&1)"`), handOut)
+	step(rotate, install)
+	step(rotate, install)
+	restart()
+	step(rotate, handOut, script("here", healthy), script("here", `for old in admin viewer shopper node3/node; do
+  test $(./muster topics list --profile lost/$old.profile --etcd-cacert prod/ca.pem 2>&1 | grep -o 'refuses the TLS client' | wc -l) = 3
+done`))
+	stopCheckout()
+	stopBilling()
+	follow(script("node1", "kill $shop; wait $shop"))
+
+	follow(script("node3", `systemctl stop muster; rm -r /var/lib/muster/*
+refused 'cluster remove'
+until $(journalctl -u muster | grep -o 'muster cluster remove .*profile' | tail -1); do sleep 1; done
+systemctl start muster`), script("here", threeVoters), script("here", "until ./muster cluster remove node3; do sleep 1; done"),
+		script("node3", `refused 'has removed this member'; test -z "$(journalctl -u muster | grep 'panic:')"`))
+	commits()
+	// The restore sets commits back, so their writer loses its rights first.
+	follow(script("here", "./muster acls delete --user billing --all; ./muster registry backup registry.backup; scp registry.backup root@node1:"),
+		script("each", "systemctl stop muster; rm -r /var/lib/muster/*"), script("node1", `cp registry.backup /etc/muster; cd /etc/muster
+$(muster recover --help | grep -o 'muster recover .*registry.backup') | grep 'recovered /var/lib/muster '
+systemctl start muster`), script("here", "./muster profiles list | grep shopper"))
 	w.reader.end()
 }
 

@@ -104,7 +104,11 @@ func (p *pods) ready(i int) {
 	}
 	probe := func(probe *corev1.Probe) bool {
 		get := probe.HTTPGet
-		return answers(fmt.Sprintf("http://%s:%d%s", p.containers[i].address, ports[get.Port.StrVal], get.Path))
+		at := fmt.Sprintf("://%s:%d%s", p.containers[i].address, ports[get.Port.StrVal], get.Path)
+		if get.Scheme == corev1.URISchemeHTTPS { // kubelet checks no certificate
+			return exec.Command("curl", "-fsk", "-m", "10", "https"+at).Run() == nil
+		}
+		return answers("http" + at)
 	}
 	until(p.t, time.Duration(c.StartupProbe.FailureThreshold*c.StartupProbe.PeriodSeconds)*time.Second, p.containers[i].name+" is ready",
 		func() bool { return probe(c.StartupProbe) && probe(c.ReadinessProbe) && probe(c.LivenessProbe) }, p.all[i])
@@ -134,16 +138,16 @@ func (p *pods) exercise() {
 func TestKubernetesEmbedded(t *testing.T) {
 	soakOnly(t, "builds the image")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.3.0/24"))
-	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t)}, "").exercise()
+	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, deployPage, "Kubernetes"))}, "").exercise()
 }
 
 // etcdSecret returns a directory with the Secret muster-etcd, as the page makes it.
-func etcdSecret(t *testing.T) string {
+func etcdSecret(t *testing.T, dir string) string {
 	t.Helper()
-	dir := runChapter(t, deployPage, "Kubernetes")
 	secret := filepath.Join(t.TempDir(), "muster-etcd")
 	run(t, time.Minute, "mkdir", secret)
-	for name, file := range map[string]string{"ca.crt": "ca.pem", "tls.crt": "node.pem", "tls.key": "node-key.pem"} {
+	for name, file := range map[string]string{"ca.crt": "ca.pem", "tls.crt": "node.pem", "tls.key": "node-key.pem",
+		"viewer-ca.pem": "viewer-ca.pem", "profile-ca.pem": "profile-ca.pem"} {
 		run(t, time.Minute, "cp", filepath.Join(dir, "pods/muster.muster.svc", file), filepath.Join(secret, name))
 	}
 	return secret

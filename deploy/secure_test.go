@@ -70,9 +70,16 @@ func TestSecureCompose(t *testing.T) {
 
 func TestSecureKubernetes(t *testing.T) {
 	soakOnly(t, "builds the image")
-	secret := etcdSecret(t)
-	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), loadManifests(t, "secure.yaml", "embedded/muster.yaml"),
-		map[string]string{"muster-etcd": secret, "muster-listener": secret}, "")
+	need(t, "curl")
+	dir := runChapter(t, deployPage, "Kubernetes")
+	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
+	c, patch := &m.sets[0].Spec.Template.Spec.Containers[0], m.sets[1].Spec.Template.Spec.Containers[0]
+	c.Env = append(c.Env, patch.Env...)
+	c.StartupProbe.HTTPGet.Scheme = patch.StartupProbe.HTTPGet.Scheme
+	c.ReadinessProbe.HTTPGet.Scheme = patch.ReadinessProbe.HTTPGet.Scheme
+	c.LivenessProbe.HTTPGet.Scheme = patch.LivenessProbe.HTTPGet.Scheme
+	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), m,
+		map[string]string{"muster-etcd": secret, "muster-listener": secret}, "10.90.3.11 muster.muster.svc\n")
 	var addresses []string
 	for i := range p.all {
 		p.ready(i)
@@ -80,6 +87,11 @@ func TestSecureKubernetes(t *testing.T) {
 	}
 	checkSecured(t, &nodes{ids: []int{0, 1, 2}, tool: p.containers[0].tool}, secret+"/ca.crt", podHost(p.set, 0), addresses...)
 	checkNoFindings(t, p.containers[0])
+	run(t, toolLimit, in.Muster, "profiles", "create", "ann", "--dir", dir+"/pods")
+	for _, name := range []string{"viewer", "ann"} {
+		run(t, toolLimit, in.Muster, "topics", "list", "--profile", dir+"/pods/"+name+".profile")
+	}
+	wantSaid(t, run(t, toolLimit, "curl", "-s", "--cacert", secret+"/ca.crt", "https://muster.muster.svc:8080/"), "needs the name and password")
 	stopAll(t, p.all)
 }
 

@@ -8,8 +8,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -109,6 +112,16 @@ func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, op
 	}
 	if open {
 		found = append(found, newFinding(CodeRegistryOpen, registry.Location{Path: "/"}, "etcd serves its keys without a password or client certificate"))
+	}
+	for _, u := range table.Users() {
+		if u.Profile == nil {
+			continue
+		}
+		if what := pemfile.DescribeEnd(u.Profile.Issued, u.Profile.Expires, time.Now()); what != "" {
+			key, _ := access.UserPath(d.Root, u.Name) // the table has only valid names
+			found = append(found, newFinding(CodeProfileExpiring, d.Root.Locate(key),
+				fmt.Sprintf("profile %s %s; run: muster profiles renew %[1]s --dir DIR", safetext.ShellWord(u.Name), what)))
+		}
 	}
 	for _, bad := range table.Damages(access.Prefix(d.Root)) {
 		found = append(found, newFinding(CodeUnreadableAccess, d.Root.Locate(bad.Key), fmt.Sprintf("%v; to remove it, run: %s", bad.Err, bad.Remedy)))

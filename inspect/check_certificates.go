@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/checkup"
-	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -48,12 +46,7 @@ func askCertificates(ctx context.Context, alive map[int32]registry.BrokerRecord,
 func askCheckup(ctx context.Context, d groupapi.Dialer, id int32, rec registry.BrokerRecord) (checkup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	c, err := d.NewCluster([]string{rec.Address()}, private.ClientOffsets, false)
-	if err != nil {
-		return checkup.Report{}, err
-	}
-	defer c.Close()
-	return checkup.Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
+	return checkup.AskOnce(ctx, d, id, rec)
 }
 
 // fetchChain returns the certificates of the first TLS listener that answers; they all share them.
@@ -87,12 +80,36 @@ func beginHandshake(ctx context.Context, d groupapi.Dialer, l registry.Listener)
 }
 
 func (c *checker) checkCertificates() {
+	c.compareCAs()
 	for id, b := range c.brokers {
+		if what := c.probes.certificates[id].UnusableFiles; what != "" {
+			c.find(CodeTLSFileUnused, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
+		}
 		if what := c.probes.certificates[id].UnfitCertificate; what != "" {
 			c.find(CodeCertificateUnfit, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
 		}
 		if what := c.probes.certificates[id].Certificates; what != "" {
 			c.find(CodeCertificateExpiring, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
 		}
+	}
+}
+
+// compareCAs skips the daemons that do not tell theirs.
+func (c *checker) compareCAs() {
+	trust := func(id int32) pemfile.Trust { return c.probes.certificates[id].Trust }
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(c.brokers)), func(id int32) bool { return trust(id).Cluster == "" })
+	for _, id := range ids {
+		var flag string
+		switch first, own := trust(ids[0]), trust(id); {
+		case first.Cluster != own.Cluster:
+			flag = "--etcd-cacert"
+		case first.Viewers != own.Viewers:
+			flag = "--etcd-viewer-cacert"
+		case first.Profiles != own.Profiles:
+			flag = "--etcd-profile-cacert"
+		default:
+			continue
+		}
+		c.find(CodeCAsDiffer, c.brokers[id].kv, fmt.Sprintf("daemons %d and %d have loaded different CAs for %s", ids[0], id, flag))
 	}
 }

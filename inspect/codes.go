@@ -92,6 +92,9 @@ const (
 	CodeUnreadableAccess       Code = "unreadable-access-record"
 	CodeListenerMissing        Code = "listener-missing"
 	CodeCertificateExpiring    Code = "certificate-expiring"
+	CodeTLSFileUnused          Code = "tls-file-unused"
+	CodeCAsDiffer              Code = "cas-differ"
+	CodeProfileExpiring        Code = "profile-expiring"
 	CodeCertificateUnfit       Code = "certificate-unfit"
 	CodeRegistryOpen           Code = "registry-open"
 	CodeTransactionAwaited     Code = "transaction-awaited"
@@ -292,11 +295,20 @@ var codeTable = []codeRow{
 	{CodeACLsDiffer, Error, nil,
 		"a daemon checks ACLs less strictly than another, so clients can do through it what the other would refuse or log",
 		"restart it with the same --acls as the others; upgrade it first if it does not know the flag"},
+	{CodeCAsDiffer, Error, nil,
+		"a daemon's etcd trusts other CAs than another's, so they admit different profiles",
+		"install each node's current folder, and restart its daemon"},
+	{CodeTLSFileUnused, Error, troubles{groups.TroubleTLSFile},
+		"a daemon goes on with the previous content of a TLS file; its next start may fail",
+		"install this node's own file; for a new CA, restart the daemon"},
+	{CodeProfileExpiring, Warning, nil,
+		"a user's profile expires soon, or has expired",
+		"renew or revoke it"},
 	{CodeListenerMissing, Warning, nil,
 		"a daemon lacks a listener, or gives it another protocol, so that listener's clients cannot reach the daemon's partitions and groups",
 		"restart it with a --listener of the same name and protocol as the others"},
 	{CodeCertificateExpiring, Warning, troubles{groups.TroubleCertificate},
-		"a certificate or CA that a daemon has loaded expires within 30 days and a quarter of its life, or has expired; an expired one fails each new connection",
+		"a certificate or CA of a daemon or a running member expires within 30 days and a quarter of its life, or has expired; an expired one fails each new connection",
 		"replace the named files, such as with those of muster cluster renew; the daemon reads them again by itself, but needs a restart for a new CA of etcd, Kafka or ZooKeeper"},
 	{CodeRegistryOpen, Warning, nil,
 		"the daemons restrict their clients, but whoever reaches etcd, such as any user of its machine, can become a super user",

@@ -74,7 +74,7 @@ func (c credentialChange) applyTo(u *access.User) (keep bool, err error) {
 			return false, refuse(kerr.ResourceNotFound, "the user has no password for %s", c.mechanism)
 		}
 		u.RevokePassword(c.mechanism)
-		return len(u.Credentials) > 0 || len(u.Networks) > 0 || u.Super, nil
+		return len(u.Credentials) > 0 || len(u.Networks) > 0 || u.Super || u.Profile != nil, nil
 	}
 	credential := c.mechanism.Credential(c.set.SaltedPassword, c.set.Salt, c.set.Iterations)
 	if err := credential.Validate(c.mechanism); err != nil {

@@ -46,7 +46,7 @@ func (h *handlers) openUsers(ctx context.Context, r *wire.Request, op access.Ope
 
 // openACLs is like openUsers.
 func (h *handlers) openACLs(ctx context.Context, r *wire.Request, op access.Operation) error {
-	if h.opts.Access == nil {
+	if h.opts.Access == nil || h.opts.Access.Off {
 		return refuse(kerr.SecurityDisabled, "this daemon runs with --acls off")
 	}
 	return h.openUsers(ctx, r, op)

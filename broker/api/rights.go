@@ -24,7 +24,7 @@ type rights struct {
 }
 
 func (h *handlers) rightsOf(r *wire.Request) rights {
-	if h.opts.Access == nil {
+	if h.opts.Access.For(r.Client) == nil {
 		return rights{}
 	}
 	return rights{h.opts.Access, r.Client}

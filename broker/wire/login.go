@@ -21,7 +21,7 @@ var (
 	ErrNotAllowed   = errors.New("the address may not connect without a password or a certificate")
 )
 
-var errRevoked = errors.New("the user was deleted, or the cluster key replaced")
+var errRevoked = errors.New("the user was deleted, its profile revoked, or the cluster key replaced")
 
 // An Endpoint says how the clients of a listener log in.
 type Endpoint struct {
@@ -35,7 +35,7 @@ type Endpoint struct {
 	TLS func() *tls.Config
 	// ClusterKey makes a listener without TLS also accept TLS with the cluster key.
 	ClusterKey bool
-	// Viewers makes it accept the viewers' key too. The handlers must then check rights.
+	// Viewers makes it accept the keys of viewers and profiles too. The handlers must then check rights.
 	Viewers bool
 	// Allow, if not empty, limits clients without the cluster key to these networks and loopback.
 	Allow []netip.Prefix
@@ -103,13 +103,18 @@ func (c *conn) loginWithKey(in io.Reader) error {
 	}
 	config := key.TLS()
 	if c.endpoint.Viewers {
-		config = key.ServerTLS()
+		config = key.ServerTLS(users)
 	}
 	if err := c.startTLS(in, config); err != nil {
 		return fmt.Errorf("this port takes TLS only with the cluster key: %w", err)
 	}
-	c.client.Principal = key.Principal(c.tls.ConnectionState())
-	return c.admit(func() bool { return key.Equal(users.Key()) })
+	client, valid, err := key.Identify(users, c.tls.ConnectionState(), c.client)
+	if err != nil {
+		return err
+	}
+	c.client.Principal = client.Principal
+	c.client.Profile, c.client.Viewer = client.Profile, client.Viewer
+	return c.admit(valid)
 }
 
 func (c *conn) loginWithTLS(in *input) (err error) {

@@ -32,7 +32,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: a certificate or CA of daemon {{ $labels.broker }} expires within 30 days, or has expired
+          summary: a certificate or CA of daemon {{ $labels.broker }}, or a member's profile, expires within 30 days, or has expired
           action: muster status
       - alert: MusterGroupNeedsYou
         expr: max by (cluster, group, kind) (muster_group_trouble) > 0

@@ -114,7 +114,12 @@ type Client struct {
 	// Principal is who the client has proved to be. If it is empty, Address decides at each request.
 	Principal string
 	Address   netip.Addr
+	// Profile says that the client has the user's profile, and Viewer that this may only read.
+	Profile, Viewer bool
 }
+
+// IsViewer reports whether c may only read, whatever the ACLs allow.
+func (c Client) IsViewer() bool { return c.Viewer || c.Principal == ViewerPrincipal }
 
 // ClientAt returns a client that has not authenticated. remote is its address and port.
 func ClientAt(remote string) Client {

@@ -12,6 +12,7 @@ const (
 type Authorizer struct {
 	Table   *Table
 	Enforce bool // false for ModeLog
+Off bool // ModeOff, at a port that admits viewers or profiles; see For
 	// OnRefusal, if set, hears of each refusal by Authorize, whether it is enforced or not.
 	OnRefusal func(Client, Operation, Resource, Decision)
 }
@@ -25,16 +26,24 @@ func (a *Authorizer) Authorize(c Client, op Operation, r Resource) bool {
 	if !d.Allowed && a.OnRefusal != nil {
 		a.OnRefusal(c, op, r, d)
 	}
-	return d.Allowed || !a.binds(c)
+	return d.Allowed || !a.Binds(c)
 }
 
-// binds reports whether a refusal of c is enforced.
-func (a *Authorizer) binds(c Client) bool { return a.Enforce || c.Principal == ViewerPrincipal }
+// Binds reports whether a refusal of c is enforced.
+func (a *Authorizer) Binds(c Client) bool { return a.Enforce || c.Profile || c.IsViewer() }
+
+// For returns the Authorizer of c's requests.
+func (a *Authorizer) For(c Client) *Authorizer {
+if a != nil && a.Off && !a.Binds(c) {
+return nil
+}
+return a
+}
 
 // Shows is like Authorize, but reports no refusal. It filters lists, of which a client is expected
 // to see only a part.
 func (a *Authorizer) Shows(c Client, op Operation, r Resource) bool {
-	return a == nil || !a.binds(c) || a.Grants(c, op, r)
+	return a == nil || !a.Binds(c) || a.Grants(c, op, r)
 }
 
 // Grants reports what the ACLs say, enforced or not. Where either of two rights is enough, call it

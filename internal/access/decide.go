@@ -18,7 +18,7 @@ type Decision struct {
 func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if c.Principal == ViewerPrincipal {
+	if c.IsViewer() {
 		return t.decideForViewer(c, op, r)
 	}
 	d := t.identify(c)
@@ -33,7 +33,7 @@ func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 func (t *Table) DecideAny(c Client, op Operation, kind ResourceType) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if c.Principal == ViewerPrincipal {
+	if c.IsViewer() {
 		return t.decideForViewer(c, op, Resource{Type: kind})
 	}
 	d := t.identify(c)

@@ -10,13 +10,15 @@ import (
 
 // Exceptions returns the ACLs that reverse, for some hosts, what Decide says of a client
 // whose address is unknown.
-func (t *Table) Exceptions(principal string, op Operation, r Resource) []Entry {
-	d := t.Decide(Client{Principal: principal}, op, r)
-	if d.Super || d.Unreadable || d.ACL != nil && d.ACL.Deny {
+func (t *Table) Exceptions(c Client, op Operation, r Resource) []Entry {
+	d := t.Decide(c, op, r)
+	beyondACLs := c.IsViewer() && (op != Read || r.Type != TypeTopic)
+	if beyondACLs || d.Super || d.Unreadable || d.ACL != nil && d.ACL.Deny {
 		return nil
 	}
 	opposed := t.ACLs(func(a ACL) bool {
-		return a.Deny == d.Allowed && (a.Principal == principal || a.Principal == Everybody) && a.Type == r.Type && a.Covers(r.Name)
+		asViewer := c.IsViewer() && a.Principal == ViewerUser
+		return a.Deny == d.Allowed && (a.Principal == d.Principal || a.Principal == Everybody || asViewer) && a.Type == r.Type && a.Covers(r.Name)
 	})
 	return slices.DeleteFunc(opposed, func(e Entry) bool { return !e.concerns(op, e.network.Addr()) })
 }
@@ -47,4 +49,18 @@ func (t *Table) Damages(prefix string) (found []Damage) {
 		found = append(found, d)
 	}
 	return found
+}
+
+// DescribeRestored returns the warning for a restore that has brought back t, or "" if t has no profiles.
+func (t *Table) DescribeRestored() string {
+	var names []string
+	for _, u := range t.Users() {
+		if u.Profile != nil {
+			names = append(names, safetext.Name(u.Name))
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "the backup's profiles are valid again: " + safetext.List(names, 100) + "; if you have revoked any since, repeat: muster profiles revoke NAME"
 }

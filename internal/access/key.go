@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"time"
@@ -22,6 +23,7 @@ type Key struct {
 	config  *tls.Config
 	// These are the public halves of the cluster key and of the viewers' key.
 	cluster, viewers ed25519.PublicKey
+	holder           *keyHolder // nil unless the key is a profile's
 }
 
 type keyRecord struct {
@@ -29,6 +31,16 @@ type keyRecord struct {
 	Seed    []byte `json:"seed"`
 	// Cluster is the public half of the cluster key, if Seed is that of the viewers' key. It is never stored.
 	Cluster []byte `json:"cluster,omitempty"`
+	// Holder is set if Seed is that of a profile's key. It is never stored either.
+	Holder *keyHolder `json:"holder,omitempty"`
+}
+
+// A keyHolder tells a process whose profile it has. The daemons go by the user's record.
+type keyHolder struct {
+	User    string `json:"user"`
+	Viewer  bool   `json:"viewer,omitempty"`
+	Super   bool   `json:"super,omitempty"`
+	Cluster []byte `json:"cluster"`
 }
 
 // ParseKey parses the record at KeyPath.
@@ -40,12 +52,17 @@ func ParseKey(kv registry.KV) (*Key, error) {
 	if len(rec.Seed) != ed25519.SeedSize {
 		return nil, fmt.Errorf("a seed of %d bytes, want %d", len(rec.Seed), ed25519.SeedSize)
 	}
-	k := &Key{private: ed25519.NewKeyFromSeed(rec.Seed), cluster: rec.Cluster}
+	k := &Key{private: ed25519.NewKeyFromSeed(rec.Seed), cluster: rec.Cluster, holder: rec.Holder}
+	var subject pkix.Name
+	if k.holder != nil {
+		k.cluster = k.holder.Cluster
+		subject.CommonName = k.holder.User
+	}
 	if k.cluster == nil {
 		k.cluster = k.private.Public().(ed25519.PublicKey)
 		k.viewers = ed25519.NewKeyFromSeed(k.viewerSeed()).Public().(ed25519.PublicKey)
 	}
-	template := &x509.Certificate{NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
+	template := &x509.Certificate{Subject: subject, NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, k.private.Public(), k.private)
 	if err != nil {
 		return nil, fmt.Errorf("create a certificate: %w", err)
@@ -78,28 +95,51 @@ func (k *Key) viewerSeed() []byte {
 	return ScramSHA256.mac([]byte("viewers"), string(k.private.Seed()))
 }
 
-// IsViewers reports whether k is what a viewer gets in place of the cluster key.
-func (k *Key) IsViewers() bool { return k.viewers == nil }
+func (k *Key) profileSeed(u User) []byte {
+	return ScramSHA256.mac([]byte("profile "+u.Profile.ID+" "+u.Name), string(k.private.Seed()))
+}
 
-// ServerTLS returns the settings of a daemon that admits viewers too. No client may use them, or a viewer
-// could pose as a daemon.
-func (k *Key) ServerTLS() *tls.Config {
+// IsViewers reports whether k is what a viewer gets in place of the cluster key.
+func (k *Key) IsViewers() bool {
+	if k.holder != nil {
+		return k.holder.Viewer
+	}
+	return k.viewers == nil
+}
+
+// IsWorkers reports whether k is that of a profile whose rights are its user's ACLs.
+func (k *Key) IsWorkers() bool { return k.holder != nil && !k.holder.Viewer && !k.holder.Super }
+
+// ServerTLS returns the settings of a daemon that admits viewers and profiles too. No client may use them,
+// or a viewer could pose as a daemon.
+func (k *Key) ServerTLS(t *Table) *tls.Config {
 	config := k.config.Clone()
 	config.VerifyConnection = func(s tls.ConnectionState) error {
-		if peerHas(s, k.viewers) {
-			return nil
-		}
-		return k.verifyPeer(s)
+		_, _, err := k.Identify(t, s, Client{})
+		return err
 	}
 	return config
 }
 
-// Principal returns who has completed a handshake.
-func (k *Key) Principal(s tls.ConnectionState) string {
-	if peerHas(s, k.cluster) {
-		return ClusterPrincipal
+// Identify returns who the peer of a handshake is, and a function that reports whether its login still holds.
+func (k *Key) Identify(t *Table, s tls.ConnectionState, c Client) (_ Client, valid func() bool, _ error) {
+	current := func() bool { return k.Equal(t.Key()) }
+	switch {
+	case peerHas(s, k.cluster):
+		return Client{Principal: ClusterPrincipal, Address: c.Address}, current, nil
+	case peerHas(s, k.viewers):
+		return Client{Principal: ViewerPrincipal, Address: c.Address}, current, nil
+	case len(s.PeerCertificates) == 0 || s.PeerCertificates[0].Subject.CommonName == "":
+		return c, nil, ErrWrongKey
 	}
-	return ViewerPrincipal
+	u, _ := t.User(s.PeerCertificates[0].Subject.CommonName)
+	if u.Profile == nil || time.Now().After(u.Profile.Expires) || !peerHas(s, ed25519.NewKeyFromSeed(k.profileSeed(u)).Public().(ed25519.PublicKey)) {
+		return c, nil, errors.New("the peer's profile is revoked or has expired")
+	}
+	return u.ProfileClient(c), func() bool {
+		now, _ := t.User(u.Name)
+		return current() && now.HasProfile(u.Profile.ID)
+	}, nil
 }
 
 // TLS returns the settings for either end of a connection. The caller must not change them.

@@ -76,7 +76,7 @@ func TestTableAgreesWithANaiveModel(t *testing.T) {
 				delete(acls, gone)
 				table.Apply(eventOf(gone, true))
 			}
-			c := Client{pick(r, "User:a", "User:c"), netip.MustParseAddr(pick(r, "10.0.0.1", "10.0.0.2", "fd00::1"))}
+			c := Client{Principal: pick(r, "User:a", "User:c"), Address: netip.MustParseAddr(pick(r, "10.0.0.1", "10.0.0.2", "fd00::1"))}
 			op, some := Read+Operation(r.IntN(10)), false
 			for _, name := range names {
 				want := naive(acls, c, op, Topic(name))

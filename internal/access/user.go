@@ -32,12 +32,13 @@ const (
 
 const saltSize = 24
 
-// A User has passwords, networks, or neither. Its principal is UserPrefix and its name.
+// A User may have passwords, networks and a profile. Its principal is UserPrefix and its name.
 type User struct {
 	Name        string                   `json:"-"`
 	Super       bool                     `json:"super,omitempty"`
 	Networks    []netip.Prefix           `json:"networks,omitempty"`
 	Credentials map[Mechanism]Credential `json:"credentials,omitempty"`
+	Profile     *Profile                 `json:"profile,omitempty"`
 
 	// A Table sets these revisions: of the record's creation, and since when it has had a password.
 	created, passwordSince int64

@@ -11,8 +11,8 @@ import (
 // ForViewer returns them. In place of the cluster key it so gets the viewers' key, with which it logs in
 // to the daemons as ViewerPrincipal. It needs no password, and a rotation replaces both keys.
 
-// viewerUser is the principal whose denies keep the records of a topic from viewers.
-const viewerUser = UserPrefix + "viewer"
+// ViewerUser is the principal whose denies keep the records of a topic from viewers.
+const ViewerUser = UserPrefix + "viewer"
 
 // zooKeeperStats has the ACLs of ZooKeeper nodes. Package keys cannot be imported here.
 const zooKeeperStats = "/zookeeper/stats/"
@@ -61,11 +61,15 @@ func viewersPart(root registry.Root, kv registry.KV) any {
 
 // decideForViewer allows what changes nothing. No ACL can grant a viewer more. The caller holds t.mu.
 func (t *Table) decideForViewer(c Client, op Operation, r Resource) Decision {
-	d := Decision{Principal: ViewerPrincipal, Allowed: op == Describe || op == DescribeConfigs}
+	d := Decision{Principal: c.Principal, Allowed: op == Describe || op == DescribeConfigs}
 	if op == Read && r.Type == TypeTopic {
 		d.Unreadable = t.brokenACLs > 0
-		d.ACL = t.deciding(viewerUser, c.Address, op, r, false)
-		d.Allowed = !d.Unreadable && (d.ACL == nil || !d.ACL.Deny)
+		for _, who := range [...]string{ViewerUser, c.Principal} {
+			if e := t.deciding(who, c.Address, op, r, false); e != nil && e.Deny {
+				d.ACL = e
+			}
+		}
+		d.Allowed = !d.Unreadable && d.ACL == nil
 	}
 	return d
 }

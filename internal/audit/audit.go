@@ -68,6 +68,12 @@ func Write(ctx context.Context, st registry.Store, root registry.Root, c Command
 	return err
 }
 
+// IsBy reports whether value is a Command that names the principal.
+func IsBy(value []byte, principal string) bool {
+	var c Command
+	return json.Unmarshal(value, &c) == nil && c.Principal == principal
+}
+
 // LogCommands logs the Commands among events. A daemon that starts repeats the latest, because it
 // may have run while no daemon did.
 func LogCommands(log *slog.Logger, root registry.Root, events []registry.Event) {

@@ -46,13 +46,30 @@ func End(list []*x509.Certificate) time.Time { return slices.MinFunc(list, byEnd
 // DescribeExpiry describes the expiring certificate that ends first, or returns "".
 func DescribeExpiry(list []*x509.Certificate, now time.Time) string {
 	for _, cert := range slices.SortedFunc(slices.Values(list), byEnd) {
-		end := cert.NotAfter.UTC().Format(time.RFC3339)
-		switch left := cert.NotAfter.Sub(now); {
-		case left < 0:
-			return fmt.Sprintf("certificate %.100q expired at %s", cert.Subject, end)
-		case left < min(maxExpiring, cert.NotAfter.Sub(cert.NotBefore)/expiringShare):
-			return fmt.Sprintf("certificate %.100q expires at %s", cert.Subject, end)
+		if what := DescribeEnd(cert.NotBefore, cert.NotAfter, now); what != "" {
+			return fmt.Sprintf("certificate %.100q %s", cert.Subject, what)
 		}
 	}
 	return ""
+}
+
+// DescribeEnd says when a life ends if it is expiring, or returns "".
+func DescribeEnd(from, until, now time.Time) string {
+	switch left := until.Sub(now); {
+	case left < 0:
+		return "expired at " + until.UTC().Format(time.RFC3339)
+	case left < min(maxExpiring, until.Sub(from)/expiringShare):
+		return "expires at " + until.UTC().Format(time.RFC3339)
+	}
+	return ""
+}
+
+// Trust says which CAs an embedded etcd has loaded, as Fingerprints. It is zero without TLS.
+type Trust struct {
+	Cluster  string `json:"cluster,omitempty"`
+	Viewers  string `json:"viewers,omitempty"`
+	Profiles string `json:"profiles,omitempty"`
+	Issuer   string `json:"issuer,omitempty"` // of its own certificate
+	// Outdated names some clients with a session whose CA is not the first of its file.
+	Outdated string `json:"outdated,omitempty"`
 }

@@ -3,13 +3,16 @@ package pemfile
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-io/muster/internal/textfile"
 )
@@ -93,16 +96,67 @@ func Encode(list ...*x509.Certificate) (data []byte) {
 	return data
 }
 
-// Plain returns the content of a file, and whether package pem would miss a block of the file itself.
-func Plain(flag, name string) (data []byte, differs bool, err error) {
-	if data, err = read(flag, name); err != nil {
-		return nil, false, err
+// Fingerprint identifies a CA by its key, which stays when its certificate is extended.
+func Fingerprint(ca *x509.Certificate) string {
+	sum := sha256.Sum256(ca.RawSubjectPublicKeyInfo)
+	return hex.EncodeToString(sum[:12])
+}
+
+// Fingerprints returns those of the CAs, sorted and separated by spaces.
+func Fingerprints(cas []*x509.Certificate) string {
+	var list []string
+	for _, ca := range cas {
+		list = append(list, Fingerprint(ca))
 	}
-	raw, err := os.ReadFile(name)
+	slices.Sort(list)
+	return strings.Join(slices.Compact(list), " ")
+}
+
+// Issuer returns the CA that vouches for a use of a chain.
+func Issuer(chain, cas []*x509.Certificate, use x509.ExtKeyUsage) (*x509.Certificate, error) {
+	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{use}}
+	for _, ca := range cas {
+		o.Roots.AddCert(ca)
+	}
+	for _, cert := range chain[1:] {
+		o.Intermediates.AddCert(cert)
+	}
+	verified, err := chain[0].Verify(o)
 	if err != nil {
-		return nil, false, fmt.Errorf("%s: %w", flag, err)
+		return nil, err
 	}
-	return data, countBlocks(raw) != countBlocks(data), nil
+	return verified[0][len(verified[0])-1], nil
+}
+
+// A Check says why a peer would refuse a chain.
+type Check func(chain []*x509.Certificate) error
+
+// IssuedBy returns the Check of Issuer.
+func IssuedBy(cas []*x509.Certificate, use x509.ExtKeyUsage) Check {
+	return func(chain []*x509.Certificate) error {
+		_, err := Issuer(chain, cas, use)
+		return err
+	}
+}
+
+// CheckRenewal refuses a pair that fails its dates or a check, unless the one in use fails that too, or is nil.
+func CheckRenewal(inUse, next *tls.Certificate, checks ...Check) error {
+	if inUse == nil || slices.EqualFunc(inUse.Certificate, next.Certificate, bytes.Equal) {
+		return nil
+	}
+	for _, check := range append([]Check{checkDates}, checks...) {
+		if err := check(Chain(next)); err != nil && check(Chain(inUse)) == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkDates(chain []*x509.Certificate) error {
+	if now, leaf := time.Now(), chain[0]; now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+		return fmt.Errorf("the certificate is valid only from %s to %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+	}
+	return nil
 }
 
 func countBlocks(data []byte) (n int) {

@@ -59,6 +59,7 @@ const (
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
+	TroubleTLSFile      TroubleKind = "tls_file_unused"
 	TroubleCertificate  TroubleKind = "certificate_expiring"
 	TroubleBehind       TroubleKind = "observer_behind"
 )
@@ -66,7 +67,7 @@ const (
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
 	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleVoterSilent, TroubleKafkaDown,
-		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleCertificate, TroubleBehind}
+		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleTLSFile, TroubleCertificate, TroubleBehind}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.

@@ -205,6 +205,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Delays != "" && kafka == "" { // the grace lets an outage show as one
 			add(TroubleKafkaSlow, kafkaDownAfter, "has clients that wait for Kafka", a.Delays)
 		}
+		if a.UnusableFiles != "" {
+			add(TroubleTLSFile, 0, "does not use a replaced TLS file", a.UnusableFiles)
+		}
 		if a.Certificates != "" {
 			add(TroubleCertificate, 0, "has a certificate to renew", a.Certificates)
 		}

@@ -39,6 +39,8 @@ type Server struct {
 	lags, behind atomic.Bool // see WatchBacklog
 	timesLagged  atomic.Int64
 	connections  connections
+	files        *tlsFiles // nil without TLS
+	callers      callers
 
 	mu   sync.Mutex
 	apis []*grpc.Server // what clients speak to, one a listener
@@ -61,11 +63,16 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	room.prepare()
 	var raftLog raftLog
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg), connections: connections{Core: zapcore.NewNopCore()}}
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core)))
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir})))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
-	if err := o.admitViewers(cfg); err != nil {
+	if s.files, err = o.copyTLS(cfg); err != nil {
 		return nil, err
+	}
+	if !cfg.ClientTLSInfo.Empty() {
+		s.callers = callers{files: s.files, rights: o.Rights}
+		cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions,
+			grpc.ChainUnaryInterceptor(s.callers.interceptCall), grpc.ChainStreamInterceptor(s.callers.interceptStream))
 	}
 	cfg.ServiceRegister = func(api *grpc.Server) {
 		s.mu.Lock()
@@ -87,7 +94,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
-	s.work.Go(func() { s.renewCopies(o, cfg) })
+	s.work.Go(s.renewCopies)
 	differs, err := checkMembers(o, e, ownPeerURL(cfg))
 	if err == nil {
 		core.starting.Store(false)
@@ -159,6 +166,29 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 
 // Err receives an error if the server fails.
 func (s *Server) Err() <-chan error { return s.etcd.Err() }
+
+// Stopped is closed when the server begins to stop. It does so by itself if its cluster has removed it.
+func (s *Server) Stopped() <-chan struct{} { return s.etcd.Server.StoppingNotify() }
+
+// knownPanics ends the process with advice where etcd answers an operator's slip with a panic, on a
+// goroutine of its own.
+type knownPanics struct {
+	log *slog.Logger
+	dir string
+}
+
+func (k knownPanics) OnWrite(e *zapcore.CheckedEntry, _ []zapcore.Field) {
+	switch {
+	case strings.HasPrefix(e.Message, "tocommit("):
+		k.log.Error("this etcd data is not what the cluster knows of this member: it is an old copy, or that of another node or cluster; "+
+			"check that the node has its own folder and disk, or else move the directory away and start again", "dir", k.dir)
+	case strings.HasPrefix(e.Message, "failed to find local ID"):
+		k.log.Error("the cluster has removed this member of etcd; to join again, move the directory away", "dir", k.dir)
+	default:
+		panic(e.Message)
+	}
+	os.Exit(1)
+}
 
 // closeGrace is how long calls under way have when the server is closed. etcd itself
 // sometimes waits for 5.5 s, for watches that do not end by themselves; meanwhile

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -15,12 +17,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
 	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -64,7 +69,7 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.
 	transport := &http.Transport{DisableKeepAlives: true}
 	if !cfg.PeerTLSInfo.Empty() {
 		var err error
-		if transport.TLSClientConfig, err = cfg.PeerTLSInfo.ClientConfig(); err != nil {
+		if transport.TLSClientConfig, err = peerTLS(cfg.PeerTLSInfo); err != nil {
 			return nil, fmt.Errorf("ask the other etcd members: %w", err)
 		}
 	}
@@ -136,6 +141,17 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		return o, err
 	}
 	a := admission{o: o, cfg: cfg, client: client, founded: founded.ID(), others: others, began: time.Now()}
+	if err := checkMemberDir(o); err != nil {
+		return o, err
+	}
+	if len(others) > 0 && savedID(o.Dir) == "" {
+		if err := a.checkHost(ctx); err != nil {
+			return o, err
+		}
+		if err := a.checkLeftover(founded, known); err != nil {
+			return o, err
+		}
+	}
 	if hasData(o.Dir) {
 		if err := a.checkData(ctx); err != nil || hasData(o.Dir) {
 			return o, err
@@ -174,6 +190,81 @@ type admission struct {
 	joins   bool // the cluster is known to exist
 }
 
+// checkHost refuses the settings of another node. A member dials the others, so it could otherwise
+// take that node's place.
+func (a *admission) checkHost(ctx context.Context) error {
+	own := a.cfg.AdvertisePeerUrls[0]
+	whose := fmt.Sprintf("this folder is %s's: its settings are those of member %s", own.Hostname(), a.o.Name)
+	const advice = "give this node its own folder or settings; muster cluster add writes those of a new node"
+	peers, err := askPeers(ctx, a.cfg, []string{own.String()}, peerLimit)
+	if err != nil {
+		return err
+	}
+	if peers[0].member(own.String()) != nil { // this process does not listen yet
+		return fmt.Errorf("%s, which runs at %s; %s", whose, &own, advice)
+	}
+	if local, known := isLocal(ctx, own.Hostname()); local || !known {
+		return nil
+	}
+	for _, other := range a.others { // behind NAT, none is local
+		u, err := url.Parse(other)
+		if err != nil || u.Port() != a.cfg.ListenPeerUrls[0].Port() || !wildcard(a.cfg.ListenPeerUrls[0]) {
+			continue
+		}
+		if local, _ := isLocal(ctx, u.Hostname()); local {
+			return fmt.Errorf("%s, but this machine is %s; %s", whose, u.Hostname(), advice)
+		}
+	}
+	return nil
+}
+
+// isLocal reports whether a host is this machine.
+func isLocal(ctx context.Context, host string) (local, known bool) {
+	ctx, cancel := context.WithTimeout(ctx, peerLimit)
+	defer cancel()
+	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	own, errOwn := net.InterfaceAddrs()
+	for _, address := range own {
+		if network, ok := address.(*net.IPNet); ok && slices.ContainsFunc(ips, network.IP.Equal) {
+			return true, true
+		}
+	}
+	return slices.ContainsFunc(ips, net.IP.IsLoopback), err == nil && errOwn == nil
+}
+
+// checkLeftover sets aside what a failed first start with other settings has left, since etcd would go by that.
+func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) error {
+	if _, err := os.Stat(memberFile(a.o.Dir)); err == nil || !hasData(a.o.Dir) {
+		return nil
+	}
+	w, err := wal.OpenForRead(zap.NewNop(), datadir.ToWALDir(a.o.Dir), &walpb.Snapshot{})
+	if err != nil {
+		return nil // a log without its beginning is not that of a first start
+	}
+	metadata, state, _, err := w.ReadAll()
+	_ = w.Close() // it was only read
+	var ids pb.Metadata
+	if err != nil || proto.Unmarshal(metadata, &ids) != nil {
+		return nil // the start reports that
+	}
+	owner := founded.Member(types.ID(ids.GetNodeID()))
+	ofAnother := owner != nil && owner.Name != a.o.Name
+	otherCluster := types.ID(ids.GetClusterID()) != a.founded
+	unused := state.GetTerm() <= 1 && !known // it has neither voted nor heard of a leader
+	switch {
+	case unused && (ofAnother || otherCluster):
+		return a.setDataAside()
+	case ofAnother:
+		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or move that directory away", a.o.Dir, owner.Name, a.o.Name)
+	}
+	return nil
+}
+
+func (a *admission) setDataAside() error {
+	dir := datadir.ToMemberDir(a.o.Dir)
+	return os.Rename(dir, fmt.Sprintf("%s.unused-%d", dir, time.Now().UnixMilli()))
+}
+
 // checkData looks for a majority of a cluster that does not know this member's data. If the member has
 // run before, that is another cluster, which may have the same ids and would overwrite the data.
 // If it has never been ready, it has tried to found a cluster that existed, and begins again.
@@ -206,7 +297,7 @@ func (a *admission) checkData(ctx context.Context) error {
 			if err := setMark(a.o.Dir, markJoins); err != nil {
 				return err
 			}
-			return os.Rename(datadir.ToMemberDir(a.o.Dir), fmt.Sprintf("%s.unused-%d", datadir.ToMemberDir(a.o.Dir), time.Now().UnixMilli()))
+			return a.setDataAside()
 		}
 	}
 	if former == nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/lease"
@@ -235,6 +236,7 @@ func commitLog(dir string) (self uint64, err error) {
 func runAlone(ctx context.Context, cfg *embed.Config) error {
 	cfg.ForceNewCluster, cfg.ClusterState, cfg.SnapshotCount = true, embed.ClusterStateFlagNew, 1
 	cfg.ListenClientUrls, cfg.ListenPeerUrls = nil, nil
+	cfg.ClientTLSInfo, cfg.PeerTLSInfo = transport.TLSInfo{}, transport.TLSInfo{}
 	cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(quiet())
 	e, err := embed.StartEtcd(cfg)

@@ -24,6 +24,12 @@ type luckless struct {
 }
 
 func newLuckless(t *testing.T) *luckless {
+	c := planLuckless(t)
+	c.start(0, 1, 2)
+	return c
+}
+
+func planLuckless(t *testing.T) *luckless {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	c := &luckless{t: t, ctx: ctx}
 	t.Cleanup(func() { cancel(); c.stop(0, 1, 2) })
@@ -35,7 +41,6 @@ func newLuckless(t *testing.T) *luckless {
 	for i := range c.options {
 		c.options[i].InitialCluster = strings.Join(members, ",")
 	}
-	c.start(0, 1, 2)
 	return c
 }
 
@@ -186,4 +191,27 @@ func TestSurvivorAvoidsANewCluster(t *testing.T) {
 		err = c.admit(2, "new")
 	}
 	c.refused(err, "does not know the data in "+c.options[2].Dir, "muster recover")
+}
+
+func TestStartWithAnotherMembersSettings(t *testing.T) {
+	t.Parallel()
+	c := planLuckless(t)
+	wrong := c.options[0]
+	wrong.Dir = c.options[1].Dir
+	brief, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
+	defer cancel()
+	_, err := etcd.StartServer(brief, wrong)
+	c.refused(err, "timed out waiting")
+	c.start(0, 1)
+
+	wrong.Dir = t.TempDir()
+	for err = nil; err == nil || strings.Contains(err.Error(), "is empty"); c.must(c.ctx.Err()) { // a start does not wait for slow answers
+		_, err = etcd.Admit(c.ctx, wrong, false, etcd.Options{})
+	}
+	c.refused(err, "those of member n0, which runs")
+
+	c.stop(0, 1)
+	c.options[1].Dir = c.options[0].Dir
+	c.must(os.Remove(filepath.Join(c.options[0].Dir, "muster.json")))
+	c.refused(c.admit(1, "new"), "belong to member n0")
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/muster-io/muster/internal/access"
 )
 
 // ServerOptions configure the etcd server inside this process.
@@ -41,6 +43,9 @@ type ServerOptions struct {
 	// ViewerCACert, if set, is the PEM file of a second authority. Its clients may only read, and
 	// get no secrets.
 	ViewerCACert string
+	// ProfileCACert, if set, is that of a third. Its clients are users, with the Rights that a daemon provides.
+	ProfileCACert string
+	Rights        access.Source
 
 	compaction  compaction // zero means the usual one
 	electionMS  uint       // zero means the usual timeout

@@ -1,11 +1,19 @@
 package etcd
 
 import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -20,16 +28,13 @@ import (
 
 // setTLS reads the files once, since etcd itself would start without them and fail on
 // the first connection.
-func (o *ServerOptions) setTLS(cfg *embed.Config, client, peer bool) (err error) {
+func (o *ServerOptions) setTLS(cfg *embed.Config, client, peer bool) error {
 	if !client && !peer {
 		return nil
 	}
-	secrets, err := o.tlsFiles()
-	if err != nil {
+	secrets := transport.TLSInfo{CertFile: o.Cert, KeyFile: o.Key, TrustedCAFile: o.CACert, ClientCertAuth: true}
+	if _, err := peerTLS(secrets); err != nil {
 		return err
-	}
-	if _, err := secrets.ServerConfig(); err != nil {
-		return fmt.Errorf("--etcd-cacert %s, --etcd-cert %s, --etcd-key %s: %w", o.CACert, o.Cert, o.Key, err)
 	}
 	if client {
 		cfg.ClientTLSInfo = secrets
@@ -40,31 +45,140 @@ func (o *ServerOptions) setTLS(cfg *embed.Config, client, peer bool) (err error)
 	return nil
 }
 
-// tlsFiles checks the files, and returns them for etcd, which reads them by itself. For one that it would
-// misread, as after a byte-order mark, it gets a plain copy beside its directory.
-func (o *ServerOptions) tlsFiles() (secrets transport.TLSInfo, err error) {
-	if _, _, err := pemfile.Authorities("--etcd-cacert", o.CACert); err != nil {
-		return secrets, err
+// peerTLS returns the settings for a question to another member.
+func peerTLS(files transport.TLSInfo) (*tls.Config, error) {
+	roots, _, err := pemfile.Authorities("--etcd-cacert", files.TrustedCAFile)
+	if err != nil {
+		return nil, err
 	}
-	if _, err := pemfile.Pair("--etcd", o.Cert, o.Key); err != nil {
-		return secrets, err
+	pair, err := pemfile.Pair("--etcd", files.CertFile, files.KeyFile)
+	if err != nil {
+		return nil, err
 	}
-	secrets = transport.TLSInfo{CertFile: o.Cert, KeyFile: o.Key, TrustedCAFile: o.CACert, ClientCertAuth: true}
-	for flag, file := range map[string]*string{"etcd-cacert": &secrets.TrustedCAFile, "etcd-cert": &secrets.CertFile, "etcd-key": &secrets.KeyFile} {
-		plain, needed, err := pemfile.Plain("--"+flag, *file)
-		if err != nil {
-			return secrets, err
-		}
-		copied := filepath.Join(filepath.Dir(o.Dir), flag+".pem")
-		if _, err := os.Stat(copied); !needed && err != nil { // once there is a copy, etcd may be reading it
-			continue
-		}
-		if err := writeIfChanged(copied, plain); err != nil {
-			return secrets, fmt.Errorf("copy --%s for the embedded etcd: %w", flag, err)
-		}
-		*file = copied
+	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{*pair}}, nil
+}
+
+// A caFile has the CAs of one kind of client. etcd loads them only at its start.
+type caFile struct {
+	flag, name string
+	list       []*x509.Certificate
+}
+
+func (f *caFile) has(ca *x509.Certificate) bool { return slices.ContainsFunc(f.list, ca.Equal) }
+
+func (f *caFile) read() (list []*x509.Certificate, err error) {
+	if f.name != "" {
+		_, list, err = pemfile.Authorities(f.flag, f.name)
 	}
-	return secrets, nil
+	return list, err
+}
+
+// tlsFiles gives etcd checked copies of the operator's files. etcd reads its pair at each handshake, so
+// a wrong file would close its ports.
+type tlsFiles struct {
+	owners, viewers, profiles caFile
+	cert, key, copied         string
+	checks                    []pemfile.Check
+
+	pair    atomic.Pointer[tls.Certificate]
+	issuer  atomic.Pointer[x509.Certificate] // of pair; nil if that is none of owners
+	trouble atomic.Pointer[error]
+}
+
+func (f *tlsFiles) cas() []*caFile { return []*caFile{&f.owners, &f.viewers, &f.profiles} }
+
+// copyTLS points cfg to the copies. It returns nil without TLS.
+func (o *ServerOptions) copyTLS(cfg *embed.Config) (*tlsFiles, error) {
+	limited := o.ViewerCACert+o.ProfileCACert != ""
+	switch {
+	case limited && cfg.ClientTLSInfo.Empty():
+		return nil, errors.New("--etcd-viewer-cacert and --etcd-profile-cacert need https in --etcd-listen-client")
+	case o.ProfileCACert != "" && o.Rights == nil:
+		return nil, errors.New("--etcd-profile-cacert needs the users of a daemon")
+	case o.Cert == "":
+		return nil, nil
+	}
+	f := &tlsFiles{
+		owners:   caFile{flag: "--etcd-cacert", name: o.CACert},
+		viewers:  caFile{flag: "--etcd-viewer-cacert", name: o.ViewerCACert},
+		profiles: caFile{flag: "--etcd-profile-cacert", name: o.ProfileCACert},
+		cert:     o.Cert,
+		key:      o.Key,
+		copied:   filepath.Join(o.Dir, "pair.pem"),
+	}
+	if err := cmp.Or(f.loadCAs(), os.MkdirAll(o.Dir, 0o700)); err != nil {
+		return nil, err
+	}
+	f.checks = []pemfile.Check{pemfile.IssuedBy(f.owners.list, x509.ExtKeyUsageServerAuth), pemfile.IssuedBy(f.owners.list, x509.ExtKeyUsageClientAuth)}
+	use := func(port *transport.TLSInfo, at url.URL, name string, cas []*x509.Certificate) error {
+		if port.Empty() {
+			return nil
+		}
+		f.checks = append(f.checks, func(chain []*x509.Certificate) error { return chain[0].VerifyHostname(at.Hostname()) })
+		port.CertFile, port.KeyFile = f.copied, f.copied
+		port.TrustedCAFile = filepath.Join(o.Dir, name)
+		return writeIfChanged(port.TrustedCAFile, pemfile.Encode(cas...))
+	}
+	// With several CAs, the CA says who may write. etcd would also want a peer's source address in its
+	// certificate, which fails behind NAT and on a host with several addresses.
+	cfg.PeerTLSInfo.SkipClientSANVerify = limited
+	err := cmp.Or(
+		use(&cfg.ClientTLSInfo, cfg.AdvertiseClientUrls[0], "client-cas.pem", slices.Concat(f.owners.list, f.viewers.list, f.profiles.list)),
+		use(&cfg.PeerTLSInfo, cfg.AdvertisePeerUrls[0], "peer-cas.pem", f.owners.list),
+		f.copyPair())
+	if err != nil {
+		return nil, fmt.Errorf("copy the TLS files for the embedded etcd: %w", err)
+	}
+	return f, nil
+}
+
+func (f *tlsFiles) loadCAs() (err error) {
+	for i, ca := range f.cas() {
+		if ca.list, err = ca.read(); err != nil {
+			return err
+		}
+		for _, other := range f.cas()[:i] {
+			if shared := pemfile.TrustedBy(ca.list, other.list); shared != nil {
+				return fmt.Errorf("%s and %s both trust %q: use a separate CA for each", ca.flag, other.flag, shared.Subject)
+			}
+		}
+	}
+	return nil
+}
+
+func (f *tlsFiles) copyPair() error {
+	pair, err := pemfile.Pair("--etcd", f.cert, f.key)
+	if err != nil {
+		return err
+	}
+	if err := pemfile.CheckRenewal(f.pair.Load(), pair, f.checks...); err != nil {
+		return fmt.Errorf("--etcd-cert %s: %w", f.cert, err)
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return fmt.Errorf("--etcd-key %s: %w", f.key, err)
+	}
+	chain := pemfile.Chain(pair)
+	if err := writeIfChanged(f.copied, append(pemfile.Encode(chain...), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)); err != nil {
+		return err
+	}
+	issuer, _ := pemfile.Issuer(chain, f.owners.list, x509.ExtKeyUsageAny)
+	f.pair.Store(pair)
+	f.issuer.Store(issuer)
+	return nil
+}
+
+// reload copies a renewed pair, and returns why any file is not in use.
+func (f *tlsFiles) reload() error {
+	problems := []error{f.copyPair()}
+	for _, ca := range f.cas() {
+		list, err := ca.read()
+		if err == nil && pemfile.Fingerprints(list) != pemfile.Fingerprints(ca.list) {
+			err = fmt.Errorf("%s %s has other CAs, which need a restart", ca.flag, ca.name)
+		}
+		problems = append(problems, err)
+	}
+	return errors.Join(problems...)
 }
 
 // writeIfChanged lets a restart work on a full disk.
@@ -75,16 +189,43 @@ func writeIfChanged(name string, data []byte) error {
 	return atomicfile.WriteFile(name, data, 0o600)
 }
 
-// renewCopies keeps the copies of tlsFiles up to date, if etcd has any.
-func (s *Server) renewCopies(o ServerOptions, cfg *embed.Config) {
-	copied := func(t transport.TLSInfo) bool { return !t.Empty() && (t.CertFile != o.Cert || t.KeyFile != o.Key) }
-	for last := ""; (copied(cfg.ClientTLSInfo) || copied(cfg.PeerTLSInfo)) && pause.Sleep(s.ctx, 5*time.Second); {
-		_, err := o.tlsFiles()
+func (s *Server) renewCopies() {
+	for last := ""; s.files != nil && pause.Sleep(s.ctx, 5*time.Second); {
+		err := s.files.reload()
+		s.files.trouble.Store(&err)
 		if err != nil && err.Error() != last {
 			s.log.log.Warn("cannot read etcd's TLS files again; the previous ones stay in use", "error", err)
 		}
 		last = fmt.Sprint(err)
 	}
+}
+
+// TLSState is what a Server knows of certificates. It is zero without TLS.
+type TLSState struct {
+	Trust    pemfile.Trust
+	Unusable error  // why files are not in use
+	Expiring string // names some clients with a session whose certificates need renewal
+}
+
+// TLSState returns the current state.
+func (s *Server) TLSState() (state TLSState) {
+	f := s.files
+	if f == nil {
+		return state
+	}
+	state.Trust = pemfile.Trust{
+		Cluster:  pemfile.Fingerprints(f.owners.list),
+		Viewers:  pemfile.Fingerprints(f.viewers.list),
+		Profiles: pemfile.Fingerprints(f.profiles.list),
+	}
+	if ca := f.issuer.Load(); ca != nil {
+		state.Trust.Issuer = pemfile.Fingerprint(ca)
+	}
+	if err := f.trouble.Load(); err != nil {
+		state.Unusable = *err
+	}
+	state.Expiring, state.Trust.Outdated = s.callers.describeSessions(time.Now())
+	return state
 }
 
 // handshakeLog passes on what etcd logs of the TLS handshakes that it has refused.

@@ -137,7 +137,14 @@ type matching struct {
 
 func (m matching) Unwrap() []error { return []error{m.error, m.other} }
 
-func denied(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) }
+func denied(err error) bool {
+	return errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) || deniedProfile(err)
+}
+
+// deniedProfile reports whether err is a denial to which the embedded etcd has added its cause.
+func deniedProfile(err error) bool {
+	return status.Code(err) == codes.PermissionDenied && strings.Contains(err.Error(), rpctypes.ErrPermissionDenied.Error()+": ")
+}
 
 // explain is convert, and says why the store does not answer where that is known.
 func (s *Store) explain(err error) error {
@@ -173,6 +180,8 @@ func convert(err error) error {
 		return fmt.Errorf("%w: %w", registry.ErrLeaseNotFound, err)
 	case is(rpctypes.ErrPermissionDenied):
 		return fmt.Errorf("%w: %w", registry.ErrPermission, err)
+	case deniedProfile(err):
+		return matching{errors.New(strings.TrimPrefix(reason(err), "etcdserver: ")), errors.Join(registry.ErrPermission, rpctypes.ErrPermissionDenied)}
 	case exceededFlag(err) != "":
 		return fmt.Errorf("%w: %w", err, limitError{exceededFlag(err)})
 	case is(rpctypes.ErrAuthFailed):

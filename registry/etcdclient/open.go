@@ -27,7 +27,7 @@ type Options struct {
 	Endpoints []string // such as http://127.0.0.1:2379; the cluster's other members are learned
 	User      string
 	Password  string
-	CACert    string // PEM files; with any of them TLS is used
+	CACert    string // PEM files; with any of them TLS is used; they may be replaced at any time
 	Cert      string
 	Key       string
 	// DialTimeout bounds Open. Zero means 10 s. An endpoint that fails, in place of
@@ -38,6 +38,9 @@ type Options struct {
 	// which is enough for a daemon started at the same time, and at once on a Kafka or
 	// HTTP port, or if the TLS settings do not fit. It suits interactive tools.
 	FailFast bool
+	// Profile is a file from muster profiles create or muster cluster init. It provides the endpoints,
+	// the user and the TLS files that are not set above.
+	Profile string
 }
 
 const (
@@ -60,6 +63,9 @@ const (
 // asks all endpoints at once and uses the one that first says it can serve; the
 // cluster's other members are learned from it, for when it cannot any more.
 func Open(ctx context.Context, o Options) (*Store, error) {
+	if err := o.applyProfile(); err != nil {
+		return nil, fmt.Errorf("read the profile: %w", err)
+	}
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no etcd endpoint: set --etcd-endpoints")
 	}
@@ -77,8 +83,10 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	o.Endpoints = spelled(o.Endpoints, secrets != nil)
+	s := &Store{options: o, renewer: newRenewer(), callLimit: callLimit}
+	s.secrets.Store(secrets)
 	dial := func(ctx context.Context, endpoint string, l *login) (*conn, error) {
-		return o.dial(ctx, endpoint, secrets, l)
+		return o.dial(ctx, endpoint, s.secrets.Load(), l)
 	}
 	limited, cancel := context.WithTimeout(ctx, o.DialTimeout)
 	defer cancel()
@@ -86,7 +94,11 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{options: o, secrets: secrets, conns: newConns(o, dial, c, first), renewer: newRenewer(), callLimit: callLimit}, nil
+	s.conns = newConns(o, dial, c, first)
+	if secrets != nil {
+		s.conns.work.Go(s.followFiles)
+	}
+	return s, nil
 }
 
 // spelled writes endpoints with their scheme, by which it is decided whom the password
@@ -126,13 +138,13 @@ func clientTLS(o Options) (*tls.Config, error) {
 	case o.Cert == "" || o.Key == "":
 		return nil, errors.New("--etcd-cert and --etcd-key go together: set both or neither")
 	}
-	// Each connection reads the files, so that they can be renewed.
-	secrets.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return pemfile.Pair("--etcd", o.Cert, o.Key)
-	}
-	if _, err := secrets.GetClientCertificate(nil); err != nil {
+	pair, err := pemfile.Pair("--etcd", o.Cert, o.Key)
+	if err != nil {
 		return nil, err
 	}
+	secrets.Certificates = []tls.Certificate{*pair}
+	// A server that does not know the CA is to see the certificate too, so that it says what is wrong.
+	secrets.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair, nil }
 	return secrets, nil
 }
 
@@ -346,17 +358,19 @@ func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *ans
 
 // refused tells whether trying again is in vain.
 func refused(err error) bool {
-	for _, e := range []error{rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrPermissionDenied} {
+	for _, e := range []error{rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken} {
 		if errors.Is(rpctypes.Error(err), e) {
 			return true
 		}
 	}
-	return errors.Is(err, ErrVersion)
+	return denied(err) || errors.Is(err, ErrVersion)
 }
 
 // advise adds what to do about it.
 func (o *Options) advise(err error) error {
 	switch {
+	case denied(err):
+		return convert(err)
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		return fmt.Errorf("user %q is refused: %w: check --etcd-user and --etcd-password-file", o.User, err)
 	case errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):

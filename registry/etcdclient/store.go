@@ -24,7 +24,8 @@ import (
 // Store is a registry.Store. Use Open, and Close it.
 type Store struct {
 	options Options
-	secrets *tls.Config
+	secrets atomic.Pointer[tls.Config] // of new connections
+	unused  atomic.Pointer[error]      // see TLSError
 	conns   *conns
 	renewer renewer
 	reads   keyReads

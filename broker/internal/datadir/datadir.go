@@ -131,6 +131,10 @@ func (d *Dir) load(brokerID int32) error {
 	if id.Version > shareVersion {
 		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, shareVersion)
 	}
+	if id == (identity{Version: diskVersion, BrokerID: id.BrokerID}) { // a first start was killed before it found its cluster
+		d.fresh = true
+		return d.save()
+	}
 	if id.BrokerID != brokerID {
 		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
 	}

@@ -7,9 +7,7 @@
 //   - reserve: no data; it holds space for a full disk.
 //   - etcd/: the embedded etcd's data, and a muster.json with the member's name and etcd version;
 //     the empty file "recovered" lets it run alone after a recovery, and "joins" keeps it from
-//     founding a cluster.
-//   - etcd-cacert.pem, etcd-cert.pem, etcd-key.pem: plain copies for the embedded etcd, only of files
-//     that it would misread.
+//     founding a cluster. Its PEM files are the checked copies that etcd reads.
 //   - etcd.before-<time>/: etcd's data from before "muster recover"; you may delete it.
 //   - logs/<topic>-<number>/: one partition's log.
 //   - journal/: the journal of the internal topics.

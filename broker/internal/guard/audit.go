@@ -74,7 +74,7 @@ func (g *Guard) reportDenial(c access.Client, op access.Operation, r access.Reso
 		return
 	}
 	message, reason := "request denied", "no ACL allows it"
-	if g.opts.Mode == access.ModeLog {
+	if !g.rights.Binds(c) {
 		message = "request would be denied"
 	}
 	if d.Unreadable {

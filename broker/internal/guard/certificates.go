@@ -21,10 +21,12 @@ const reloadEvery = 5 * time.Second
 // Certificates has the TLS settings of the listeners. Call Load, and then Run.
 type Certificates struct {
 	Cert, Key  string
-	CACert     string // empty without an MTLS listener
-	EtcdCACert string // may be empty
+	CACert     string          // empty without an MTLS listener
+	EtcdCACert string          // may be empty
+	Checks     []pemfile.Check // see pemfile.CheckRenewal
 	Logger     *slog.Logger
 
+	trouble       atomic.Pointer[error]
 	pair          atomic.Pointer[tls.Certificate]
 	authorities   atomic.Pointer[x509.CertPool]
 	authorityList atomic.Pointer[[]*x509.Certificate]
@@ -69,6 +71,7 @@ func (c *Certificates) Run(ctx context.Context) {
 	var last string
 	for pause.Sleep(ctx, reloadEvery) {
 		err := c.Load()
+		c.trouble.Store(&err)
 		if err != nil && err.Error() != last {
 			c.Logger.Warn("cannot read the TLS files again; the previous ones stay in use", "error", err)
 		}
@@ -76,10 +79,21 @@ func (c *Certificates) Run(ctx context.Context) {
 	}
 }
 
+// Err says why the files are not in use, or returns nil.
+func (c *Certificates) Err() error {
+	if err := c.trouble.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 func (c *Certificates) loadPair() error {
 	pair, err := pemfile.Pair("--tls", c.Cert, c.Key)
 	if err != nil {
 		return err
+	}
+	if err := pemfile.CheckRenewal(c.pair.Load(), pair, c.Checks...); err != nil {
+		return fmt.Errorf("--tls-cert %s: %w", c.Cert, err)
 	}
 	old, leaf := c.pair.Swap(pair), pair.Leaf
 	switch now := time.Now(); {

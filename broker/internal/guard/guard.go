@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,15 +35,18 @@ type Options struct {
 type Guard struct {
 	opts    Options
 	table   *access.Table
+	rights  *access.Authorizer
 	view    *registry.View
-	loaded  atomic.Bool
+	loaded  chan struct{} // closed by Open
 	changed chan struct{} // a user or the key has changed
 	audit
 }
 
 // New returns a Guard. It does not contact the registry.
 func New(o Options) *Guard {
-	g := &Guard{opts: o, table: access.NewTable(o.Root), changed: make(chan struct{}, 1), audit: newAudit(o.Metrics)}
+	g := &Guard{opts: o, table: access.NewTable(o.Root), loaded: make(chan struct{}), changed: make(chan struct{}, 1), audit: newAudit(o.Metrics)}
+	enforce := o.Mode == access.ModeEnforce
+	g.rights = &access.Authorizer{Table: g.table, Enforce: enforce, Off: !enforce && o.Mode != access.ModeLog, OnRefusal: g.reportDenial}
 	metric.GaugeFunc(o.Metrics, "access_unreadable_records", "Users, ACLs and cluster keys that the daemon cannot parse.",
 		func() int { return len(g.table.Unreadable()) })
 	return g
@@ -53,13 +55,24 @@ func New(o Options) *Guard {
 // Table returns the copy.
 func (g *Guard) Table() *access.Table { return g.table }
 
-// Authorizer returns nil with --acls off.
-func (g *Guard) Authorizer() *access.Authorizer {
-	if g.opts.Mode != access.ModeLog && g.opts.Mode != access.ModeEnforce {
-		return nil
+// Authorizer is for clients without a profile. It returns nil with --acls off.
+func (g *Guard) Authorizer() *access.Authorizer { return g.rights.For(access.Client{}) }
+
+// Rights is like Authorizer, but binds viewers and profiles in every mode.
+func (g *Guard) Rights() *access.Authorizer { return g.rights }
+
+// AwaitRights implements access.Source.
+func (g *Guard) AwaitRights(ctx context.Context) (*access.Authorizer, error) {
+	select {
+	case <-g.loaded:
+		return g.rights, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
-	return &access.Authorizer{Table: g.table, Enforce: g.opts.Mode == access.ModeEnforce, OnRefusal: g.reportDenial}
 }
+
+// SyncRights implements access.Source. AwaitRights must have succeeded.
+func (g *Guard) SyncRights(ctx context.Context) error { return g.Editor().Sync(ctx) }
 
 // Editor returns an Editor whose changes hold on this daemon when they return, or nil before Open.
 func (g *Guard) Editor() *access.Editor {
@@ -79,7 +92,7 @@ func (g *Guard) Open(ctx context.Context) error {
 			return fmt.Errorf("load users and ACLs: %w", err)
 		}
 		g.view = view
-		g.loaded.Store(true)
+		close(g.loaded)
 	}
 	return g.ensureKey(ctx)
 }
@@ -122,7 +135,7 @@ func (g *Guard) Run(ctx context.Context, closeRevoked func() int) {
 		case <-retry:
 		}
 		if n := closeRevoked(); n > 0 {
-			g.opts.Logger.Info("closed the connections of a deleted user or a replaced cluster key", "connections", n)
+			g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile or a replaced cluster key", "connections", n)
 		}
 		limited, cancel := context.WithTimeout(ctx, keyRetry)
 		err := g.ensureKey(limited)

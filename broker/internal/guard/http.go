@@ -60,7 +60,9 @@ type httpLogin struct {
 }
 
 func (l *httpLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !l.guard.loaded.Load() { // a 401 would make browsers forget a right password
+	select {
+	case <-l.guard.loaded:
+	default: // a 401 would make browsers forget a right password
 		http.Error(w, "the daemon is starting", http.StatusServiceUnavailable)
 		return
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/url"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -268,4 +270,46 @@ func TestWrongPassword(t *testing.T) {
 			t.Errorf("%s: status %d, want %q: %s", name, status, c.says, stderr)
 		}
 	}
+}
+
+// The role is that of the manual.
+func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
+	parallel(t)
+	g := newGuarded(t)
+	page, err := os.ReadFile("../../../docs/deploy.md")
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(nil, err)
+	root, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
+	must(nil, err)
+	defer root.Close()
+	c, ctx := root.Client(), t.Context()
+	must(c.RoleAdd(ctx, "crawler"))
+	for _, m := range regexp.MustCompile(`grant-permission crawler (--prefix )?(\w+) /muster(\S+)`).FindAllStringSubmatch(string(page), -1) {
+		kind, _ := clientv3.StrToPermissionType(m[2])
+		key, end := "/kc/prod"+m[3], ""
+		if m[1] != "" {
+			end = clientv3.GetPrefixRangeEnd(key)
+		}
+		must(c.RoleGrantPermission(ctx, "crawler", key, end, kind))
+	}
+	must(c.UserAdd(ctx, "crawler", "secret"))
+	must(c.UserGrantRole(ctx, "crawler", "crawler"))
+	write(t, filepath.Join(g.dir, "crawler"), "secret")
+	g.start("ready", g.as("alice", "server", "--data-dir", filepath.Join(g.dir, "data"), "--listen", "127.0.0.1:0")...)
+	alice, crawler := strings.Join(g.as("alice", ""), " "), strings.Join(g.as("crawler", ""), " ")
+	mustCall(t, 0, "topics create orders"+alice)
+	mustCall(t, 0, "produce orders"+alice)
+	before := g.refusals.Load()
+	mustCall(t, 0, "consume orders -g crawl --from-beginning -c 1"+crawler, "input")
+	mustCall(t, 0, crawler+" run -g crawl -t orders --on-exit stop -- true")
+	if n := g.refusals.Load() - before; n > 0 {
+		t.Errorf("etcd has refused %d calls", n)
+	}
+	mustCall(t, 1, "consume orders -g shop"+crawler, "permission denied")
+	mustCall(t, 1, "users list"+crawler, "permission denied")
 }

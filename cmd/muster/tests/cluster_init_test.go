@@ -17,7 +17,7 @@ import (
 )
 
 // mustCall runs a command line, and requires a status and some texts of its output.
-func mustCall(t *testing.T, want int, line string, texts ...string) string {
+func mustCall(t testing.TB, want int, line string, texts ...string) string {
 	t.Helper()
 	status, stdout, stderr := feed(t, "input\n", strings.Fields(line)...)
 	missing := func(text string) bool { return !strings.Contains(stdout+stderr, text) }
@@ -27,7 +27,7 @@ func mustCall(t *testing.T, want int, line string, texts ...string) string {
 	return stdout
 }
 
-func filesBelow(t *testing.T, dir string) map[string]string {
+func filesBelow(t testing.TB, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {

@@ -119,7 +119,7 @@ func startDaemon(t *testing.T, cfg broker.Config) (*broker.Daemon, *etcd.Store) 
 }
 
 // spawn runs a command in a process of its own, which costs several times as much as feed.
-func spawn(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
+func spawn(t testing.TB, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -185,7 +185,7 @@ func call(t *testing.T, args ...string) (status int, stdout, stderr string) {
 
 // feed runs a command in this process, except muster run. That one starts its own program as a
 // watchdog, and may kill all descendants of its process, which here belong to other tests.
-func feed(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
+func feed(t testing.TB, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	if slices.Contains(args, "run") && slices.Contains(args, "--") {
 		return spawn(t, stdin, args...)
@@ -197,7 +197,7 @@ func feed(t *testing.T, stdin string, args ...string) (status int, stdout, stder
 	return status, out.String(), errOut.String()
 }
 
-func write(t *testing.T, file, content string) {
+func write(t testing.TB, file, content string) {
 	t.Helper()
 	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 		t.Fatal(err)

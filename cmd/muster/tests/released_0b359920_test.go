@@ -160,6 +160,7 @@ func TestReleasedClusterInit(t *testing.T) {
 	for _, name := range []string{"admin", "viewer"} {
 		a.run("topics list"+a.profile(name), "", "jobs")
 	}
+	a.await("profiles create crawler --dir "+a.dir+a.profile("admin"), "lacks --etcd-profile-cacert")
 	a.run("cluster add 127.0.0.2 --dir "+a.dir, "", "daemon 2")
 }
 

@@ -11,8 +11,10 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,9 +27,12 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/audit"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -36,9 +41,12 @@ import (
 type initialized struct {
 	dir, kafka, client, peer string
 	admin, viewer            string // flags
+	folder                   string // of the node
+	log                      locked.Buffer
+	stop                     func()
 }
 
-func startInitialized(t *testing.T, flags ...string) *initialized {
+func startInitialized(t testing.TB, flags ...string) *initialized {
 	n := &initialized{dir: t.TempDir(), kafka: daemontest.Address(t), client: daemontest.Address(t), peer: daemontest.Address(t)}
 	n.admin = " --profile " + n.dir + "/admin.profile"
 	n.viewer = " --profile " + n.dir + "/viewer.profile"
@@ -47,18 +55,55 @@ func startInitialized(t *testing.T, flags ...string) *initialized {
 	for name, text := range filesBelow(t, n.dir) {
 		write(t, filepath.Join(n.dir, name), "\ufeff"+edit.Replace(text))
 	}
-	folder := filepath.Join(t.TempDir(), "a node")
-	if err := os.Rename(filepath.Join(n.dir, "127.0.0.1"), folder); err != nil {
-		t.Fatal(err)
-	}
-	(&guarded{t: t}).start("ready broker=", append([]string{"server", "--config", folder + "/muster.conf", "--session-timeout", "60s",
-		"--offsets-topic-num-partitions", "1"}, flags...)...)
+	n.folder = filepath.Join(t.TempDir(), "a node")
+	n.install(t)
+	n.start(t, flags...)
 	return n
 }
 
-func (n *initialized) open(t *testing.T, who string) *etcd.Store {
-	file := filepath.Join(n.dir, who+".profile")
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{n.client}, CACert: file, Cert: file, Key: file})
+func (n *initialized) install(t testing.TB) {
+	if err := os.MkdirAll(n.folder, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range filesBelow(t, n.dir+"/127.0.0.1") {
+		write(t, filepath.Join(n.folder, name), text)
+	}
+}
+
+func (n *initialized) start(t testing.TB, flags ...string) {
+	n.stop = keepRunning(t, &n.log, "ready broker=", append([]string{"server", "--config", n.folder + "/muster.conf", "--session-timeout", "60s",
+		"--offsets-topic-num-partitions", "1"}, flags...)...)
+}
+
+// keepRunning runs a command until stop, and waits until it prints a text.
+func keepRunning(t testing.TB, out *locked.Buffer, prints string, args ...string) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	ended, before := make(chan int, 1), len(out.String())
+	go func() { ended <- app.Run(ctx, append([]string{"muster"}, args...), strings.NewReader(""), out, out) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if status := <-ended; status != 0 {
+			t.Errorf("%s: status %d: %s", args[0], status, out)
+		}
+	})
+	t.Cleanup(stop)
+	wait.For(t, func() string {
+		return unless(strings.Contains(out.String()[before:], prints) || len(ended) > 0, "no", prints, "in", out)
+	})
+	return stop
+}
+
+func (n *initialized) as(who string) string { return " --profile " + n.dir + "/" + who + ".profile" }
+
+// addWorker creates a profile that may read a topic in a group.
+func (n *initialized) addWorker(t testing.TB, name, group, topic string) {
+	mustCall(t, 0, "profiles create "+name+" --dir "+n.dir)
+	mustCall(t, 0, "acls create --operation read --user "+name+" --group "+group+" --topic "+topic+n.admin)
+}
+
+func (n *initialized) open(t testing.TB, who string) *etcd.Store {
+	st, err := etcd.Open(t.Context(), etcd.Options{Profile: filepath.Join(n.dir, who+".profile")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,11 +111,15 @@ func (n *initialized) open(t *testing.T, who string) *etcd.Store {
 	return st
 }
 
-func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
+// The port is open, so that nothing but the profiles' own limits protects the cluster.
+func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	parallel(t)
-	n := startInitialized(t, "--ignore-groups", ".*")
+	n := startInitialized(t, "--ignore-groups", ".*", "--acls", "off", "--listen-allow", "")
+	n.addWorker(t, "other", "another", "orders")
+	n.addWorker(t, "revoked", "shop", "orders")
 	for _, line := range []string{"topics create orders", "produce orders", "users create alice --password-file -",
-		"acls create --user * --operation all --topic * --group * --cluster",
+		"acls create --user alice --user viewer --user ann --user revoked --operation all --topic * --group * --cluster",
+		"profiles create ann --viewer --dir " + n.dir, "profiles revoke revoked",
 		"offsets reset shop --topic orders --to-earliest --store registry --execute",
 		"offsets reset moved --topic orders --to-earliest --store registry --execute", "offsets migrate moved",
 		"offsets export --group shop --format json --file " + n.dir + "/export", "registry backup " + n.dir + "/backup",
@@ -85,7 +134,7 @@ func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
 	}
 	for _, line := range []string{"topics list", "topics describe orders", "consume orders --from-beginning -e",
 		"groups history shop", "offsets export --group moved --store topic", "offsets reset moved --to-latest", "cluster members",
-		"users list", "users describe alice", "acls list", "acls check --user alice --operation read --topic orders",
+		"profiles list", "users list", "users describe alice", "acls list", "acls check --user alice --operation read --topic orders",
 		"registry ls /", "registry get /coordination/access/key", "registry tree /coordination/access"} {
 		if got, want := try(0, line), mustCall(t, 0, line+n.admin); got != want {
 			t.Errorf("%s: the viewer gets\n%s\nand the administrator\n%s", line, got, want)
@@ -110,7 +159,8 @@ func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return []any{kvs, mustCall(t, 0, "topics describe orders"+n.admin), mustCall(t, 0, "offsets export --group moved --store topic"+n.admin)}
+		kvs = slices.DeleteFunc(kvs, func(kv registry.KV) bool { return kv.Key == audit.Key("") }) // has a worker's attempts
+		return []any{kvs, filesBelow(t, n.dir), mustCall(t, 0, "topics describe orders"+n.admin), mustCall(t, 0, "offsets export --group moved --store topic"+n.admin)}
 	}
 	before := state()
 	for _, line := range []string{"topics create more", "topics alter orders --partitions 2", "topics delete orders", "produce orders", "produce more",
@@ -119,15 +169,22 @@ func TestViewerRunsOnlyCommandsThatRead(t *testing.T) {
 		"offsets import --backwards " + n.dir + "/export", "offsets delete shop --topic orders", "offsets delete moved --topic orders", "offsets migrate shop",
 		"offsets migrate advance dual", "offsets migrate rollback dual", "brokers forget 7", "cluster remove 127.0.0.1",
 		"users create bob --password-file -", "users alter alice --super", "users delete alice",
-		"acls create --user alice --operation all --cluster", "acls delete --user * --all", "registry delete /old-app --execute",
+		"acls create --user other --operation all --cluster", "acls delete --user alice --all", "registry delete /old-app --execute",
 		"registry repair /config/groups/bad --delete --settle 1ms", "registry backup " + n.dir + "/stolen",
+		"profiles create eve --super --dir " + n.dir, "profiles renew other --dir " + n.dir, "profiles revoke ann", "cluster rotate-ca --dir " + n.dir,
 		"registry compact", "registry rotate-key",
 		"offsets release shop", "cutover take shop", "cutover return shop", "cutover ignore shop", "cutover recommit shop", "cutover finish", "cutover copy-spout /storm/clicks"} {
 		try(1, line, "a viewer may only read")
+		mustCall(t, 1, n.as("ann")+" "+line, "a viewer may only read")
+		mustCall(t, 1, n.as("revoked")+" "+line, "has been revoked")
+		status, _, stderr := feed(t, "input\n", strings.Fields(n.as("other")+" "+line)...)
+		if status != 1 || !regexp.MustCompile(`(?i)permission|authoriz`).MatchString(stderr) || strings.Contains(stderr, "may have been applied") {
+			t.Errorf("%s, by a worker of another group: status %d: %s", line, status, stderr)
+		}
 	}
 	try(1, "registry restore "+n.dir+"/backup --registry-root /other", "permission denied")
 	if after := state(); !reflect.DeepEqual(before, after) {
-		t.Errorf("the viewer has changed\n%v\nto\n%v", before, after)
+		t.Errorf("they have changed\n%v\nto\n%v", before, after)
 	}
 	mustCall(t, 1, "registry repair /cluster/id --delete --settle 1ms"+n.admin, "no finding")
 	mustCall(t, 0, "registry repair /config/groups/bad --value [ --settle 1ms"+n.admin, `was "{"`)
@@ -160,6 +217,9 @@ func TestServersRefuseTheViewer(t *testing.T) {
 		"acls create --user viewer --deny --operation read --topic orders"} {
 		mustCall(t, 0, line+n.admin)
 	}
+	mustCall(t, 0, "acls check --user viewer --operation read --topic other"+n.admin, "allowed")
+	mustCall(t, 1, "acls check --user viewer --operation read --topic orders"+n.admin, "reason: deny")
+	mustCall(t, 1, "acls check --user viewer --operation delete --topic other"+n.admin, "a viewer changes nothing")
 	admin, viewer := n.open(t, "admin"), n.open(t, "viewer")
 	ctx, c := t.Context(), viewer.Client()
 	daemon, _, err := registry.GetKey(ctx, viewer, "/brokers/ids/1")
@@ -245,8 +305,9 @@ func checkSecretsHidden(t *testing.T, admin *etcd.Store, viewer *clientv3.Client
 	plant(t, admin, key.Key, string(key.Value), 0) // for a previous value
 	plant(t, admin, "/end", "the end", 0)
 	read := func(c *clientv3.Client) (all []byte) {
+		get := clientv3.OpGet("/", clientv3.WithPrefix())
 		list, err := c.Get(ctx, "/", clientv3.WithPrefix())
-		txn, errTxn := c.Txn(ctx).Then(clientv3.OpGet("/", clientv3.WithPrefix())).Commit()
+		txn, errTxn := c.Txn(ctx).Then(get, clientv3.OpTxn(nil, []clientv3.Op{get}, nil)).Commit()
 		if err := errors.Join(err, errTxn); err != nil {
 			t.Fatal(err)
 		}
@@ -259,7 +320,7 @@ func checkSecretsHidden(t *testing.T, admin *etcd.Store, viewer *clientv3.Client
 				all = fmt.Appendf(all, "%s %s\n", e.Kv.Value, e.PrevKv.GetValue())
 			}
 		}
-		for _, kv := range slices.Concat(list.Kvs, txn.Responses[0].GetResponseRange().Kvs) {
+		for _, kv := range slices.Concat(list.Kvs, txn.Responses[0].GetResponseRange().Kvs, txn.Responses[1].GetResponseTxn().Responses[0].GetResponseRange().Kvs) {
 			all = append(all, kv.Value...)
 		}
 		return all

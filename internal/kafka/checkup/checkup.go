@@ -13,6 +13,8 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/registry"
 )
 
 // A Report is what a daemon knows to be wrong. Each text is empty if nothing is.
@@ -27,6 +29,10 @@ type Report struct {
 	Certificates string `json:"certificates,omitempty"`
 	// UnfitCertificate says why clients would refuse that of the listeners.
 	UnfitCertificate string `json:"unfit_certificate,omitempty"`
+	// UnusableFiles says why it goes on with an earlier content of TLS files.
+	UnusableFiles string `json:"unusable_files,omitempty"`
+	// Trust is no problem by itself, but must be the same on all daemons.
+	Trust pemfile.Trust `json:"trust,omitzero"`
 	// SilentVoters are the members of the embedded etcd that its own cannot reach, separated by spaces.
 	SilentVoters string `json:"silent_voters,omitempty"`
 }
@@ -54,4 +60,14 @@ func Ask(ctx context.Context, c *client.Cluster, node client.Node) (r Report, _ 
 		return r, fmt.Errorf("read the report of %s: %w", node, err)
 	}
 	return r, nil
+}
+
+// AskOnce is Ask with a connection of its own.
+func AskOnce(ctx context.Context, d client.Dialer, id int32, rec registry.BrokerRecord) (Report, error) {
+	c, err := d.NewCluster([]string{rec.Address()}, private.ClientOffsets, false)
+	if err != nil {
+		return Report{}, err
+	}
+	defer c.Close()
+	return Ask(ctx, c, client.NewNode(id, rec.Host, rec.Port))
 }

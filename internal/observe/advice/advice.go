@@ -18,6 +18,8 @@ const DefaultEndpoint = "http://127.0.0.1:2379"
 // Commands writes commands that a shell reads as they are meant.
 type Commands struct {
 	flags string // that lead to this registry, each after a space
+	// Config is the --config of the daemon that suggests a recovery, or empty.
+	Config string
 }
 
 // New returns Commands with the flags that lead to a registry.
@@ -47,7 +49,8 @@ func Endpoints(endpoints []string) string {
 
 // With returns c with one more flag.
 func (c Commands) With(flag, value string) Commands {
-	return Commands{c.flags + " --" + flag + " " + safetext.ShellWord(value)}
+	c.flags += " --" + flag + " " + safetext.ShellWord(value)
+	return c
 }
 
 // Plain returns a command without an argument.
@@ -77,7 +80,7 @@ func (c Commands) For(r groups.Report) string {
 	case r.Stall != nil:
 		return c.Record(*r.Stall)
 	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
-		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper, r.Kind == groups.TroubleCertificate:
+		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper, r.Kind == groups.TroubleCertificate, r.Kind == groups.TroubleTLSFile:
 		return c.Plain("registry doctor")
 	case r.Broker != nil:
 		return c.On("brokers describe", fmt.Sprint(*r.Broker))

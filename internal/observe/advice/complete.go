@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Messages suggest commands in prose, and most come from a library or a daemon that does not know how
@@ -13,7 +15,7 @@ import (
 var (
 	// suggestion matches the name of a command that uses a registry, or else quoted text.
 	suggestion = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|\bmuster (?:status|doctor|consume|produce|cluster (?:members|remove)|offsets migrate (?:status|advance|rollback)|` +
-		`(?:topics|groups|offsets|cutover|brokers|users|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
+		`(?:topics|groups|offsets|cutover|brokers|users|profiles|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
 	// argument matches a space and a word of the shell.
 	argument = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\'|[^\s'"();])+`)
 	// prose matches the words with which a sentence goes on after a command.
@@ -22,6 +24,9 @@ var (
 
 // Complete adds the flags to each command that text suggests, unless it has them or is in quotes.
 func (c Commands) Complete(text string) string {
+	if c.Config != "" && !strings.Contains(text, "muster recover --config") {
+		text = strings.ReplaceAll(text, "muster recover", "muster recover --config "+safetext.ShellWord(c.Config))
+	}
 	if c.flags == "" || !strings.Contains(text, "muster ") {
 		return text
 	}

@@ -29,12 +29,18 @@ type Client struct {
 // With is connect.WithTool for the commands of users and ACLs.
 func With(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
 	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
-		table, err := access.Load(ctx, cl.Store, cl.Root)
+		loaded, err := Load(ctx, cl)
 		if err != nil {
 			return err
 		}
-		return f(ctx, &Client{cl, access.Editor{Store: cl.Store, Table: table}})
+		return f(ctx, loaded)
 	})
+}
+
+// Load reads the users and ACLs.
+func Load(ctx context.Context, cl *connect.Client) (*Client, error) {
+	table, err := access.Load(ctx, cl.Store, cl.Root)
+	return &Client{cl, access.Editor{Store: cl.Store, Table: table}}, err
 }
 
 // NoticeDamage tells the user of the unreadable records below prefix.
@@ -112,7 +118,7 @@ func NoUser(name string) error {
 // NoticeUnknownUser points out a name that may be misspelt.
 func (cl *Client) NoticeUnknownUser(c *cli.Context, principal string) {
 	name := UserName(principal)
-	if _, exists := cl.Table.User(name); !exists && !NeedsNoRecord(name) {
+	if _, exists := cl.Table.User(name); !exists && !NeedsNoRecord(name) && principal != access.ViewerUser {
 		output.Notice(c, "there is %v", NoUser(name))
 	}
 }
@@ -145,4 +151,13 @@ func (cl *Client) ExplainNoUser(name string) error {
 // CountACLs counts the ACLs that name a user.
 func (cl *Client) CountACLs(name string) int {
 	return len(cl.Table.ACLs(func(a access.ACL) bool { return a.Principal == access.UserPrefix+name }))
+}
+
+// CheckReadable returns an error if the user's record exists but cannot be parsed.
+func (cl *Client) CheckReadable(name string) error {
+	key, err := access.UserPath(cl.Root, name)
+	if damages := cl.Table.Damages(key); len(damages) > 0 && damages[0].Key == key {
+		return fmt.Errorf("cannot read user %q (%w); to remove it, run: %s", name, damages[0].Err, damages[0].Remedy)
+	}
+	return err
 }

@@ -135,6 +135,7 @@ func Root() *cli.Command {
 			cutover.Command(),
 			brokers.Command(),
 			cluster.Command(),
+			cluster.ProfilesCommand(),
 			users.Command(),
 			acls.Command(),
 			registry.Command(),

@@ -225,6 +225,13 @@ muster cluster add 10.0.0.7 --replace 10.0.0.3 --dir prod`,
 	"muster cluster members": `muster cluster members`,
 	"muster cluster remove":  `muster cluster remove node3`,
 
+	"muster cluster rotate-ca": `muster cluster rotate-ca --dir prod`,
+
+	"muster profiles create": `muster profiles create crawler --dir prod`,
+	"muster profiles list":   `muster profiles list`,
+	"muster profiles renew":  `muster profiles renew crawler --dir prod`,
+	"muster profiles revoke": `muster profiles revoke crawler`,
+
 	"muster users create": `
 # Ask for the password
 muster users create alice --password-file -

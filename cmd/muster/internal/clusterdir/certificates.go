@@ -28,18 +28,34 @@ const (
 )
 
 type authority struct {
-	file string // the name of cert's file
-	cert *x509.Certificate
-	key  crypto.Signer
+	file   string // the name of cert's file
+	cert   *x509.Certificate
+	key    crypto.Signer
+	former []*x509.Certificate // follow cert in its file during a rotation
 }
 
-type authorities struct{ cluster, viewers authority }
+func (a authority) bundle() []byte {
+	return append(pemfile.Encode(a.cert), pemfile.Encode(a.former...)...)
+}
 
-// loadAuthorities reads both CAs. Only a new cluster may lack the first. The second is created again if
+// The names of the CAs, and of their files without .pem.
+const clusterCA, viewerCA, profileCA = "ca", "viewer-ca", "profile-ca"
+
+// In a directory of an earlier release, profiles is zero until the first profile of a user.
+type authorities struct{ cluster, viewers, profiles authority }
+
+func (cas authorities) all() []authority {
+	return slices.DeleteFunc([]authority{cas.cluster, cas.viewers, cas.profiles}, func(a authority) bool { return a.cert == nil })
+}
+
+// loadAuthorities reads the CAs. Only a new cluster may lack the first. The second is created again if
 // an operator has deleted it, which locks out all viewers.
 func (d *Dir) loadAuthorities(isNew bool) (cas authorities, err error) {
-	if cas.cluster, err = d.loadAuthority("ca", isNew); err == nil {
-		cas.viewers, err = d.loadAuthority("viewer-ca", true)
+	if cas.cluster, err = d.loadAuthority(clusterCA, isNew); err == nil {
+		cas.viewers, err = d.loadAuthority(viewerCA, true)
+	}
+	if err == nil && (isNew || exists(d.file(profileCA+".pem"))) {
+		cas.profiles, err = d.loadAuthority(profileCA, isNew)
 	}
 	return cas, err
 }
@@ -50,18 +66,21 @@ func (d *Dir) loadAuthority(name string, mayCreate bool) (a authority, err error
 	a.file = name + ".pem"
 	certFile, keyFile := d.file(a.file), d.file(name+"-key.pem")
 	if !exists(keyFile) && (exists(certFile) || !mayCreate) {
-		return a, fmt.Errorf("%s is missing: put it back, since only that key can sign for this cluster", keyFile)
+		return a, fmt.Errorf("%s is missing: put it back, since only that key can sign for this cluster; if it is lost, run muster cluster rotate-ca", keyFile)
 	}
 	if a.key, err = ensureKey(keyFile); err != nil {
 		return a, err
 	}
+	subject := d.subject(name)
+	subject.SerialNumber = rand.Text()[:8] // some clients find a CA of a bundle by its name alone
 	if exists(certFile) {
 		pair, err := pemfile.Pair("ca", certFile, keyFile)
 		if err != nil {
 			return a, err
 		}
-		a.cert = pair.Leaf
-		if a.cert.Subject.String() != d.subject(name).String() {
+		a.cert, a.former = pair.Leaf, pemfile.Chain(pair)[1:]
+		subject.SerialNumber = a.cert.Subject.SerialNumber
+		if a.cert.Subject.String() != subject.String() {
 			return a, fmt.Errorf("%s is the CA %.80q, not that of cluster %s: choose another --dir", certFile, a.cert.Subject, d.Name)
 		}
 		if time.Until(a.cert.NotAfter) > d.ValidFor {
@@ -69,7 +88,7 @@ func (d *Dir) loadAuthority(name string, mayCreate bool) (a authority, err error
 		}
 	}
 	a.cert = &x509.Certificate{
-		Subject:               d.subject(name),
+		Subject:               subject,
 		IsCA:                  true,
 		MaxPathLenZero:        true,
 		BasicConstraintsValid: true,
@@ -78,7 +97,7 @@ func (d *Dir) loadAuthority(name string, mayCreate bool) (a authority, err error
 	if a.cert, err = a.sign(a.cert, a.key, 2*MaxValidity); err != nil {
 		return a, err
 	}
-	return a, rewrite(certFile, pemfile.Encode(a.cert), 0o644)
+	return a, rewrite(certFile, a.bundle(), 0o644)
 }
 
 func (d *Dir) subject(name string) pkix.Name {
@@ -125,40 +144,21 @@ func (d *Dir) issueNode(n Node, cas authorities) (newCA bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	for _, a := range []authority{cas.cluster, cas.viewers} {
-		old, _ := readFile(d.file(n.Host, a.file)) // a missing file differs too
-		newCA = newCA || !bytes.Equal(old, pemfile.Encode(a.cert))
-		if err := rewrite(d.file(n.Host, a.file), pemfile.Encode(a.cert), 0o644); err != nil {
-			return false, err
-		}
+	if newCA, err = d.copyAuthorities(n, cas.all()...); err != nil {
+		return false, err
 	}
 	return newCA, rewrite(d.file(n.Host, nodeCert), pemfile.Encode(cert), 0o644)
 }
 
-func (d *Dir) issueProfiles(cas authorities) error {
-	if err := d.issueProfile(AdminProfile, "an administrator, who may do everything", cas.cluster, cas.cluster); err != nil {
-		return err
-	}
-	return d.issueProfile(ViewerProfile, "a viewer, who may only read", cas.viewers, cas.cluster)
-}
-
-// issueProfile writes one file that serves as --etcd-cert, --etcd-key and --etcd-cacert.
-func (d *Dir) issueProfile(name, whose string, issuer, trusted authority) (err error) {
-	settings := d.profileSettings(whose)
-	if exists(d.file(name)) {
-		if settings, _, err = ReadSettings(d.file(name)); err != nil {
-			return err
+func (d *Dir) copyAuthorities(n Node, cas ...authority) (changed bool, _ error) {
+	for _, a := range cas {
+		old, _ := readFile(d.file(n.Host, a.file)) // a missing file differs too
+		changed = changed || !bytes.Equal(old, a.bundle())
+		if err := rewrite(d.file(n.Host, a.file), a.bundle(), 0o644); err != nil {
+			return false, err
 		}
 	}
-	key, keyPEM, err := readOrMakeKey(d.file(name))
-	if err != nil {
-		return err
-	}
-	cert, err := issuer.sign(d.clientTemplate(strings.TrimSuffix(name, ".profile")), key, d.ValidFor)
-	if err != nil {
-		return err
-	}
-	return rewrite(d.file(name), fmt.Appendf(nil, "%s\n\n%s%s", strings.TrimSpace(settings), pemfile.Encode(cert, trusted.cert), keyPEM), 0o600)
+	return changed, nil
 }
 
 // ensureKey returns the key in a file, which it creates if it is missing.
@@ -173,12 +173,7 @@ func ensureKey(name string) (crypto.Signer, error) {
 // readOrMakeKey returns the key in a file, or a new one if there is no such file.
 func readOrMakeKey(name string) (_ crypto.Signer, keyPEM []byte, _ error) {
 	if !exists(name) {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			return nil, nil, err
-		}
-		der, err := x509.MarshalPKCS8PrivateKey(key)
-		return key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
+		return makeKey()
 	}
 	text, err := readText(name)
 	if err != nil {
@@ -191,4 +186,13 @@ func readOrMakeKey(name string) (_ crypto.Signer, keyPEM []byte, _ error) {
 		}
 	}
 	return nil, nil, fmt.Errorf("%s has no readable private key: put the original file back", name)
+}
+
+func makeKey() (_ crypto.Signer, keyPEM []byte, _ error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	return key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }

@@ -3,10 +3,11 @@
 //	cluster.json                       the cluster's name, and the host and broker id of each node
 //	ca.pem, ca-key.pem                 the CA of the nodes and the administrator
 //	viewer-ca.pem, viewer-ca-key.pem   the CA of the viewers
-//	admin.profile, viewer.profile      the settings of the tools, followed by a certificate and its key
-//	HOST/                              muster.conf, node.profile, node.pem, node-key.pem and both CAs' certificates
+//	profile-ca.pem, profile-ca-key.pem the CA of the users' profiles
+//	NAME.profile                       the settings of the tools, followed by a certificate and its key
+//	HOST/                              muster.conf, node.profile, node.pem, node-key.pem and the CAs' certificates
 //
-// A key is created if it is missing, and never replaced. So a renewal changes one file of a pair, and a
+// A key is created if it is missing, and only a rotation replaces it. So a renewal changes one file of a pair, and a
 // daemon cannot read half of it. Operators may edit the settings, since later commands change only single lines.
 // Each command writes cluster.json last, so that one that has failed can be repeated.
 package clusterdir
@@ -26,6 +27,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/internal/textfile"
 )
 
@@ -34,18 +36,15 @@ const (
 	Config        = "muster.conf"
 	AdminProfile  = "admin.profile"
 	ViewerProfile = "viewer.profile"
-	nodeProfile   = "node.profile"
+	NodeProfile   = "node.profile"
 	stateFile     = "cluster.json"
 )
-
-// Here stands for the directory of the file at the beginning of a setting's value.
-const Here = "${config.dir}"
 
 const (
 	// maxNodes is the seven members that etcd recommends at most, and room to replace some.
 	maxNodes     = 9
 	maxAltNames  = 100
-	maxFileBytes = 16 << 20
+	maxFileBytes = settingsfile.MaxBytes
 	stateVersion = 1
 )
 
@@ -53,12 +52,14 @@ const (
 type Dir struct {
 	Path     string        `json:"-"`
 	ValidFor time.Duration `json:"-"` // of new certificates
+	Reach    []Setting     `json:"-"` // how new profiles reach the cluster, if not as its nodes say
 
 	Version  int      `json:"version"`
 	Name     string   `json:"name"`
 	AltNames []string `json:"tls_san,omitempty"` // in the certificate of each node, besides its host
 	Nodes    []Node   `json:"nodes"`
 	LastID   int      `json:"last_broker_id"` // a retired node may still have partitions, so no id is used twice
+	Stage    Stage    `json:"rotation_stage,omitempty"`
 }
 
 // A Node is a daemon with its member of etcd.
@@ -210,7 +211,7 @@ func (d *Dir) Add(host, replaced string) (Node, error) {
 		return Node{}, err
 	}
 	n := d.Nodes[i]
-	if err := d.checkFolders(n); err != nil {
+	if err := cmp.Or(d.checkFolders(n), d.awaitStage(NodesIssued)); err != nil {
 		return n, err
 	}
 	config, files, err := d.copyConfig(model)
@@ -242,7 +243,7 @@ func (d *Dir) Remove(n Node) error {
 // Renew issues all certificates again. It reports whether a CA's certificate has changed too, which etcd
 // reads only at its start.
 func (d *Dir) Renew() (newCA bool, err error) {
-	if err := d.checkFolders(Node{}); err != nil {
+	if err := cmp.Or(d.checkFolders(Node{}), d.awaitStage(NodesIssued)); err != nil {
 		return false, err
 	}
 	cas, err := d.loadAuthorities(false)
@@ -274,7 +275,7 @@ func (d *Dir) writeNode(n Node, cas authorities, config string, files map[string
 		return err
 	}
 	files[Config] = []byte(placeConfig(config, n))
-	files[nodeProfile] = []byte(d.profileSettings("the tools on this node") + nodeLogin)
+	files[NodeProfile] = []byte(d.profileSettings("the tools on this node") + nodeLogin)
 	for name, data := range files {
 		if err := atomicfile.WriteFile(d.file(n.Host, name), data, 0o600); err != nil {
 			return err
@@ -287,10 +288,14 @@ func (d *Dir) writeNode(n Node, cas authorities, config string, files map[string
 // saveMembers writes the list of nodes into all files that have it.
 func (d *Dir) saveMembers(state string) error {
 	var members []string
-	profiles := []string{d.file(AdminProfile), d.file(ViewerProfile)}
+	var profiles []string
+	names, _ := fs.Glob(os.DirFS(d.Path), "*"+profileSuffix) // the pattern is valid
+	for _, name := range names {
+		profiles = append(profiles, d.file(name))
+	}
 	for _, n := range d.Nodes {
 		members = append(members, n.Member()+"="+etcdURL(n.Host, peerPort))
-		profiles = append(profiles, d.file(n.Host, nodeProfile))
+		profiles = append(profiles, d.file(n.Host, NodeProfile))
 	}
 	for _, n := range d.Nodes {
 		err := editFile(d.file(n.Host, Config), Setting{Name: "etcd-initial-cluster", Value: strings.Join(members, ",")},
@@ -305,6 +310,10 @@ func (d *Dir) saveMembers(state string) error {
 			return err
 		}
 	}
+	return d.saveState()
+}
+
+func (d *Dir) saveState() error {
 	data, err := json.MarshalIndent(d, "", "  ")
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/internal/textfile"
 )
 
@@ -52,6 +53,7 @@ etcd-listen-client=https://HOST:2379
 etcd-listen-peer=https://HOST:2380
 etcd-cacert=${config.dir}/ca.pem
 etcd-viewer-cacert=${config.dir}/viewer-ca.pem
+etcd-profile-cacert=${config.dir}/profile-ca.pem
 etcd-cert=${config.dir}/node.pem
 etcd-key=${config.dir}/node-key.pem
 
@@ -85,7 +87,7 @@ func (d *Dir) firstConfig(settings []Setting) (config string, files map[string][
 			if files[s.Name], err = readFile(s.Value); err != nil {
 				return "", nil, fmt.Errorf("--%s: %w", s.Name, err)
 			}
-			s.Value = Here + "/" + s.Name
+			s.Value = settingsfile.Here + "/" + s.Name
 		}
 		if s.Value, err = quote(s.Value); err != nil {
 			return "", nil, fmt.Errorf("--%s: %w", s.Name, err)
@@ -109,7 +111,7 @@ func quote(value string) (string, error) {
 	return "", fmt.Errorf("%.80q has a line end or both kinds of quotes, which %s cannot hold", value, Config)
 }
 
-var fileBeside = regexp.MustCompile(regexp.QuoteMeta(Here) + `/([\w.-]+)`)
+var fileBeside = regexp.MustCompile(regexp.QuoteMeta(settingsfile.Here) + `/([\w.-]+)`)
 
 // copyConfig returns the settings of a node, and the files beside them that all nodes share.
 func (d *Dir) copyConfig(n Node) (config string, files map[string][]byte, err error) {
@@ -218,13 +220,9 @@ func readFile(name string) ([]byte, error) {
 	return data, err
 }
 
-var pemBlock = regexp.MustCompile(`(?sm)^[ \t]*-----BEGIN .*?(-----END [A-Z ]*-----|\z)`)
-
 // ReadSettings returns the text of a profile or configuration file, with empty lines in place of certificates and keys.
 func ReadSettings(name string) (settings string, hasLogin bool, err error) {
 	text, err := readText(name)
-	settings = pemBlock.ReplaceAllStringFunc(text, func(block string) string {
-		return strings.Repeat("\n", strings.Count(block, "\n"))
-	})
-	return settings, settings != text, err
+	settings, hasLogin = settingsfile.WithoutLogin(text)
+	return settings, hasLogin, err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -37,11 +38,11 @@ var kafkaAdvice = []struct {
 
 // settingAdvice suggests a replacement for an unknown name.
 func settingAdvice(name string, names map[string]Setting) string {
-	if name == SettingName(registry.SettingStore) {
+	if name == settingsfile.Name(registry.SettingStore) {
 		return ": it is a setting of one topic: use muster topics alter " + private.OffsetsTopic + " --config " + registry.SettingStore + "=VALUE"
 	}
 	for s := range registry.TopicSettings() {
-		if SettingName(s.Name) == name {
+		if settingsfile.Name(s.Name) == name {
 			return ": use topic-config=" + s.Name + "=VALUE"
 		}
 	}

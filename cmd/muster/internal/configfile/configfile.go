@@ -3,14 +3,13 @@ package configfile
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,7 +37,7 @@ func Settings(flags []cli.Flag) map[string]Setting {
 	}
 	for s := range registry.TopicSettings() {
 		if s.Synonym != "" {
-			names[SettingName(s.Synonym)] = Setting{Flag: "topic-config", Topic: s.Name}
+			names[settingsfile.Name(s.Synonym)] = Setting{Flag: "topic-config", Topic: s.Name}
 		}
 	}
 	for _, flag := range flags {
@@ -46,11 +45,6 @@ func Settings(flags []cli.Flag) map[string]Setting {
 	}
 	delete(names, "config")
 	return names
-}
-
-// SettingName spells a key of a file as a flag.
-func SettingName(key string) string {
-	return strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(key))
 }
 
 // A Line is a line of the configuration file that sets something.
@@ -74,9 +68,7 @@ func (l Line) Sets() string {
 // PlaceLines expands ${config.dir}. Other relative paths begin at the working directory.
 func PlaceLines(lines []Line, file string) []Line {
 	for i, l := range lines {
-		if rest, ok := strings.CutPrefix(l.Value, clusterdir.Here); ok {
-			lines[i].Value = filepath.Join(filepath.Dir(file), rest)
-		}
+		lines[i].Value = settingsfile.Place(l.Value, file)
 	}
 	return lines
 }
@@ -107,16 +99,16 @@ func Error(name string, problems []Problem) error {
 func Parse(text string, names map[string]Setting) (lines []Line, problems []Problem) {
 	for _, p := range textfile.Properties(text, func(line, next textfile.Property) bool { return endsInOwnBackslash(line, next, names) }) {
 		key, _ := textfile.Unescape(p.Key) // a bad escape makes it unknown
-		s, known := names[SettingName(key)]
+		s, known := names[settingsfile.Name(key)]
 		if !known {
 			var advice string
 			if len(problems) < shownProblems { // the search for a similar name is slow
-				advice = settingAdvice(SettingName(safetext.Clip(key, 80)), names)
+				advice = settingAdvice(settingsfile.Name(safetext.Clip(key, 80)), names)
 			}
 			problems = append(problems, Problem{p.Line, fmt.Errorf("unknown setting %.80q%s", key, advice)})
 			continue
 		}
-		value, err := plainValue(p.Value, s)
+		value, err := settingsfile.Value(p.Value, s.Flag)
 		if err != nil {
 			problems = append(problems, Problem{p.Line, fmt.Errorf("%s: %w", key, err)})
 			continue
@@ -136,4 +128,13 @@ func WinningLines(lines []Line) map[string]Line {
 		}
 	}
 	return winners
+}
+
+// endsInOwnBackslash reports whether the backslash at the end of a line belongs to its comment or
+// its value, as in data-dir=D:\muster\. That needs a next line that makes sense by itself.
+func endsInOwnBackslash(line, next textfile.Property, names map[string]Setting) bool {
+	s, known := names[settingsfile.Name(line.Key)]
+	_, nextKnown := names[settingsfile.Name(next.Key)]
+	return known && (next == textfile.Property{} || nextKnown && next.Value != "") &&
+		settingsfile.MayEndInBackslash(line.Value, s.Flag)
 }

@@ -20,14 +20,19 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-// AuditedCommands delete something, or set offsets.
+// AuditedCommands delete something, set offsets, or change who may do what.
 var AuditedCommands = []string{
 	"topics delete", "groups delete", "offsets delete", "offsets reset", "offsets undo", "offsets import", "cutover copy-spout",
 	"users delete", "acls delete", "registry delete", "registry repair", "brokers forget", "cluster remove",
+	"users create", "users alter", "acls create", "profiles create", "profiles renew", "profiles revoke", "registry rotate-key", "cluster rotate-ca",
 }
 
 // unauditedFlag matches the flags that say how to connect or print, and not what to change.
 var unauditedFlag = regexp.MustCompile(`^(etcd-.*|kafka-.*|zookeeper-.*|.*password.*|profile|registry-root|log-level|output)$`)
+
+func commandName(c *cli.Context) string {
+	return strings.TrimPrefix(c.Command.HelpName, cmdline.ProgramName+" ")
+}
 
 // isAudited reports whether the command may have deleted or reset something before it ended with outcome.
 func isAudited(c *cli.Context, outcome error) bool {
@@ -36,7 +41,7 @@ func isAudited(c *cli.Context, outcome error) bool {
 	if wrong || onlyPlans || c.Bool("dry-run") {
 		return false
 	}
-	name := strings.TrimPrefix(c.Command.HelpName, cmdline.ProgramName+" ")
+	name := commandName(c)
 	exportsToKafka := name == "offsets export" && c.IsSet("kafka")
 	return exportsToKafka || slices.Contains(AuditedCommands, name)
 }

@@ -117,8 +117,8 @@ func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) er
 	}
 	defer store.Close()
 	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root)}
-	if wouldWaitToWrite(c) && cl.isViewer(c.Context) {
-		return errViewer
+	if err := cl.refuseEarly(c); err != nil {
+		return err
 	}
 	err = cl.explainViewer(c.Context, f(c.Context, cl))
 	cl.recordCommand(c, o, err)
@@ -205,7 +205,7 @@ func noticeExpiringProfile(c *cli.Context) {
 	}
 	if pair, err := pemfile.Pair("--etcd", c.String("etcd-cert"), c.String("etcd-key")); err == nil { // the connection reports an error
 		if what := pemfile.DescribeExpiry(pemfile.Chain(pair), time.Now()); what != "" {
-			output.Notice(c, "the profile's %s; get a new one from muster cluster renew", what)
+			output.Notice(c, "the profile's %s; get a new one from an administrator", what)
 		}
 	}
 }

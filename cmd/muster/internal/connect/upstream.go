@@ -135,7 +135,7 @@ func (cl *Client) ExplainKafka(c *cli.Context, err error) error {
 	code, ok := errors.AsType[*kerr.Error](err)
 	ctx, cancel := context.WithTimeout(c.Context, CallLimit) // the command may have used up its own time
 	defer cancel()
-	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.Dialer) || !cl.InKafka(ctx) || cl.isViewer(ctx) {
+	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.Dialer) || !cl.InKafka(ctx) || cl.isViewer(ctx) || cl.IsWorker(ctx) {
 		return err
 	}
 	if code == kerr.GroupAuthorizationFailed || code == kerr.TopicAuthorizationFailed {

@@ -13,20 +13,51 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-var errViewer = errors.New("a viewer may only read, and gets no secrets; use the administrator's profile")
+var errViewer = errors.New("a viewer may only read, and gets no secrets; use a profile with rights, from muster profiles")
 
 // isViewer reports whether etcd is known to hide its secrets from this process.
-func (cl *Client) isViewer(ctx context.Context) bool {
+func (cl *Client) isViewer(ctx context.Context) bool { return cl.hasKey(ctx, (*access.Key).IsViewers) }
+
+// IsWorker reports whether this process is known to have a profile whose rights are ACLs.
+func (cl *Client) IsWorker(ctx context.Context) bool { return cl.hasKey(ctx, (*access.Key).IsWorkers) }
+
+// RequireAdministrator is for a command that changes files before a server could refuse it.
+func (cl *Client) RequireAdministrator(ctx context.Context) error {
+	switch {
+	case cl.isViewer(ctx):
+		return errViewer
+	case cl.IsWorker(ctx):
+		return fmt.Errorf("permission denied: %w", access.ErrNeedsSuper)
+	}
+	return nil
+}
+
+func (cl *Client) hasKey(ctx context.Context, is func(*access.Key) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, CallLimit)
 	defer cancel()
 	key, _ := access.ReadKey(ctx, cl.Store, cl.Root)
-	return key != nil && key.IsViewers()
+	return key != nil && is(key)
 }
 
 // wouldWaitToWrite reports whether the command should turn a viewer away by itself. The servers would too, but
 // only after it has waited for input, a daemon or the old ZooKeeper.
 func wouldWaitToWrite(c *cli.Context) bool {
 	return slices.Contains([]string{"produce", "release", "take", "return", "copy-spout", "recommit", "finish"}, c.Command.Name) && !c.Bool("dry-run")
+}
+
+// refuseEarly turns away who could only fail after a wait.
+func (cl *Client) refuseEarly(c *cli.Context) error {
+	switch {
+	case slices.Contains([]string{"status", "registry doctor", "registry repair"}, commandName(c)) && cl.IsWorker(c.Context):
+		// It would take what the daemons hide for damage.
+		return errors.New("permission denied: a check of the cluster needs the profile of a viewer or an administrator")
+	case !wouldWaitToWrite(c):
+	case c.Command.Name != "produce":
+		return cl.RequireAdministrator(c.Context)
+	case cl.isViewer(c.Context):
+		return errViewer
+	}
+	return nil
 }
 
 // explainViewer adds the reason to a refusal by etcd or a daemon.

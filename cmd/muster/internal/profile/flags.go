@@ -3,10 +3,12 @@ package profile
 import (
 	"cmp"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/registry"
@@ -31,6 +33,13 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 		}
 		return commands
 	}
+	if isDaemon := c.String("data-dir") != ""; isDaemon && c.String("config") != "" {
+		commands.Config = c.String("config")
+		file := filepath.Join(filepath.Dir(commands.Config), clusterdir.NodeProfile)
+		if _, err := os.Stat(file); err == nil {
+			return commands.With("profile", file)
+		}
+	}
 	// A flag that overrides its variable is needed even if it has the default value.
 	add := func(flag, value, byDefault string) {
 		inherited := os.Getenv(cmdline.Env(flag)[0])
@@ -38,7 +47,7 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 			commands = commands.With(flag, value)
 		}
 	}
-	endpoints := cmp.Or(c.String("etcd-endpoints"), c.String("etcd-external"), c.String("etcd-advertise-client"), c.String("etcd-listen-client"))
+	endpoints := cmp.Or(c.String("etcd-endpoints"), c.String("etcd-external"), c.String("etcd-advertise-client"), localEndpoint(c))
 	add("etcd-endpoints", advice.Endpoints(strings.Split(endpoints, ",")), DefaultEndpoint)
 	if root, err := registry.ParseRoot(c.String("registry-root")); err == nil && endpoints != "" {
 		add("registry-root", root.String(), "/")
@@ -50,6 +59,11 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 		add(flag, c.String(flag), os.Getenv(cmdline.Env(flag)[0]))
 	}
 	return commands
+}
+
+// localEndpoint returns where the tools on a node find its embedded etcd. No certificate is for a wildcard.
+func localEndpoint(c *cli.Context) string {
+	return strings.NewReplacer("//0.0.0.0:", "//127.0.0.1:", "//[::]:", "//[::1]:").Replace(c.String("etcd-listen-client"))
 }
 
 // The flags by which every client command finds the registry.

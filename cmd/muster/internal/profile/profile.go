@@ -47,7 +47,14 @@ func Apply(l *cmdline.Line) (Profile, error) {
 			source, name = "--profile", value
 		}
 	}
-	if name == "" || cmdline.FindFlag(l.Command, "profile") == nil {
+	if cmdline.FindFlag(l.Command, "profile") == nil {
+		return nil, nil
+	}
+	if dir := clusterDir(l); name == "" && dir != "" {
+		source, name = "--dir", clusterdir.Login(dir)
+		l.Flags = append(l.Flags, "--profile="+name)
+	}
+	if name == "" {
 		return nil, nil
 	}
 	p, err := readProfile(name)
@@ -60,6 +67,19 @@ func Apply(l *cmdline.Line) (Profile, error) {
 	}
 	l.Flags = append(flags, l.Flags...)
 	return p, nil
+}
+
+// clusterDir returns the --dir of a line, unless the line names an etcd.
+func clusterDir(l *cmdline.Line) (dir string) {
+	for _, flag := range l.Flags {
+		if strings.HasPrefix(flag, "--etcd-endpoints=") {
+			return ""
+		}
+		if value, ok := strings.CutPrefix(flag, "--dir="); ok {
+			dir = value
+		}
+	}
+	return dir
 }
 
 // directory returns where profiles are found by name.

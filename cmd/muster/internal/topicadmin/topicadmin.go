@@ -2,6 +2,7 @@
 package topicadmin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/internal/kafka/admin"
+	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -35,10 +37,11 @@ func SuitsEtcdStore(ctx context.Context, cl *connect.Client, brokers map[int32]r
 }
 
 // WithKafka runs f with its own time limit, because Kafka may take longer than the registry.
+// A worker's profile changes all topics in this way, since only the daemons can apply its ACLs to them.
 func WithKafka(c *cli.Context, cl *connect.Client, f func(context.Context, admin.Client) error) error {
 	ctx, cancel := context.WithTimeout(c.Context, 2*admin.ChangeLimit)
 	defer cancel()
-	report, address, err := cl.AskAboutKafka(ctx)
+	report, address, err := chooseDaemon(ctx, cl)
 	switch {
 	case errors.Is(err, registry.ErrNoBroker):
 		return fmt.Errorf("%w: only a daemon can reach Kafka; start this cluster's daemons", err)
@@ -53,4 +56,15 @@ func WithKafka(c *cli.Context, cl *connect.Client, f func(context.Context, admin
 	}
 	defer kafka.Close()
 	return f(ctx, kafka)
+}
+
+func chooseDaemon(ctx context.Context, cl *connect.Client) (behind.Report, string, error) {
+	if !cl.IsWorker(ctx) { // the report needs a right on the cluster
+		return cl.AskAboutKafka(ctx)
+	}
+	seeds, err := cl.Seeds(ctx)
+	if len(seeds) == 0 {
+		return behind.Report{}, "", cmp.Or(err, registry.ErrNoBroker)
+	}
+	return behind.Report{}, seeds[0], nil
 }

@@ -30,6 +30,7 @@ func checkACLsCommand() *cli.Command {
 const (
 	reasonACL        = "acl"
 	reasonNoACL      = "no-acl"
+	reasonViewer     = "viewer"
 	reasonSuper      = "super-user"
 	reasonUnreadable = "unreadable-acl"
 )
@@ -63,6 +64,7 @@ func checkACLs(c *cli.Context) error {
 		return err
 	}
 	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) (err error) {
+		who := asLoggedIn(c, cl, who)
 		v := judgeRequest(cl, who, f.operations[0], f.resources[0])
 		if v.Enforcement, err = accessclient.ReadEnforcement(ctx, cl.Client); err != nil {
 			return err
@@ -70,7 +72,9 @@ func checkACLs(c *cli.Context) error {
 		err = output.Show(c, v, v.print)
 		cl.NoticeUnknownUser(c, v.Principal)
 		cl.NoticeDamage(c, access.Prefix(cl.Root))
-		v.NoticeGaps(c)
+		if !who.Profile {
+			v.NoticeGaps(c)
+		}
 		if err == nil && !v.Allowed {
 			return errors.New("the ACLs refuse the request")
 		}
@@ -93,6 +97,24 @@ func (f aclFilter) oneClient() (who access.Client, err error) {
 	return who, nil
 }
 
+// asLoggedIn returns the client that a daemon sees when a user logs in.
+func asLoggedIn(c *cli.Context, cl *accessclient.Client, who access.Client) access.Client {
+	u, _ := cl.Table.User(accessclient.UserName(who.Principal))
+	byProfile := who
+	if u.Profile != nil {
+		byProfile = u.ProfileClient(who)
+	} else if who.Principal == access.ViewerUser {
+		byProfile.Profile, byProfile.Viewer = true, true
+	}
+	if len(u.Credentials)+len(u.Networks) == 0 {
+		return byProfile
+	}
+	if byProfile.Viewer {
+		output.Notice(c, "this answer is for the user's password or network; its profile reads all that no ACL denies, and changes nothing")
+	}
+	return who
+}
+
 func judgeRequest(cl *accessclient.Client, who access.Client, op access.Operation, r access.Resource) aclVerdict {
 	d := cl.Table.Decide(who, op, r)
 	v := aclVerdict{Allowed: d.Allowed, Principal: d.Principal, Host: who.Address, Operation: op, Resource: r, Reason: reasonNoACL, Exceptions: []accessclient.ACLFacts{}}
@@ -104,9 +126,11 @@ func judgeRequest(cl *accessclient.Client, who access.Client, op access.Operatio
 		v.Reason, v.ACL = reasonUnreadable, &cl.FactsOfACLs(access.Entry{Key: first.Key})[0]
 	case d.ACL != nil:
 		v.Reason, v.ACL = reasonACL, &cl.FactsOfACLs(*d.ACL)[0]
+	case who.IsViewer():
+		v.Reason = reasonViewer
 	}
 	if !who.Address.IsValid() {
-		v.Exceptions = cl.FactsOfACLs(cl.Table.Exceptions(d.Principal, op, r)...)
+		v.Exceptions = cl.FactsOfACLs(cl.Table.Exceptions(who, op, r)...)
 	}
 	return v
 }
@@ -125,6 +149,8 @@ func (v aclVerdict) print(w io.Writer) {
 	}
 	output.Say(w, "%s: %s", answer, request)
 	switch {
+	case v.Reason == reasonViewer:
+		output.Say(w, "reason: a viewer changes nothing, and reads each topic that no ACL denies")
 	case v.Reason == reasonSuper:
 		output.Say(w, "reason: it is a super user")
 	case v.Reason == reasonNoACL && len(v.Exceptions) > 0:

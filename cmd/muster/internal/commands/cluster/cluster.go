@@ -1,4 +1,4 @@
-// Package cluster implements muster cluster.
+// Package cluster implements muster cluster and muster profiles, which share the cluster's directory.
 package cluster
 
 import (
@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -34,6 +35,7 @@ func Command() *cli.Command {
 			clusterInitCommand(),
 			clusterAddCommand(),
 			clusterRenewCommand(),
+			rotateCommand(),
 			{Name: "members", Usage: "list the members of etcd, and whether this command reaches them", Flags: connect.Flags(), Action: listMembers},
 			{Name: "remove", Usage: "remove a member of etcd that is lost or retired, unless the quorum needs it", ArgsUsage: "NAME|HOST|ID",
 				Flags: append([]cli.Flag{dir}, profile.RegistryFlags(profile.DefaultEndpoint)...), Action: removeMember},
@@ -95,7 +97,7 @@ func removeMember(c *cli.Context) error {
 		return err
 	}
 	remove := func(ctx context.Context, cl *connect.Client) error {
-		return removeFromEtcd(ctx, cl, c.App.Writer, name)
+		return removeFromEtcd(ctx, c, cl, name)
 	}
 	if !c.IsSet("dir") {
 		return connect.WithStore(c, remove)
@@ -151,7 +153,7 @@ func findMember(members []registry.QuorumMember, name string) (registry.QuorumMe
 	return registry.QuorumMember{}, fmt.Errorf("%w with the name or id %q, or at that host; see: muster cluster members", err, name)
 }
 
-func removeFromEtcd(ctx context.Context, cl *connect.Client, w io.Writer, name string) error {
+func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, name string) error {
 	q, err := quorum(ctx, cl)
 	if err != nil {
 		return err
@@ -159,6 +161,12 @@ func removeFromEtcd(ctx context.Context, cl *connect.Client, w io.Writer, name s
 	found, err := findMember(q.Members, name)
 	if err != nil {
 		return err
+	}
+	if found.Committed >= 0 && terminal.Is(c.App.Reader) {
+		fmt.Fprintf(c.App.ErrWriter, "member %s is running, and its daemon will end; type yes to remove it: ", safetext.Name(found.Name))
+		if !terminal.SaysYes(ctx, c.App.Reader) {
+			return errors.New("nothing was removed")
+		}
 	}
 	var silent []string
 	for _, m := range q.Members {
@@ -174,6 +182,6 @@ func removeFromEtcd(ctx context.Context, cl *connect.Client, w io.Writer, name s
 	case err != nil:
 		return err
 	}
-	output.Say(w, "removed member %s of etcd", cmp.Or(found.Name, name))
+	output.Say(c.App.Writer, "removed member %s of etcd", cmp.Or(found.Name, name))
 	return nil
 }

@@ -72,7 +72,7 @@ func clusterAddCommand() *cli.Command {
 }
 
 func clusterRenewCommand() *cli.Command {
-	return &cli.Command{Name: "renew", Usage: "issue new certificates for all nodes and profiles", Flags: clusterDirFlags(), Action: renewCluster}
+	return &cli.Command{Name: "renew", Usage: "issue new certificates for all nodes, admin.profile and viewer.profile", Flags: clusterDirFlags(), Action: renewCluster}
 }
 
 func initCluster(c *cli.Context) error {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -89,6 +90,9 @@ func groupRemover(ctx context.Context, c *cli.Context, cl *connect.Client, topic
 		defer cancel()
 		if cause == nil || !slices.Contains(unreachable, name) {
 			return groups.Delete(ctx, cl.Store, cl.Root, name, topic)
+		}
+		if errors.Is(cause, kerr.GroupAuthorizationFailed) {
+			return groups.Deleted{}, fmt.Errorf("delete group %s: %w", name, cause)
 		}
 		// No broker can register with a full etcd, and deleting groups is a way to make room.
 		if h, err := cl.Store.Health(ctx, cl.Root); err == nil && h.NoSpace {

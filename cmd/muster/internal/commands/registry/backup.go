@@ -136,6 +136,9 @@ func registryRestore(c *cli.Context) error {
 		if _, now, err := registry.GetKey(ctx, cl.Store, cl.Root.ClusterID()); err == nil && now < h.Revision {
 			output.Notice(c, "etcd is at revision %d, below the backup's %d: fencing tokens begin again, so reset the systems that remember them", now, h.Revision)
 		}
+		if table, err := access.Load(ctx, cl.Store, cl.Root); err == nil && table.DescribeRestored() != "" {
+			output.Notice(c, "%s", table.DescribeRestored())
+		}
 		r := resultOf(name, h)
 		return output.Show(c, r, func(w io.Writer) {
 			output.Say(w, "restored %s to %s, those of %s as of revision %d, %s", safetext.Count(r.Keys, "key"), cl.Root, r.Root, r.Revision, r.Time)

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/configfile"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,8 +28,9 @@ import (
 func readConfigFile(c *cli.Context) error {
 	name := c.String("config")
 	if name == "" {
-		return nil
+		return refuseIgnoredConfig(c)
 	}
+	givenDataDir := c.IsSet("data-dir")
 	text, hasLogin, err := clusterdir.ReadSettings(name)
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
@@ -35,7 +40,46 @@ func readConfigFile(c *cli.Context) error {
 	}
 	lines, unknown := configfile.Parse(text, configfile.Settings(c.Command.Flags))
 	unusable, err := applyConfigFile(c, configfile.PlaceLines(lines, name))
-	return cmp.Or(configfile.Error(name, append(unknown, unusable...)), err)
+	if err := cmp.Or(configfile.Error(name, append(unknown, unusable...)), err); err != nil || givenDataDir {
+		return err
+	}
+	return useUnitsDataDir(c, name)
+}
+
+// unitSettings is the EnvironmentFile of the systemd unit.
+const unitSettings = "/etc/muster/muster.env"
+
+func hasRun(c *cli.Context) bool {
+	_, err := os.Stat(filepath.Join(c.String("data-dir"), "muster.json"))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// useUnitsDataDir makes a file of settings stand for the same data directory in a shell as under systemd.
+func useUnitsDataDir(c *cli.Context, config string) error {
+	env, _, err := settingsfile.Read(filepath.Join(filepath.Dir(config), filepath.Base(unitSettings)))
+	if errors.Is(err, fs.ErrNotExist) || hasRun(c) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("look for the unit's data directory: %w; or set --data-dir", err)
+	}
+	// The package's file names no settings, and is replaced before the first start.
+	ofUnit, _ := os.Stat(cmp.Or(env["muster-config"], config))
+	given, _ := os.Stat(config)
+	if dir := env["muster-data-dir"]; dir != "" && os.SameFile(ofUnit, given) {
+		return c.Set("data-dir", dir)
+	}
+	return nil
+}
+
+// refuseIgnoredConfig keeps the unit from founding an open cluster beside a node's folder.
+func refuseIgnoredConfig(c *cli.Context) error {
+	dir := os.Getenv("CONFIGURATION_DIRECTORY") // from systemd
+	config := filepath.Join(dir, clusterdir.Config)
+	if _, err := os.Stat(config); dir == "" || err != nil || hasRun(c) || c.IsSet("etcd-initial-cluster") {
+		return nil
+	}
+	return fmt.Errorf("this first start would ignore %s: remove that file, or use it with: cp /usr/share/muster/muster.env %s", config, dir)
 }
 
 // applyConfigFile sets the flags from the lines that count, and warns of the others.
@@ -80,7 +124,7 @@ func applyLine(c *cli.Context, l configfile.Line) error {
 		return applyTopicDefault(c, l)
 	}
 	value := l.Value
-	if strings.HasSuffix(configfile.SettingName(l.Key), "listeners") {
+	if strings.HasSuffix(settingsfile.Name(l.Key), "listeners") {
 		value = strings.TrimPrefix(value, "PLAINTEXT://")
 		if strings.Contains(value, "CONTROLLER://") {
 			return errors.New("want a single PLAINTEXT://HOST:PORT; leave out CONTROLLER, because etcd does that job")

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"io"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,9 @@ func recoverNode(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, err := os.Stat(unitSettings); err == nil && !c.IsSet("data-dir") && !hasRun(c) {
+		return cmdline.WrongUse("want the settings of this node's daemon: give --config or --data-dir, or first run: set -a; . %s", unitSettings)
+	}
 	var backup io.ReadCloser
 	if c.IsSet("backup") {
 		if backup, err = cmdline.OpenBackup(c, c.String("backup")); err != nil {
@@ -51,6 +55,9 @@ func recoverNode(c *cli.Context) error {
 		output.Say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
 	}
 	output.Say(w, "recovered %s at revision %d: start this node, and then any others without their etcd data", cfg.DataDir, r.Revision)
+	if r.Warning != "" {
+		output.Notice(c, "%s", r.Warning)
+	}
 	return nil
 }
 

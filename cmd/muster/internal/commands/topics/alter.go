@@ -56,8 +56,8 @@ func alterTopic(c *cli.Context) error {
 			return err
 		}
 		out := alteredTopic{Topic: name, Partitions: len(before.Partitions), Config: before.Config}
-		if before.Kafka {
-			if err := alterKafkaTopic(c, cl, &out, total, set, remove); err != nil {
+		if before.Kafka || cl.IsWorker(ctx) {
+			if err := alterThroughDaemon(c, cl, &out, onlyIf(before.Kafka, " in Kafka"), total, set, remove); err != nil {
 				return err
 			}
 			return output.Show(c, out, func(w io.Writer) { printAltered(w, out, set, remove) })
@@ -132,8 +132,8 @@ func printAltered(w io.Writer, out alteredTopic, set map[string]string, remove [
 	}
 }
 
-// alterKafkaTopic notes in out what it has done. A total of 0 adds no partitions.
-func alterKafkaTopic(c *cli.Context, cl *connect.Client, out *alteredTopic, total int, set map[string]string, remove []string) error {
+// alterThroughDaemon notes in out what it has done. A total of 0 adds no partitions.
+func alterThroughDaemon(c *cli.Context, cl *connect.Client, out *alteredTopic, where string, total int, set map[string]string, remove []string) error {
 	err := topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error {
 		if total > 0 {
 			if err := kafka.Grow(ctx, out.Topic, int32(total)); err != nil {
@@ -160,7 +160,7 @@ func alterKafkaTopic(c *cli.Context, cl *connect.Client, out *alteredTopic, tota
 	case err == nil:
 		return nil
 	case out.Added > 0:
-		return fmt.Errorf("added %s; alter topic %s in Kafka: %w", safetext.Count(out.Added, "partition"), out.Topic, err)
+		return fmt.Errorf("added %s; alter topic %s%s: %w", safetext.Count(out.Added, "partition"), out.Topic, where, err)
 	}
-	return fmt.Errorf("alter topic %s in Kafka: %w", out.Topic, err)
+	return fmt.Errorf("alter topic %s%s: %w", out.Topic, where, err)
 }

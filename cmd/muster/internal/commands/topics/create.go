@@ -52,8 +52,10 @@ func createTopic(c *cli.Context) error {
 		return cmdline.WrongUse("--no-log and --config: a topic without a log has no settings")
 	}
 	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
-		if !noLog && !registry.InternalTopic(name) && cl.InKafka(ctx) {
-			return createKafkaTopic(c, cl, name, config)
+		inKafka := cl.InKafka(ctx)
+		byACL := !c.IsSet("topic-id") && cl.IsWorker(ctx)
+		if !noLog && !registry.InternalTopic(name) && (inKafka || byACL) {
+			return createThroughDaemon(c, cl, name, config, inKafka)
 		}
 		brokers, bad, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
 		if err != nil {
@@ -84,7 +86,7 @@ func createTopic(c *cli.Context) error {
 	})
 }
 
-func createKafkaTopic(c *cli.Context, cl *connect.Client, name string, config map[string]string) error {
+func createThroughDaemon(c *cli.Context, cl *connect.Client, name string, config map[string]string, inKafka bool) error {
 	if c.IsSet("topic-id") {
 		return cmdline.WrongUse("--topic-id: this cluster keeps its topics in Kafka, which chooses their ids")
 	}
@@ -104,10 +106,17 @@ func createKafkaTopic(c *cli.Context, cl *connect.Client, name string, config ma
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("create topic %s in Kafka: %w", name, err)
+		return fmt.Errorf("create topic %s%s: %w", name, onlyIf(inKafka, " in Kafka"), err)
 	}
-	facts := map[string]any{"topic": name, "topic_id": id.String(), "partitions": t.NumPartitions, "no_log": false, "kafka": true}
+	facts := map[string]any{"topic": name, "topic_id": id.String(), "partitions": t.NumPartitions, "no_log": false, "kafka": inKafka}
 	return output.Show(c, facts, func(w io.Writer) {
-		fmt.Fprintf(w, "created topic %s with %s, in Kafka\n", name, safetext.Count(t.NumPartitions, "partition"))
+		fmt.Fprintf(w, "created topic %s with %s%s\n", name, safetext.Count(t.NumPartitions, "partition"), onlyIf(inKafka, ", in Kafka"))
 	})
+}
+
+func onlyIf(condition bool, text string) string {
+	if condition {
+		return text
+	}
+	return ""
 }

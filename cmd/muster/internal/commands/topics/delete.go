@@ -30,6 +30,8 @@ type DeletedTopic struct {
 	Resumed     bool   `json:"resumed"` // the deletion had been begun before
 	// Kafka reports that Kafka has deleted the topic. The daemon does not count groups, owners and offsets.
 	Kafka bool `json:"kafka,omitempty"`
+
+	uncounted bool // a daemon has deleted the owners and offsets
 }
 
 // deletionLimit bounds the deletion of one topic: it visits every group.
@@ -68,8 +70,9 @@ func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name s
 	ctx, cancel := context.WithTimeout(ctx, deletionLimit)
 	defer cancel()
 	d, err := registry.DeleteTopic(ctx, cl.Store, cl.Root, name, registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")})
-	if errors.Is(err, registry.ErrInKafka) {
-		return deleteKafkaTopic(ctx, c, cl, name)
+	byACL := errors.Is(err, registry.ErrPermission) && !c.Bool("keep-offsets") && cl.IsWorker(ctx)
+	if byACL || errors.Is(err, registry.ErrInKafka) {
+		return deleteThroughDaemon(ctx, c, cl, name)
 	}
 	if errors.Is(err, registry.ErrNoTopic) {
 		return DeletedTopic{}, fmt.Errorf("no topic %s: list the topics with: muster topics list", name)
@@ -79,8 +82,8 @@ func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name s
 }
 
 func printDeleted(w io.Writer, d DeletedTopic) {
-	if d.Kafka {
-		fmt.Fprintf(w, "deleted topic %s in Kafka: %s, with their owners and offsets\n", d.Topic, safetext.Count(d.Partitions, "partition"))
+	if d.uncounted {
+		fmt.Fprintf(w, "deleted topic %s%s: %s, with their owners and offsets\n", d.Topic, onlyIf(d.Kafka, " in Kafka"), safetext.Count(d.Partitions, "partition"))
 		return
 	}
 	what := "deleted topic"
@@ -94,7 +97,7 @@ func printDeleted(w io.Writer, d DeletedTopic) {
 	fmt.Fprintf(w, "%s %s: %s, and in %s %s and %s\n", what, d.Topic, safetext.Count(d.Partitions, "partition"), safetext.Count(d.Groups, "group"), safetext.Count(d.Owners, "owner"), offsets)
 }
 
-func deleteKafkaTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
+func deleteThroughDaemon(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
 	if c.Bool("keep-offsets") {
 		return DeletedTopic{}, fmt.Errorf("topic %s is not deleted: Kafka deletes a topic's offsets with it, so --keep-offsets cannot work; save them with: muster offsets export", name)
 	}
@@ -104,7 +107,7 @@ func deleteKafkaTopic(ctx context.Context, c *cli.Context, cl *connect.Client, n
 	}
 	err = topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error { return kafka.Delete(ctx, name) })
 	if err != nil {
-		return DeletedTopic{}, fmt.Errorf("delete topic %s in Kafka: %w", name, err)
+		return DeletedTopic{}, fmt.Errorf("delete topic %s%s: %w", name, onlyIf(d.Kafka, " in Kafka"), err)
 	}
-	return DeletedTopic{Topic: name, TopicID: d.TopicID, Partitions: len(d.Partitions), Kafka: true}, nil
+	return DeletedTopic{Topic: name, TopicID: d.TopicID, Partitions: len(d.Partitions), Kafka: d.Kafka, uncounted: true}, nil
 }

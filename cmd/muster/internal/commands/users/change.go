@@ -111,7 +111,7 @@ func alterUser(c *cli.Context) error {
 }
 
 func writeUser(ctx context.Context, cl *accessclient.Client, name string, change userChange, create bool) (written userFacts, err error) {
-	if err := checkReadable(cl, name); err != nil {
+	if err := cl.CheckReadable(name); err != nil {
 		return written, err
 	}
 	err = cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
@@ -132,7 +132,7 @@ func showWrittenUser(c *cli.Context, verb string, u userFacts) error {
 	switch {
 	case u.Super && u.Name == accessclient.UserName(access.Anonymous):
 		defer output.Notice(c, "clients without a password, certificate or network user may now do everything")
-	case len(u.Mechanisms)+len(u.Networks) == 0 && !accessclient.NeedsNoRecord(u.Name):
+	case len(u.Mechanisms)+len(u.Networks) == 0 && !u.Profile && !accessclient.NeedsNoRecord(u.Name):
 		defer output.Notice(c, "no client can be this user until it has --password-file or --network")
 	}
 	return output.Show(c, u, func(w io.Writer) { output.Say(w, "%s %s", verb, u) })

@@ -4,7 +4,6 @@ package users
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -57,10 +56,11 @@ type userFacts struct {
 	Super      bool     `json:"super"`
 	Mechanisms []string `json:"mechanisms"` // for which the user has a password
 	Networks   []string `json:"networks"`
+	Profile    bool     `json:"profile,omitempty"`
 }
 
 func factsOfUser(u access.User) userFacts {
-	f := userFacts{u.Name, u.Super, []string{}, []string{}}
+	f := userFacts{u.Name, u.Super, []string{}, []string{}, u.Profile != nil}
 	for _, m := range slices.Sorted(maps.Keys(u.Credentials)) {
 		f.Mechanisms = append(f.Mechanisms, string(m))
 	}
@@ -78,6 +78,9 @@ func (f userFacts) String() string {
 	var has []string
 	if len(f.Mechanisms) > 0 {
 		has = append(has, "a password")
+	}
+	if f.Profile {
+		has = append(has, "a profile")
 	}
 	if len(f.Networks) > 0 {
 		has = append(has, "network "+strings.Join(f.Networks, ","))
@@ -132,7 +135,7 @@ func describeUser(c *cli.Context) error {
 		return err
 	}
 	return accessclient.With(c, func(_ context.Context, cl *accessclient.Client) error {
-		if err := checkReadable(cl, name); err != nil {
+		if err := cl.CheckReadable(name); err != nil {
 			return err
 		}
 		u, exists := cl.Table.User(name)
@@ -150,13 +153,4 @@ func describeUser(c *cli.Context) error {
 			accessclient.PrintACLs(w, d.ACLs)
 		})
 	})
-}
-
-// checkReadable returns an error if the user's record exists but cannot be parsed.
-func checkReadable(cl *accessclient.Client, name string) error {
-	key, err := access.UserPath(cl.Root, name)
-	if damages := cl.Table.Damages(key); len(damages) > 0 && damages[0].Key == key {
-		return fmt.Errorf("cannot read user %q (%w); to remove it, run: %s", name, damages[0].Err, damages[0].Remedy)
-	}
-	return err
 }

@@ -1,0 +1,98 @@
+// Package settingsfile has the syntax that a daemon's --config and profiles share.
+package settingsfile
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/muster-io/muster/internal/textfile"
+)
+
+var (
+	quotedValue     = regexp.MustCompile(`^\s*(?:"([^"]*)"|'([^']*)')\s*(?:#.*)?$`)
+	trailingComment = regexp.MustCompile(`\s#.*`)
+
+	// freeText matches the flags whose value may have a backslash of its own: paths, names and
+	// regular expressions.
+	freeText = regexp.MustCompile(`(dir|file|cert|key|socket|root|user|name|kafka-topics)$`)
+	// javaText matches a value whose every backslash is as Java would have written it. Control
+	// characters do not count, because C:\temp has none.
+	javaText = regexp.MustCompile(`^([^\\]|\\[\\:=#! ]|\\u[[:xdigit:]]{4})*$`)
+)
+
+// Value removes quotes, a trailing comment and escapes, unless they are part of the name of
+// an existing file: a daemon must not leave its data directory for an empty one.
+func Value(raw, flag string) (string, error) {
+	if namesFile(raw) {
+		return strings.TrimSpace(raw), nil
+	}
+	if m := quotedValue.FindStringSubmatch(raw); m != nil {
+		return m[1] + m[2], nil
+	}
+	value := strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
+	if freeText.MatchString(flag) && (!javaText.MatchString(value) || namesFile(value)) {
+		return value, nil
+	}
+	value, err := textfile.Unescape(value)
+	return strings.TrimSpace(value), err
+}
+
+func namesFile(raw string) bool {
+	_, err := os.Lstat(strings.TrimSpace(raw))
+	return err == nil
+}
+
+// MayEndInBackslash reports whether a backslash at the end of a raw value can be a part of it or of its comment.
+func MayEndInBackslash(raw, flag string) bool {
+	return freeText.MatchString(flag) || trailingComment.MatchString(raw)
+}
+
+// Name spells a key of a file as a flag.
+func Name(key string) string {
+	return strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(key))
+}
+
+// Here stands for the directory of the file at the beginning of a setting's value.
+const Here = "${config.dir}"
+
+// Place expands Here in a value of a file.
+func Place(value, file string) string {
+	if rest, ok := strings.CutPrefix(value, Here); ok {
+		return filepath.Join(filepath.Dir(file), rest)
+	}
+	return value
+}
+
+// MaxBytes bounds a file.
+const MaxBytes = 16 << 20
+
+var pemBlock = regexp.MustCompile(`(?sm)^[ \t]*-----BEGIN .*?(-----END [A-Z ]*-----|\z)`)
+
+// WithoutLogin returns the text of a file with empty lines in place of certificates and keys.
+func WithoutLogin(text string) (settings string, hasLogin bool) {
+	settings = pemBlock.ReplaceAllStringFunc(text, func(block string) string {
+		return strings.Repeat("\n", strings.Count(block, "\n"))
+	})
+	return settings, settings != text
+}
+
+// Read returns the last value of each name in a file.
+func Read(file string) (values map[string]string, hasLogin bool, _ error) {
+	data, err := textfile.Read(file, MaxBytes)
+	if err != nil {
+		return nil, false, err
+	}
+	text, hasLogin := WithoutLogin(string(data))
+	values = map[string]string{}
+	for _, p := range textfile.Properties(text, func(_, _ textfile.Property) bool { return false }) {
+		value, err := Value(p.Value, Name(p.Key))
+		if err != nil {
+			return nil, false, fmt.Errorf("%s line %d: %w", file, p.Line, err)
+		}
+		values[Name(p.Key)] = Place(value, file)
+	}
+	return values, hasLogin, nil
+}
