@@ -1,24 +1,31 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
+	"path"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-zookeeper/zk"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // byClient is the metadata with which the consumers at Kafka commit.
@@ -30,6 +37,8 @@ type app struct {
 	group string
 	job   bool // it stops when it has caught up
 	pods  map[string]*pod
+	// sparkDir, if set, makes it a job of Spark that keeps its offsets in that directory; see runSpark.
+	sparkDir string
 
 	// The estate's lock covers these.
 	next, highest map[groupapi.Partition]int64 // the first record that it should read, and that it never has
@@ -46,11 +55,13 @@ type pod struct {
 }
 
 // newApp returns an app that has run in ZooKeeper.
-func (e *estate) newApp(group string, job bool) *app {
-	a := &app{e: e, group: group, job: job, pods: map[string]*pod{},
+func (e *estate) newApp(group string, job bool) *app { return e.newAppIn("", group, job) }
+
+func (e *estate) newAppIn(sparkDir, group string, job bool) *app {
+	a := &app{e: e, group: group, job: job, sparkDir: sparkDir, pods: map[string]*pod{},
 		next: map[groupapi.Partition]int64{}, highest: map[groupapi.Partition]int64{}, expired: map[groupapi.Partition]bool{}}
 	for _, p := range estateLogs {
-		e.old.Put("/consumers/"+group+"/offsets/"+p.String(), "0")
+		e.old.Put(a.offsetNode(p), string(oldzk.Serialize([]byte("0"), sparkDir != "")))
 	}
 	e.mu.Lock()
 	e.apps = append(e.apps, a)
@@ -100,6 +111,9 @@ func (a *app) start(at string) {
 	e := a.e
 	if a.pods[at] != nil {
 		return
+	}
+	if a.sparkDir != "" { // nothing can make it wait
+		a.stop()
 	}
 	e.note("%s starts at %s", a.group, at)
 	if at == cutover.Kafka && !a.isHere() {
@@ -161,11 +175,62 @@ func (a *app) runOld(ctx context.Context, at string, p *pod) {
 		}
 		return a.e.dial(a.e.ctx, address)
 	}
+	if a.sparkDir != "" {
+		a.runSpark(ctx, c.Dial, p)
+		return
+	}
 	c.Owns = func(owned map[string][]int32) {
 		p.ready.CompareAndSwap(false, owned != nil)
 		p.reads.Store(len(owned) > 0)
 	}
 	_ = c.Run(ctx) // a failed commit only repeats records
+}
+
+func (a *app) offsetNode(p groupapi.Partition) string {
+	return "/consumers/" + a.group + "/" + cmp.Or(a.sparkDir, "offsets") + "/" + p.String()
+}
+
+// runSpark registers without a session, and fails at an offset that is no serialized string of Java.
+func (a *app) runSpark(ctx context.Context, dial zk.Dialer, p *pod) {
+	p.ready.Store(true)
+	for ok := true; ok; ok = pause.Sleep(ctx, 2*time.Second) {
+		conn, _, _ := zk.Connect([]string{oldAddress}, 20*time.Second, zk.WithDialer(dial), zk.WithLogger(slog.NewLogLogger(slog.DiscardHandler, 0))) // the address is valid
+		var put func(node string, value []byte) error
+		put = func(node string, value []byte) error {
+			_, err := conn.Set(node, value, -1)
+			if err == zk.ErrNoNode && put(path.Dir(node), nil) == nil {
+				_, err = conn.Create(node, value, 0, zk.WorldACL(zk.PermAll))
+			}
+			return err
+		}
+		offsets, err := a.readSerialized(conn)
+		for _, node := range []string{"/ids", "/ids/Receiver-0"} {
+			_, _ = conn.Create("/consumers/"+a.group+node, nil, 0, zk.WorldACL(zk.PermAll)) // it may exist
+		}
+		for ok := err == nil; ok; ok = err == nil && pause.Sleep(ctx, 2*time.Second) {
+			for log, offset := range offsets {
+				offsets[log] = a.read(log.Topic, log.Number, offset)
+				err = cmp.Or(err, put(a.offsetNode(log), oldzk.Serialize(registry.FormatOffset(offsets[log]), true)))
+			}
+			p.reads.Store(err == nil)
+		}
+		conn.Close()
+	}
+}
+
+func (a *app) readSerialized(conn *zk.Conn) (map[groupapi.Partition]int64, error) {
+	offsets := map[groupapi.Partition]int64{}
+	for _, log := range estateLogs {
+		value, _, err := conn.Get(a.offsetNode(log))
+		if err != nil && err != zk.ErrNoNode {
+			return nil, err
+		}
+		text, serialized := oldzk.Deserialize(value)
+		if offsets[log], err = strconv.ParseInt(string(text), 10, 64); err != nil || !serialized {
+			a.e.violate("%s finds %q for %s", a.group, value, log)
+		}
+	}
+	return offsets, nil
 }
 
 // runAtKafka is a client of the classic protocol. Like kcat, it commits only where it has read something.

@@ -47,6 +47,21 @@ var cutoverCases = map[string]func(*estate, *app){
 		e.want("the last writes", revision(), revision())
 		e.finishByNext()
 	},
+	"own layout": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		job := e.newAppIn("positions", "etl", true)
+		for range 2 {
+			e.want("ZooKeeper is released", e.survey().Released(), false)
+			job.wantObstacles(survey.OwnLayout)
+			job.followNext()
+			job.deploy(cutover.Muster)
+			e.want("ZooKeeper is released", e.survey().Released(), true)
+			e.want("finished", e.finish().Finished, false)
+			e.want("the refusal", job.request(cutover.ActionReturn), "")
+			job.deploy(cutover.ZooKeeper)
+		}
+		e.want("repeated records", job.repeats(), int64(0))
+	},
 	"no migration": func(e *estate, a *app) {
 		a.deploy(cutover.Muster)
 		a.stop()

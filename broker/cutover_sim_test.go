@@ -28,7 +28,7 @@ func TestCutoverByAnOperator(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inEstate(t, seed, func(e *estate) {
 				e.newApp("service", false)
-				e.newApp("monthly", true)
+				e.newAppIn([]string{"", "", "offsets"}[seed%3], "monthly", true)
 				e.takeBackup()
 				for i := 0; i < 16 && !e.t.Failed(); i++ {
 					if a := e.apps[e.random.IntN(len(e.apps))]; e.random.IntN(3) == 0 {
@@ -172,7 +172,7 @@ func (a *app) followNext() bool {
 	case "":
 		return false
 	case "wait: it moves by itself":
-	case "roll to Muster", "finish the roll to Muster", "finish the roll back to Muster", "check auto.offset.reset":
+	case "start at Muster", "roll to Muster", "finish the roll to Muster", "finish the roll back to Muster", "check auto.offset.reset":
 		a.deploy(cutover.Muster)
 	case "roll to Kafka", "finish the roll to Kafka", "start at Kafka":
 		a.deploy(cutover.Kafka)

@@ -42,7 +42,7 @@ func addOffsets(ctx context.Context, kafka *peer, prefix string, groups int) err
 }
 
 func (d *daemon) takeIdle(ctx context.Context) error {
-	_, err := d.b.capture(ctx, companyLimit, "take", d.client("cutover", "take", "--all-idle", "--idle-after", "0s")...)
+	_, err := d.b.capture(ctx, 3*companyLimit, "take", d.client("cutover", "take", "--all-idle", "--idle-after", "0s")...)
 	return err
 }
 

@@ -27,6 +27,7 @@ type musterGroup struct {
 	*groups.Facts
 	inRegistry    int // offsets
 	unregistered  keys.Unregistered
+	ownLayout     bool   // it has values outside Kafka's layout, and no offsets
 	secondAddress string // see kafkagroup.SecondAddress
 }
 

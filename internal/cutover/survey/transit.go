@@ -142,6 +142,8 @@ func (s standing) addTransit(g *Group) {
 		g.needsMuster = "has yet to leave ZooKeeper"
 	case g.Muster.inUse():
 		g.needsMuster = "has consumers at Muster"
+	case s.here != nil && s.here.ownLayout && g.At != AtKafka:
+		g.needsMuster = "keeps its offsets in a layout of its own; once its program has them elsewhere, use muster cutover ignore"
 	case g.Kafka.inUse() || s.here == nil || s.here.inRegistry == 0:
 	case endangered:
 		g.needsMuster = "lacks lasting offsets in Kafka"

@@ -3,6 +3,7 @@ package survey
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,8 +27,21 @@ import (
 
 // readPort reads the reports of the ZooKeeper ports, and what they have of the nodes outside Kafka's layout.
 func (f *facts) readPort(ctx context.Context, o Options) (err error) {
-	if f.ports, err = zkport.Read(ctx, o.Store, o.Root); err != nil || f.old == nil {
+	if f.ports, err = zkport.Read(ctx, o.Store, o.Root); err != nil {
 		return err
+	}
+	for name, g := range f.muster {
+		if g.inRegistry > 0 || g.Members > 0 || f.estate.Records[name].State != cutover.Here {
+			continue
+		}
+		copies, err := extra.ReadCopies(ctx, o.Store, o.Root, name)
+		if err != nil && !errors.Is(err, registry.ErrPermission) {
+			return err
+		}
+		g.ownLayout = err == nil && slices.ContainsFunc(copies.Nodes(), func(n extra.Node) bool { return len(n.Value) > 0 })
+	}
+	if f.old == nil {
+		return nil
 	}
 	all := slices.Collect(maps.Values(f.old.groups))
 	return oldzk.Each(len(all), func(i int) (err error) {
