@@ -13,6 +13,7 @@ import (
 // Requests, flags and errors of ZooKeeper's protocol.
 const (
 	zkCreate       = 1
+	zkDelete       = 2
 	zkGetData      = 4
 	zkSetData      = 5
 	zkGetChildren  = 8
