@@ -226,4 +226,6 @@ func (r *rollout) topicLosesItsID(d *deployment) {
 	if after := r.readPrefix("/consumers/billing/offsets/"); !reflect.DeepEqual(after, offsets) {
 		r.t.Errorf("the group has the offsets %v, want %v", after, offsets)
 	}
+	d.startOld(r.zookeeper)
+	d.wantExact("while the logs have the old id")
 }

@@ -265,7 +265,7 @@ func (f *facts) warnings(r *Result) []string {
 	}
 	if f.old != nil && len(f.old.lostIDs) > 0 && f.tooOld() == "" {
 		list = append(list, "topic "+safetext.List(f.old.lostIDs, 10)+" has lost its id in ZooKeeper, as after a topic tool from before Kafka 2.8; "+
-			"the next controller gives it a new one, and groups at Muster may then repeat it; put its topic_id from partition.metadata back into its node")
+			"the next controller gives it a new one, which stops current clients and may make groups at Muster repeat it; put its topic_id from partition.metadata back into its node")
 	}
 	return list
 }

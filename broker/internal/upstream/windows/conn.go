@@ -35,6 +35,7 @@ type conn struct {
 
 	raw     *client.Raw // nil while it is closed
 	unwatch func() bool
+	warned  bool         // of requests by name
 	failed  *atomic.Bool // the source's last request has; it limits the log to one line
 }
 
@@ -115,6 +116,14 @@ func (c *conn) exchange(ctx context.Context, r *request) (head responseHead, err
 		return head, err
 	}
 	req := r.encode(min(c.raw.MaxVersion(kmsg.Fetch), maxVersion))
+	if r.byName {
+		req.Version = minVersion
+		if r.kind == forChunks && !c.warned {
+			c.warned = true
+			c.windows.log.Warn("a log in Kafka has another id than its topic, so topics are fetched by name; put the topic_id "+
+				"from its partition.metadata back into ZooKeeper before that broker restarts", "kafka_broker", c.source.broker)
+		}
+	}
 	body, err := c.raw.Send(req, upstream.SilenceLimit)
 	if err != nil {
 		return head, err

@@ -53,6 +53,9 @@ type source struct {
 	rations        [forJoiners + 1]ration // by the kind of request
 	throttledUntil time.Time
 	yieldUntil     time.Time // see yieldTime
+
+	mismatch mismatch
+	byName   bool // see mismatchLimit
 }
 
 func (m *machine) source(key sourceKey) *source {
@@ -108,6 +111,7 @@ func (m *machine) endJob(j *job) {
 type request struct {
 	source         *source
 	kind           requestKind
+	byName         bool
 	wait           time.Duration
 	maxBytes       int
 	session, epoch int32
@@ -194,7 +198,7 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 			return nil
 		}
 		if r == nil {
-			r = &request{source: s, kind: forChunks, epoch: noSession, index: newIndex(), sent: now}
+			r = &request{source: s, kind: forChunks, byName: s.byName, epoch: noSession, index: newIndex(), sent: now}
 		}
 		size := min(j.chunkSize(roomy, most), allowed)
 		if r.index.wants[p.name] != nil || len(r.wants) == maxJobs || expected > 0 && expected+size > most {
@@ -334,9 +338,35 @@ func (m *machine) store(p *part, f form, c *chunk, now time.Time) *chunk {
 	return c
 }
 
+// mismatchLimit is how long a broker may have another id in a log than in its metadata, before its topics are
+// fetched by name. That state lasts after a topic tool from before Kafka 2.8 (KAFKA-14190), and old consumers
+// at Kafka do not notice it.
+const mismatchLimit = 20 * time.Second
+
+// A mismatch is a run of INCONSISTENT_TOPIC_ID for one topic.
+type mismatch struct {
+	id          uuid.UUID
+	first, last time.Time
+}
+
+func (s *source) noteMismatch(id uuid.UUID, now time.Time) {
+	if now.Sub(s.mismatch.last) >= mismatchLimit {
+		s.mismatch = mismatch{id: id, first: now}
+	}
+	if s.mismatch.id == id {
+		s.mismatch.last = now
+	}
+	if !s.byName && s.mismatch.last.Sub(s.mismatch.first) >= mismatchLimit {
+		s.byName, s.reset = true, true
+	}
+}
+
 // refused handles Kafka's error for a job.
 func (m *machine) refused(j *job, a *answer, now time.Time) {
 	p := j.part
+	if a.err == kerr.InconsistentTopicID {
+		p.source.noteMismatch(p.id, now)
+	}
 	switch a.err {
 	case kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.UnknownTopicOrPartition:
 		// Either the topic is gone or this broker lags. The routes will tell.

@@ -89,7 +89,7 @@ func (m *machine) advanced(p *part, added *chunk, size int, now time.Time) {
 }
 
 func (m *machine) poll(s *source, kind requestKind, wait time.Duration, now time.Time) *request {
-	return &request{source: s, kind: kind, wait: wait, sent: now, maxBytes: min(m.limit/8, maxPollBytes, s.rations[kind].limit(now))}
+	return &request{source: s, kind: kind, byName: s.byName, wait: wait, sent: now, maxBytes: min(m.limit/8, maxPollBytes, s.rations[kind].limit(now))}
 }
 
 func (p *part) wantTail() *want { return p.want(p.tail, max(firstChunk, p.batchSize)) }
