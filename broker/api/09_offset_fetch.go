@@ -25,7 +25,7 @@ import (
 // NOT_COORDINATOR, never "none"; librdkafka needs more, see askAgain.
 //
 // From version 2, the registry supplies the offsets that the topic lacks; but see readsRegistry.
-// Version 1 stays as in 0.8.2, whose consumers read each store themselves.
+// Version 1 stays as in 0.8.2, whose consumers read each store themselves, except after a cut-over.
 //
 // A partition that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION in versions
 // 0 and 1, as in 0.8; one that it has and this daemon has not seen yet is an error that

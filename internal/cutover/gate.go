@@ -85,6 +85,21 @@ func (g *Gate) Side(group string) *Group {
 	return g.paths.GroupIn(snapshot, 0, group)
 }
 
+// HasMoved reports whether a cut-over has brought a group here, even if the daemons have dropped --zookeeper-from since.
+func (g *Gate) HasMoved(group string) bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	kv, exists := g.snapshot.Get(0, g.paths.Record(group))
+	g.mu.Unlock()
+	if !exists {
+		return false
+	}
+	rec, _ := ParseRecord(kv) // the coordinator reports an unreadable one
+	return rec.State == Here
+}
+
 // Check returns the conditions under which the cut-over allows op, or ErrWaits. It asks for nothing.
 func (g *Gate) Check(group string, op authority.Op) ([]registry.Cond, error) {
 	side := g.Side(group)

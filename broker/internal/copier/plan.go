@@ -234,6 +234,9 @@ func (f facts) decide(c cutover.Copies) plan {
 		case isCopy && r.key.ModRevision == 0:
 			p.deletes = append(p.deletes, r.Partition)
 			r.inKafka = nil
+		case r.here == none && r.inKafka != nil && !r.inKafka.Lasting && f.bringsOffsets():
+			r.inKafka = &holds.Offset{Partition: r.inKafka.Partition, Offset: r.there(), Metadata: r.inKafka.Metadata, Lasting: true, Expected: r.there()}
+			p.commits = append(p.commits, *r.inKafka)
 		case r.here != none:
 			if o := f.commitFor(*r, c); o != nil {
 				p.routine = p.routine && r.inKafka != nil && r.inKafka.Lasting && o.Offset > r.there() && !r.log.dropped(r.there())
@@ -254,6 +257,12 @@ func (f facts) decide(c cutover.Copies) plan {
 	c.Revision, c.Seen, c.Outdated = f.before.Revision, f.before.Seen, f.before.Outdated
 	p.routine = p.routine && len(p.deletes)+len(p.rescues) == 0 && reflect.DeepEqual(c, f.before)
 	return p
+}
+
+// bringsOffsets reports whether the group has just come with offsets in Kafka that must not expire, as with offsets.storage=kafka.
+func (f facts) bringsOffsets() bool {
+	firstWrite := !f.before.Inspected || f.before.Problem != "" || f.before.Passing
+	return firstWrite && !f.Joined
 }
 
 // commitFor returns what Kafka should get for a partition with an offset key, or nil.

@@ -52,6 +52,9 @@ func (b upstreamBackend) commit(c *topicCommit, t *shard, now time.Time) coordin
 	return coordinator.Result{Once: true}
 }
 
+// lastOldCommit is the last version of OffsetCommit that a consumer with ZooKeeper sends.
+const lastOldCommit = 2
+
 // submitCommit checks the fences, and submits the rest to the holder.
 func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	fences := c.table
@@ -63,7 +66,9 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	c.updateFloors(t)
 
 	r := &holds.Request{Kind: holds.Commit, Group: c.req.Group, Shard: c.p}
-	r.Lasting = c.req.Caller != api.CallerKafkaClient || c.req.Echo || c.req.Fenced
+	// A consumer with offsets.storage=kafka joins no group in Kafka, and its commit has no leader epoch to lose.
+	oldConsumer := !c.req.Joined && c.req.Version <= lastOldCommit && b.opts.Gate.HasMoved(c.req.Group)
+	r.Lasting = c.req.Caller != api.CallerKafkaClient || c.req.Echo || c.req.Fenced || oldConsumer
 	switch caller := c.req.Caller; {
 	case c.isMember || c.table.Members:
 		r.Sender = holds.Member

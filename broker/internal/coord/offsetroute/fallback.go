@@ -20,7 +20,9 @@ import (
 // read only if an offset is missing, or all are requested.
 func (r *Router) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
 	wait := r.fetchFromTopic(req)
-	if !req.Fallback {
+	// At Kafka such a consumer would find the copies, which the holder hides.
+	missesCopies := req.OldConsumer && r.opts.Gate.HasMoved(req.Group)
+	if !req.Fallback && !missesCopies {
 		return wait
 	}
 	return func(ctx context.Context) error {
