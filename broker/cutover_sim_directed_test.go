@@ -4,14 +4,18 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/testkit/mutate"
@@ -70,6 +74,73 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.deploy(cutover.Kafka)
 		a.wantObstacles()
 		a.wantMoves(cutover.Intact, cutover.Intact)
+	},
+	"offsets.storage=kafka": func(e *estate, switched *app) {
+		a := &app{e: e, group: "stored"}
+		e.mu.Lock()
+		a.expired, e.apps = map[groupapi.Partition]bool{}, append(e.apps, a)
+		e.mu.Unlock()
+		e.old.Put("/consumers/stored/owners/busy", "")
+		a.commitAtKafka(1)
+		a.request(cutover.ActionTake)
+		time.Sleep(2 * retention)
+		e.want("the offset from before the take", a.fetchAsOld(), int64(1))
+		resp := e.askAsOld(kafkaCommit(a.group, "", -1, estateLogs[0], 2)).(*kmsg.OffsetCommitResponse)
+		e.must(kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode))
+		time.Sleep(12 * retention) // the hold ends first
+		e.want("the offset from Muster", a.fetchAsOld(), int64(2))
+
+		switched.request(cutover.ActionTake)
+		e.want("the offset after a change of the setting", fmt.Sprint(switched.fetchAsOld()), switched.key())
+	},
+	"odd nodes": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		const path = "/consumers/storm"
+		e.old.Put(path+"/partition_0", `{"topology":{"id":"t-1","name":"t"},"offset":1,"partition":0,"broker":{"host":"k","port":9092},"topic":"busy"}`)
+		spouts, err := spout.ReadAllOld(e.ctx, e.store, "", "", e.options().ZooKeeperLogin, []string{path})
+		e.must(err)
+		time.Sleep(time.Minute)
+		_, err = spout.Copy(e.ctx, e.store, "", spouts[0], spout.CopyOptions{})
+		e.must(err)
+		time.Sleep(20 * time.Second)
+		e.setFlag(false)
+		e.want("ZooKeeper is released", e.survey().Released(), true)
+
+		e.setFlag(true)
+		e.old.Put("/consumers/shop/positions", "1")
+		a.request(cutover.ActionTake)
+		e.old.Put("/consumers/odd/offsets/busy/partition_0", "1")
+		e.want("the take is refused", (&app{e: e, group: "odd"}).request(cutover.ActionTake) != "", true)
+		time.Sleep(20 * time.Second)
+		e.setFlag(false)
+		e.want("ZooKeeper is released", e.survey().Released(), false)
+		e.want("finish warns", strings.Contains(fmt.Sprint(e.finish().Warnings), "shop has nodes outside"), true)
+	},
+	"log with another topic id": func(e *estate, a *app) {
+		e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.InconsistentTopicID, Count: -1,
+			When: func(req kmsg.Request) bool { return req.GetVersion() >= 13 }})
+		c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{"127.0.0.1:1"}, kgo.ConsumeTopics("quiet"), kgo.DisableClientMetrics())
+		e.must(err)
+		defer c.Close()
+		e.await("a consumer at Muster gets records", func() bool { return c.BufferedFetchRecords() > 0 })
+	},
+	"no lasting commits": func(e *estate, a *app) {
+		versions, err := (&kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1"}).RequestWith(e.ctx, e.direct)
+		e.must(err)
+		for i, k := range versions.ApiKeys {
+			if k.ApiKey == int16(kmsg.OffsetCommit) {
+				versions.ApiKeys[i].MinVersion = 5
+			}
+		}
+		e.kafka.ControlKey(int16(kmsg.ApiVersions), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			e.kafka.KeepControl()
+			return &kmsg.ApiVersionsResponse{Version: req.GetVersion(), ApiKeys: versions.ApiKeys}, nil, true
+		})
+		e.restartAll()
+		a.request(cutover.ActionTake)
+		a.wantObstacles(survey.MayExpire)
+		e.want("finished", e.finish().Finished, false)
+		a.deploy(cutover.Kafka)
 	},
 	"dropped flag": func(e *estate, a *app) {
 		e.setFlag(false)
@@ -266,6 +337,25 @@ func (a *app) key() string {
 func (a *app) commitAtKafka(offset int64) {
 	_, err := a.e.direct.Request(a.e.ctx, kafkaCommit(a.group, "", -1, estateLogs[0], offset))
 	a.e.must(err)
+}
+
+// askAsOld sends a request to Muster in the version of Kafka 0.8.2.
+func (e *estate) askAsOld(req kmsg.Request) kmsg.Response {
+	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{"127.0.0.1:1"}, kgo.MaxVersions(kversion.V0_8_2()), kgo.ClientID("old"), kgo.DisableClientMetrics())
+	e.must(err)
+	defer c.Close()
+	var resp kmsg.Response
+	e.await("a coordinator answers", func() bool {
+		resp, err = c.Request(e.ctx, req)
+		return err == nil
+	})
+	return resp
+}
+
+// fetchAsOld returns where a consumer with offsets.storage=kafka would start the first partition.
+func (a *app) fetchAsOld() int64 {
+	req := &kmsg.OffsetFetchRequest{Group: a.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "busy", Partitions: []int32{0}}}}
+	return a.e.askAsOld(req).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset
 }
 
 var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{

@@ -128,11 +128,12 @@ func (e *oldTree) ownLayouts() {
 
 	const stuck = "/kafka/consumers/deep/offsets/dc1/orders/0"
 	e.put(e.old, stuck, "5")
-	e.says(0, "cutover take deep")
+	e.says(1, "cutover take deep", `not named after a partition`)
 	e.says(1, "cutover status --idle-after 0s", `deep: unreadable-node: .*dc1/orders: .*once no program uses it`)
 	if err := e.old.Delete(stuck, -1); err != nil {
 		e.t.Fatal(err)
 	}
+	e.says(0, "cutover take deep")
 	e.says(0, "cutover status")
 }
 

@@ -53,6 +53,7 @@ const (
 	DirWaived   = "waived"
 	DirIgnored  = "ignored"
 	DirAside    = "aside"
+	DirExtra    = "extra"
 	DirMoves    = "moves"
 	DirCopies   = "copies"
 	DirRecopy   = "recopy"
@@ -75,7 +76,7 @@ func (p Paths) Census() string              { return p.base + "census" }
 func (p Paths) Recommitted() string         { return p.base + "recommitted" }
 func (p Paths) Copier() string              { return p.base + "copier" }
 func (p Paths) Pending(group string) string { return p.ofGroup(DirPending, group) }
-func (p Paths) Extra(group string) string   { return p.ofGroup("extra", group) }
+func (p Paths) Extra(group string) string   { return p.ofGroup(DirExtra, group) }
 func (p Paths) Moves(group string) string   { return p.ofGroup(DirMoves, group) }
 func (p Paths) Copies(group string) string  { return p.ofGroup(DirCopies, group) }
 
@@ -237,6 +238,7 @@ type Estate struct {
 	Pending map[string]bool // false for a group without offsets there, which need not wait
 	Wanted  map[string]bool
 	Aside   []registry.KV
+	Extra   []string // the groups whose nodes outside Kafka's layout have been copied
 	Ignored Patterns
 	Copies  map[string]Copies
 	Moves   map[string][]Handover
@@ -279,6 +281,8 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Counted = true
 		case dir == DirAside:
 			e.Aside = append(e.Aside, kv)
+		case dir == DirExtra:
+			e.Extra = append(e.Extra, group)
 		case dir == DirWanted:
 			e.Wanted[group] = true
 		case dir == DirPending, dir == DirWaived && string(kv.Value) == WaivedAsBare:

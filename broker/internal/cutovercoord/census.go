@@ -12,6 +12,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -35,6 +36,7 @@ type census struct {
 	idle    map[string]time.Time // when each ignored group was last seen without consumers
 	hasData map[string]time.Time // since when each group has not been bare
 	looked  time.Time            // for such groups
+	spouts  map[string]bool      // the names that seem to be spouts of Storm with the zkRoot /consumers
 }
 
 // firstCensus precedes a daemon's first start with an address.
@@ -88,6 +90,7 @@ func (c *census) update(ctx context.Context, kvs []registry.KV) (map[cutover.Sta
 	names = slices.DeleteFunc(names, func(name string) bool { return e.Records[name].State == cutover.Here })
 	c.findIdle(names, e)
 	c.findData(names)
+	names = slices.DeleteFunc(names, func(name string) bool { return c.spouts[name] && c.hasSpout(ctx, name) })
 	counts, wanted := map[cutover.State]int{}, make(map[string]string, len(names))
 	for _, r := range e.Records {
 		counts[r.State]++
@@ -173,29 +176,48 @@ func (c *census) findIdle(names []string, e cutover.Estate) {
 	}
 }
 
-// findData renews c.hasData. A group that cannot be read counts as having data.
+// findData renews c.hasData and c.spouts. A group that cannot be read counts as having data.
 func (c *census) findData(names []string) {
 	// A consumer creates its nodes one by one, so the first look at its group may be too early.
 	settled := func(name string) bool {
-		return !c.hasData[name].IsZero() && c.looked.Sub(c.hasData[name]) >= censusEvery
+		return !c.spouts[name] && !c.hasData[name].IsZero() && c.looked.Sub(c.hasData[name]) >= censusEvery
 	}
-	found, now := make([]bool, len(names)), time.Now()
+	children, now := make([][]string, len(names)), time.Now()
 	_ = oldzk.Each(len(names), func(i int) error {
-		found[i] = settled(names[i]) || !isBare(c.old, "/consumers/"+names[i])
+		if !settled(names[i]) {
+			children[i], _ = c.old.Children("/consumers/" + names[i])
+		}
 		return nil
 	})
 	since := make(map[string]time.Time, len(names))
+	c.spouts = map[string]bool{}
 	for i, name := range names {
-		if found[i] {
+		if len(children[i]) > 0 && !slices.ContainsFunc(children[i], func(child string) bool { return !spout.IsNodeName(child) }) {
+			c.spouts[name] = true
+		}
+		if !onlyClaims(children[i]) {
 			since[name] = cmp.Or(c.hasData[name], now)
 		}
 	}
 	c.hasData, c.looked = since, now
 }
 
+// hasSpout reports whether muster cutover copy-spout is known to have copied such a spout.
+func (c *census) hasSpout(ctx context.Context, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	_, chroot, _ := oldzk.ParseAddress(c.opts.Address) // the session has used it
+	s, err := spout.ReadMuster(ctx, c.opts.Store, c.opts.Root, chroot+"/consumers/"+name)
+	return err == nil && len(s.Nodes) > 0
+}
+
 // isBare reports whether a group's consumers have claimed partitions, and have stored nothing else.
 func isBare(old oldzk.Reader, path string) bool {
 	dirs, _ := old.Children(path)
+	return onlyClaims(dirs)
+}
+
+func onlyClaims(dirs []string) bool {
 	slices.Sort(dirs)
 	return slices.Equal(dirs, []string{"ids", "owners"})
 }

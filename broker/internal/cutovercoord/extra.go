@@ -3,22 +3,33 @@ package cutovercoord
 import (
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-// checkNestedGroups fails while a group such as team/app runs below this one. No blocker makes that wait.
+// checkLayout fails while a group such as team/app runs below this one, since no blocker makes that wait. It also
+// fails if the group has only nodes that cannot move, because their program would find no offsets.
 // Members that wait here go first, because nothing else would read for them.
-func (t *turn) checkNestedGroups() error {
+func (t *turn) checkLayout(nodes []oldzk.PartitionNode) error {
 	if len(t.Members) > 0 {
 		return nil
 	}
-	found, err := extra.Read(t.old, t.path, nil)
+	found, err := extra.Read(t.old, t.path, nodes)
 	if running := found.Registrations(); len(running) > 0 {
 		return fmt.Errorf("consumers are registered at %s in ZooKeeper; stop them all, then start them at Muster", extra.Paths(running))
+	}
+	isPartition := func(n oldzk.PartitionNode) bool {
+		_, err := strconv.ParseUint(n.Name, 10, 31)
+		return err == nil
+	}
+	hasData := func(n oldzk.PartitionNode) bool { return len(n.Value) > 0 || n.Stat.NumChildren > 0 }
+	if i := slices.IndexFunc(nodes, hasData); i >= 0 && err == nil && len(found.Nodes) == 0 && !slices.ContainsFunc(nodes, isPartition) {
+		return fmt.Errorf("the ZooKeeper node %s is not named after a partition: %s", safetext.Name(nodes[i].Path), extra.Advice)
 	}
 	return err
 }

@@ -257,7 +257,7 @@ func (t *turn) checkTake() error {
 	if _, err := t.usableOffsets(nodes); err != nil {
 		return err
 	}
-	return t.old.CheckRights(t.path, false)
+	return cmp.Or(t.old.CheckRights(t.path, false), t.checkLayout(nodes))
 }
 
 func (t *turn) checkTakeOnce() (err error) {
@@ -269,7 +269,7 @@ func (t *turn) checkTakeOnce() (err error) {
 }
 
 func (t *turn) beginTake() error {
-	if err := cmp.Or(t.checkTake(), t.checkNestedGroups()); err != nil {
+	if err := t.checkTake(); err != nil {
 		return err
 	}
 	if err := t.fenceOld(); err != nil { // fails if the daemon may not write there

@@ -51,6 +51,9 @@ type Node struct {
 
 var nodeName = regexp.MustCompile(`^[\w.-]*partition_\d+$`)
 
+// IsNodeName reports whether a spout keeps a partition's offset under such a name.
+func IsNodeName(name string) bool { return nodeName.MatchString(name) }
+
 func (s *Spout) add(name string, value []byte, revision int64) {
 	var record struct {
 		Topology  struct{ Name string }

@@ -57,9 +57,11 @@ func (f *facts) portWarnings(r *Result) (list []string) {
 		list = append(list, p.SASLText(), p.FullText())
 	}
 	var own []string
-	for _, g := range r.Groups {
-		if s := f.standingOf(g.Name); g.At == AtMuster && len(s.old.extra.Nodes) > 0 {
-			own = append(own, g.Name)
+	for _, name := range f.estate.Extra {
+		i, listed := slices.BinarySearchFunc(r.Groups, name, func(g Group, name string) int { return strings.Compare(g.Name, name) })
+		remain := f.old == nil || len(f.standingOf(name).old.extra.Nodes) > 0
+		if listed && remain && r.Groups[i].At == AtMuster {
+			own = append(own, name)
 		}
 	}
 	if len(own) > 0 {

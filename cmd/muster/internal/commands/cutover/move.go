@@ -68,7 +68,7 @@ func takeGroups(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		var names []string
+		var names, left []string
 		var need zkport.Need
 		for _, g := range r.Groups {
 			if len(o.Groups) > 0 || g.Idle && g.At == survey.AtZooKeeper {
@@ -78,7 +78,12 @@ func takeGroups(c *cli.Context) error {
 				if g.ZooKeeper.Unregistered {
 					output.Notice(c, "group %s has lately had a reader in ZooKeeper that nothing can make wait: stop it before a consumer starts at Muster", safetext.Name(g.Name))
 				}
+			} else if g.Has(survey.ForeignBlocker, survey.Unreadable) {
+				left = append(left, g.Name)
 			}
+		}
+		if len(left) > 0 {
+			output.Notice(c, "%s with an obstacle must be taken by name: %s; see: muster cutover status", safetext.Count(len(left), "group"), safetext.List(left, 10))
 		}
 		if err := zkport.CheckRoom(ctx, cl.Store, cl.Root, need); err != nil && len(o.Groups) != 1 { // one group would also move by itself
 			return fmt.Errorf("take %s: %w; or leave dead groups behind with muster cutover ignore PATTERN", safetext.Count(len(names), "group"), err)
