@@ -558,7 +558,7 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 		create(chroot+"/consumers/zookeeper/offsets/orders/3-0", "5")
 		create(chroot+"/consumers/zookeeper/offsets/orders/1", "6")
 		create(chroot+"/consumers/zookeeper/offsets/deleted/0", "0")
-		create(chroot+"/consumers/zookeeper/ids/old-1", "")
+		setNode(g.T, conn, chroot+"/consumers/zookeeper/ids/old-1", "")
 	}
 	from := "import --group G --zookeeper " + g.daemon.ZooKeeperAddress()
 	g.commit(g.kafka.ListenAddrs(), 5, 9)
