@@ -13,6 +13,7 @@ var cutoverParts = []part{
 	{"blocker", (*bench).measureBlocker},
 	{"restarts", (*bench).measureRestarts},
 	{"resting", (*bench).measureResting},
+	{"copies", (*bench).measureCopies},
 	{"roll", (*bench).measureRolls},
 }
 

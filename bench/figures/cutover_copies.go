@@ -17,8 +17,17 @@ import (
 // restFor covers two comparisons of all offsets with Kafka's.
 const restFor = 2 * time.Minute
 
-// measureResting takes what 2,000 stopped groups cost that have moved to Muster, and what copying costs a commit.
+// measureResting takes what 2,000 stopped groups cost that have moved to Muster.
 func (b *bench) measureResting(ctx context.Context) error {
+	return b.withTakenGroup(ctx, b.compareRest)
+}
+
+// measureCopies takes what copying costs a commit.
+func (b *bench) measureCopies(ctx context.Context) error {
+	return b.withTakenGroup(ctx, func(ctx context.Context, d *daemon, _ *peer) error { return d.timeCommitsBesideCopies(ctx) })
+}
+
+func (b *bench) withTakenGroup(ctx context.Context, measure func(context.Context, *daemon, *peer) error) error {
 	kafka, err := b.startOldKafka(ctx, "forceSync=no")
 	if err != nil {
 		return err
@@ -32,6 +41,13 @@ func (b *bench) measureResting(ctx context.Context) error {
 		return err
 	}
 	defer d.kill()
+	if err := d.takeIdle(ctx); err != nil {
+		return err
+	}
+	return measure(ctx, d, kafka)
+}
+
+func (b *bench) compareRest(ctx context.Context, d *daemon, kafka *peer) (err error) {
 	var cost [2][3]float64
 	for i, groups := range []int{0, companyGroups} {
 		if err := errors.Join(addOffsets(ctx, kafka, "group", groups), d.takeIdle(ctx), sleep(ctx, restFor/2)); err != nil {
@@ -44,7 +60,7 @@ func (b *bench) measureResting(ctx context.Context) error {
 	b.figure("cutover", "2,000 resting groups, CPU of the daemon over none", "% of a core").target(3).add(cost[1][0] - cost[0][0])
 	b.figure("cutover", "… of the broker", "% of a core").target(3).add(cost[1][1] - cost[0][1])
 	b.figure("cutover", "… writes to the registry, Kafka and ZooKeeper", "writes").add(cost[1][2])
-	return d.timeCommitsBesideCopies(ctx)
+	return nil
 }
 
 // costAtRest returns the percent of a core that the daemon and the broker use, and the number of writes.
@@ -105,14 +121,14 @@ func (d *daemon) timeCommitsBesideCopies(ctx context.Context) error {
 		return err
 	}
 	defer z.close()
-	const dir = "/consumers/running"
+	const dir = "/consumers/running-1"
 	f, offset := d.b.figure("cutover", "a commit beside a copy, over one without", "times"), 0
 	for range 10 * d.b.runs {
 		var each [2]float64
 		for copies := range each {
 			if copies == 1 { // the last member leaves
-				err = z.create(dir+"/ids/running_a", `{"version":1,"subscription":{"`+sharedTopic+`":1},"pattern":"static","timestamp":"1"}`, zkEphemeral)
-				_, errDelete := z.do(zkDelete, dir+"/ids/running_a", -1)
+				err = z.create(dir+"/ids/running-1_a", `{"version":1,"subscription":{"`+sharedTopic+`":1},"pattern":"static","timestamp":"1"}`, zkEphemeral)
+				_, errDelete := z.do(zkDelete, dir+"/ids/running-1_a", -1)
 				err = errors.Join(err, errDelete)
 			}
 			began, first := time.Now(), offset
