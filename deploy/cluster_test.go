@@ -199,6 +199,9 @@ scp prod/shopper.profile root@node1:`),
 	step(script("here", "scp prod/node1/node*.pem root@node2:"), script("node2", "install -m 0640 -g muster node*.pem /etc/muster"),
 		script("here", `until grep 'daemon 2 does not use.*node.pem.*not node2' <<<"$(./muster status)"; do sleep 1; done`), script("here", threeVoters))
 
+	step(script("here", "./muster cluster init --name other node1 --dir other; scp other/ca.pem root@node3:"), script("node3", "install -m 0640 -g muster ca.pem /etc/muster"),
+		script("here", `until grep 'ca.pem does not verify' <<<"$(./muster status)"; do sleep 1; done`))
+
 	rotate := script("here", `until ./muster cluster rotate-ca --dir prod --profile ''; do sleep 2; done
 for node in node{1,2,3}; do scp -r prod/$node root@$node:; done`)
 	install := script("each", "install -m 0640 -g muster $(hostname)/* /etc/muster && rm -r $(hostname)")
@@ -215,6 +218,7 @@ for node in node{1,2,3}; do scp -r prod/$node root@$node:; done`)
 	restart()
 	step(rotate, script("here", `grep 'old profiles: "shopper"' <<<"$(./muster cluster rotate-ca --dir prod 2>&1)"`), handOut)
 	step(rotate, install)
+	follow(script("here", `grep 'trusts both the old CAs' <<<"$(./muster status)"`))
 	step(rotate, install)
 	restart()
 	step(rotate, handOut, script("here", healthy), script("here", `for old in admin viewer shopper node3/node; do

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -99,6 +100,9 @@ func (c *checker) compareCAs() {
 	trust := func(id int32) pemfile.Trust { return c.probes.certificates[id].Trust }
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(c.brokers)), func(id int32) bool { return trust(id).Cluster == "" })
 	for _, id := range ids {
+		if t := trust(id); strings.Contains(t.Cluster, " ") && strings.Contains(t.Viewers, " ") {
+			c.find(CodeOldCATrusted, c.brokers[id].kv, fmt.Sprintf("daemon %d trusts both the old CAs and the new ones", id))
+		}
 		var flag string
 		switch first, own := trust(ids[0]), trust(id); {
 		case first.Cluster != own.Cluster:

@@ -94,6 +94,7 @@ const (
 	CodeCertificateExpiring    Code = "certificate-expiring"
 	CodeTLSFileUnused          Code = "tls-file-unused"
 	CodeCAsDiffer              Code = "cas-differ"
+	CodeOldCATrusted           Code = "old-ca-trusted"
 	CodeProfileExpiring        Code = "profile-expiring"
 	CodeCertificateUnfit       Code = "certificate-unfit"
 	CodeRegistryOpen           Code = "registry-open"
@@ -298,6 +299,9 @@ var codeTable = []codeRow{
 	{CodeCAsDiffer, Error, nil,
 		"a daemon's etcd trusts other CAs than another's, so they admit different profiles",
 		"install each node's current folder, and restart its daemon"},
+	{CodeOldCATrusted, Warning, nil,
+		"a rotation of the CAs has not finished, so lost files still work",
+		"go on with muster cluster rotate-ca --dir DIR"},
 	{CodeTLSFileUnused, Error, troubles{groups.TroubleTLSFile},
 		"a daemon goes on with the previous content of a TLS file; its next start may fail",
 		"install this node's own file; for a new CA, restart the daemon"},

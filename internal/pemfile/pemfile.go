@@ -168,7 +168,10 @@ func countBlocks(data []byte) (n int) {
 
 func read(flag, name string) ([]byte, error) {
 	data, err := textfile.Read(name, maxBytes)
-	if errors.Is(err, textfile.ErrEncoding) || err == nil && !strings.Contains(string(data), "-----BEGIN ") {
+	lacksBlock := err == nil && !strings.Contains(string(data), "-----BEGIN ")
+	if lacksBlock && len(data) == 0 {
+		err = fmt.Errorf("%s is not a PEM file; it is empty", name)
+	} else if lacksBlock || errors.Is(err, textfile.ErrEncoding) {
 		err = fmt.Errorf("%s is not a PEM file; convert a JKS or PKCS#12 store with keytool or openssl", name)
 	}
 	if err != nil {

@@ -174,11 +174,27 @@ func (f *tlsFiles) reload() error {
 	for _, ca := range f.cas() {
 		list, err := ca.read()
 		if err == nil && pemfile.Fingerprints(list) != pemfile.Fingerprints(ca.list) {
-			err = fmt.Errorf("%s %s has other CAs, which need a restart", ca.flag, ca.name)
+			err = fmt.Errorf("%s %s %s", ca.flag, ca.name, f.judgeChange(ca, list))
 		}
 		problems = append(problems, err)
 	}
 	return errors.Join(problems...)
+}
+
+// judgeChange says what to do about new CAs in a file. It advises no restart that would fail.
+func (f *tlsFiles) judgeChange(ca *caFile, list []*x509.Certificate) string {
+	const repair = "; install this node's own file before any restart"
+	for _, other := range f.cas() {
+		if other != ca && pemfile.TrustedBy(list, other.list) != nil {
+			return "has the CA of " + other.flag + repair
+		}
+	}
+	if pair, err := pemfile.Pair("--etcd", f.cert, f.key); err == nil && ca == &f.owners {
+		if _, err := pemfile.Issuer(pemfile.Chain(pair), list, x509.ExtKeyUsageAny); err != nil {
+			return "does not verify " + f.cert + repair
+		}
+	}
+	return "has other CAs, which need a restart"
 }
 
 // writeIfChanged lets a restart work on a full disk.

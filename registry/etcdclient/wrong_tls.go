@@ -46,7 +46,8 @@ func tlsMismatch(ctx context.Context, endpoint string, secrets *tls.Config, err 
 	switch {
 	case err == nil:
 	case distrusted:
-		return fmt.Errorf("its TLS certificate is not accepted: %w: check --etcd-cacert, and the certificate's names and dates", err)
+		return fmt.Errorf("its TLS certificate is not accepted: %w: check that the profile or --etcd-cacert is a current one of this cluster, "+
+			"and the names and dates of that node's certificate", err)
 	case rejected && wantsCert && !hasCert:
 		return errors.New("this port wants a TLS client certificate: it needs " + tlsFlags)
 	case rejected && wantsCert:

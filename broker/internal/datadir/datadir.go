@@ -136,7 +136,7 @@ func (d *Dir) load(brokerID int32) error {
 		return d.save()
 	}
 	if id.BrokerID != brokerID {
-		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
+		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d if that is this node; otherwise check its settings and its disk, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
 	}
 	d.id = id
 	return nil

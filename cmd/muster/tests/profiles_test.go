@@ -50,6 +50,9 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	worker, boss := n.as("crawler"), n.as("ann")
 	mustCall(t, 0, "profiles create ann --super --dir "+n.dir)
 	mustCall(t, 1, "profiles create ann --dir "+n.dir, "already has a profile")
+	other := t.TempDir() + "/other"
+	mustCall(t, 0, "cluster init --name other node1 --dir "+other)
+	mustCall(t, 2, "profiles revoke ann --dir "+other+" --profile "+n.dir+"/admin.profile", "of another cluster")
 	mustCall(t, 2, "profiles create admin --dir "+n.dir, "reserved")
 	mustCall(t, 2, "profiles create ../a --dir "+n.dir, "want up to 64")
 	for _, line := range []string{"topics create orders", "topics create secret", "produce orders", "registry backup " + n.dir + "/backup"} {

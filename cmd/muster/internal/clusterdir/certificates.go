@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 const nodeCert, nodeKey = "node.pem", "node-key.pem"
@@ -66,7 +67,11 @@ func (d *Dir) loadAuthority(name string, mayCreate bool) (a authority, err error
 	a.file = name + ".pem"
 	certFile, keyFile := d.file(a.file), d.file(name+"-key.pem")
 	if !exists(keyFile) && (exists(certFile) || !mayCreate) {
-		return a, fmt.Errorf("%s is missing: put it back, since only that key can sign for this cluster; if it is lost, run muster cluster rotate-ca", keyFile)
+		remedy := "run muster cluster rotate-ca --dir " + safetext.ShellWord(d.Path)
+		if d.Stage != NoRotation {
+			remedy = "copy the folder that each node uses to NEW/HOST, and begin again with muster cluster rotate-ca --dir NEW"
+		}
+		return a, fmt.Errorf("%s is missing: put it back, since only that key can sign for this cluster; if it is lost, %s", keyFile, remedy)
 	}
 	if a.key, err = ensureKey(keyFile); err != nil {
 		return a, err

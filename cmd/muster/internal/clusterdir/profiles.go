@@ -45,6 +45,13 @@ func Login(path string) string {
 	return admin
 }
 
+// IsForeign reports whether a file is known to have none of the CAs of the cluster in a directory.
+func IsForeign(path, file string) bool {
+	_, own, errOwn := pemfile.Authorities("", filepath.Join(path, clusterCA+".pem"))
+	_, others, err := pemfile.Authorities("", file)
+	return errOwn == nil && err == nil && pemfile.TrustedBy(others, own) == nil
+}
+
 // A profile is one file that serves as --etcd-cert, --etcd-key and --etcd-cacert.
 type profile struct {
 	name, id, whose string

@@ -61,6 +61,9 @@ func Apply(l *cmdline.Line) (Profile, error) {
 	if err != nil {
 		return nil, cmdline.WrongUse("%s: %w", source, err)
 	}
+	if dir := clusterDir(l); dir != "" && clusterdir.IsForeign(dir, p["etcd-cacert"]) {
+		return nil, cmdline.WrongUse("%s: %s is outdated, or of another cluster than --dir %s: add --profile %s", source, name, dir, safetext.ShellWord(clusterdir.Login(dir)))
+	}
 	var flags []string
 	for _, flag := range profileFlags {
 		flags = append(flags, "--"+flag+"="+p[flag])

@@ -133,11 +133,11 @@ func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *trans
 			s.Client.AwaitCopies(ctx, c, plan.Group)
 		}
 	}
-	err := output.Show(c, plan, func(w io.Writer) { printReset(w, plan) })
+	err := output.Show(c, plan, func(w io.Writer) { printReset(w, plan, c.Bool("execute")) })
 	return errors.Join(rangeHint(failed), err)
 }
 
-func printReset(w io.Writer, plan *transfer.Plan) {
+func printReset(w io.Writer, plan *transfer.Plan, execute bool) {
 	where, heads := "store "+plan.Store, []any{"IN-REGISTRY", "TO", "IN-TOPIC", "TO"}
 	if plan.Share {
 		where, heads = "share group", []any{"START", "TO"}
@@ -169,7 +169,7 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 	case plan.Executed && plan.Share:
 	case plan.Executed:
 		output.Say(w, "to restore the previous offsets: muster offsets undo %s", safetext.ShellWord(plan.Group))
-	case plan.Err() != nil || len(plan.Todo()) == 0:
+	case execute || plan.Err() != nil || len(plan.Todo()) == 0:
 		fmt.Fprintln(w, "nothing was changed")
 	default:
 		fmt.Fprintln(w, "nothing was changed; --execute does it")
