@@ -368,3 +368,16 @@ func TestCutoverRequests(t *testing.T) {
 		t.Errorf("%d requests are left, want only the planted one: %v", len(left), err)
 	}
 }
+
+func TestEqualNoticesAreFolded(t *testing.T) {
+	parallel(t)
+	e := startOldEstate(t)
+	for i := range 12 {
+		e.runOld(fmt.Sprint("flink-", i))
+		e.group(fmt.Sprint("idle-", i)).setInRegistry(10, 10)
+	}
+	e.muster(1, "cutover status ZK", "unregistered-reader: and 7 more groups")
+	e.muster(1, "cutover status ZK -o wide", "flink-9: unregistered-reader")
+	e.muster(0, "status --wait 1m ETCD", "and 7 more; -o wide shows all")
+	e.muster(0, "status --wait 1m ETCD -o wide", "group idle-9 has")
+}
