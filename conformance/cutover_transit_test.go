@@ -3,6 +3,7 @@ package conformance
 import (
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -227,5 +228,10 @@ func (r *rollout) topicLosesItsID(d *deployment) {
 		r.t.Errorf("the group has the offsets %v, want %v", after, offsets)
 	}
 	d.startOld(r.zookeeper)
-	d.wantExact("while the logs have the old id")
+	until(r.t, javaPatience, "the group reads its backlog from the logs with the old id", func() bool {
+		return len(valuesRead(slices.Concat(d.generations...))) >= int(d.produced.Load())
+	})
+	if n := d.repeats(); n > 0 {
+		r.t.Errorf("the group has read %d records again", n)
+	}
 }
