@@ -12,7 +12,7 @@ const (
 type Authorizer struct {
 	Table   *Table
 	Enforce bool // false for ModeLog
-Off bool // ModeOff, at a port that admits viewers or profiles; see For
+	Off     bool // ModeOff, at a port that admits viewers or profiles; see For
 	// OnRefusal, if set, hears of each refusal by Authorize, whether it is enforced or not.
 	OnRefusal func(Client, Operation, Resource, Decision)
 }
@@ -34,10 +34,10 @@ func (a *Authorizer) Binds(c Client) bool { return a.Enforce || c.Profile || c.I
 
 // For returns the Authorizer of c's requests.
 func (a *Authorizer) For(c Client) *Authorizer {
-if a != nil && a.Off && !a.Binds(c) {
-return nil
-}
-return a
+	if a != nil && a.Off && !a.Binds(c) {
+		return nil
+	}
+	return a
 }
 
 // Shows is like Authorize, but reports no refusal. It filters lists, of which a client is expected

@@ -13,7 +13,8 @@ import (
 func (t *Table) Exceptions(c Client, op Operation, r Resource) []Entry {
 	d := t.Decide(c, op, r)
 	beyondACLs := c.IsViewer() && (op != Read || r.Type != TypeTopic)
-	if beyondACLs || d.Super || d.Unreadable || d.ACL != nil && d.ACL.Deny {
+	denied := d.ACL != nil && d.ACL.Deny
+	if beyondACLs || d.Super || d.Unreadable || denied {
 		return nil
 	}
 	opposed := t.ACLs(func(a ACL) bool {
