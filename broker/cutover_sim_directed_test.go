@@ -93,6 +93,14 @@ var cutoverCases = map[string]func(*estate, *app){
 		switched.request(cutover.ActionTake)
 		e.want("the offset after a change of the setting", fmt.Sprint(switched.fetchAsOld()), switched.key())
 	},
+	"return": func(e *estate, a *app) {
+		for range 2 {
+			a.request(cutover.ActionTake)
+			e.want("the copy", fmt.Sprint(e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset), a.key())
+			a.request(cutover.ActionReturn)
+			e.await("the old offset checker finds no copy", func() bool { return e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset == -1 })
+		}
+	},
 	"odd nodes": func(e *estate, a *app) {
 		a.request(cutover.ActionTake)
 		const path = "/consumers/storm"

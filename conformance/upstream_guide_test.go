@@ -179,6 +179,7 @@ func (w *kafka4Walk) rollConsumers() {
 	w.do("muster cutover status", `^billing +muster `, `^audit +muster `)
 	w.rollBoth("rolled back", w.behind.zookeeper)
 	w.stopOld()
+	w.checkOffsets()
 	for _, command := range []string{"take", "return", "take"} {
 		w.do("muster cutover " + command + " billing")
 	}
@@ -188,14 +189,21 @@ func (w *kafka4Walk) rollConsumers() {
 	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/ids")
 	w.startBothOld("the blocker is removed", w.behind.zookeeper)
 	w.startServer("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181")
+	w.do("muster offsets delete billing --store registry")
 	w.restartProducer(w.kafka)
+}
+
+// checkOffsets follows stopOld.
+func (w *kafka4Walk) checkOffsets() {
+	w.t.Helper()
+	row := fmt.Sprintf(`^billing +orders +%%d +%d +%d +%d +none`, w.sent/movePartitions-moveBatch, w.sent/movePartitions, moveBatch)
+	w.do("kafka-consumer-offset-checker.sh --zookeeper zk1:2181 --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
 }
 
 // The way by hand.
 func (w *kafka4Walk) moveConsumers() {
 	w.stopOld()
-	row := fmt.Sprintf(`^billing +orders +%%d +%d +%d +%d +none`, w.sent/movePartitions-moveBatch, w.sent/movePartitions, moveBatch)
-	w.do("kafka-consumer-offset-checker.sh --zookeeper zk1:2181 --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
+	w.checkOffsets()
 	w.do("muster offsets import --zookeeper zk1:2181 --group billing", `^3 offsets written`)
 	w.startBothOld("the consumers are at Muster", w.zookeeper)
 	w.do("muster groups verify billing --wait 1m")
@@ -206,6 +214,7 @@ func (w *kafka4Walk) moveConsumersBack() {
 	w.stopOld()
 	w.do("muster offsets export billing --format kafka-0.8.2 --file billing.offsets")
 	w.do("kafka-run-class.sh kafka.tools.ImportZkOffsets --zkconnect zk1:2181 --input-file billing.offsets")
+	w.do("muster offsets delete billing --store registry")
 	w.do("muster offsets release audit")
 	w.startBothOld("the consumers are back at ZooKeeper", w.behind.zookeeper)
 }

@@ -35,6 +35,8 @@ type Copies struct {
 	Keys int   `json:"keys,omitempty"`
 	// Deleted means that keys were deleted whose copies may remain.
 	Deleted bool `json:"deleted,omitempty"`
+	// Withdrawn means that the copies were removed after a return.
+	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Outdated is the revision up to which the keys are older than the commits of Kafka's clients.
 	Outdated int64 `json:"outdated,omitempty,string"`
 

@@ -2,10 +2,11 @@
 // starts there without a migration repeats records instead of skipping them. One elected daemon does
 // this for all groups, with or without --zookeeper-from. It also records each move to and from Kafka.
 //
-//	plan.go    what to write and to record; it does no I/O
-//	pass.go    how the facts are gathered, and a plan is carried out
-//	logs.go    the bounds of the logs, and offsets that have left them
-//	copier.go  the election, and when a pass is due
+//	plan.go      what to write and to record; it does no I/O
+//	pass.go      how the facts are gathered, and a plan is carried out
+//	logs.go      the bounds of the logs, and offsets that have left them
+//	withdraw.go  the end of the copies, after a return
+//	copier.go    the election, and when a pass is due
 //
 // A copy does not expire, and has a mark by which the holder reports it as no offset. So it changes
 // neither where a consumer at Muster starts nor what a migration does. A copy follows its key in both
@@ -168,7 +169,7 @@ func (t *term) run(ctx context.Context) error {
 			due := slices.Sorted(maps.Keys(t.due))
 			clear(t.due)
 			t.mu.Unlock()
-			err = t.pass(ctx, t.groupsHere(due), true)
+			err = cmp.Or(t.pass(ctx, t.groupsHere(due), true), t.withdraw(ctx, due))
 		case <-sweep.C:
 			names, all := t.groupsHere(t.recorded()), time.Since(copied) >= copyEvery
 			if all {
@@ -176,8 +177,11 @@ func (t *term) run(ctx context.Context) error {
 				maps.DeleteFunc(t.sightings, func(_ string, s *sighting) bool { return s == nil || time.Since(s.at) > 2*copyEvery })
 			}
 			err = t.pass(ctx, names, all)
-			if down := t.opts.Kafka.Up(); all && down != nil {
-				return down
+			if all {
+				if down := t.opts.Kafka.Up(); down != nil {
+					return down
+				}
+				err = cmp.Or(err, t.withdraw(ctx, t.recorded()))
 			}
 			sweep.Reset(min(max(time.Duration(len(names))*sweepCost, minSweep), copyEvery))
 		}

@@ -94,7 +94,7 @@ func (f facts) countKeys() cutover.Copies {
 			remaining++
 		}
 	}
-	c.Version, c.Keys = 1, len(f.keys)
+	c.Version, c.Keys, c.Withdrawn = 1, len(f.keys), false
 	c.Deleted = c.Deleted || remaining < f.before.Keys
 	return c
 }
