@@ -85,18 +85,21 @@ func ReadVisible(ctx context.Context, st registry.Store, root registry.Root) (Es
 // ReadGroup is like ReadVisible and Estate.Group, but reads no keys of other groups.
 func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	paths := In(root)
+	// Most clusters have no cut-over, and need only this read.
+	res, err := st.Range(ctx, registry.RangeRequest{Key: paths.Prefix(), Prefix: true, Limit: 1, KeysOnly: true})
+	concerned, revision := len(res.KVs) > 0, res.Revision
+	keys := []string{paths.Sources(), paths.Pending(group), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)}
 	var kvs []registry.KV
-	var revision int64
-	for i, key := range []string{paths.Sources(), paths.Pending(group), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)} {
-		res, err := st.Range(ctx, registry.RangeRequest{Key: key, Prefix: key == paths.Sources(), Revision: revision})
-		if err != nil && !errors.Is(err, registry.ErrPermission) {
-			return nil, fmt.Errorf("read the state of the cut-over: %w", err)
-		}
+	for i := 0; i < len(keys) && concerned && err == nil; i++ {
+		res, err = st.Range(ctx, registry.RangeRequest{Key: keys[i], Prefix: i == 0, Revision: revision})
 		kvs = append(kvs, res.KVs...)
-		if unconcerned := i > 0 && len(kvs) == 0; err != nil || unconcerned {
-			return nil, nil
-		}
-		revision = cmp.Or(revision, res.Revision)
+		concerned = i == 0 || len(kvs) > 0
+	}
+	switch {
+	case errors.Is(err, registry.ErrPermission):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
 	return paths.Parse(kvs).Group(group), nil
 }
