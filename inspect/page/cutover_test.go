@@ -17,9 +17,10 @@ func TestCutoverView(t *testing.T) {
 	d := daemontest.Start(t, cfg)
 	z := zktest.Dial(t, d.ZooKeeperAddress())
 	z.KeepAlive()
-	for _, path := range []string{"/brokers/topics/orders", "/consumers/monthly", "/consumers/<shop>/ids/<shop>_web-1-1700000000000-0123abcd"} {
+	for _, path := range []string{"/brokers/topics/orders", "/consumers/monthly", "/consumers/<shop>/ids"} {
 		z.MkdirAll("/old" + path)
 	}
+	z.Must(zktest.Create("/old/consumers/<shop>/ids/<shop>_web-1-1700000000000-0123abcd", "", zktest.Ephemeral))
 	for chroot, want := range map[string][]string{
 		"/old":  {`"zookeeper":{"groups":2,"idle":1,"blocked":1}`, "it is needed by 2 groups", `"hosts":["web-1"]`, `"order":["%3Cshop%3E","monthly"]`, "cutover take --all-idle"},
 		"/typo": {"there is no Kafka at the path /typo", `"released":false`},

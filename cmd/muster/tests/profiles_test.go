@@ -291,8 +291,9 @@ func TestRotationNeedsOnlyTheNodesFolders(t *testing.T) {
 		write(t, n.dir+"/127.0.0.1/"+name, text)
 	}
 	mustCall(t, 0, "cluster init --name prod 127.0.0.1 --dir "+stranger)
-	mustCall(t, 1, "cluster rotate-ca --dir "+stranger+n.admin, "has other CAs")
-	mustCall(t, 1, "profiles create bob --dir "+stranger+n.admin, "does not trust")
+	atThisCluster := n.admin + " --etcd-endpoints https://" + n.client
+	mustCall(t, 1, "cluster rotate-ca --dir "+stranger+atThisCluster, "has other CAs")
+	mustCall(t, 1, "profiles create bob --dir "+stranger+atThisCluster, "does not trust")
 
 	rotate := "cluster rotate-ca --dir " + n.dir
 	for stage := 1; stage <= 4; stage++ {
