@@ -159,7 +159,7 @@ func TestEveryRequestChecksRights(t *testing.T) {
 func (g *guarded) watchKafka() *atomic.Pointer[kmsg.Request] {
 	var relayed atomic.Pointer[kmsg.Request]
 	own := []kmsg.Key{kmsg.ApiVersions, kmsg.Metadata, kmsg.Fetch, kmsg.ListOffsets, kmsg.FindCoordinator, kmsg.OffsetFetch, kmsg.ListGroups,
-		kmsg.DescribeGroups, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.LeaveGroup}
+		kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.LeaveGroup}
 	if g.kafka != nil {
 		// The daemon refreshes a topic's settings now and then. Relayed requests would come in a burst.
 		refreshes := rate.NewLimiter(rate.Every(10*time.Second), 2)
