@@ -164,7 +164,7 @@ var mutants = []mutate.Mutant{
 	{"take beside an owner", "blocker.go", "	return foreign", "	_ = foreign\n	return nil"},
 	{"offsets from before the blocker", "steps.go", "if nodes, err = t.readOffsetNodes(); err != nil {", "if err != nil {"},
 	{"keep larger offsets after a return", "steps.go", "returned: t.record.Returned, m", "m"},
-	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, nil)"},
+	{"return beside a member", "steps.go", "return t.setRecord(rec, conds)", "return t.setRecord(rec, conds[:0])"},
 	{"return beside a job", "turn.go", "t.Reader, t.Guards = found.Reader, found.Guards", "t.Guards = found.Guards"},
 	{"return without offsets", "writeback.go", "	return t.writeOld(w.ops)", "	return nil"},
 	{"owner nodes stay", "blocker.go", "if string(n.Value) == cutover.BlockerThread(t.name) {", "if string(n.Value) == t.name {"},
