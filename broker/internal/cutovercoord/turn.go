@@ -134,12 +134,14 @@ func (t *turn) readConsumers() error {
 		if err == nil {
 			g.consumers, err = oldzk.WithSession(t.old, t.idsPath(), others)
 		}
+		if err == nil {
+			g.inert, err = t.hasInert(others, g.consumers)
+		}
 		if err != nil {
 			unwatch(false)
 			return err
 		}
 		g.blocker = slices.Contains(names, cutover.BlockerID(g.name))
-		g.inert = len(others) > len(g.consumers)
 		g.permitted = false
 		slices.Sort(g.consumers)
 		g.strays = nil
@@ -149,6 +151,23 @@ func (t *turn) readConsumers() error {
 	t.foreign = t.blocker && cutover.IsForeign(g.blockerName, t.opts.ClusterID(), t.record.State)
 	t.unnamed = t.blocker && g.blockerName != cutover.BlockerName(t.opts.ClusterID())
 	return nil
+}
+
+// hasInert reports whether one of the registrations is persistent. Others that are no consumers have just ended.
+func (t *turn) hasInert(names, consumers []string) (bool, error) {
+	for _, name := range names {
+		if slices.Contains(consumers, name) {
+			continue
+		}
+		switch _, stat, err := t.old.Get(t.idsPath() + "/" + name); {
+		case errors.Is(err, zk.ErrNoNode):
+		case err != nil:
+			return false, err
+		case stat.EphemeralOwner == 0:
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // nextStep decides. It looks for readers that never register only if they matter, because the view has no commits.
