@@ -93,7 +93,11 @@ func (c *lateConn) Read(b []byte) (int, error) { return c.in.Read(b) }
 
 func (c *lateConn) Write(b []byte) (int, error) {
 	if c.in != nil {
-		return c.Conn.Write(b)
+		// The read reports the failure. The library would answer a failed write twice, which can block it for ever.
+		if _, err := c.Conn.Write(b); err != nil {
+			c.Close()
+		}
+		return len(b), nil
 	}
 	g, err := c.dialer.greetAny(b)
 	if err != nil {
