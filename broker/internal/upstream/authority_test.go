@@ -39,6 +39,14 @@ old-spark/running   no    no   5      no     no     no    no           no       
 old-spark/stopped   no    no   5      no     no     no    no           no           no      no      no       no      5    5      5     5    2     2    -   5
 port-spark/running  no    no   8      no     no     no    no           no           5       5       5        no      5    no     no    no   no    2    no  5
 port-spark/stopped  2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
+old-topics/running  no    no   5      no     no     no    no           no           no      no      no       no      no   5      5     no   no    no   no  5
+old-topics/stopped  no    no   5      no     no     no    no           no           no      no      no       no      5    5      5     5    2     2    -   5
+port-topics/running no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
+port-topics/stopped 2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
+lookalike/running   no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
+lookalike/stopped   2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
+two-hosts/running   no    no   no     no     no     no    no           no           no      no      no       no      5    no     no    no   no    no   no  5
+two-hosts/stopped   2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     no   no  5
 consumer/running    2     2    no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
 consumer/stopped    2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 worker/running      no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5

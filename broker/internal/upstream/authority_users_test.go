@@ -43,7 +43,7 @@ type estate struct {
 }
 
 func startEstate(t *testing.T) estate {
-	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"), kfake.ClusterID("kafka"))
+	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t", "u"), kfake.ClusterID("kafka"))
 	old := daemontest.Config(t)
 	old.ZooKeeperListen = "127.0.0.1:0"
 	s := &scene{holdsRig: &holdsRig{T: t, kafka: kafka}, oldAddress: daemontest.Start(t, old).ZooKeeperAddress()}
@@ -97,6 +97,10 @@ var userKinds = map[string]func(*scene) user{
 	"port-job":    func(s *scene) user { return s.zooKeeperUser(s.daemon.ZooKeeperAddress(), "", false) },
 	"old-spark":   func(s *scene) user { return s.sparkJob(s.oldAddress, oldChroot) },
 	"port-spark":  func(s *scene) user { return s.sparkJob(s.daemon.ZooKeeperAddress(), "") },
+	"old-topics":  func(s *scene) user { return s.differentTopics(s.oldAddress, oldChroot) },
+	"port-topics": func(s *scene) user { return s.differentTopics(s.daemon.ZooKeeperAddress(), "") },
+	"lookalike":   (*scene).lookalike,
+	"two-hosts":   (*scene).secondAddress,
 	"consumer":    (*scene).musterConsumer,
 	"worker":      (*scene).worker,
 	"manual":      func(s *scene) user { return s.manual(0) },
@@ -162,6 +166,39 @@ func (s *scene) sparkJob(address, chroot string) user {
 	}
 	s.disconnect(c)
 	return s.zooKeeperUser(address, chroot, false)
+}
+
+// differentTopics is a member beside one that reads another topic.
+func (s *scene) differentTopics(address, chroot string) user {
+	c, node := s.connect(address), chroot+s.dir+"/ids/other"
+	s.create(c, node, strings.Replace(jvmMember, `"t"`, `"u"`, 1), zk.FlagEphemeral)
+	u := s.zooKeeperUser(address, chroot, true)
+	stop, claim := u.stop, chroot+s.dir+"/owners/u/0"
+	s.create(c, claim, "other-0", zk.FlagEphemeral)
+	u.stop = func() {
+		s.must(errors.Join(c.Delete(claim, -1), c.Delete(node, -1)))
+		stop()
+	}
+	return u
+}
+
+// lookalike is go_kafka_client, which registers as the JVM consumer does.
+func (s *scene) lookalike() user {
+	s.must(s.withShell(func(c *zk.Conn) error { s.create(c, s.dir+"/"+keys.ElodinaDir+"/rebalance", "", 0); return nil }))
+	return s.zooKeeperUser(s.daemon.ZooKeeperAddress(), "", true)
+}
+
+// secondAddress is pykafka with Muster as its ZooKeeper, and still with Kafka in its list of brokers.
+func (s *scene) secondAddress() user {
+	c := s.connect(s.daemon.ZooKeeperAddress())
+	s.create(c, s.dir+"/ids/m", "t", zk.FlagEphemeral)
+	wait.Until(s, "the claim", func() bool { return tryCreate(c, s.dir+"/owners/t/0-0", "m", zk.FlagEphemeral) == nil })
+	s.must(cutover.AwaitCopies(s.Context(), s.store, "", s.group))
+	return user{
+		commit: func(offset int64) error { s.commitAtKafka(holdsMember{}, offset); return nil },
+		stop:   func() { s.disconnect(c) },
+		next:   func() int64 { return s.inKafka("t").Offset },
+	}
 }
 
 func (s *scene) encode(offset int64) []byte {

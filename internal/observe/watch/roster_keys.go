@@ -23,6 +23,16 @@ func (r *Roster) Keys(ctx context.Context, current bool) (_ registry.Snapshot, e
 	return r.follower.view.Snapshot(), nil
 }
 
+// Peek returns the keys with a prefix as far as they are known, without waiting.
+func (r *Roster) Peek(prefix string) []registry.KV {
+	select {
+	case <-r.opened:
+		return r.follower.view.Snapshot().WithPrefix(prefix)
+	default:
+		return nil
+	}
+}
+
 // awaitBriefly sets no timer once the Roster has read the groups, because commits call it.
 func (r *Roster) awaitBriefly(ctx context.Context) error {
 	select {

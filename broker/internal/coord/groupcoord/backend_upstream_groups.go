@@ -170,6 +170,12 @@ func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Con
 			return nil, kerr.CoordinatorLoadInProgress
 		}
 	}
+	// Beside registered members, only phase dual admits a join. A hold would outlast the refusal, and make Kafka
+	// refuse the members that commit there. If they leave just now, the client's fetch of its offsets takes the hold.
+	paths := b.opts.Root.Group(name)
+	if len(b.opts.Roster.Peek(paths.IDs())) > 0 && len(b.opts.Roster.Peek(paths.Mixed())) == 0 && !b.router.InDual(name) {
+		return nil
+	}
 	who := fmt.Sprintf("%.256s on %s", clientID, strings.TrimPrefix(host, "/"))
 	hold := b.holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member, Client: who})
 	return func(ctx context.Context) (kmsg.Response, error) {
