@@ -37,8 +37,13 @@ type app struct {
 	group string
 	job   bool // it stops when it has caught up
 	pods  map[string]*pod
-	// sparkDir, if set, makes it a job of Spark that keeps its offsets in that directory; see runSpark.
-	sparkDir string
+	kind
+	// only, if set, is the topic whose consumer alone starts, in a group with differentTopics.
+	only string
+
+	// repeatsRun means that the last commits of a job of Spark may not count: a restore has come before their
+	// copy, or they went to the old ZooKeeper after the take. The logs then keep its records.
+	repeatsRun bool
 
 	// The estate's lock covers these.
 	next, highest map[groupapi.Partition]int64 // the first record that it should read, and that it never has
@@ -49,19 +54,30 @@ type app struct {
 	skipped       bool                        // for that reason, since the last check
 }
 
+// A kind is the old client of an app. The zero kind is the JVM consumer.
+type kind struct {
+	// sparkDir, if set, makes it a job of Spark that keeps its offsets in that directory; see runSpark.
+	sparkDir        string
+	differentTopics bool   // each topic has its own JVM consumer
+	lookalike       bool   // it is go_kafka_client
+	brokers         string // if set, it is kafka-pixy, and commits at this address
+}
+
+func (k kind) canWait() bool { return k.sparkDir == "" && !k.lookalike && k.brokers == "" }
+
 type pod struct {
 	stop         func()
 	ready, reads atomic.Bool
 }
 
 // newApp returns an app that has run in ZooKeeper.
-func (e *estate) newApp(group string, job bool) *app { return e.newAppIn("", group, job) }
+func (e *estate) newApp(group string, job bool) *app { return e.newAppOf(kind{}, group, job) }
 
-func (e *estate) newAppIn(sparkDir, group string, job bool) *app {
-	a := &app{e: e, group: group, job: job, sparkDir: sparkDir, pods: map[string]*pod{},
+func (e *estate) newAppOf(k kind, group string, job bool) *app {
+	a := &app{e: e, group: group, job: job, kind: k, pods: map[string]*pod{},
 		next: map[groupapi.Partition]int64{}, highest: map[groupapi.Partition]int64{}, expired: map[groupapi.Partition]bool{}}
 	for _, p := range estateLogs {
-		e.old.Put(a.offsetNode(p), string(oldzk.Serialize([]byte("0"), sparkDir != "")))
+		e.old.Put(a.offsetNode(p), string(oldzk.Serialize([]byte("0"), k.sparkDir != "")))
 	}
 	e.mu.Lock()
 	e.apps = append(e.apps, a)
@@ -98,6 +114,7 @@ func (a *app) forgetResets() {
 	a.e.mu.Lock()
 	defer a.e.mu.Unlock()
 	a.restored = true
+	a.repeatsRun = a.sparkDir != ""
 }
 
 func (a *app) isHere() bool {
@@ -112,7 +129,7 @@ func (a *app) start(at string) {
 	if a.pods[at] != nil {
 		return
 	}
-	if a.sparkDir != "" { // nothing can make it wait
+	if !a.canWait() {
 		a.stop()
 	}
 	e.note("%s starts at %s", a.group, at)
@@ -146,6 +163,11 @@ func (a *app) stop(except ...string) {
 func (a *app) stopAt(at string) {
 	if p := a.pods[at]; p != nil {
 		a.e.note("%s stops at %s", a.group, at)
+		if a.sparkDir != "" && at == cutover.ZooKeeper {
+			a.repeatsRun = a.repeatsRun || a.isHere()
+		} else if p.reads.Load() {
+			a.repeatsRun = false
+		}
 		p.stop()
 		delete(a.pods, at)
 	}
@@ -175,15 +197,81 @@ func (a *app) runOld(ctx context.Context, at string, p *pod) {
 		}
 		return a.e.dial(a.e.ctx, address)
 	}
-	if a.sparkDir != "" {
-		a.runSpark(ctx, c.Dial, p)
-		return
-	}
 	c.Owns = func(owned map[string][]int32) {
 		p.ready.CompareAndSwap(false, owned != nil)
 		p.reads.Store(len(owned) > 0)
 	}
-	_ = c.Run(ctx) // a failed commit only repeats records
+	switch {
+	case a.sparkDir != "":
+		a.runSpark(ctx, c.Dial, p)
+	case !a.canWait():
+		a.runGoClient(ctx, c.Dial, p)
+	case a.differentTopics:
+		var consumers sync.WaitGroup
+		for _, topic := range slices.DeleteFunc(c.Topics, func(topic string) bool { return a.only != "" && topic != a.only }) {
+			one := c
+			one.Name, one.Topics = at+"-"+topic, []string{topic}
+			consumers.Go(func() { _ = one.Run(ctx) })
+		}
+		consumers.Wait()
+	default:
+		_ = c.Run(ctx) // a failed commit only repeats records
+	}
+}
+
+func connectOld(dial zk.Dialer) *zk.Conn {
+	conn, _, _ := zk.Connect([]string{oldAddress}, 20*time.Second, zk.WithDialer(dial), zk.WithLogger(slog.NewLogLogger(slog.DiscardHandler, 0))) // the address is valid
+	return conn
+}
+
+// createNode also creates the node's ancestors.
+func createNode(conn *zk.Conn, node, value string, flags int32) error {
+	_, err := conn.Create(node, []byte(value), flags, zk.WorldACL(zk.PermAll))
+	if err == zk.ErrNoNode && createNode(conn, path.Dir(node), "", 0) == nil {
+		return createNode(conn, node, value, flags)
+	}
+	return err
+}
+
+// runGoClient is a group's only member. It claims all partitions, and starts again after any failure.
+func (a *app) runGoClient(ctx context.Context, dial zk.Dialer, p *pod) {
+	dir, timestamp, brokers := "/consumers/"+a.group, "1", a.brokers
+	p.ready.Store(true)
+	for ok := true; ok; ok = pause.Sleep(ctx, 2*time.Second) {
+		conn, offsets := connectOld(dial), map[groupapi.Partition]int64{}
+		if a.lookalike {
+			timestamp = `"1"`
+			_ = createNode(conn, dir+"/api/rebalance", "", 0) // it may exist
+		}
+		err := createNode(conn, dir+"/ids/web-1", `{"version":1,"subscription":{"busy":1,"quiet":1},"pattern":"static","timestamp":`+timestamp+`}`, zk.FlagEphemeral)
+		for _, log := range estateLogs {
+			for err == nil {
+				err = createNode(conn, dir+"/owners/"+log.String(), "web-1-0", zk.FlagEphemeral)
+				if refused := err == zk.ErrNodeExists || err == zk.ErrNoAuth; !refused || !pause.Sleep(ctx, time.Second) {
+					break
+				}
+				err = nil
+			}
+			value, _, errGet := conn.Get(a.offsetNode(log))
+			offsets[log], _ = strconv.ParseInt(string(value), 10, 64)
+			if g := a.e.kafka.GroupInfo(a.group); brokers != "" && g != nil {
+				offsets[log] = g.Commits[log.Topic][log.Number].Offset
+			}
+			err = cmp.Or(err, errGet)
+		}
+		for ok := err == nil; ok; ok = err == nil && pause.Sleep(ctx, 2*time.Second) {
+			for log, offset := range offsets {
+				offsets[log] = a.read(log.Topic, log.Number, offset)
+				if brokers != "" {
+					a.e.askAt(brokers, kafkaCommit(a.group, "", -1, log, offsets[log])) // it reads on after a refusal
+				} else if err == nil {
+					_, err = conn.Set(a.offsetNode(log), registry.FormatOffset(offsets[log]), -1)
+				}
+			}
+			p.reads.Store(err == nil)
+		}
+		conn.Close()
+	}
 }
 
 func (a *app) offsetNode(p groupapi.Partition) string {
@@ -194,7 +282,7 @@ func (a *app) offsetNode(p groupapi.Partition) string {
 func (a *app) runSpark(ctx context.Context, dial zk.Dialer, p *pod) {
 	p.ready.Store(true)
 	for ok := true; ok; ok = pause.Sleep(ctx, 2*time.Second) {
-		conn, _, _ := zk.Connect([]string{oldAddress}, 20*time.Second, zk.WithDialer(dial), zk.WithLogger(slog.NewLogLogger(slog.DiscardHandler, 0))) // the address is valid
+		conn := connectOld(dial)
 		var put func(node string, value []byte) error
 		put = func(node string, value []byte) error {
 			_, err := conn.Set(node, value, -1)

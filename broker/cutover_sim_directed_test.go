@@ -53,7 +53,7 @@ var cutoverCases = map[string]func(*estate, *app){
 	},
 	"own layout": func(e *estate, a *app) {
 		a.request(cutover.ActionTake)
-		job := e.newAppIn("positions", "etl", true)
+		job := e.newAppOf(kind{sparkDir: "positions"}, "etl", true)
 		for range 2 {
 			e.want("ZooKeeper is released", e.survey().Released(), false)
 			job.wantObstacles(survey.OwnLayout)
@@ -65,6 +65,86 @@ var cutoverCases = map[string]func(*estate, *app){
 			job.deploy(cutover.ZooKeeper)
 		}
 		e.want("repeated records", job.repeats(), int64(0))
+	},
+	"job that stays in ZooKeeper": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		job := e.newAppOf(kind{sparkDir: "offsets"}, "etl", true)
+		job.request(cutover.ActionTake)
+		job.migrate(migrate.Migrate, nil)
+		job.deploy(cutover.ZooKeeper)
+		time.Sleep(time.Minute)
+		job.wantObstacles(survey.LateCommits)
+		e.want("ZooKeeper is released", e.survey().Released(), false)
+		e.finishByNext()
+	},
+	"hold after a job": func(e *estate, _ *app) {
+		job := e.newAppOf(kind{sparkDir: "offsets"}, "etl", true)
+		job.request(cutover.ActionTake)
+		job.migrate(migrate.Migrate, nil)
+		job.deploy(cutover.Muster)
+		e.want("the next step", *job.status().Next, "muster offsets release etl")
+		job.deploy(cutover.Kafka)
+		job.wantObstacles(survey.StillHeld)
+		job.followNext()
+		e.await("it reads", job.reads)
+	},
+	"log overtakes a resting group": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		time.Sleep(20 * time.Second)
+		e.must(e.kafka.DeleteRecords("busy", 0, e.kafka.PartitionInfo("busy", 0).HighWatermark-1))
+		e.want("finished", e.finish().Finished, false)
+		a.wantObstacles(survey.OutsideLog)
+		e.finishByNext()
+	},
+	"return with offsets.storage=kafka": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		a.commitAtKafka(1)
+		a.request(cutover.ActionReturn)
+		time.Sleep(10 * time.Second)
+		e.want("the copy stays", e.kafka.GroupInfo(a.group).Commits["quiet"][0].Offset >= 0, true)
+	},
+	"right to describe only": func(e *estate, a *app) {
+		e.kafka.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			e.kafka.KeepControl()
+			resp := &kmsg.DescribeGroupsResponse{Version: req.GetVersion()}
+			for _, name := range req.(*kmsg.DescribeGroupsRequest).Groups {
+				resp.Groups = append(resp.Groups, kmsg.DescribeGroupsResponseGroup{Group: name, State: "Dead", AuthorizedOperations: 1 << kmsg.ACLOperationDescribe})
+			}
+			return resp, nil, true
+		})
+		a.wantObstacles(survey.GroupDenied)
+	},
+	"second address": func(e *estate, _ *app) {
+		a := e.newAppOf(kind{brokers: kafkaAddress}, "pixy", false)
+		a.deploy(cutover.Muster)
+		e.want("the obstacle", a.status().Has(survey.SecondAddress), true)
+		a.migrate(migrate.Migrate, nil)
+		time.Sleep(10 * time.Second)
+		e.finishByNext()
+		e.want("repeated records", a.repeats(), int64(0))
+	},
+	"lookalike": func(e *estate, _ *app) {
+		a := e.newAppOf(kind{lookalike: true}, "elodina", false)
+		a.wantObstacles(survey.CannotRoll, survey.OwnLayout)
+		e.finishByNext()
+		e.want("repeated records", a.repeats(), int64(0))
+	},
+	"different topics": func(e *estate, _ *app) {
+		a := e.newAppOf(kind{differentTopics: true}, "split", false)
+		a.wantObstacles(survey.DifferentTopics)
+		for _, roll := range [][2]string{{cutover.ZooKeeper, cutover.Muster}, {cutover.Muster, cutover.Kafka}} {
+			a.stop()
+			a.only = "quiet"
+			a.deploy(roll[0])
+			a.only = "busy"
+			a.start(roll[1])
+			time.Sleep(15 * time.Second)
+			e.want("the unread topic counts in the lag", *a.status().Lag >= 10, true)
+			e.want("the next step", *a.status().Next, cutover.MoveTogether)
+			a.followNext()
+			a.followNext()
+		}
+		e.finishByNext()
 	},
 	"no migration": func(e *estate, a *app) {
 		a.deploy(cutover.Muster)
@@ -81,10 +161,14 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.expired, e.apps = map[groupapi.Partition]bool{}, append(e.apps, a)
 		e.mu.Unlock()
 		e.old.Put("/consumers/stored/owners/busy", "")
-		a.commitAtKafka(1)
-		a.request(cutover.ActionTake)
-		time.Sleep(2 * retention)
-		e.want("the offset from before the take", a.fetchAsOld(), int64(1))
+		for offset := range int64(2) {
+			a.request(cutover.ActionReturn)
+			time.Sleep(time.Second)
+			a.commitAtKafka(offset)
+			a.request(cutover.ActionTake)
+			time.Sleep(2 * retention)
+			e.want("the offset from before the take", a.fetchAsOld(), offset)
+		}
 		resp := e.askAsOld(kafkaCommit(a.group, "", -1, estateLogs[0], 2)).(*kmsg.OffsetCommitResponse)
 		e.must(kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode))
 		time.Sleep(12 * retention) // the hold ends first
@@ -258,7 +342,7 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.wantObstacles(survey.MissingAtKafka)
 		a.followNext()
 		e.want("fragile", a.status().Fragile, false)
-		a.commitAtKafka(1)
+		a.commitAtKafka(e.kafka.PartitionInfo("busy", 0).LogStartOffset)
 		time.Sleep(retention / 2)
 		a.wantObstacles()
 	},
@@ -348,8 +432,10 @@ func (a *app) commitAtKafka(offset int64) {
 }
 
 // askAsOld sends a request to Muster in the version of Kafka 0.8.2.
-func (e *estate) askAsOld(req kmsg.Request) kmsg.Response {
-	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{"127.0.0.1:1"}, kgo.MaxVersions(kversion.V0_8_2()), kgo.ClientID("old"), kgo.DisableClientMetrics())
+func (e *estate) askAsOld(req kmsg.Request) kmsg.Response { return e.askAt("127.0.0.1:1", req) }
+
+func (e *estate) askAt(address string, req kmsg.Request) kmsg.Response {
+	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{address}, kgo.MaxVersions(kversion.V0_8_2()), kgo.ClientID("old"), kgo.DisableClientMetrics())
 	e.must(err)
 	defer c.Close()
 	var resp kmsg.Response

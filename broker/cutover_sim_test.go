@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -27,8 +28,8 @@ func TestCutoverByAnOperator(t *testing.T) {
 	for _, seed := range soak.Seeds(t, soak.Rounds(2, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inEstate(t, seed, func(e *estate) {
-				e.newApp("service", false)
-				e.newAppIn([]string{"", "", "offsets"}[seed%3], "monthly", true)
+				e.newAppOf(kind{differentTopics: seed%4 == 1, lookalike: seed%4 == 3}, "service", false)
+				e.newAppOf(kind{sparkDir: []string{"", "", "offsets"}[seed%3]}, "monthly", true)
 				e.takeBackup()
 				for i := 0; i < 16 && !e.t.Failed(); i++ {
 					if a := e.apps[e.random.IntN(len(e.apps))]; e.random.IntN(3) == 0 {
@@ -86,6 +87,9 @@ func (e *estate) pause() {
 	for _, a := range e.apps {
 		for _, p := range estateLogs {
 			read[p] = append(read[p], a.next[p])
+			if a.repeatsRun {
+				read[p] = append(read[p], 0)
+			}
 		}
 	}
 	e.mu.Unlock()
@@ -141,7 +145,7 @@ func (e *estate) checkStatus() {
 				return true
 			}
 			g := a.status()
-			return g.NeedsZooKeeper && (g.At == survey.Split || !e.flag)
+			return g.Has(survey.StillHeld) || (g.NeedsZooKeeper && (g.At == survey.Split || !e.flag))
 		})
 		e.mu.Lock()
 		skipped := a.skipped
@@ -176,7 +180,23 @@ func (a *app) followNext() bool {
 		a.deploy(cutover.Muster)
 	case "roll to Kafka", "finish the roll to Kafka", "start at Kafka":
 		a.deploy(cutover.Kafka)
-	case "stop the consumers in ZooKeeper":
+	case kafkagroup.BothAddresses:
+		a.stop()
+		a.brokers = "127.0.0.1:1"
+		a.deploy(cutover.Muster)
+	case cutover.MoveTogether:
+		to := cutover.Muster
+		if a.pods[cutover.Kafka] != nil {
+			to = cutover.Kafka
+		}
+		a.stop()
+		a.only = ""
+		a.deploy(to)
+	case "muster offsets release":
+		a.release()
+	case "muster offsets reset --shift-by 0 --clamp --execute":
+		a.resetBy(transfer.Reset{Aim: transfer.ShiftBy(0), Clamp: true})
+	case "stop the consumers in ZooKeeper", "stop the reader in ZooKeeper":
 		a.stopAt(cutover.ZooKeeper)
 	case "restart the daemons with --zookeeper-from":
 		a.e.setFlag(true)
@@ -245,23 +265,36 @@ func (e *estate) withTool(f func(*groupapi.Client)) {
 }
 
 func (a *app) migrate(c migrate.Command, force migrate.Force) {
-	e := a.e
-	topic, err := migrate.NewCoordinatorWith(e.options().Dialer, "127.0.0.1:1")
-	e.must(err)
-	defer topic.Close()
-	e.withTool(func(tool *groupapi.Client) {
-		_, err := (&migrate.Migrator{Store: e.store, Topic: topic, Holder: tool}).Run(e.ctx, a.group, c, migrate.Options{Force: force, Timeout: 30 * time.Second})
-		e.note("%v %s: %v", c, a.group, err)
+	a.e.withMigrator(func(m *migrate.Migrator) {
+		_, err := m.Run(a.e.ctx, a.group, c, migrate.Options{Force: force, Timeout: 30 * time.Second})
+		a.e.note("%v %s: %v", c, a.group, err)
 	})
 }
 
+func (a *app) release() {
+	a.e.withMigrator(func(m *migrate.Migrator) {
+		_, err := m.Release(a.e.ctx, a.group, migrate.Options{Timeout: 30 * time.Second})
+		a.e.note("release %s: %v", a.group, err)
+	})
+}
+
+func (e *estate) withMigrator(f func(*migrate.Migrator)) {
+	topic, err := migrate.NewCoordinatorWith(e.options().Dialer, "127.0.0.1:1")
+	e.must(err)
+	defer topic.Close()
+	e.withTool(func(tool *groupapi.Client) { f(&migrate.Migrator{Store: e.store, Topic: topic, Holder: tool}) })
+}
+
 // reset stops the group, and has it read all that the logs have.
-func (a *app) reset() {
+func (a *app) reset() { a.resetBy(transfer.Reset{Aim: transfer.ToEarliest}) }
+
+func (a *app) resetBy(reset transfer.Reset) {
 	e := a.e
+	reset.Group = a.group
 	a.stop()
 	e.withTool(func(tool *groupapi.Client) {
 		stores := transfer.Stores{Registry: e.store, Topic: tool}
-		plan, _, err := stores.PlanReset(e.ctx, transfer.Reset{Group: a.group, Aim: transfer.ToEarliest}, tool)
+		plan, _, err := stores.PlanReset(e.ctx, reset, tool)
 		if err == nil {
 			err = stores.Execute(e.ctx, plan, transfer.Execution{Now: time.Now(), Wait: time.Second})
 		}
@@ -270,7 +303,7 @@ func (a *app) reset() {
 			e.mu.Lock()
 			a.restored = false
 			for _, r := range plan.Rows {
-				a.next[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = *r.LogStart
+				a.next[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = *cmp.Or(r.InTopic.After, r.Registry.After)
 			}
 			e.mu.Unlock()
 		}

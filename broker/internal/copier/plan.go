@@ -261,7 +261,7 @@ func (f facts) decide(c cutover.Copies) plan {
 
 // bringsOffsets reports whether the group has just come with offsets in Kafka that must not expire, as with offsets.storage=kafka.
 func (f facts) bringsOffsets() bool {
-	firstWrite := !f.before.Inspected || f.before.Problem != "" || f.before.Passing
+	firstWrite := !f.before.Inspected || f.before.Withdrawn || f.before.Problem != "" || f.before.Passing
 	return firstWrite && !f.Joined
 }
 
@@ -291,6 +291,19 @@ func (f facts) commitFor(r row, c cutover.Copies) *holds.Offset {
 		return nil
 	}
 	return o
+}
+
+// withdrawals returns the commits of "no offset" that end a group's copies, which need no right to delete.
+// A group whose consumers commit to Kafka keeps its copies. They need those of quiet partitions, and
+// a withdrawal could overwrite their next commit.
+func (f facts) withdrawals() (list []holds.Offset) {
+	for _, o := range f.Offsets {
+		if !o.Copy || f.Taken || f.before.AtKafka {
+			return nil
+		}
+		list = append(list, holds.Offset{Partition: o.Partition, Offset: none, Epoch: -1})
+	}
+	return list
 }
 
 // sightingOf returns what the next pass needs of rows.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/cutover"
 )
 
@@ -26,17 +25,10 @@ func (t *term) withdraw(ctx context.Context, names []string) (failure error) {
 	return failure
 }
 
-// withdrawOf commits "no offset", which needs no right to delete.
 func (t *term) withdrawOf(ctx context.Context, f *facts) error {
-	u := t.opts.Holds.Inspect(ctx, []string{f.name})[0]
-	if u.Err != nil || u.Held {
-		return u.Err
-	}
-	var list []holds.Offset
-	for _, o := range u.Offsets {
-		if o.Copy && !u.Taken && !f.before.AtKafka { // Kafka's clients need those of quiet partitions
-			list = append(list, holds.Offset{Partition: o.Partition, Offset: none, Epoch: -1})
-		}
+	f.Upstream = t.opts.Holds.Inspect(ctx, []string{f.name})[0]
+	if f.Err != nil || f.Held {
+		return f.Err
 	}
 	delete(t.sightings, f.name)
 	c := f.before
@@ -44,7 +36,10 @@ func (t *term) withdrawOf(ctx context.Context, f *facts) error {
 	if err := t.save(ctx, f, c, nil); err != nil {
 		return err
 	}
-	if err := t.opts.Holds.Recreate(ctx, f.name, list, false); err != nil {
+	if err := t.opts.Holds.Recreate(ctx, f.name, f.withdrawals(), false); err != nil {
+		if ctx.Err() == nil && t.warnings.Allow() {
+			t.opts.Logger.Warn("cannot withdraw the copies of a group that has returned; lag monitors may show them", "group", f.name, "error", err)
+		}
 		return err
 	}
 	c.Withdrawn = true

@@ -86,10 +86,16 @@ func (s standing) taken() bool {
 func (s standing) isRecent(at *time.Time) bool { return at != nil && s.now.Sub(*at) < s.idleAfter }
 
 // lateCommits reports whether ZooKeeper has offsets that the group's take has not seen. Those that
-// no take would copy any more count only while their writer may be at work.
+// no take would copy any more count while their writer may be at work, or has not run elsewhere since.
 func (s standing) lateCommits() bool {
 	late := s.record.State == cutover.Here && !s.record.Adopted && (s.old.written > s.record.Zxid || s.record.Unseen)
-	return late && (!s.goesOnHere() || s.isRecent(s.old.writtenAt))
+	return late && (!s.goesOnHere() || s.isRecent(s.old.writtenAt) || s.ranLastThere())
+}
+
+// ranLastThere reports whether a group that migrates is stopped, and has read further in ZooKeeper.
+func (s standing) ranLastThere() bool {
+	stopped := s.here.Members == 0 && !s.here.unregistered.AtWork() && len(s.kafka.hosts) == 0
+	return stopped && recordsAhead(s.inKafka(), s.old.offsets) > 0
 }
 
 // goesOnHere reports whether the group has members at Muster, or its offsets have begun to migrate.
@@ -308,8 +314,8 @@ func (s standing) command(words string) string {
 // addObstacles adds the gravest first.
 func (s standing) addObstacles(g *Group) {
 	for _, find := range []func(*Group) Obstacle{s.unreadable, s.foreignBlocker, s.nodeDenied, s.refused, s.secondAddress,
-		s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
-		s.cannotMix, s.cannotRoll, s.ownLayout, s.notRegistered, s.differentTopics, s.notCopied, s.missingAtKafka, s.mayExpire, s.skipped} {
+		s.leftLog, s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
+		s.cannotMix, s.cannotRoll, s.ownLayout, s.notRegistered, s.differentTopics, s.notCopied, s.missingAtKafka, s.stillHeld, s.mayExpire, s.skipped} {
 		if o := find(g); o.Kind != "" {
 			g.BlockedBy = append(g.BlockedBy, o)
 		}
@@ -344,6 +350,9 @@ func (s standing) committedLate(*Group) Obstacle {
 		return Obstacle{}
 	}
 	const what = "a client has committed to ZooKeeper since the group moved to Muster"
+	if s.goesOnHere() && !s.isRecent(s.old.writtenAt) {
+		return Obstacle{LateCommits, what, "give it Muster's address before its next run, which repeats what it has read there", "start at Muster"}
+	}
 	if s.goesOnHere() {
 		return Obstacle{LateCommits, what, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"}
 	}
@@ -499,7 +508,9 @@ func (s standing) nextAtMuster(g *Group) string {
 	case s.phase() == registry.StorageRegistry:
 		return s.command("offsets migrate")
 	case g.Muster.Unregistered:
-		return "stop all, then start at Kafka"
+		return "stop all, then " + s.command("offsets release")
+	case s.kafka.held && s.here.unregistered.Nodes != nil: // the hold outlasts such a reader by minutes
+		return s.command("offsets release")
 	case g.Muster.inUse():
 		return "roll to Kafka"
 	}

@@ -204,6 +204,7 @@ const (
 	SecondAddress   = "second-address"
 	DifferentTopics = "different-topics"
 	ForeignBlocker  = "foreign-blocker"
+	StillHeld       = "still-held"
 	NotCopied       = "not-copied"
 	MayExpire       = "may-expire"
 	MissingAtKafka  = "missing-at-kafka"

@@ -147,6 +147,8 @@ func (s standing) addTransit(g *Group) {
 	case g.Kafka.inUse() || s.here == nil || s.here.inRegistry == 0:
 	case endangered:
 		g.needsMuster = "lacks lasting offsets in Kafka"
+	case g.Has(OutsideLog):
+		g.needsMuster = "has offsets that have left the log"
 	case s.copies().Doubts.Causes[cutover.Larger] > 0,
 		// The log may drop those while it still has the group's next record.
 		s.phase() == registry.StorageRegistry && !s.copies().AtKafka && recordsAhead(s.inKafka(), s.inRegistry()) > 0:
@@ -206,6 +208,34 @@ func (s standing) missingAtKafka(g *Group) Obstacle {
 		"to go on at the registry's, which may be old: " + recommit + "; if the group is no longer used, delete it", recommit}
 }
 
+// leftLog is outsideLog for a stopped group that Muster has.
+func (s standing) leftLog(g *Group) Obstacle {
+	n := s.copies().Doubts.Causes[cutover.OutsideLog]
+	if n == 0 || g.Muster.inUse() || g.Kafka.inUse() {
+		return Obstacle{}
+	}
+	// A take may still bring later offsets.
+	if s.lateCommits() && !s.goesOnHere() {
+		return Obstacle{}
+	}
+	reset := s.command("offsets reset --shift-by 0 --clamp --execute")
+	return Obstacle{OutsideLog, "the offsets of " + safetext.Count(n, "partition") + " have left the log, so the next consumer starts as its auto.offset.reset says",
+		"to read what is left, run " + reset + "; if the group is no longer used, run " + s.ignoreCommand(), reset}
+}
+
+func (s standing) ignoreCommand() string {
+	return standing{name: cutover.PatternOf(s.name)}.command("cutover ignore")
+}
+
+func (s standing) stillHeld(g *Group) Obstacle {
+	if !s.kafka.held || !g.Kafka.inUse() || g.Muster.inUse() || g.Muster.Members == nil {
+		return Obstacle{}
+	}
+	release := s.command("offsets release")
+	return Obstacle{StillHeld, "its consumers at Kafka wait, because the daemons hold it for up to 10 minutes after a reader that is no member",
+		"stop that reader, and run " + release, release}
+}
+
 func (s standing) mayExpire(g *Group) Obstacle {
 	if !s.copies().MayExpire || g.Kafka.inUse() {
 		return Obstacle{}
@@ -237,7 +267,7 @@ func (s standing) bypassed(g *Group) Obstacle {
 	if from == cutover.ZooKeeper {
 		o.Do += ", after " + s.command("cutover take") + "; to move a group straight to Kafka, stop it, take it, and then start it there"
 	}
-	o.Do += "; if nothing is missing, run " + standing{name: cutover.PatternOf(s.name)}.command("cutover ignore")
+	o.Do += "; if nothing is missing, run " + s.ignoreCommand()
 	return o
 }
 

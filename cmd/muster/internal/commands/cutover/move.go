@@ -83,7 +83,7 @@ func takeGroups(c *cli.Context) error {
 			}
 		}
 		if len(left) > 0 {
-			output.Notice(c, "%s with an obstacle must be taken by name: %s; see: muster cutover status", safetext.Count(len(left), "group"), safetext.List(left, 10))
+			output.Notice(c, "leaving out %s with an obstacle: %s; see: muster cutover status", safetext.Count(len(left), "group"), safetext.List(left, 10))
 		}
 		if err := zkport.CheckRoom(ctx, cl.Store, cl.Root, need); err != nil && len(o.Groups) != 1 { // one group would also move by itself
 			return fmt.Errorf("take %s: %w; or leave dead groups behind with muster cutover ignore PATTERN", safetext.Count(len(names), "group"), err)
