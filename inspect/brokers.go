@@ -80,32 +80,25 @@ func (m *model) askBrokers(ctx context.Context, d groupapi.Dialer, st registry.S
 		}
 	}
 	kafka, _ := registry.KafkaClusterID(ctx, st, m.root) // a user's role may not cover the key
-	var work contain.Group
-	slots := make(chan struct{}, askedAtOnce)
-	for i := range list {
-		slots <- struct{}{}
-		work.Go(func() {
-			defer func() { <-slots }()
-			b := &list[i]
-			rec := m.brokers[b.ID]
-			if left, err := st.Remaining(ctx, rec.kv.Lease); err == nil && rec.kv.Lease != 0 {
-				seconds := left.Seconds()
-				b.LeaseSeconds = &seconds
+	contain.Each(len(list), askedAtOnce, func(i int) {
+		b := &list[i]
+		rec := m.brokers[b.ID]
+		if left, err := st.Remaining(ctx, rec.kv.Lease); err == nil && rec.kv.Lease != 0 {
+			seconds := left.Seconds()
+			b.LeaseSeconds = &seconds
+		}
+		requests, err := ask(ctx, d, rec.rec)
+		b.Answers = err == nil
+		if b.Answers {
+			b.Requests = &requests
+			if kafka != "" {
+				b.Kafka, _ = askLink(ctx, d, rec.rec) // nil is unknown
 			}
-			requests, err := ask(ctx, d, rec.rec)
-			b.Answers = err == nil
-			if b.Answers {
-				b.Requests = &requests
-				if kafka != "" {
-					b.Kafka, _ = askLink(ctx, d, rec.rec) // nil is unknown
-				}
-			} else {
-				text := err.Error()
-				b.Trouble = &text
-			}
-		})
-	}
-	work.Wait()
+		} else {
+			text := err.Error()
+			b.Trouble = &text
+		}
+	})
 	return list, bad
 }
 

@@ -23,23 +23,18 @@ import (
 func askCertificates(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[int32]checkup.Report {
 	reports := map[int32]checkup.Report{}
 	var mu sync.Mutex
-	var work contain.Group
-	slots := make(chan struct{}, askedAtOnce)
-	for id, rec := range alive {
-		slots <- struct{}{}
-		work.Go(func() {
-			defer func() { <-slots }()
-			report, err := askCheckup(ctx, q.dialer, id, rec)
-			q.timeouts.note("certificates", err)
-			if report.Certificates == "" { // earlier releases do not tell
-				report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, q.dialer, rec.Listeners.All()), time.Now())
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			reports[id] = report
-		})
-	}
-	work.Wait()
+	ids := slices.Collect(maps.Keys(alive))
+	contain.Each(len(ids), askedAtOnce, func(i int) {
+		id, rec := ids[i], alive[ids[i]]
+		report, err := askCheckup(ctx, q.dialer, id, rec)
+		q.timeouts.note("certificates", err)
+		if report.Certificates == "" { // earlier releases do not tell
+			report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, q.dialer, rec.Listeners.All()), time.Now())
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		reports[id] = report
+	})
 	return reports
 }
 

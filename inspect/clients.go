@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -39,22 +39,15 @@ func Clients(ctx context.Context, st registry.Store, root registry.Root, only *i
 		return nil, fmt.Errorf("%w: %d", ErrNoSuchBroker, *only)
 	}
 	dialer := client.NewDialer(st, root)
-	var work sync.WaitGroup
-	slots := make(chan struct{}, askedAtOnce)
-	for i := range told {
-		slots <- struct{}{}
-		work.Go(func() {
-			defer func() { <-slots }()
-			report, err := askClients(ctx, dialer, m.brokers[told[i].ID].rec)
-			if err != nil {
-				text := err.Error()
-				told[i].Trouble = &text
-				return
-			}
-			told[i].Report = &report
-		})
-	}
-	work.Wait()
+	contain.Each(len(told), askedAtOnce, func(i int) {
+		report, err := askClients(ctx, dialer, m.brokers[told[i].ID].rec)
+		if err != nil {
+			text := err.Error()
+			told[i].Trouble = &text
+			return
+		}
+		told[i].Report = &report
+	})
 	return told, nil
 }
 

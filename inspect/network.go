@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -40,40 +41,36 @@ func Network(ctx context.Context, q Questions) Probes {
 	q.timeouts = new(timeouts)
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}, foreign: map[int32]bool{}}
 	var mu sync.Mutex
-	var work contain.Group
-	slots := make(chan struct{}, askedAtOnce)
 	alive, reaching := map[int32]registry.BrokerRecord{}, map[int32]registry.BrokerRecord{}
-	for id, rec := range q.Brokers {
-		slots <- struct{}{}
-		work.Go(func() {
-			defer func() { <-slots }()
-			var disk diskState
-			_, err := ask(ctx, q.dialer, rec)
-			if err == nil {
-				disk, err = askDisk(ctx, q.dialer, rec, q.led[id], q.kafka != nil)
-			}
-			var link *KafkaLink
-			if err == nil && q.kafka != nil {
-				var failure error
-				link, failure = askLink(ctx, q.dialer, rec)
-				q.timeouts.note("Kafka", failure)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			p.disks[id], p.links[id] = disk, link
-			if link != nil && link.Trouble == nil {
-				reaching[id] = rec
-			}
-			if err != nil {
-				p.Answers[id] = err.Error()
-				p.foreign[id] = errors.Is(err, client.ErrOtherCluster)
-				return
-			}
-			p.Answers[id] = ""
-			alive[id] = rec
-		})
-	}
-	work.Wait()
+	ids := slices.Collect(maps.Keys(q.Brokers))
+	contain.Each(len(ids), askedAtOnce, func(i int) {
+		id, rec := ids[i], q.Brokers[ids[i]]
+		var disk diskState
+		_, err := ask(ctx, q.dialer, rec)
+		if err == nil {
+			disk, err = askDisk(ctx, q.dialer, rec, q.led[id], q.kafka != nil)
+		}
+		var link *KafkaLink
+		if err == nil && q.kafka != nil {
+			var failure error
+			link, failure = askLink(ctx, q.dialer, rec)
+			q.timeouts.note("Kafka", failure)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		p.disks[id], p.links[id] = disk, link
+		if link != nil && link.Trouble == nil {
+			reaching[id] = rec
+		}
+		if err != nil {
+			p.Answers[id] = err.Error()
+			p.foreign[id] = errors.Is(err, client.ErrOtherCluster)
+			return
+		}
+		p.Answers[id] = ""
+		alive[id] = rec
+	})
+	var work contain.Group
 	work.Go(func() { p.certificates = askCertificates(ctx, alive, q) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })

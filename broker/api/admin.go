@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -11,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/monitor/contain"
 )
 
 // Admin is what the handlers ask of the daemon about the administration of topics.
@@ -168,18 +168,7 @@ func within(ctx context.Context, timeoutMillis int32) (context.Context, context.
 const changesAtOnce = 16
 
 // each calls f for 0 to n-1, several at a time.
-func each(n int, f func(i int)) {
-	var all sync.WaitGroup
-	slots := make(chan struct{}, changesAtOnce)
-	for i := range n {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			f(i)
-		})
-	}
-	all.Wait()
-}
+func each(n int, f func(i int)) { contain.Each(n, changesAtOnce, f) }
 
 // unique are the first places of all keys, and those keys that come again. Kafka
 // refuses them, each once.

@@ -126,6 +126,17 @@ func Imported(ctx context.Context, st registry.Store, root registry.Root, groups
 	return cmp.Or(err, WriteAll(ctx, st, ops))
 }
 
+// IfUnchanged returns op, on condition that its key was last written at revision.
+func IfUnchanged(op registry.Op, revision int64) registry.Op {
+	return registry.Nested(registry.Txn{If: []registry.Cond{registry.ModifiedAt(op.Key, revision)}, Then: []registry.Op{op}})
+}
+
+// Put returns the write of one of the cut-over's records.
+func Put(key string, record any, lease registry.LeaseID) registry.Op {
+	value, _ := registry.Encode(record) // they hold only text and numbers
+	return registry.Put(key, value, lease)
+}
+
 // WriteAll applies operations in order, in as many transactions as they need.
 func WriteAll(ctx context.Context, st registry.Store, ops []registry.Op) error {
 	for part := range slices.Chunk(ops, registry.MaxNested) {

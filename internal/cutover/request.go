@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -71,8 +71,7 @@ func (r Request) send(ctx context.Context, st registry.Store, session *registry.
 	ctx, cancel := session.Context(ctx)
 	defer cancel()
 	r.Version = 1
-	value, _ := registry.Encode(r) // it holds only text and numbers
-	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, value, session.Lease())}})
+	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{Put(key, r, session.Lease())}})
 	if err != nil || !res.Succeeded {
 		return cmp.Or[error](err, errBusy)
 	}
@@ -172,20 +171,16 @@ func (r Request) Send(ctx context.Context, st registry.Store, root registry.Root
 		defer stop(nil)
 		timer := time.AfterFunc(patience, func() { stop(errors.New("no answer within " + patience.String())) })
 		defer timer.Stop()
-		var work sync.WaitGroup
-		slots := make(chan struct{}, OpenRequests)
-		for i := 0; i < len(moves) && ctx.Err() == nil; i++ {
-			slots <- struct{}{}
-			work.Go(func() {
-				if err := moves[i].finish(ctx, st, root, r.send(ctx, st, session, In(root).Request(moves[i].Group))); err != nil {
-					stop(err)
-				}
-				done.Add(1)
-				timer.Reset(patience)
-				<-slots
-			})
-		}
-		work.Wait()
+		contain.Each(len(moves), OpenRequests, func(i int) {
+			if ctx.Err() != nil {
+				return
+			}
+			if err := moves[i].finish(ctx, st, root, r.send(ctx, st, session, In(root).Request(moves[i].Group))); err != nil {
+				stop(err)
+			}
+			done.Add(1)
+			timer.Reset(patience)
+		})
 		return context.Cause(ctx)
 	})
 	var open []string

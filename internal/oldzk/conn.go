@@ -191,15 +191,12 @@ func (c *Conn) read(path string, f func() error) (err error) {
 
 // ClusterID returns the id of the Kafka at the chroot. It is empty before Kafka 0.10.1.
 func (c *Conn) ClusterID() (string, error) {
-	value, _, err := c.Get("/cluster/id")
-	if errors.Is(err, zk.ErrNoNode) {
-		return "", nil
-	}
+	n, err := Read(c, "/cluster/id")
 	var rec struct {
 		ID string `json:"id"`
 	}
-	if err == nil && json.Unmarshal(value, &rec) != nil {
-		err = fmt.Errorf("%s: %.40q is not a cluster id", c.Path("/cluster/id"), value)
+	if n.Exists() && json.Unmarshal(n.Value, &rec) != nil {
+		err = fmt.Errorf("%s: %.40q is not a cluster id", c.Path("/cluster/id"), n.Value)
 	}
 	return rec.ID, err
 }

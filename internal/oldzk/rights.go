@@ -9,13 +9,14 @@ import (
 )
 
 // CheckRights returns a zk.ErrNoAuth if the session could not write a group's blocker, or with offsets
-// set, its offsets. Consumers that log in with SASL let only their own user write there.
+// set, also its offsets. Consumers that log in with SASL let only their own user write there.
 func (c *Conn) CheckRights(group string, offsets bool) error {
-	if offsets {
-		return c.checkTree(group+"/offsets", zk.PermCreate, zk.PermCreate, zk.PermWrite)
-	}
 	const children = zk.PermCreate | zk.PermDelete
-	return cmp.Or(c.checkTree(group, children|zk.PermWrite), c.checkTree(group+"/ids", children|zk.PermWrite), c.checkTree(group+"/owners", zk.PermCreate, children))
+	err := cmp.Or(c.checkTree(group, children|zk.PermWrite), c.checkTree(group+"/ids", children|zk.PermWrite), c.checkTree(group+"/owners", zk.PermCreate, children))
+	if err != nil || !offsets {
+		return err
+	}
+	return c.checkTree(group+"/offsets", zk.PermCreate, zk.PermCreate, zk.PermWrite)
 }
 
 // checkTree takes the permissions for each level.
@@ -23,14 +24,13 @@ func (c *Conn) checkTree(path string, perms ...int32) error {
 	if err := c.checkNode(path, perms[0]); err != nil || len(perms) == 1 {
 		return unlessMissing(err)
 	}
-	names, err := c.Children(path)
-	slices.Sort(names)
+	names, err := List(c, path)
 	errs := make([]error, len(names)) // so that the same node is named each time
 	_ = Each(len(names), func(i int) error {
 		errs[i] = c.checkTree(path+"/"+names[i], perms[1:]...)
 		return errs[i]
 	})
-	return cmp.Or(unlessMissing(err), cmp.Or(errs...))
+	return cmp.Or(err, cmp.Or(errs...))
 }
 
 // checkNode lets ZooKeeper judge an ACL that is not open, by a multi whose last operation always fails.

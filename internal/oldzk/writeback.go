@@ -1,12 +1,6 @@
 package oldzk
 
-import (
-	"errors"
-
-	"github.com/go-zookeeper/zk"
-
-	"github.com/muster-io/muster/internal/cutover"
-)
+import "github.com/muster-io/muster/internal/cutover"
 
 // HideWriteBacks clears the zxid and the time of the offset nodes that Muster has written, so that they do
 // not pass for commits. Muster sets such a node in one multi with the blocker's owner node. Nodes that
@@ -17,16 +11,11 @@ func HideWriteBacks(r Reader, group string, nodes []PartitionNode, since int64) 
 		if n.Stat.Mzxid <= since {
 			return nil
 		}
-		value, owner, err := r.Get("/consumers/" + group + "/owners/" + n.Topic + "/" + n.Name)
-		if errors.Is(err, zk.ErrNoNode) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		writtenAgain := owner.Version > 0 && owner.Mzxid > n.Stat.Mzxid // since n was read
-		if string(value) == cutover.BlockerThread(group) && (owner.Mzxid == n.Stat.Mzxid || writtenAgain) {
+		owner, err := Read(r, "/consumers/"+group+"/owners/"+n.Topic+"/"+n.Name())
+		writtenAgain := owner.Stat.Version > 0 && owner.Stat.Mzxid > n.Stat.Mzxid // since n was read
+		if string(owner.Value) == cutover.BlockerThread(group) && (owner.Stat.Mzxid == n.Stat.Mzxid || writtenAgain) {
 			n.Stat.Mzxid, n.Stat.Mtime = 0, 0
 		}
-		return nil
+		return err
 	})
 }

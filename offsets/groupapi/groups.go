@@ -96,9 +96,6 @@ func groupsOf(ctx context.Context, b *client.Broker) (map[string]Group, error) {
 func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
 	err = c.cluster.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
 		g, err = describeKafkaGroup(ctx, b, group)
-		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
-			g, err = describeNewer(ctx, b, group)
-		}
 		return err
 	})
 	if err != nil {
@@ -107,18 +104,17 @@ func (c *Client) Describe(ctx context.Context, group string) (g Group, err error
 	return g, nil
 }
 
-// describeKafkaGroup sends DescribeGroups. Muster answers it for both protocols, and Kafka only for
-// classic groups.
 func describeKafkaGroup(ctx context.Context, b *client.Broker, group string) (Group, error) {
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{group}}
 	client.AskDetails(&req.UnknownTags)
-	res, err := req.RequestWith(ctx, b)
-	if err != nil || len(res.Groups) != 1 {
-		return Group{}, cmp.Or(err, client.ErrNoAnswer)
+	found, err := client.DescribeGroups(ctx, b, req)
+	if err != nil {
+		return Group{}, err
 	}
-	d := res.Groups[0]
-	if d.ErrorCode == kerr.GroupIDNotFound.Code {
-		return Group{Name: group, State: StateDead}, nil
+	d := found[0]
+	if d.ErrorCode == 0 && d.State == StateDead && b.HasConsumerProtocol() { // only the list has share and streams groups
+		all, err := groupsOf(ctx, b)
+		return Group{Name: group, State: cmp.Or(all[group].State, StateDead)}, err
 	}
 	g := Group{Name: group, State: d.State, Members: len(d.Members)}
 	for _, m := range d.Members {
@@ -133,22 +129,4 @@ func (g *Group) noteHolder(instance *string, clientID string) {
 	if named && strings.TrimRight(clientID, "0123456789") == private.HolderPrefix {
 		g.HeldBy = cluster
 	}
-}
-
-// describeNewer finds the groups that DescribeGroups does not know: consumer-protocol groups
-// (KIP-848) and, without their members, share and streams groups.
-func describeNewer(ctx context.Context, b *client.Broker, group string) (Group, error) {
-	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).RequestWith(ctx, b)
-	if err != nil || len(res.Groups) != 1 {
-		return Group{}, cmp.Or(err, client.ErrNoAnswer)
-	}
-	if d := res.Groups[0]; d.ErrorCode != kerr.GroupIDNotFound.Code && d.ErrorCode != kerr.UnsupportedVersion.Code {
-		g := Group{Name: group, State: d.State, Members: len(d.Members)}
-		for _, m := range d.Members {
-			g.noteHolder(m.InstanceID, m.ClientID)
-		}
-		return g, kerr.ErrorForCode(d.ErrorCode)
-	}
-	all, err := groupsOf(ctx, b)
-	return Group{Name: group, State: cmp.Or(all[group].State, StateDead)}, err
 }

@@ -91,11 +91,9 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
 	f.classicAt, f.resets = g.Protocol.CreateRevision, map[registry.Partition]Value{}
 	f.kafkaMembers, f.undescribed = standInsOf(g), f.classicAt != 0
+	f.mixedAt = g.Mixed.CreateRevision
 	for _, kv := range listed {
-		switch at := m.Root.Locate(kv.Key); {
-		case at.Kind == registry.KindMixed:
-			f.mixedAt = kv.CreateRevision
-		case at.Kind == registry.KindJoining && len(kv.Value) == 0: // a value is a refusal
+		if at := m.Root.Locate(kv.Key); at.Kind == registry.KindJoining && len(kv.Value) == 0 { // a value is a refusal
 			f.joining = append(f.joining, at.Member)
 		}
 	}

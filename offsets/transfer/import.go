@@ -533,8 +533,8 @@ type registryTarget struct {
 
 func (registryTarget) name() string { return registry.StorageRegistry }
 
-// keys lists what is below the groups: each by itself, or if there are many all at once.
-func (t registryTarget) keys(ctx context.Context, groups []string) ([]registry.KV, error) {
+// keysByGroup lists what is below the groups: each by itself, or if there are many all at once.
+func (t registryTarget) keysByGroup(ctx context.Context, groups []string) (map[string][]registry.KV, error) {
 	prefixes := []string{t.Root.Groups()}
 	if len(groups) <= manyGroups {
 		prefixes = nil
@@ -542,25 +542,18 @@ func (t registryTarget) keys(ctx context.Context, groups []string) ([]registry.K
 			prefixes = append(prefixes, t.Root.Group(g).Prefix())
 		}
 	}
-	var all []registry.KV
+	all := map[string][]registry.KV{}
 	for _, prefix := range prefixes {
 		kvs, _, err := registry.List(ctx, t.Registry, prefix, 0)
 		if err != nil {
 			return nil, fmt.Errorf("list %s: %w", prefix, err)
 		}
-		all = append(all, kvs...)
+		for _, kv := range kvs {
+			group := t.Root.Locate(kv.Key).Group
+			all[group] = append(all[group], kv)
+		}
 	}
 	return all, nil
-}
-
-func (t registryTarget) keysByGroup(ctx context.Context, groups []string) (map[string][]registry.KV, error) {
-	kvs, err := t.keys(ctx, groups)
-	listed := map[string][]registry.KV{}
-	for _, kv := range kvs {
-		group := t.Root.Locate(kv.Key).Group
-		listed[group] = append(listed[group], kv)
-	}
-	return listed, err
 }
 
 const manyGroups = 50
@@ -586,7 +579,7 @@ func set(names []string) map[string]bool {
 }
 
 func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
-	kvs, err := t.keys(ctx, groups)
+	listed, err := t.keysByGroup(ctx, groups)
 	if err != nil {
 		return nil, err
 	}
@@ -595,22 +588,19 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 		return nil, err
 	}
 	found := map[string]map[groupapi.Partition]held{}
-	for _, kv := range kvs {
-		at := t.Root.Locate(kv.Key)
-		if at.Kind != registry.KindOffset || at.Problem != nil {
-			continue
+	for _, group := range groups {
+		g := keys.Parse(t.Root, group, listed[group])
+		found[group] = map[groupapi.Partition]held{}
+		for _, k := range slices.Concat(g.Offsets, g.Empty) {
+			h := held{offset: -1, revision: k.ModRevision} // what is no offset may be replaced
+			if offset, err := registry.ParseOffset(k.KV); err == nil {
+				h.offset = offset
+			}
+			// Other keys are of a former topic. The home of a hidden one is 0.
+			if p, _ := homeOf(topics, k.Partition.Topic, k.Partition.Number); p.Home == k.Partition.Home {
+				found[group][onTopic(k.Partition)] = h
+			}
 		}
-		if p, _ := homeOf(topics, at.Topic, at.Partition.Number); p.Home != at.Partition.Home { // 0 for a hidden topic
-			continue // under the home of a former topic
-		}
-		h := held{offset: -1, revision: kv.ModRevision} // what is no offset may be replaced
-		if offset, err := registry.ParseOffset(kv); err == nil {
-			h.offset = offset
-		}
-		if found[at.Group] == nil {
-			found[at.Group] = map[groupapi.Partition]held{}
-		}
-		found[at.Group][onTopic(at.Partition)] = h
 	}
 	return found, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/cutover/extra"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -109,7 +110,7 @@ func (w *zkWalk) run(ctx context.Context, groups []string) error {
 	topicNames, groupNames := slices.Collect(maps.Keys(topics)), slices.Collect(maps.Keys(found))
 	err = oldzk.Each(len(topicNames), func(i int) error { return w.topic(topicNames[i]) })
 	// The registrations and the cluster id only serve for advice.
-	_ = oldzk.Each(len(groupNames), func(i int) error { w.noteRunning(groupNames[i]); return nil })
+	contain.Each(len(groupNames), oldzk.Readers, func(i int) { w.noteRunning(groupNames[i]) })
 	w.out.ClusterID, _ = w.conn.ClusterID()
 	return errors.Join(ctx.Err(), err)
 }
@@ -126,14 +127,14 @@ func (w *zkWalk) group(group string, named bool) error {
 	}
 	w.mu.Lock()
 	w.out.Bad = append(w.out.Bad, left...)
+	for _, n := range nodes {
+		w.addOffset(group, n)
+	}
 	w.mu.Unlock()
 	if named && len(nodes)+len(left) == 0 {
 		if topics, _ := w.conn.Children(base); len(topics) == 0 {
 			return w.explainMissing(group)
 		}
-	}
-	for _, n := range nodes {
-		w.addOffset(group, n)
 	}
 	return nil
 }
@@ -166,21 +167,14 @@ func (e *NotInZooKeeperError) Unwrap() error { return ErrNotFound }
 
 // explainMissing returns why there are no offsets of a group, or of any if group is empty.
 func (w *zkWalk) explainMissing(group string) error {
-	known := false
-	if group != "" {
-		_, err := w.conn.Children("/consumers/" + group)
-		if err != nil && !errors.Is(err, zk.ErrNoNode) {
-			return err
-		}
-		known = err == nil
-	}
 	if err := w.checkChroot(); err != nil {
 		return err
 	}
 	if group == "" {
 		return fmt.Errorf("%s: %w", w.conn.Path("/consumers"), ErrNotFound)
 	}
-	return &NotInZooKeeperError{Group: group, Known: known}
+	n, err := oldzk.Read(w.conn, "/consumers/"+group)
+	return cmp.Or[error](err, &NotInZooKeeperError{Group: group, Known: n.Exists()})
 }
 
 // checkChroot fails if no Kafka uses the chroot.
@@ -196,10 +190,8 @@ func (w *zkWalk) addOffset(group string, n oldzk.PartitionNode) {
 	if registry.IsEmptyOffset(registry.KV{Value: n.Value}) {
 		return
 	}
-	l, err := zkLine(group, n.Topic, n.Name, n.Value)
+	l, err := zkLine(group, n.Topic, n.Name(), n.Value)
 	l.Source = w.conn.Path(n.Path)
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	if err != nil {
 		w.out.Bad = append(w.out.Bad, fmt.Errorf("ZooKeeper node %s: %w", l.Source, err))
 	} else {
@@ -235,11 +227,7 @@ func (w *zkWalk) topic(topic string) error {
 }
 
 func (w *zkWalk) noteRunning(group string) {
-	members, err := w.conn.Children("/consumers/" + group + "/ids")
-	if err == nil {
-		members, err = oldzk.WithSession(w.conn, "/consumers/"+group+"/ids", members)
-	}
-	if len(members) > 0 || err != nil && !errors.Is(err, zk.ErrNoNode) {
+	if oldzk.MayRun(w.conn, group) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.out.Running = append(w.out.Running, group)

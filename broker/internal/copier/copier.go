@@ -269,11 +269,9 @@ func (t *term) answerRequests(ctx context.Context) error {
 		answer := registry.Delete(kv.Key)
 		if err := t.carryOut(ctx, r); err != nil {
 			r.Refused = safetext.Abridge(err.Error(), maxProblem)
-			value, _ := registry.Encode(r) // it holds only text and numbers
-			answer = registry.Put(kv.Key, value, kv.Lease)
+			answer = cutover.Put(kv.Key, r, kv.Lease)
 		}
-		unchanged := []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}
-		if err := t.commit(ctx, registry.Nested(registry.Txn{If: unchanged, Then: []registry.Op{answer}})); err != nil {
+		if err := t.commit(ctx, cutover.IfUnchanged(answer, kv.ModRevision)); err != nil {
 			return err
 		}
 	}

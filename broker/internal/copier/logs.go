@@ -146,10 +146,7 @@ func (c *Copier) raiseKeys(ctx context.Context, group string, rows ...row) error
 	var ops []registry.Op
 	for _, r := range rows {
 		key := c.opts.Root.Group(group).Offset(registry.Partition{Topic: r.Topic, Number: r.Number})
-		ops = append(ops, registry.Nested(registry.Txn{
-			If:   []registry.Cond{registry.ModifiedAt(key, r.key.ModRevision)},
-			Then: []registry.Op{registry.Put(key, registry.FormatOffset(r.there()), 0)},
-		}))
+		ops = append(ops, cutover.IfUnchanged(registry.Put(key, registry.FormatOffset(r.there()), 0), r.key.ModRevision))
 		c.opts.Logger.Info("offset taken from Kafka, because the registry's is missing or has left the log",
 			"group", group, "topic", r.Topic, "partition", r.Number, "from", r.here, "to", r.there())
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -155,17 +156,8 @@ func (t *term) pass(ctx context.Context, names []string, all bool) (failure erro
 		if err != nil {
 			return err
 		}
-		var work sync.WaitGroup
-		errs, slots := make([]error, len(list)), make(chan struct{}, maxWriters)
-		for i, f := range list {
-			job := t.jobFor(f, all, refusal != nil, mayExpire)
-			slots <- struct{}{}
-			work.Go(func() {
-				errs[i] = job(ctx)
-				<-slots
-			})
-		}
-		work.Wait()
+		errs := make([]error, len(list))
+		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], all, refusal != nil, mayExpire) })
 		for _, f := range list {
 			t.sightings[f.name] = f.last
 		}
@@ -174,39 +166,35 @@ func (t *term) pass(ctx context.Context, names []string, all bool) (failure erro
 	return failure
 }
 
-// jobFor returns the function that brings a group's copies up to date, and renews f.last.
-func (t *term) jobFor(f *facts, all, refused bool, mayExpire func() bool) func(context.Context) error {
+// update brings a group's copies up to date, and renews f.last.
+func (t *term) update(ctx context.Context, f *facts, all, refused bool, mayExpire func() bool) error {
 	if f.Err != nil {
 		c := f.countKeys()
 		if c.Revision >= c.Seen && !c.Deleted {
-			return func(context.Context) error {
-				return fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), f.Err)
-			}
+			return fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), f.Err)
 		}
 		if waits := !all && f.before.Problem != ""; refused || waits { // Seen would start a write-back
 			c = f.before
 		}
-		return func(ctx context.Context) error { return t.save(ctx, f, c, f.Err) }
+		return t.save(ctx, f, c, f.Err)
 	}
 	if len(f.before.Saved) > 0 {
-		return func(ctx context.Context) error { return t.restoreSaved(ctx, f) }
+		return t.restoreSaved(ctx, f)
 	}
 	observed := f.observe()
 	p := f.decide(observed)
 	f.last = f.sightingOf(f.rows)
 	if p.routine && !all {
-		return func(context.Context) error { return nil }
+		return nil
 	}
 	if len(p.commits) > 0 {
 		p.after.MayExpire = mayExpire()
 	}
-	return func(ctx context.Context) error {
-		if err := t.write(ctx, f.name, p); err != nil {
-			return t.save(ctx, f, observed, err)
-		}
-		f.last = f.sightingOf(p.rows)
-		return t.save(ctx, f, p.after, nil)
+	if err := t.write(ctx, f.name, p); err != nil {
+		return t.save(ctx, f, observed, err)
 	}
+	f.last = f.sightingOf(p.rows)
+	return t.save(ctx, f, p.after, nil)
 }
 
 // write goes through the group's coordinator, which orders these commits among all others.
@@ -261,8 +249,7 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 	if c.Problem != "" && f.before.Problem == "" && t.warnings.Allow() {
 		t.opts.Logger.Warn("offsets are not copied to Kafka; a consumer that starts there may skip records", "group", f.name, "error", c.Problem)
 	}
-	value, _ := registry.Encode(c) // it holds only text and numbers
-	op := registry.Put(t.paths.Copies(f.name), value, 0)
+	op := cutover.Put(t.paths.Copies(f.name), c, 0)
 	if f.takenAt == 0 && len(c.Saved) == 0 { // it had the key only for a recommit
 		op = registry.Delete(op.Key)
 	}

@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -94,27 +95,6 @@ func (t *turn) unreadTopics() (topics []string) {
 	return topics
 }
 
-// readStrays reads the registrations of the consumers in the old ZooKeeper. One of them may subscribe
-// to a topic that the members here do not read yet.
-func (t *turn) readStrays() error {
-	g := t.group
-	if g.strays != nil {
-		return nil
-	}
-	strays := make([]registry.KV, len(g.consumers))
-	err := oldzk.Each(len(strays), func(i int) (err error) {
-		strays[i].Value, _, err = t.old.Get(t.idsPath() + "/" + g.consumers[i])
-		if errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) { // the members' topics are blocked all the same
-			return nil
-		}
-		return err
-	})
-	if err == nil {
-		g.strays = strays
-	}
-	return err
-}
-
 // registration returns the blocker's value. A roundrobin consumer fails unless all members name the
 // same topics, and gets nothing only if the blocker has a stream for each partition of all of them.
 // Each stream costs that consumer time, so there are few to spare. For range, the largest topic counts.
@@ -139,25 +119,22 @@ func (s subscription) registration() []byte {
 func (t *turn) idsPath() string     { return t.path + "/ids" }
 func (t *turn) blockerPath() string { return t.idsPath() + "/" + cutover.BlockerID(t.name) }
 
+func (t *turn) readBlocker() (oldzk.Node, error) { return oldzk.Read(t.old, t.blockerPath()) }
+
 // planRegistration returns the one multi that creates or renews the blocker's registration. Unless
 // force is set, a new one needs a group without consumers.
 func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) {
 	create := oldzk.Op{Kind: oldzk.Create, Path: t.blockerPath(), Value: s.registration()}
 	name := t.nameOp()
-	value, _, err := t.old.Get(create.Path)
-	switch {
-	case err == nil && (len(t.Members)+t.OldConsumers == 0 || string(value) == string(create.Value)):
-		return nil, nil
-	case err == nil: // consumers watch only the list of registrations
+	switch was, err := t.readBlocker(); {
+	case err != nil, was.Exists() && (len(t.Members)+t.OldConsumers == 0 || bytes.Equal(was.Value, create.Value)):
+		return nil, err
+	case was.Exists(): // consumers watch only the list of registrations
 		return []oldzk.Op{{Kind: oldzk.Delete, Path: create.Path}, create}, nil
-	case !errors.Is(err, zk.ErrNoNode):
-		return nil, err
 	}
-	switch _, _, err := t.old.Get(t.idsPath()); {
-	case errors.Is(err, zk.ErrNoNode):
-		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath(), Value: name.Value}, create}, nil
-	case err != nil:
-		return nil, err
+	switch ids, err := oldzk.Read(t.old, t.idsPath()); {
+	case !ids.Exists():
+		return []oldzk.Op{{Kind: oldzk.Create, Path: t.idsPath(), Value: name.Value}, create}, err
 	case force || t.group.inert: // the owner nodes keep out a consumer that has just come
 		return []oldzk.Op{create, name}, nil
 	}
@@ -168,29 +145,24 @@ func (t *turn) planRegistration(s subscription, force bool) ([]oldzk.Op, error) 
 type ownedError oldzk.PartitionNode
 
 func (e ownedError) Error() string {
-	return fmt.Sprintf("%.200q in ZooKeeper owns partition %s of topic %s; stop that consumer", e.Value, safetext.Name(e.Name), safetext.Name(e.Topic))
+	return fmt.Sprintf("%.200q in ZooKeeper owns partition %s of topic %s; stop that consumer", e.Value, safetext.Name(e.Name()), safetext.Name(e.Topic))
 }
 
 // planOwners returns the creations of the owner nodes that the topics lack, and an ownedError for the
 // first node that a session has.
 func (t *turn) planOwners(topics map[string]int) (ops []oldzk.Op, owned, err error) {
-	dir, thread := t.path+"/owners", cutover.BlockerThread(t.name)
-	nodes, err := oldzk.ReadPartitionNodes(t.old, dir)
+	w, err := t.newWriter("owners", t.readOwnerNodes)
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, n := range nodes {
-		if n.Stat.EphemeralOwner != 0 && owned == nil {
+	for _, path := range slices.Sorted(maps.Keys(w.nodes)) {
+		if n := w.nodes[path]; n.Stat.EphemeralOwner != 0 && owned == nil {
 			owned = ownedError(n)
 		}
 	}
-	w, err := t.newWriter(dir, nodes)
-	if err != nil {
-		return nil, nil, err
-	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
 		for p := range topics[topic] {
-			w.create(topic, strconv.Itoa(p), []byte(thread))
+			w.create(topic, strconv.Itoa(p), []byte(cutover.BlockerThread(t.name)))
 		}
 	}
 	return w.ops, owned, nil
@@ -198,35 +170,42 @@ func (t *turn) planOwners(topics map[string]int) (ops []oldzk.Op, owned, err err
 
 // A nodeWriter plans writes of the nodes dir/TOPIC/NAME, with the directories that they lack.
 type nodeWriter struct {
-	dir    string
-	exists map[string]bool
-	ops    []oldzk.Op
+	dir   string
+	nodes map[string]oldzk.PartitionNode // by path
+	dirs  map[string]bool
+	ops   []oldzk.Op
 }
 
-func (t *turn) newWriter(dir string, nodes []oldzk.PartitionNode) (*nodeWriter, error) {
+func (t *turn) readOwnerNodes() ([]oldzk.PartitionNode, error) {
+	return oldzk.ReadPartitionNodes(t.old, t.path+"/owners")
+}
+
+func (t *turn) newWriter(name string, read func() ([]oldzk.PartitionNode, error)) (*nodeWriter, error) {
+	dir := t.path + "/" + name
 	topics, err := t.old.Children(dir)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return nil, err
 	}
-	w := &nodeWriter{dir: dir, exists: map[string]bool{dir: err == nil}}
+	w := &nodeWriter{dir: dir, nodes: map[string]oldzk.PartitionNode{}, dirs: map[string]bool{dir: err == nil}}
 	for _, topic := range topics {
-		w.exists[dir+"/"+topic] = true
+		w.dirs[dir+"/"+topic] = true
 	}
+	nodes, err := read()
 	for _, n := range nodes {
-		w.exists[n.Path] = true
+		w.nodes[n.Path] = n
 	}
-	return w, nil
+	return w, err
 }
 
 // create reports false if the node exists.
 func (w *nodeWriter) create(topic, name string, value []byte) bool {
 	path := w.dir + "/" + topic + "/" + name
-	if w.exists[path] {
+	if w.nodes[path].Exists() {
 		return false
 	}
 	for _, dir := range []string{w.dir, w.dir + "/" + topic} {
-		if !w.exists[dir] {
-			w.exists[dir] = true
+		if !w.dirs[dir] {
+			w.dirs[dir] = true
 			w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Create, Path: dir})
 		}
 	}
@@ -277,21 +256,13 @@ func (t *turn) nameOp() oldzk.Op {
 	return oldzk.Op{Kind: oldzk.Set, Path: t.idsPath(), Value: []byte(cutover.BlockerName(t.opts.ClusterID()))}
 }
 
-func (t *turn) readBlockerName() (string, error) {
-	name, _, err := t.old.Get(t.idsPath())
-	if errors.Is(err, zk.ErrNoNode) {
-		err = nil
-	}
-	return string(name), err
-}
-
 // checkBlocker fails if another cluster has taken the group, which the watch may not have shown yet.
 func (t *turn) checkBlocker() error {
-	name, err := t.readBlockerName()
-	if err != nil || t.foreign || !cutover.IsForeign(name, t.opts.ClusterID(), cutover.Here) {
+	ids, err := oldzk.Read(t.old, t.idsPath())
+	if err != nil || t.foreign || !cutover.IsForeign(string(ids.Value), t.opts.ClusterID(), cutover.Here) {
 		return err
 	}
-	if registered, err := t.hasBlocker(); !registered {
+	if blocker, err := t.readBlocker(); !blocker.Exists() {
 		return err
 	}
 	return errChanged
@@ -325,18 +296,10 @@ func (t *turn) yield() error {
 	return fmt.Errorf("%s; if this cluster should have it, run muster cutover take %s", cutover.ForeignText, safetext.ShellWord(t.name))
 }
 
-func (t *turn) hasBlocker() (bool, error) {
-	_, _, err := t.old.Get(t.blockerPath())
-	if errors.Is(err, zk.ErrNoNode) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // unblock deletes the blocker. Its registration goes first, and in a group of ordinary size the
 // owner nodes go in the same multi.
 func (t *turn) unblock(registered bool) error {
-	nodes, err := oldzk.ReadPartitionNodes(t.old, t.path+"/owners")
+	nodes, err := t.readOwnerNodes()
 	if err != nil {
 		return err
 	}

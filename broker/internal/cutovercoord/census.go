@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/spout"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -81,8 +82,8 @@ func (t *term) keepCensus(ctx context.Context, session ZooKeeper) {
 
 // update makes the keys agree with the old ZooKeeper, and counts the groups. kvs are the keys of the cut-over.
 func (c *census) update(ctx context.Context, kvs []registry.KV) (map[cutover.State]int, error) {
-	names, err := c.old.Children("/consumers")
-	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+	names, err := oldzk.List(c.old, "/consumers")
+	if err != nil {
 		return nil, fmt.Errorf("list the groups in ZooKeeper: %w", err)
 	}
 	e := c.paths.Parse(slices.DeleteFunc(slices.Clone(kvs), func(kv registry.KV) bool { return c.paths.IsDetail(kv.Key) }))
@@ -154,19 +155,12 @@ func (c *census) planKeys(e cutover.Estate, kvs []registry.KV, wanted map[string
 func (c *census) findIdle(names []string, e cutover.Estate) {
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !e.Ignored.Match(name) || e.Reports[name].Members > 0 })
 	seen := make([]time.Time, len(names))
-	_ = oldzk.Each(len(names), func(i int) error { // a group that cannot be read is not idle
+	contain.Each(len(names), oldzk.Readers, func(i int) {
 		if at := c.idle[names[i]]; time.Since(at) < idleLasts {
 			seen[i] = at
-			return nil
-		}
-		ids, err := c.old.Children("/consumers/" + names[i] + "/ids")
-		if err == nil {
-			ids, err = oldzk.WithSession(c.old, "/consumers/"+names[i]+"/ids", ids)
-		}
-		if len(ids) == 0 && (err == nil || errors.Is(err, zk.ErrNoNode)) {
+		} else if !oldzk.MayRun(c.old, names[i]) {
 			seen[i] = time.Now()
 		}
-		return nil
 	})
 	c.idle = map[string]time.Time{}
 	for i, at := range seen {
@@ -183,11 +177,10 @@ func (c *census) findData(names []string) {
 		return !c.spouts[name] && !c.hasData[name].IsZero() && c.looked.Sub(c.hasData[name]) >= censusEvery
 	}
 	children, now := make([][]string, len(names)), time.Now()
-	_ = oldzk.Each(len(names), func(i int) error {
+	contain.Each(len(names), oldzk.Readers, func(i int) {
 		if !settled(names[i]) {
-			children[i], _ = c.old.Children("/consumers/" + names[i])
+			children[i], _ = oldzk.List(c.old, "/consumers/"+names[i])
 		}
-		return nil
 	})
 	since := make(map[string]time.Time, len(names))
 	c.spouts = map[string]bool{}
@@ -213,11 +206,8 @@ func (c *census) hasSpout(ctx context.Context, name string) bool {
 
 // isBare reports whether a group's consumers have claimed partitions, and have stored nothing else.
 func isBare(old oldzk.Reader, path string) bool {
-	dirs, _ := old.Children(path)
+	dirs, _ := oldzk.List(old, path)
 	return onlyClaims(dirs)
 }
 
-func onlyClaims(dirs []string) bool {
-	slices.Sort(dirs)
-	return slices.Equal(dirs, []string{"ids", "owners"})
-}
+func onlyClaims(dirs []string) bool { return slices.Equal(dirs, []string{"ids", "owners"}) }

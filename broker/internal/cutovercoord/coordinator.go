@@ -1,6 +1,7 @@
 package cutovercoord
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -102,10 +103,9 @@ func (c *Coordinator) Announce(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", key, err)
 	}
-	value, _ := registry.Encode(cutover.Source{Version: 1, Address: c.opts.Address}) // it holds only text and numbers
-	op := registry.Put(key, value, 0)
+	op := cutover.Put(key, cutover.Source{Version: 1, Address: c.opts.Address}, 0)
 	switch {
-	case c.opts.Address == "" && kv == nil, kv != nil && string(kv.Value) == string(value):
+	case c.opts.Address == "" && kv == nil, kv != nil && bytes.Equal(kv.Value, op.Value):
 		return nil
 	case c.opts.Address == "":
 		op = c.paths.DeleteSource(c.opts.BrokerID)
@@ -171,10 +171,7 @@ func (t *term) keepSession(ctx context.Context) {
 // findBlockers wakes the groups that have a blocker. After a restore the registry may not know them,
 // and their consumers in the old ZooKeeper would wait for ever.
 func (t *term) findBlockers(session ZooKeeper) error {
-	names, err := session.Children("/consumers")
-	if errors.Is(err, zk.ErrNoNode) {
-		return nil
-	}
+	names, err := oldzk.List(session, "/consumers")
 	return cmp.Or(err, oldzk.Each(len(names), func(i int) error {
 		switch _, _, err := session.Get("/consumers/" + names[i] + "/ids/" + cutover.BlockerID(names[i])); {
 		case errors.Is(err, zk.ErrNoNode), errors.Is(err, zk.ErrNoAuth): // the daemons cannot have written there

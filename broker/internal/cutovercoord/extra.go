@@ -3,13 +3,10 @@ package cutovercoord
 import (
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/registry"
 )
 
 // checkLayout fails while a group such as team/app runs below this one, since no blocker makes that wait. It also
@@ -23,10 +20,7 @@ func (t *turn) checkLayout(nodes []oldzk.PartitionNode) error {
 	if running := found.Registrations(); len(running) > 0 {
 		return fmt.Errorf("consumers are registered at %s in ZooKeeper; stop them all, then start them at Muster", extra.Paths(running))
 	}
-	isPartition := func(n oldzk.PartitionNode) bool {
-		_, err := strconv.ParseUint(n.Name, 10, 31)
-		return err == nil
-	}
+	isPartition := func(n oldzk.PartitionNode) bool { _, ok := n.Number(); return ok }
 	hasData := func(n oldzk.PartitionNode) bool { return len(n.Value) > 0 || n.Stat.NumChildren > 0 }
 	if i := slices.IndexFunc(nodes, hasData); i >= 0 && err == nil && len(found.Nodes) == 0 && !slices.ContainsFunc(nodes, isPartition) {
 		return fmt.Errorf("the ZooKeeper node %s is not named after a partition: %s", safetext.Name(nodes[i].Path), extra.Advice)
@@ -67,17 +61,6 @@ func (t *turn) returnExtra() error {
 	})
 	if err == nil {
 		_, err = t.commit(txn)
-	}
-	return err
-}
-
-// keepEncodings follows the copy of some offsets.
-func (t *turn) keepEncodings(serialized map[groupapi.Partition]bool) error {
-	ops, err := extra.KeepEncodings(t.ctx, t.opts.Store, t.opts.Root, t.name, serialized)
-	for part := range slices.Chunk(ops, registry.MaxNested) {
-		if _, err := t.commit(registry.Txn{Then: part}); err != nil {
-			return err
-		}
 	}
 	return err
 }

@@ -1,11 +1,10 @@
 package cutovercoord
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -56,12 +55,11 @@ func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err
 	s := subscriptionOf(t.here.IDs, t.topics)
 	inZooKeeper := map[string]int32{}
 	for _, n := range nodes {
-		number, err := strconv.ParseUint(n.Name, 10, 31)
-		text := strings.TrimSpace(string(n.Value))
-		if err != nil || text == "" || registry.ValidateTopicName(n.Topic) != nil {
+		number, isPartition := n.Number()
+		if !isPartition || len(bytes.TrimSpace(n.Value)) == 0 || registry.ValidateTopicName(n.Topic) != nil {
 			continue // consumers of 0.8 read no such node, and those of 0.7 had other offsets
 		}
-		p := registry.Partition{Topic: n.Topic, Number: int32(number)}
+		p := registry.Partition{Topic: n.Topic, Number: number}
 		var served bool
 		if p.Home, served = t.topics.Logs[n.Topic][p.Number]; !served {
 			if _, read := inZooKeeper[n.Topic]; !read {
@@ -77,12 +75,10 @@ func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err
 					"or move the group without it by muster cutover take %s", p.Number, n.Topic, safetext.ShellWord(t.name))
 			}
 		}
-		offset, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: %s", safetext.Name(n.Path), n.Value, extra.Advice)
-		}
-		if offset >= 0 {
+		if offset, err := registry.ParseOffset(registry.KV{Value: n.Value}); err == nil {
 			list = append(list, oldOffset{p, offset, n.Stat, n.Serialized})
+		} else if !oldzk.IsUnset(n.Value) {
+			return nil, fmt.Errorf("the ZooKeeper node %s holds %.40q, which is not an offset: %s", safetext.Name(n.Path), n.Value, extra.Advice)
 		}
 	}
 	return list, nil
@@ -177,7 +173,8 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 			return 0, nil, err
 		}
 	}
-	return len(list), kept, t.keepEncodings(serialized)
+	ops, err := extra.KeepEncodings(t.ctx, t.opts.Store, t.opts.Root, t.name, serialized)
+	return len(list), kept, cmp.Or(err, t.commitAll(nil, ops))
 }
 
 func keptText(kept []cutover.Range) string {
@@ -216,17 +213,9 @@ func (t *turn) storeMissingOffsets() error {
 		return err
 	}
 	list, err := t.usableOffsets(nodes)
-	if err != nil {
-		return err
+	var ops []registry.Op
+	for _, o := range list {
+		ops = append(ops, cutover.IfUnchanged(registry.Put(t.keys.Offset(o.partition), registry.FormatOffset(o.offset), 0), 0))
 	}
-	for part := range slices.Chunk(list, registry.MaxNested) {
-		txn := registry.Txn{If: t.inRegistry()}
-		for _, o := range part {
-			txn.Then = append(txn.Then, ifUnchanged(registry.Put(t.keys.Offset(o.partition), registry.FormatOffset(o.offset), 0), 0))
-		}
-		if _, err := t.commit(txn); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cmp.Or(err, t.commitAll(t.inRegistry(), ops))
 }

@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-zookeeper/zk"
-
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -60,7 +58,9 @@ func (t *turn) run(next step, refusal string) error {
 	case stepYield:
 		return t.yield()
 	case stepCheckTake:
-		return cmp.Or(t.readStrays(), t.checkTakeOnce())
+		if !t.group.permitted {
+			return t.checkTake()
+		}
 	case stepBeginTake:
 		return t.beginTake()
 	case stepOvertake:
@@ -113,6 +113,16 @@ func (t *turn) commit(txn registry.Txn) (revision int64, err error) {
 	return res.Revision, nil
 }
 
+// commitAll applies operations in as many transactions as they need, each with the conditions.
+func (t *turn) commitAll(conds []registry.Cond, ops []registry.Op) error {
+	for part := range slices.Chunk(ops, registry.MaxNested) {
+		if _, err := t.commit(registry.Txn{If: slices.Clone(conds), Then: part}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // setRecord replaces the group's record, together with further operations.
 func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...registry.Op) (err error) {
 	rec.Version = 1
@@ -126,8 +136,7 @@ func (t *turn) setRecord(rec cutover.Record, conds []registry.Cond, ops ...regis
 	} else {
 		ops = append(ops, t.paths.SetPending(t.name)...)
 	}
-	value, _ := registry.Encode(rec) // it holds only text and numbers
-	revision, err := t.commit(registry.Txn{If: conds, Then: append(ops, registry.Put(t.paths.Record(t.name), value, 0))})
+	revision, err := t.commit(registry.Txn{If: conds, Then: append(ops, cutover.Put(t.paths.Record(t.name), rec, 0))})
 	if err == nil {
 		t.record, t.recordAt, t.group.written = rec, revision, revision
 	}
@@ -160,8 +169,8 @@ func (t *turn) recordMove(rec cutover.Record, h cutover.Handover, conds []regist
 		return fmt.Errorf("read the group's moves: %w", err)
 	}
 	h.Time, h.Revision = time.Now().UTC().Truncate(time.Millisecond), revision
-	value, _ := registry.Encode(cutover.AppendHandover(cutover.ParseMoves(*cmp.Or(kv, &registry.KV{})), h)) // it holds only text and numbers
-	return t.setRecord(rec, conds, append(ops, registry.Put(t.paths.Moves(t.name), value, 0))...)
+	moves := cutover.AppendHandover(cutover.ParseMoves(*cmp.Or(kv, &registry.KV{})), h)
+	return t.setRecord(rec, conds, append(ops, cutover.Put(t.paths.Moves(t.name), moves, 0))...)
 }
 
 func (t *turn) writeOld(ops []oldzk.Op) error {
@@ -189,27 +198,22 @@ func (t *turn) inRegistry() []registry.Cond {
 	return slices.Concat(t.Guards[authority.ByProtocol], t.Guards[authority.ByPhase])
 }
 
-// ifUnchanged returns op, on condition that its key was last written at revision.
-func ifUnchanged(op registry.Op, revision int64) registry.Op {
-	return registry.Nested(registry.Txn{If: []registry.Cond{registry.ModifiedAt(op.Key, revision)}, Then: []registry.Op{op}})
-}
-
 // refuse returns the operations that refuse the operator's request, if there are both a reason and a request.
 func (t *turn) refuse(reason string) []registry.Op {
 	if reason == "" || t.request == "" {
 		return nil
 	}
-	value, _ := registry.Encode(cutover.Request{Version: 1, Action: t.request, Refused: reason}) // it holds only text and numbers
-	return []registry.Op{ifUnchanged(registry.Put(t.paths.Request(t.name), value, t.requestLease), t.requestAt)}
+	r := cutover.Request{Version: 1, Action: t.request, Refused: reason}
+	return []registry.Op{cutover.IfUnchanged(cutover.Put(t.paths.Request(t.name), r, t.requestLease), t.requestAt)}
 }
 
 // fulfil returns the operations that tell those who have asked for an action that it is done.
 func (t *turn) fulfil(action string) (ops []registry.Op) {
 	if t.request == action {
-		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Request(t.name)), t.requestAt))
+		ops = append(ops, cutover.IfUnchanged(registry.Delete(t.paths.Request(t.name)), t.requestAt))
 	}
 	if t.Wanted && action == cutover.ActionTake {
-		ops = append(ops, ifUnchanged(registry.Delete(t.paths.Wanted(t.name)), t.wantedAt))
+		ops = append(ops, cutover.IfUnchanged(registry.Delete(t.paths.Wanted(t.name)), t.wantedAt))
 	}
 	return ops
 }
@@ -221,8 +225,7 @@ func (t *turn) answer(refusal string) error {
 	} else if refusal == "" {
 		ops = t.fulfil(cutover.ActionReturn)
 	}
-	_, err := t.commit(registry.Txn{Then: ops})
-	return err
+	return t.commitAll(nil, ops)
 }
 
 func (t *turn) inquire() (err error) {
@@ -236,8 +239,7 @@ func (t *turn) inquire() (err error) {
 	if len(nodes)+t.OldConsumers > 0 {
 		return t.answer(string(cutover.ErrKnown))
 	}
-	_, err = t.commit(registry.Txn{Then: t.fulfil(cutover.ActionInquire)})
-	return err
+	return t.commitAll(nil, t.fulfil(cutover.ActionInquire))
 }
 
 func (t *turn) adopt() error {
@@ -254,17 +256,9 @@ func (t *turn) checkTake() error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.usableOffsets(nodes); err != nil {
-		return err
-	}
-	return cmp.Or(t.old.CheckRights(t.path, false), t.checkLayout(nodes))
-}
-
-func (t *turn) checkTakeOnce() (err error) {
-	if !t.group.permitted {
-		err = t.checkTake()
-		t.group.permitted = err == nil
-	}
+	_, err = t.usableOffsets(nodes)
+	err = cmp.Or(err, t.old.CheckRights(t.path, false), t.checkLayout(nodes))
+	t.group.permitted = err == nil
 	return err
 }
 
@@ -289,9 +283,6 @@ func (t *turn) finishTake() error {
 	}
 	nodes, err := t.readOffsetNodes() // for their topics only
 	if err != nil {
-		return err
-	}
-	if err := t.readStrays(); err != nil {
 		return err
 	}
 	if err := t.block(nodes, t.record.Forced); err != nil {
@@ -339,7 +330,7 @@ func (t *turn) undo(refusal string) error {
 	if err := t.fenceOld(); err != nil {
 		return err
 	}
-	if registered, err := t.hasBlocker(); registered || err != nil {
+	if blocker, err := t.readBlocker(); blocker.Exists() || err != nil {
 		return cmp.Or(err, errChanged)
 	}
 	t.log.Warn("the blocker of a group was deleted in ZooKeeper, so the group goes on at the offsets there", "group", t.name)
@@ -347,9 +338,6 @@ func (t *turn) undo(refusal string) error {
 }
 
 func (t *turn) renewBlocker() error {
-	if err := t.readStrays(); err != nil {
-		return err
-	}
 	if err := t.judgeStrategy(); err != nil {
 		return err
 	}
@@ -427,19 +415,11 @@ func (t *turn) copyLateCommits() (cutover.Record, error) {
 
 var errNoBrokers = errors.New("no broker is registered in ZooKeeper, so a consumer there cannot read; start it at Muster")
 
-// checkReturn fails if the daemon lacks a right, so that the group stays usable here.
-func (t *turn) checkReturn() error {
-	return cmp.Or(t.old.CheckRights(t.path, false), t.old.CheckRights(t.path, true))
-}
-
 func (t *turn) beginReturn() error {
-	switch brokers, err := t.old.Children("/brokers/ids"); {
-	case err != nil && !errors.Is(err, zk.ErrNoNode):
-		return err
-	case len(brokers) == 0:
-		return errNoBrokers
+	if brokers, err := oldzk.List(t.old, "/brokers/ids"); len(brokers) == 0 {
+		return cmp.Or(err, errNoBrokers)
 	}
-	if err := t.checkReturn(); err != nil {
+	if err := t.old.CheckRights(t.path, true); err != nil { // so that the group stays usable here
 		return err
 	}
 	rec := cutover.Record{State: cutover.Returning, Forced: len(t.Members) > 0, Zxid: t.record.Zxid}
@@ -458,10 +438,11 @@ func (t *turn) finishReturn() error {
 	if err := t.fenceOld(); err != nil {
 		return err
 	}
-	registered, err := t.hasBlocker()
+	blocker, err := t.readBlocker()
 	if err != nil {
 		return err
 	}
+	registered := blocker.Exists()
 	move := cutover.Unrecorded(cutover.Muster, cutover.ZooKeeper) // if an earlier turn has written the offsets
 	if registered && !t.record.Undo {
 		if err := t.opts.Release(t.ctx, t.name); errors.Is(err, groupapi.ErrInUse) && len(t.Members) > 0 {

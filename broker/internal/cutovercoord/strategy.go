@@ -2,11 +2,8 @@ package cutovercoord
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"slices"
-
-	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -42,12 +39,12 @@ func (t *turn) judgeStrategy() error {
 		return nil
 	}
 	if g.strategy == unjudged {
-		value, _, err := t.old.Get(t.blockerPath())
-		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		blocker, err := t.readBlocker()
+		if err != nil {
 			return err
 		}
 		g.strategy = anyStrategy
-		if rec, _ := registry.ParseConsumer(registry.KV{Value: value}); rec.Timestamp == rangeMark {
+		if rec, _ := registry.ParseConsumer(registry.KV{Value: blocker.Value}); rec.Timestamp == rangeMark {
 			g.strategy = byRange
 		}
 	}

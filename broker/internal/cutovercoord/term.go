@@ -78,7 +78,7 @@ type group struct {
 
 	// Only the running turn uses these.
 	consumers   []string
-	strays      []registry.KV // their registrations; nil until they are read
+	strays      []registry.KV // their registrations
 	blocker     bool
 	inert       bool // "ids" has nodes without a session, beside the blocker
 	permitted   bool // checkTake has passed since the consumers last changed
@@ -250,8 +250,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 		}
 	}
 	if u.wantedAt != 0 && !u.Wanted {
-		_, errExpire := u.commit(registry.Txn{Then: []registry.Op{ifUnchanged(registry.Delete(t.paths.Wanted(g.name)), u.wantedAt)}})
-		err = errors.Join(err, errExpire)
+		err = errors.Join(err, u.commitAll(nil, []registry.Op{cutover.IfUnchanged(registry.Delete(t.paths.Wanted(g.name)), u.wantedAt)}))
 	}
 	if next == stepForgetGroup && err == errChanged {
 		err = nil // the group still has keys

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -127,24 +128,14 @@ func (t *turn) readConsumers() error {
 			}
 		}
 		names, err := t.old.Watch(t.idsPath(), func() { unwatch(true) })
-		if err == nil && slices.Contains(names, cutover.BlockerID(g.name)) {
-			g.blockerName, err = t.readBlockerName()
-		}
-		others := slices.DeleteFunc(slices.Clone(names), func(id string) bool { return id == cutover.BlockerID(g.name) })
 		if err == nil {
-			g.consumers, err = oldzk.WithSession(t.old, t.idsPath(), others)
-		}
-		if err == nil {
-			g.inert, err = t.hasInert(others, g.consumers)
+			err = t.readRegistrations(names)
 		}
 		if err != nil {
 			unwatch(false)
 			return err
 		}
-		g.blocker = slices.Contains(names, cutover.BlockerID(g.name))
 		g.permitted = false
-		slices.Sort(g.consumers)
-		g.strays = nil
 		g.covered = nil // a consumer that has lost its session deletes the owner nodes that it had
 	}
 	t.known, t.OldConsumers, t.blocker = true, len(g.consumers), g.blocker
@@ -153,21 +144,22 @@ func (t *turn) readConsumers() error {
 	return nil
 }
 
-// hasInert reports whether one of the registrations is persistent. Others that are no consumers have just ended.
-func (t *turn) hasInert(names, consumers []string) (bool, error) {
-	for _, name := range names {
-		if slices.Contains(consumers, name) {
-			continue
+func (t *turn) readRegistrations(names []string) error {
+	g, blocker := t.group, slices.Index(names, cutover.BlockerID(t.name))
+	if blocker >= 0 {
+		ids, err := oldzk.Read(t.old, t.idsPath())
+		if err != nil {
+			return err
 		}
-		switch _, stat, err := t.old.Get(t.idsPath() + "/" + name); {
-		case errors.Is(err, zk.ErrNoNode):
-		case err != nil:
-			return false, err
-		case stat.EphemeralOwner == 0:
-			return true, nil
-		}
+		g.blockerName, names = string(ids.Value), slices.Delete(names, blocker, blocker+1)
 	}
-	return false, nil
+	live, inert, err := oldzk.WithSession(t.old, t.idsPath(), names)
+	g.blocker, g.inert = blocker >= 0, inert
+	g.consumers, g.strays = slices.Sorted(maps.Keys(live)), nil
+	for _, value := range live {
+		g.strays = append(g.strays, registry.KV{Value: value})
+	}
+	return err
 }
 
 // nextStep decides. It looks for readers that never register only if they matter, because the view has no commits.

@@ -36,16 +36,8 @@ func (t *turn) compareOffsets(choose func(offset, position int64) int64) (list [
 	if err != nil {
 		return nil, 0, nil, err
 	}
-	nodes, err := t.readCommits()
-	if err == nil {
-		w, err = t.newWriter(t.path+"/offsets", nodes)
-	}
-	if err != nil {
+	if w, err = t.newWriter("offsets", t.readCommits); err != nil {
 		return nil, 0, nil, err
-	}
-	byPath := make(map[string]oldzk.PartitionNode, len(nodes))
-	for _, n := range nodes {
-		byPath[n.Path] = n
 	}
 	for key, kv := range stored {
 		p, errKey := t.keys.ParsePartition(key)
@@ -60,10 +52,10 @@ func (t *turn) compareOffsets(choose func(offset, position int64) int64) (list [
 			continue
 		}
 		total++
-		d := difference{partition: p, offset: offset, node: byPath[w.pathOf(p)]}
+		d := difference{partition: p, offset: offset, node: w.nodes[w.pathOf(p)]}
 		d.serialized = d.node.Serialized
 		if len(d.node.Value) == 0 {
-			d.serialized = keys.IsSerialized(stats[key]) || byPath[w.pathOf(registry.Partition{Topic: p.Topic})].Serialized
+			d.serialized = keys.IsSerialized(stats[key]) || w.nodes[w.pathOf(registry.Partition{Topic: p.Topic})].Serialized
 		}
 		if d.there() != offset {
 			list = append(list, d)
@@ -89,10 +81,10 @@ func (w *nodeWriter) pathOf(p registry.Partition) string {
 	return w.dir + "/" + p.Topic + "/" + strconv.Itoa(int(p.Number))
 }
 
-// put creates a node, or sets it on condition that it still has a version.
-func (w *nodeWriter) put(p registry.Partition, value []byte, version int32) {
+// put creates a node, or sets it on condition that it is unchanged.
+func (w *nodeWriter) put(p registry.Partition, value []byte) {
 	if !w.create(p.Topic, strconv.Itoa(int(p.Number)), value) {
-		w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Check, Path: w.pathOf(p), Version: version}, oldzk.Op{Kind: oldzk.Set, Path: w.pathOf(p), Value: value})
+		w.ops = append(w.ops, oldzk.Op{Kind: oldzk.Check, Path: w.pathOf(p), Version: w.nodes[w.pathOf(p)].Stat.Version}, oldzk.Op{Kind: oldzk.Set, Path: w.pathOf(p), Value: value})
 	}
 }
 
@@ -114,7 +106,7 @@ func (t *turn) returnOffsets(move *cutover.Handover) error {
 		if d.there() > d.offset && d.node.Stat.Mzxid > t.record.Zxid {
 			move.Add(cutover.Range{Topic: d.partition.Topic, Partition: d.partition.Number, From: d.offset, To: d.there(), Cause: cutover.Larger})
 		} else {
-			w.put(d.partition, d.value(), d.node.Stat.Version)
+			w.put(d.partition, d.value())
 		}
 	}
 	return t.writeOld(w.ops)
@@ -143,25 +135,17 @@ func (t *turn) writeBack() error {
 }
 
 func (t *turn) writeWithOwners(list []difference, offsets *nodeWriter) error {
-	nodes, err := oldzk.ReadPartitionNodes(t.old, t.path+"/owners")
+	owners, err := t.newWriter("owners", t.readOwnerNodes)
 	if err != nil {
 		return err
-	}
-	owners, err := t.newWriter(t.path+"/owners", nodes)
-	if err != nil {
-		return err
-	}
-	byPath, thread := make(map[string]oldzk.PartitionNode, len(nodes)), cutover.BlockerThread(t.name)
-	for _, n := range nodes {
-		byPath[n.Path] = n
 	}
 	const mostOps = 6 // for one partition, whose writes must share a multi
 	for part := range slices.Chunk(list, maxMulti/mostOps) {
 		offsets.ops, owners.ops = nil, nil
 		for _, d := range part {
-			if owner, exists := byPath[owners.pathOf(d.partition)]; !exists || owner.Stat.EphemeralOwner == 0 {
-				offsets.put(d.partition, d.value(), d.node.Stat.Version)
-				owners.put(d.partition, []byte(thread), owner.Stat.Version)
+			if owners.nodes[owners.pathOf(d.partition)].Stat.EphemeralOwner == 0 {
+				offsets.put(d.partition, d.value())
+				owners.put(d.partition, []byte(cutover.BlockerThread(t.name)))
 			}
 		}
 		if err := t.writeOld(append(offsets.ops, owners.ops...)); err != nil {

@@ -96,12 +96,12 @@ func (c *conn) listAllGroups(req *request, path string) {
 	r.mu.Unlock()
 	err := c.askCoordinator(func(ctx context.Context) error {
 		return r.opts.ReadOld(ctx, func(old oldzk.Reader) (err error) {
-			names, err = old.Children("/consumers")
+			names, err = oldzk.List(old, "/consumers")
 			return err
 		})
 	})
 	r.mu.Lock()
-	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+	if err != nil {
 		c.failOldRead(req, err)
 		return
 	}
@@ -130,9 +130,9 @@ func (c *conn) fetchOld(group string, g groupPath, lists bool) (n oldNode, err e
 				n.children, err = old.Children(path)
 			}
 			if err == nil && g.holdsPositions() && g.dir != "offsets" { // no watch here would fire when a lock there ends
-				var locks []string
-				locks, err = oldzk.WithSession(old, path, n.children)
-				n.children = slices.DeleteFunc(n.children, func(name string) bool { return slices.Contains(locks, name) })
+				var locks map[string][]byte
+				locks, _, err = oldzk.WithSession(old, path, n.children)
+				n.children = slices.DeleteFunc(n.children, func(name string) bool { _, is := locks[name]; return is })
 				if n.stat.EphemeralOwner != 0 {
 					return zk.ErrNoNode
 				}

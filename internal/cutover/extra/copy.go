@@ -89,8 +89,7 @@ func (c *Copies) isNewer(n Node) bool {
 
 func (c *Copies) putMark(m mark) registry.Txn {
 	m.Version = 1
-	value, _ := registry.Encode(m) // it holds only text and numbers
-	return registry.Txn{Then: []registry.Op{registry.Put(c.markKey, value, 0)}}
+	return registry.Txn{Then: []registry.Op{cutover.Put(c.markKey, m, 0)}}
 }
 
 // Take returns the transactions that copy nodes to Muster, in their order.
@@ -153,12 +152,12 @@ func (c *Copies) Return(old oldzk.Reader, write func(oldzk.Op) error) (registry.
 		return write(oldzk.Op{Kind: oldzk.Create, Path: wirePath, Value: value})
 	}
 	for _, n := range c.Nodes() {
-		value, stat, err := old.Get(n.Path)
+		there, err := oldzk.Read(old, n.Path)
 		switch {
-		case errors.Is(err, zk.ErrNoNode):
+		case err == nil && !there.Exists():
 			err = create(n.Path, n.Value)
-		case err != nil || bytes.Equal(value, n.Value):
-		case len(value) == 0 || !c.isNewer(Node{n.Path, value, *stat}):
+		case err != nil || bytes.Equal(there.Value, n.Value):
+		case len(there.Value) == 0 || !c.isNewer(there):
 			err = write(oldzk.Op{Kind: oldzk.Set, Path: n.Path, Value: n.Value})
 		}
 		if err != nil {

@@ -30,11 +30,7 @@ const (
 const Advice = "let its program keep it outside /consumers or commit to Kafka, and delete it once no program uses it"
 
 // A Node is one in the old ZooKeeper.
-type Node struct {
-	Path  string
-	Value []byte
-	Stat  zk.Stat
-}
+type Node = oldzk.Node
 
 // Found has the extra nodes of one group.
 type Found struct {
@@ -128,26 +124,20 @@ func (v *visit) read(r oldzk.Reader, wirePath string) error {
 	var errChildren error
 	var listing sync.WaitGroup
 	if isTopic := len(names) == 2 && names[0] == "offsets"; !isTopic {
-		listing.Go(func() { children, errChildren = r.Children(wirePath) })
+		listing.Go(func() { children, errChildren = oldzk.List(r, wirePath) })
 	}
-	value, stat, err := r.Get(wirePath)
+	n, err := oldzk.Read(r, wirePath)
 	listing.Wait()
-	err = cmp.Or(err, errChildren)
-	switch {
-	case errors.Is(err, zk.ErrNoAuth):
-		v.stuck = err
-	case err == nil:
-		v.Node = Node{wirePath, value, *stat}
-	case !errors.Is(err, zk.ErrNoNode):
-		return err
+	if err = cmp.Or(err, errChildren); errors.Is(err, zk.ErrNoAuth) {
+		v.stuck, err = err, nil
 	}
-	slices.Sort(children)
+	v.Node = n
 	for _, name := range children {
 		if child := wirePath + "/" + name; !isClaims(below(child)) {
 			v.children = append(v.children, child)
 		}
 	}
-	return nil
+	return err
 }
 
 // portPath spells a path as the ZooKeeper port does.

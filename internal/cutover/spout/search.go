@@ -169,7 +169,7 @@ func SearchAt(ctx context.Context, address string, login oldzk.Login, groups []s
 	defer conn.Close()
 	defer context.AfterFunc(ctx, conn.Close)()
 	if len(groups) == 0 {
-		if groups, err = conn.Children("/consumers"); err != nil && !errors.Is(err, zk.ErrNoNode) {
+		if groups, err = oldzk.List(conn, "/consumers"); err != nil {
 			return Found{}, err
 		}
 	}

@@ -16,8 +16,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-zookeeper/zk"
-
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -115,33 +113,16 @@ func ParsePath(text string) (string, error) {
 	return path, nil
 }
 
-// ReadOld reads a spout from the old ZooKeeper. It has no nodes if there is none.
-func ReadOld(conn *oldzk.Conn, path string) (*Spout, error) {
-	names, err := conn.Unrooted().Children(path)
-	if err != nil && !errors.Is(err, zk.ErrNoNode) {
-		return nil, err
-	}
-	return readNodes(conn.Unrooted(), path, names)
-}
-
 func readNodes(r oldzk.Reader, path string, names []string) (*Spout, error) {
 	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !nodeName.MatchString(name) })
-	values, stats := make([][]byte, len(names)), make([]*zk.Stat, len(names))
-	if err := oldzk.Each(len(names), func(i int) (err error) {
-		if values[i], stats[i], err = r.Get(path + "/" + names[i]); errors.Is(err, zk.ErrNoNode) {
-			stats[i], err = nil, nil
-		}
-		return err
-	}); err != nil {
+	nodes, err := oldzk.ReadAll(r, path, names)
+	if err != nil {
 		return nil, err
 	}
 	s := &Spout{Path: path}
-	for i, stat := range stats {
-		if stat == nil {
-			continue
-		}
-		s.add(names[i], values[i], 0)
-		if at := time.UnixMilli(stat.Mtime); at.After(s.LastCommit) {
+	for _, n := range nodes {
+		s.add(n.Name(), n.Value, 0)
+		if at := time.UnixMilli(n.Stat.Mtime); at.After(s.LastCommit) {
 			s.LastCommit = at
 		}
 	}
@@ -293,8 +274,9 @@ func ReadAllOld(ctx context.Context, st registry.Store, root registry.Root, addr
 		return nil, fmt.Errorf("ZooKeeper %s: %w", address, cmp.Or(err, conn.CheckKafka(behind)))
 	}
 	for _, path := range paths {
-		s, err := ReadOld(conn, path)
-		if err != nil {
+		names, errList := oldzk.List(conn.Unrooted(), path)
+		s, err := readNodes(conn.Unrooted(), path, names)
+		if err := cmp.Or(errList, err); err != nil {
 			return nil, fmt.Errorf("read ZooKeeper %s: %w", address, err)
 		}
 		if len(s.Nodes)+len(s.Bad) == 0 {

@@ -153,13 +153,10 @@ func (d *direct) describeGroups(ctx context.Context, names []string) (map[string
 
 // describeAt adds each of the groups to found or to failed.
 func (d *direct) describeAt(ctx context.Context, node client.Node, names []string, found map[string]*kafkaGroup, failed map[string]error) {
-	var res *kmsg.DescribeGroupsResponse
+	var groups []kmsg.DescribeGroupsResponseGroup
 	b, err := d.cluster.Connect(ctx, node)
 	if err == nil {
-		res, err = (&kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}).RequestWith(ctx, b)
-	}
-	if err == nil && len(res.Groups) != len(names) {
-		err = client.ErrNoAnswer
+		groups, err = client.DescribeGroups(ctx, b, &kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true})
 	}
 	for i, name := range names {
 		switch {
@@ -167,59 +164,28 @@ func (d *direct) describeAt(ctx context.Context, node client.Node, names []strin
 			found[name] = &kafkaGroup{described: true, exists: true}
 		case err != nil:
 			failed[name] = err
-		case res.Groups[i].ErrorCode != 0 && res.Groups[i].ErrorCode != kerr.GroupIDNotFound.Code:
-			failed[res.Groups[i].Group] = kerr.ErrorForCode(res.Groups[i].ErrorCode)
+		case groups[i].ErrorCode != 0:
+			failed[groups[i].Group] = kerr.ErrorForCode(groups[i].ErrorCode)
 		default:
-			found[res.Groups[i].Group] = d.groupOf(&res.Groups[i])
+			found[groups[i].Group] = d.groupOf(&groups[i])
 		}
-	}
-	if err == nil && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
-		addConsumerGroups(ctx, b, names, found, failed)
 	}
 }
 
 func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
 	// Before 0.10.1, a group that has only committed is dead.
-	g := &kafkaGroup{described: true, exists: in.ErrorCode == 0 && (in.State != groupapi.StateDead || !d.fetchesAll)}
+	g := &kafkaGroup{described: true, exists: in.State != groupapi.StateDead || !d.fetchesAll}
 	for _, m := range in.Members {
-		g.addUnlessHolder(m.InstanceID, m.ClientHost)
+		if m.InstanceID != nil && strings.HasPrefix(*m.InstanceID, private.HolderPrefix) {
+			g.held = true
+		} else {
+			g.addMember(m.ClientHost)
+		}
 	}
 	if client.LacksRead(in.AuthorizedOperations) {
 		g.denial = "this user lacks the right Read on the group"
 	}
 	return g
-}
-
-func (g *kafkaGroup) addUnlessHolder(instance *string, host string) {
-	if instance != nil && strings.HasPrefix(*instance, private.HolderPrefix) {
-		g.held = true
-	} else {
-		g.addMember(host)
-	}
-}
-
-// addConsumerGroups completes the groups of the consumer protocol, which DescribeGroups does not know.
-func addConsumerGroups(ctx context.Context, b *client.Broker, names []string, found map[string]*kafkaGroup, failed map[string]error) {
-	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name] == nil || found[name].exists })
-	if len(names) == 0 {
-		return
-	}
-	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: names}).RequestWith(ctx, b)
-	if err != nil {
-		for _, name := range names {
-			delete(found, name)
-			failed[name] = err
-		}
-		return
-	}
-	for _, in := range res.Groups {
-		if g := found[in.Group]; g != nil && in.ErrorCode == 0 {
-			g.exists = true
-			for _, m := range in.Members {
-				g.addUnlessHolder(m.InstanceID, m.ClientHost)
-			}
-		}
-	}
 }
 
 func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
@@ -241,33 +207,22 @@ func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (
 }
 
 func (d *direct) fetchNamed(ctx context.Context, b *client.Broker, group string, topics []string) (map[groupapi.Partition]groupapi.Offset, error) {
-	req := &kmsg.OffsetFetchRequest{Group: group}
+	var partitions []client.Partition
 	for _, name := range topics {
-		t := kmsg.OffsetFetchRequestTopic{Topic: name}
 		for _, p := range d.topics[name].Partitions {
-			t.Partitions = append(t.Partitions, p.Partition)
-		}
-		if len(t.Partitions) > 0 {
-			req.Topics = append(req.Topics, t)
+			partitions = append(partitions, client.Partition{Topic: name, Number: p.Partition})
 		}
 	}
-	if len(req.Topics) == 0 {
+	if len(partitions) == 0 {
 		return nil, nil
 	}
-	res, err := req.RequestWith(ctx, b)
-	if err != nil {
-		return nil, err
-	}
+	list, err := client.Fetch(ctx, b, group, partitions, nil)
 	found := map[groupapi.Partition]groupapi.Offset{}
-	for _, t := range res.Topics {
-		for _, p := range t.Partitions {
-			switch err := kerr.ErrorForCode(p.ErrorCode); {
-			case err == nil && p.Offset >= 0:
-				found[groupapi.Partition{Topic: t.Topic, Number: p.Partition}] = groupapi.Offset{Offset: p.Offset}
-			case err != nil && err != kerr.UnknownTopicOrPartition: // which stands for no offset
-				return nil, err
-			}
+	for _, f := range list {
+		if f.Err != client.ErrNoAnswer { // which stands for no offset at such a Kafka
+			found[groupapi.Partition(f.Partition)] = groupapi.Offset{Offset: f.Offset}
+			err = cmp.Or(err, f.Err)
 		}
 	}
-	return found, nil
+	return found, err
 }

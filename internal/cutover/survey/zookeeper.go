@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -58,10 +58,10 @@ type oldGroup struct {
 }
 
 type oldMember struct {
-	id, host, client string
-	registration     registry.ConsumerRecord
-	created          int64 // zxid
-	createdAt        time.Time
+	host, client string
+	registration registry.ConsumerRecord
+	created      int64 // zxid
+	createdAt    time.Time
 }
 
 func (t *oldTree) hasBlocker() bool {
@@ -133,11 +133,11 @@ func readOldTree(conn *oldzk.Conn, o Options, clusterID string, estate cutover.E
 }
 
 func (t *oldTree) readCluster(conn *oldzk.Conn) error {
-	brokers, err := children(conn, "/brokers/ids")
+	brokers, err := oldzk.List(conn, "/brokers/ids")
 	if err != nil {
 		return err
 	}
-	topics, err := children(conn, "/brokers/topics")
+	topics, err := oldzk.List(conn, "/brokers/topics")
 	if err != nil {
 		return err
 	}
@@ -149,25 +149,14 @@ func (t *oldTree) readCluster(conn *oldzk.Conn) error {
 	if len(topics) == 0 || len(brokers) == 0 {
 		return nil
 	}
-	slices.Sort(topics)
-	_ = oldzk.Each(len(topics), func(i int) error {
+	contain.Each(len(topics), oldzk.Readers, func(i int) {
 		if value, _, err := conn.Get("/brokers/topics/" + topics[i]); err != nil || bytes.Contains(value, []byte(`"topic_id"`)) {
 			topics[i] = ""
 		}
-		return nil
 	})
 	t.lacksTopicIDs = !slices.Contains(topics, "")
 	t.lostIDs = slices.DeleteFunc(topics, func(name string) bool { return name == "" })
 	return nil
-}
-
-// children returns none for a node that does not exist.
-func children(conn *oldzk.Conn, path string) ([]string, error) {
-	names, err := conn.Children(path)
-	if errors.Is(err, zk.ErrNoNode) {
-		err = nil
-	}
-	return names, err
 }
 
 // groupNames does not list /consumers for named groups, because it may be too large to list.
@@ -178,7 +167,7 @@ func groupNames(conn *oldzk.Conn, named []string) ([]string, error) {
 			return err != nil
 		}), nil
 	}
-	names, err := children(conn, "/consumers")
+	names, err := oldzk.List(conn, "/consumers")
 	if len(names) > MaxGroups {
 		return nil, fmt.Errorf("it has %d groups, and the limit is %d; name the groups", len(names), MaxGroups)
 	}
@@ -210,19 +199,14 @@ func readOldGroup(conn *oldzk.Conn, name string, rec cutover.Record) (*oldGroup,
 		return nil, err
 	}
 	if slices.Contains(dirs, "owners") {
-		g.owned, err = children(conn, path+"/owners")
+		g.owned, err = oldzk.List(conn, path+"/owners")
 		if err := g.excuse(err); err != nil {
 			return nil, err
 		}
 	}
 	var membersErr error
 	if slices.Contains(dirs, "ids") {
-		membersErr = g.readMembers(conn, name, path+"/ids")
-	}
-	for i, m := range g.members {
-		if slices.Contains(dirs, keys.ElodinaDir) && !keys.HasJVMName(name, m.id) {
-			g.members[i].client = keys.ClientElodina
-		}
+		membersErr = g.readMembers(conn, path+"/ids", slices.Contains(dirs, keys.ElodinaDir))
 	}
 	g.membersKnown = membersErr == nil
 	return g, g.excuse(membersErr)
@@ -243,7 +227,7 @@ func (g *oldGroup) readExtra(conn *oldzk.Conn, path string, offsets []oldzk.Part
 		return err
 	}
 	g.unreadable = append(g.unreadable, g.extra.Stuck...)
-	err = cmp.Or(conn.CheckRights(path, false), conn.CheckRights(path, true))
+	err = conn.CheckRights(path, true)
 	if errors.Is(err, zk.ErrNoAuth) {
 		g.denial, err = err, nil
 	}
@@ -260,64 +244,42 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) ([]oldzk.Partition
 		if n.Stat.Mzxid > g.written {
 			g.written, g.writtenAt = n.Stat.Mzxid, millis.Time(n.Stat.Mtime)
 		}
-		text := string(bytes.TrimSpace(n.Value))
-		if text == "" || text == "-1" { // nothing is committed
-			continue
-		}
-		number, nameErr := strconv.ParseUint(n.Name, 10, 31)
+		number, isPartition := n.Number()
 		offset, valueErr := registry.ParseOffset(registry.KV{Value: n.Value})
 		switch {
-		case nameErr != nil:
+		case oldzk.IsUnset(n.Value):
+		case !isPartition:
 			g.unreadable = append(g.unreadable, fmt.Errorf("%s: the name is not that of a partition", conn.Path(n.Path)))
 		case valueErr != nil:
-			g.unreadable = append(g.unreadable, fmt.Errorf("%s: %.40q is not an offset", conn.Path(n.Path), text))
+			g.unreadable = append(g.unreadable, fmt.Errorf("%s: %.40q is not an offset", conn.Path(n.Path), bytes.TrimSpace(n.Value)))
 		default:
-			g.offsets[groupapi.Partition{Topic: n.Topic, Number: int32(number)}] = offset
+			g.offsets[groupapi.Partition{Topic: n.Topic, Number: number}] = offset
 		}
 	}
 	return nodes, err
 }
 
-func (g *oldGroup) readMembers(conn *oldzk.Conn, group, dir string) error {
-	ids, err := children(conn, dir)
-	if err != nil {
-		return err
-	}
-	if i := slices.Index(ids, cutover.BlockerID(group)); i >= 0 {
+func (g *oldGroup) readMembers(conn *oldzk.Conn, dir string, hasElodinaDir bool) error {
+	ids, errList := oldzk.List(conn, dir)
+	if i := slices.Index(ids, cutover.BlockerID(g.name)); i >= 0 {
 		g.blocker, ids = true, slices.Delete(ids, i, i+1)
 	}
-	found := make([]*oldMember, len(ids))
-	err = oldzk.Each(len(ids), func(i int) error {
-		value, stat, err := conn.Get(dir + "/" + ids[i])
-		if err != nil || stat.EphemeralOwner == 0 { // nothing ends such a node with its writer
-			return unlessGone(err)
+	nodes, errNodes := oldzk.ReadAll(conn, dir, ids)
+	for _, n := range nodes {
+		if n.Stat.EphemeralOwner == 0 { // nothing ends such a node with its writer
+			continue
 		}
-		m := &oldMember{id: ids[i], created: stat.Czxid, createdAt: time.UnixMilli(stat.Ctime)}
-		m.host, _ = cutover.Host(group, ids[i])
-		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: value})
-		found[i] = m
-		return nil
-	})
-	for _, m := range found {
-		if m != nil {
-			g.members = append(g.members, *m)
+		m := oldMember{created: n.Stat.Czxid, createdAt: time.UnixMilli(n.Stat.Ctime)}
+		m.host, _ = cutover.Host(g.name, n.Name())
+		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: n.Value})
+		if hasElodinaDir && !keys.HasJVMName(g.name, n.Name()) {
+			m.client = keys.ClientElodina
 		}
+		g.members = append(g.members, m)
 	}
-	if err != nil {
-		return err
-	}
-	name, stat, err := conn.Get(dir)
-	if err == nil {
-		g.blockerName, g.membersChanged = string(name), stat.Pzxid
-	}
-	return unlessGone(err)
-}
-
-func unlessGone(err error) error {
-	if errors.Is(err, zk.ErrNoNode) {
-		return nil
-	}
-	return err
+	parent, err := oldzk.Read(conn, dir)
+	g.blockerName, g.membersChanged = string(parent.Value), parent.Stat.Pzxid
+	return cmp.Or(errList, errNodes, err)
 }
 
 // topics returns those that the group reads, sorted. Unless all members name theirs, these are all

@@ -202,11 +202,14 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	return res, nil
 }
 
-// fetchEachGroup reads all offsets of groups from a Kafka before 3.0, which takes one
+// fetchEachGroup reads the offsets of groups from a Kafka before 3.0, which takes one
 // group per request. Before 0.10.2 a request also has to name every partition.
 func (b *Broker) fetchEachGroup(ctx context.Context, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	var topics []kmsg.OffsetFetchRequestTopic
-	if !b.Supports(kmsg.OffsetFetch, 2) {
+	for _, t := range req.Groups[0].Topics { // Fetch names those of one group
+		topics = append(topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
+	}
+	if topics == nil && !b.Supports(kmsg.OffsetFetch, 2) {
 		m, err := b.metadata(ctx)
 		if err != nil {
 			return nil, err

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -158,6 +160,43 @@ func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.
 		}
 	}
 	return res, nil
+}
+
+// HasConsumerProtocol reports whether the broker may have groups that DescribeGroups does not know.
+func (b *Broker) HasConsumerProtocol() bool {
+	return b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0)
+}
+
+// DescribeGroups sends req, and adds the states and members of consumer-protocol groups (KIP-848), which
+// Kafka reports as dead. A group that does not exist is dead, without an error.
+func DescribeGroups(ctx context.Context, b *Broker, req *kmsg.DescribeGroupsRequest) ([]kmsg.DescribeGroupsResponseGroup, error) {
+	res, err := req.RequestWith(ctx, b)
+	if err != nil || len(res.Groups) != len(req.Groups) {
+		return nil, cmp.Or(err, ErrNoAnswer)
+	}
+	dead := map[string]*kmsg.DescribeGroupsResponseGroup{}
+	for i := range res.Groups {
+		if g := &res.Groups[i]; g.ErrorCode == kerr.GroupIDNotFound.Code || (g.ErrorCode == 0 && g.State == "Dead") {
+			g.ErrorCode, g.State = 0, "Dead"
+			dead[g.Group] = g
+		}
+	}
+	if len(dead) == 0 || !b.HasConsumerProtocol() {
+		return res.Groups, nil
+	}
+	newer, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: slices.Collect(maps.Keys(dead))}).RequestWith(ctx, b)
+	if err != nil || len(newer.Groups) != len(dead) {
+		return nil, cmp.Or(err, ErrNoAnswer)
+	}
+	for _, in := range newer.Groups {
+		if g := dead[in.Group]; g != nil && in.ErrorCode != kerr.GroupIDNotFound.Code && in.ErrorCode != kerr.UnsupportedVersion.Code {
+			g.ErrorCode, g.State = in.ErrorCode, in.State
+			for _, m := range in.Members {
+				g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost})
+			}
+		}
+	}
+	return res.Groups, nil
 }
 
 // fetchTopics sends one OffsetFetch. Nil topics means all.

@@ -51,3 +51,17 @@ func (g *Group) Wait() {
 	g.work.Wait()
 	g.first.Swap(nil).Resume()
 }
+
+// Each calls f for 0 to n-1 in a Group, at most limit at a time, and waits for all calls.
+func Each(n, limit int, f func(i int)) {
+	var work Group
+	var next atomic.Int64
+	for range min(n, limit) {
+		work.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				f(i)
+			}
+		})
+	}
+	work.Wait()
+}

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-zookeeper/zk"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
@@ -176,17 +175,11 @@ func (r *Router) fillFromOld(ctx context.Context, group string, list []api.Offse
 			if registry.ValidateTopicName(f.Topic) != nil {
 				return nil
 			}
-			node := fmt.Sprintf("%s/offsets/%s/%d", path, f.Topic, f.Partition)
-			switch value, _, err := old.Get(node); {
-			case errors.Is(err, zk.ErrNoNode), err == nil && oldzk.IsUnset(value):
-				return nil
-			case err != nil:
-				return err
-			default:
-				value, _ = oldzk.Deserialize(value)
-				f.Offset, err = registry.ParseOffset(registry.KV{Key: node, Value: value})
-				return err
+			n, err := oldzk.Read(old, fmt.Sprintf("%s/offsets/%s/%d", path, f.Topic, f.Partition))
+			if text, _ := oldzk.Deserialize(n.Value); !oldzk.IsUnset(text) {
+				f.Offset, err = registry.ParseOffset(registry.KV{Key: n.Path, Value: text})
 			}
+			return err
 		})
 	})
 	return slices.DeleteFunc(slices.Clone(at), func(i int) bool { return list[i].Offset != offsets.None }), err
