@@ -123,6 +123,7 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 		return err
 	}
 	g := keys.Parse(m.Root, f.Group, kvs)
+	f.withClients.Offsets = g.Offsets
 	for _, p := range g.Problems {
 		if p.Misnamed {
 			m.warn(p.Err) // it names no partition, so there is nothing to copy

@@ -26,7 +26,7 @@ func (m *Migrator) markZooKeeperMembers(ctx context.Context, f *Facts, g *keys.G
 		}
 	}
 	f.withClients = keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, g.IDs))
-	f.withClients.Owners, f.withClients.Offsets = g.Owners, g.Offsets
+	f.withClients.Owners = g.Owners
 	return nil
 }
 

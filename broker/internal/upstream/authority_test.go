@@ -118,6 +118,17 @@ func TestOperationsAgainstUsers(t *testing.T) {
 	work.Wait()
 }
 
+func TestOldOffsetInKafkaIsNoSecondAddress(t *testing.T) {
+	t.Parallel()
+	s := startEstate(t).scene(t, "poseidon")
+	s.commitAtKafka(holdsMember{}, 2)
+	c := s.connect(s.daemon.ZooKeeperAddress())
+	s.create(c, s.dir+"/ids/m", "{}", zk.FlagEphemeral)
+	wait.Until(s, "the claim", func() bool { return tryCreate(c, s.dir+"/owners/t/0", "m", zk.FlagEphemeral) == nil })
+	s.create(c, s.node, "5", 0)
+	s.must(s.migrate(migrate.Migrate))
+}
+
 func (s *scene) play(u user, ops []string, want string) {
 	s.must(u.commit(5))
 	if !s.runs {
