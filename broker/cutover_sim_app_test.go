@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
@@ -148,7 +149,12 @@ func (a *app) start(at string) {
 	} else {
 		running.Go(func() { a.runOld(ctx, at, p) })
 	}
-	e.await(a.group+" has started at "+at, p.ready.Load)
+	began := time.Now()
+	e.await(a.group+" has started at "+at, func() bool {
+		// A former coordinator that keeps a job's hold completes no rebalance, so the client waits in its join.
+		waitsInJoin := at == cutover.Kafka && a.sparkDir != "" && time.Since(began) > 10*time.Second
+		return p.ready.Load() || (waitsInJoin && a.status().Has(survey.StillHeld))
+	})
 }
 
 // stop stops the consumers, except those at the given places.

@@ -129,6 +129,10 @@ var cutoverCases = map[string]func(*estate, *app){
 		e.finishByNext()
 		e.want("repeated records", a.repeats(), int64(0))
 	},
+	"bypass with own nodes": func(e *estate, _ *app) {
+		e.newAppOf(kind{lookalike: true}, "elodina", false).deploy(cutover.Kafka)
+		e.finishByNext()
+	},
 	"different topics": func(e *estate, _ *app) {
 		a := e.newAppOf(kind{differentTopics: true}, "split", false)
 		a.wantObstacles(survey.DifferentTopics)

@@ -264,6 +264,9 @@ func (s standing) bypassed(g *Group) Obstacle {
 	}
 	o := Obstacle{Bypassed, "it has gone to Kafka without its offsets, and may have skipped " + found.Text(named), s.replay(g.Moves[len(g.Moves)-1]),
 		s.command("cutover verify")}
+	if len(s.unseenExtra()) > 0 { // verify does not end its need of ZooKeeper
+		o.next = ""
+	}
 	if from == cutover.ZooKeeper {
 		o.Do += ", after " + s.command("cutover take") + "; to move a group straight to Kafka, stop it, take it, and then start it there"
 	}

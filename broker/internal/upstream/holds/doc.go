@@ -86,6 +86,8 @@
 //     the group's chosen assignor, which is range while nobody waits.
 //   - If the holder's daemon dies and no other has seen a member of the group, clients of Kafka wait
 //     until the holder's session ends. The hold may serve a consumer that is no member.
+//   - A former coordinator keeps the hold of a consumer that is no member until the new one gets a request.
+//     It completes no rebalance, so a classic client waits in its join until the hold ends or is released.
 //   - A former coordinator that stands still just before it joins can displace the holder. A client
 //     that waits then gets the group, and reads beside the old consumers for a few seconds, until
 //     they are stopped.
