@@ -127,7 +127,7 @@ func (d *Daemon) assembleCoordinator() {
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil,
-		Gate: d.gate, ReadOld: d.oldZooKeeper.Read, Order: order, Commits: commits,
+		Gate: d.gate, ReadOld: d.oldZooKeeper.Read, Rescue: d.copier.Rescue, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.transactions = txncoord.New(txncoord.Options{

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,9 +20,11 @@ import (
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/testkit/mutate"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -312,12 +315,39 @@ var cutoverCases = map[string]func(*estate, *app){
 		e.want("repeated records", a.repeats(), int64(0))
 	},
 	"offset leaves the log": func(e *estate, a *app) {
-		a.request(cutover.ActionTake)
-		a.deploy(cutover.Kafka)
-		a.stop()
-		e.must(e.kafka.DeleteRecords("busy", 0, e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset))
-		time.Sleep(time.Second)
+		a.leaveKeyBehind()
 		a.deploy(cutover.Muster)
+	},
+	"offset leaves the log of a Go member": func(e *estate, a *app) {
+		want := a.leaveKeyBehind()
+		ctx, cancel := context.WithCancel(e.ctx)
+		defer cancel()
+		found := make(chan string, 2)
+		cfg := membership.Config{Store: e.store, Group: a.group, Subscription: membership.Subscription{Topics: map[string]int32{"busy": 1}}, Logger: e.log}
+		e.must(membership.Run(ctx, cfg, func(context.Context, *membership.Ownership) error {
+			found <- a.key()
+			cancel()
+			return nil
+		}))
+		e.want("its offset", <-found, fmt.Sprint(want))
+	},
+	"offset leaves the log of a Manual": func(e *estate, a *app) {
+		want, p := a.leaveKeyBehind(), registry.Partition{Topic: "busy"}
+		m, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{Store: e.store, Group: a.group})
+		e.must(err)
+		defer m.Close()
+		found, err := m.Resume(e.ctx, offsets.Claim{Partition: p})
+		e.must(err)
+		e.want("its offset", found[p], want)
+	},
+	"offset leaves the log in version 0": func(e *estate, a *app) {
+		want := a.leaveKeyBehind()
+		c := e.oldClient("127.0.0.1:1", kversion.V0_8_1())
+		defer c.Close()
+		req := &kmsg.OffsetFetchRequest{Group: a.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "busy", Partitions: []int32{0}}}}
+		resp, err := req.RequestWith(e.ctx, c.SeedBrokers()[0])
+		e.must(err)
+		e.want("its offset", resp.Topics[0].Partitions[0].Offset, want)
 	},
 	"namesake": func(e *estate, a *app) {
 		time.Sleep(10 * time.Second)
@@ -422,6 +452,18 @@ func (a *app) repeats() int64 {
 	return a.repeated
 }
 
+// leaveKeyBehind runs the group at Kafka without a migration, until the log drops the registry's offset
+// of the first partition. It returns Kafka's.
+func (a *app) leaveKeyBehind() int64 {
+	a.request(cutover.ActionTake)
+	a.deploy(cutover.Kafka)
+	a.stop()
+	offset := a.e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset
+	a.e.must(a.e.kafka.DeleteRecords("busy", 0, offset))
+	time.Sleep(time.Second)
+	return offset
+}
+
 // key returns the registry's offset of the first partition.
 func (a *app) key() string {
 	kv, _, err := registry.GetKey(a.e.ctx, a.e.store, registry.Root("").Group(a.group).Offset(registry.Partition{Topic: "busy"}))
@@ -438,12 +480,18 @@ func (a *app) commitAtKafka(offset int64) {
 // askAsOld sends a request to Muster in the version of Kafka 0.8.2.
 func (e *estate) askAsOld(req kmsg.Request) kmsg.Response { return e.askAt("127.0.0.1:1", req) }
 
-func (e *estate) askAt(address string, req kmsg.Request) kmsg.Response {
-	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{address}, kgo.MaxVersions(kversion.V0_8_2()), kgo.ClientID("old"), kgo.DisableClientMetrics())
+func (e *estate) oldClient(address string, versions *kversion.Versions) *kgo.Client {
+	c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{address}, kgo.MaxVersions(versions), kgo.ClientID("old"), kgo.DisableClientMetrics())
 	e.must(err)
+	return c
+}
+
+func (e *estate) askAt(address string, req kmsg.Request) kmsg.Response {
+	c := e.oldClient(address, kversion.V0_8_2())
 	defer c.Close()
 	var resp kmsg.Response
 	e.await("a coordinator answers", func() bool {
+		var err error
 		resp, err = c.Request(e.ctx, req)
 		return err == nil
 	})

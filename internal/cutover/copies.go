@@ -19,6 +19,8 @@ import (
 const (
 	// copyWait is how long a command waits for copies, and copyWaitEach how much longer for each group.
 	copyWait, copyWaitEach = 15 * time.Second, 20 * time.Millisecond
+	// rescueWait is how long a consumer waits for the copier.
+	rescueWait = 2 * time.Second
 	// maxNamed bounds the groups that a Request names.
 	maxNamed = 100
 )
@@ -88,6 +90,21 @@ func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit
 		}
 		return nil
 	})
+}
+
+// ReadToStart is ReadGroup for a consumer that is about to read its offsets. If the group last ran at Kafka, it
+// has the copier replace the keys that the log has dropped since. A failure of that delays no consumer for long.
+func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
+	side, begun, err := readGroup(ctx, st, root, group)
+	if !begun || side.Facts(group).InZooKeeper {
+		return side, err
+	}
+	if kv, _, _ := registry.GetKey(ctx, st, In(root).Copies(group)); kv != nil && ParseCopies(*kv).AtKafka {
+		if err := AskCopier(ctx, st, root, rescueWait, ActionCopy, group); errors.Is(err, registry.ErrPermission) {
+			pause.Sleep(ctx, rescueWait) // its registration has woken the copier
+		}
+	}
+	return side, nil
 }
 
 // Recopy has the offsets of those groups copied now that have moved to Muster, or of all if there are none.

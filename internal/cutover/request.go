@@ -119,7 +119,7 @@ func (g *Group) Inquire(ctx context.Context, st registry.Store, op authority.Op)
 // Admit is Gate.Admit for a program without a Gate. It waits until ctx ends.
 func Admit(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
 	var asked time.Time
-	return admit(ctx, st, group, func() (*Group, error) { return ReadGroup(ctx, st, root, group) }, func() (err error) {
+	return admit(ctx, st, group, func() (*Group, error) { return ReadToStart(ctx, st, root, group) }, func() (err error) {
 		if time.Since(asked) >= answerWait {
 			asked = time.Now()
 			_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(In(root).Wanted(group), nil, 0)}})

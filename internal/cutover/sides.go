@@ -84,10 +84,17 @@ func ReadVisible(ctx context.Context, st registry.Store, root registry.Root) (Es
 
 // ReadGroup is like ReadVisible and Estate.Group, but reads no keys of other groups.
 func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
+	g, _, err := readGroup(ctx, st, root, group)
+	return g, err
+}
+
+// readGroup also reports whether the cluster has ever had a cut-over.
+func readGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (_ *Group, begun bool, _ error) {
 	paths := In(root)
 	// Most clusters have no cut-over, and need only this read.
 	res, err := st.Range(ctx, registry.RangeRequest{Key: paths.Prefix(), Prefix: true, Limit: 1, KeysOnly: true})
-	concerned, revision := len(res.KVs) > 0, res.Revision
+	begun = len(res.KVs) > 0
+	concerned, revision := begun, res.Revision
 	keys := []string{paths.Sources(), paths.Pending(group), paths.Coordinator(), paths.Outage(), paths.Record(group), paths.Report(group)}
 	var kvs []registry.KV
 	for i := 0; i < len(keys) && concerned && err == nil; i++ {
@@ -97,11 +104,11 @@ func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group
 	}
 	switch {
 	case errors.Is(err, registry.ErrPermission):
-		return nil, nil
+		return nil, false, nil
 	case err != nil:
-		return nil, fmt.Errorf("read the state of the cut-over: %w", err)
+		return nil, false, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
-	return paths.Parse(kvs).Group(group), nil
+	return paths.Parse(kvs).Group(group), begun, nil
 }
 
 // GroupIn is like ReadGroup for a snapshot.

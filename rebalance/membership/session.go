@@ -203,7 +203,7 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4, Jitter: true}, false
 	for {
 		limited, cancel := context.WithTimeout(ctx, m.patience())
-		side, err := cutover.ReadGroup(limited, m.store, m.cfg.Root, m.cfg.Group)
+		side, err := cutover.ReadToStart(limited, m.store, m.cfg.Root, m.cfg.Group)
 		cancel()
 		// A group cannot leave Muster while such a member is registered, so one answer is enough.
 		waits := !side.Facts(m.cfg.Group).Allows(authority.Join)

@@ -192,7 +192,8 @@ func (t *term) run(ctx context.Context) error {
 	return nil
 }
 
-// noteChanges makes a group due after its take, a change of its phase, and the departure of its last member.
+// noteChanges makes a group due after its take, a change of its phase, the departure of its last member,
+// and the arrival of one that comes back from Kafka.
 func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 	for _, e := range events {
 		switch dir, name, _ := t.paths.Locate(e.Key); dir {
@@ -203,7 +204,8 @@ func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 		case "":
 			at := t.opts.Root.Locate(e.Key)
 			emptied := e.Deleted && len(s.WithPrefix(t.opts.Root.Group(at.Group).IDs())) == 0
-			if at.Group != "" && (emptied || at.Kind != registry.KindMember) {
+			copies, _ := s.Get(viewCutover, t.paths.Copies(at.Group))
+			if at.Group != "" && (emptied || at.Kind != registry.KindMember || cutover.ParseCopies(copies).AtKafka) {
 				t.wake(at.Group)
 			}
 		}

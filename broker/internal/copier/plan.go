@@ -227,7 +227,7 @@ func (f facts) decide(c cutover.Copies) plan {
 		isCopy := r.inKafka != nil && r.inKafka.Copy
 		lostKey := isCopy && r.key.ModRevision == 0 && !c.Deleted // by a restore
 		switch {
-		case lostKey, r.needsRescue() && f.phase == registry.StorageRegistry && (isCopy || c.AtKafka):
+		case lostKey, r.needsRescue() && f.phase == registry.StorageRegistry && (isCopy || c.AtKafka || f.before.AtKafka):
 			p.rescues = append(p.rescues, *r)
 			r.here = r.there()
 		case !writable:

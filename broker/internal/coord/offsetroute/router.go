@@ -63,6 +63,8 @@ type Options struct {
 	Gate    *cutover.Gate
 	// ReadOld calls a function with a session in the old ZooKeeper. Only a Gate needs it.
 	ReadOld func(context.Context, func(oldzk.Reader) error) error
+	// Rescue is copier.Copier.Rescue. Only a Gate needs it.
+	Rescue func(ctx context.Context, group string, p registry.Partition, offset int64) bool
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters
