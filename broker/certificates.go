@@ -33,6 +33,7 @@ type expiries struct {
 	byFlag  map[string][]*x509.Certificate
 	trouble string
 	unfit   string
+	logins  error // why the files for Kafka or the old ZooKeeper are unusable
 }
 
 // watchExpiries ignores files that it cannot read, here and later. Their users report that.
@@ -81,6 +82,8 @@ func (e *expiries) refresh() {
 		e.checkListeners(c.Chain())
 	}
 
+	_, errZooKeeper := login.ZooKeeper(cfg.ZooKeeperCredentials).Login()
+	e.logins = errors.Join(login.Kafka(cfg.KafkaCredentials).Check(), errZooKeeper)
 	e.at = time.Now()
 	var troubles []string
 	for _, flag := range slices.Sorted(maps.Keys(e.byFlag)) {
@@ -110,11 +113,11 @@ func (e *expiries) checkListeners(chain []*x509.Certificate) {
 
 // describe names the certificates that have expired or soon will, and says why clients would refuse
 // that of the listeners. Each may be "".
-func (e *expiries) describe() (expiring, unfit string) {
+func (e *expiries) describe() (expiring, unfit string, logins error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.refresh()
-	return e.trouble, e.unfit
+	return e.trouble, e.unfit, e.logins
 }
 
 func (e *expiries) Describe(out chan<- *prometheus.Desc) { out <- e.desc }
@@ -144,8 +147,8 @@ func (d *Daemon) certificateChecks() (checks []pemfile.Check) {
 
 // reportCertificates fills in the fields of r about TLS.
 func (d *Daemon) reportCertificates(r *checkup.Report) {
-	r.Certificates, r.UnfitCertificate = d.expiries.describe()
-	var unusable error
+	var unusable, logins error
+	r.Certificates, r.UnfitCertificate, logins = d.expiries.describe()
 	if d.server != nil {
 		state := d.server.TLSState()
 		r.Trust, unusable = state.Trust, state.Unusable
@@ -157,7 +160,7 @@ func (d *Daemon) reportCertificates(r *checkup.Report) {
 	if d.certificates != nil && !toldAlready {
 		unusable = errors.Join(unusable, d.certificates.Err())
 	}
-	if unusable != nil {
+	if unusable = errors.Join(unusable, logins); unusable != nil {
 		r.UnusableFiles = strings.ReplaceAll(unusable.Error(), "\n", "; ")
 	}
 }

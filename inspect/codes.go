@@ -303,7 +303,7 @@ var codeTable = []codeRow{
 		"a rotation of the CAs has not finished, so lost files still work",
 		"go on with muster cluster rotate-ca --dir DIR"},
 	{CodeTLSFileUnused, Error, troubles{groups.TroubleTLSFile},
-		"a daemon goes on with the previous content of a TLS file; its next start may fail",
+		"a daemon cannot use a replaced TLS or login file; its next start may fail",
 		"install this node's own file; for a new CA, restart the daemon"},
 	{CodeProfileExpiring, Warning, nil,
 		"a user's profile expires soon, or has expired",

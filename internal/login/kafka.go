@@ -108,7 +108,7 @@ func (k Kafka) Dialer(insecure bool) (d client.Dialer, err error) {
 		return d, err
 	}
 	reread := k.read
-	if info, err := os.Stat(k.Config); err == nil && !info.Mode().IsRegular() { // a pipe can be read only once
+	if k.isPiped() {
 		reread = func() (settings, error) { return s, nil }
 	}
 	security := client.Security{ProtocolSetting: s.protocol, MechanismSetting: s.sasl.mechanism.name,
@@ -138,6 +138,20 @@ func (k Kafka) Dialer(insecure bool) (d client.Dialer, err error) {
 	sendsSecret := s.sasl.mechanism.value == mechanismPlain || s.sasl.mechanism.value == mechanismOAuth
 	security.LoopbackOnly = sendsSecret && !s.useTLS && !insecure
 	return security.Dialer(), nil
+}
+
+// isPiped reports whether the settings can be read only once.
+func (k Kafka) isPiped() bool {
+	info, err := os.Stat(k.Config)
+	return err == nil && !info.Mode().IsRegular()
+}
+
+// Check returns why the files are unusable now.
+func (k Kafka) Check() (err error) {
+	if !k.isPiped() {
+		_, err = k.Dialer(true)
+	}
+	return err
 }
 
 // read returns the settings of the file, each of them replaced by its flag if that is given. It
@@ -227,16 +241,18 @@ type passwordMechanism struct {
 }
 
 func newPasswordMechanism(s saslSettings, reread func() (saslSettings, error)) (client.Mechanism, error) {
-	if _, err := s.userAndPassword(); err != nil {
+	first, err := s.userAndPassword()
+	if err != nil {
 		return nil, err
 	}
-	auth := func(context.Context) (scram.Auth, error) {
+	current := lastGood(first, func() (scram.Auth, error) {
 		now, err := reread()
 		if err != nil {
 			return scram.Auth{}, err
 		}
 		return now.userAndPassword()
-	}
+	})
+	auth := func(context.Context) (scram.Auth, error) { return current(), nil }
 	m := passwordMechanism{first: s, reread: reread}
 	switch s.mechanism.value {
 	case mechanismScram256:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -77,6 +78,19 @@ func (r *renewal[T]) drop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.renewAt, r.usableUntil = time.Time{}, time.Time{}
+}
+
+// lastGood returns a function that calls read, and returns the last good result if that fails. So a
+// wrong file stops no login; the daemon reports it.
+func lastGood[T any](first T, read func() (T, error)) func() T {
+	var last atomic.Pointer[T]
+	last.Store(&first)
+	return func() T {
+		if now, err := read(); err == nil {
+			last.Store(&now)
+		}
+		return *last.Load()
+	}
 }
 
 // survive returns a panic as an error. The library for Kerberos has no bounds checks in its parsers.

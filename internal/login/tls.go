@@ -64,17 +64,20 @@ func (s tlsSettings) open(reread func() (tlsSettings, error)) (func(host string)
 	}
 	roots, err := s.authorities()
 	s.problems.add(err)
-	_, err = s.certificates()
+	first, err := s.certificates()
 	s.problems.add(err)
 	if len(s.problems) > 0 {
 		return nil, s.problems.err()
 	}
-	choose := func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	current := lastGood(first, func() ([]tls.Certificate, error) {
 		now, err := reread()
 		if err != nil {
 			return nil, err
 		}
-		return now.certificateFor(request)
+		return now.certificates()
+	})
+	choose := func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return s.certificateFor(request, current()), nil
 	}
 	return func(host string) *tls.Config {
 		config := &tls.Config{
@@ -123,17 +126,13 @@ func (s tlsSettings) certificates() ([]tls.Certificate, error) {
 
 // certificateFor returns the certificate to show. From a store that is, as in Java, the first one
 // whose issuer the server names, or none.
-func (s tlsSettings) certificateFor(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	list, err := s.certificates()
-	if err != nil {
-		return nil, err
-	}
+func (s tlsSettings) certificateFor(request *tls.CertificateRequestInfo, list []tls.Certificate) *tls.Certificate {
 	for i := range list {
 		if s.flags.cert != "" || request.SupportsCertificate(&list[i]) == nil {
-			return &list[i], nil
+			return &list[i]
 		}
 	}
-	return &tls.Certificate{}, nil
+	return &tls.Certificate{}
 }
 
 func (s tlsSettings) verifyServer(state tls.ConnectionState, roots *x509.CertPool, host string) error {

@@ -25,8 +25,9 @@ func (z ZooKeeper) Login() (l oldzk.Login, err error) {
 		all.add(err)
 	}
 	if z.AuthFile != "" {
-		l.Digest = z.readDigest
-		_, err = z.readDigest()
+		first, err := z.readDigest()
+		digest := lastGood(first, z.readDigest)
+		l.Digest = func() (string, error) { return digest(), nil }
 		all.add(err)
 	}
 	return l, all.err()

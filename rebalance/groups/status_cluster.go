@@ -206,7 +206,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 			add(TroubleKafkaSlow, kafkaDownAfter, "has clients that wait for Kafka", a.Delays)
 		}
 		if a.UnusableFiles != "" {
-			add(TroubleTLSFile, 0, "does not use a replaced TLS file", a.UnusableFiles)
+			add(TroubleTLSFile, 0, "does not use a replaced file", a.UnusableFiles)
 		}
 		if a.Certificates != "" {
 			add(TroubleCertificate, 0, "has a certificate to renew", a.Certificates)

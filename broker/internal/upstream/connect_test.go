@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/monitor"
@@ -28,6 +29,8 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 func textFile(t *testing.T, text string) string {
@@ -98,6 +101,35 @@ func TestConnectNamesTheCause(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWrongLoginFilesStopNothing(t *testing.T) {
+	t.Parallel()
+	server, own, password := certs.New(t, "kafka"), certs.New(t, "muster"), textFile(t, "secret")
+	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.EnableSASL(), kfake.Superuser("PLAIN", "u", "secret"), kfake.TLS(server.Server(own)))
+	cfg := upstreamtest.Config(t, kafka)
+	cfg.KafkaCredentials = broker.KafkaCredentials{CACert: server.Cert, Cert: own.Cert, Key: own.Key, SASL: "plain", User: "u", PasswordFile: password}
+	d := upstreamtest.Start(t, cfg)
+	dialer, err := login.Kafka(cfg.KafkaCredentials).Dialer(false)
+	if err := errors.Join(err, os.Truncate(own.Key, 0), os.Truncate(password, 0)); err != nil {
+		t.Fatal(err)
+	}
+	c, err := groupapi.OpenWith(dialer, kafka.ListenAddrs()...)
+	if err == nil {
+		defer c.Close()
+		_, err = c.Groups(t.Context())
+	}
+	if err != nil {
+		t.Fatalf("a new connection fails: %v", err)
+	}
+	wait.For(t, func() string {
+		brokers, _, errList := registry.LiveBrokers(t.Context(), d.Registry(), "")
+		r, err := checkup.AskOnce(t.Context(), d.Dialer(), cfg.ID, brokers[cfg.ID])
+		if strings.Contains(r.UnusableFiles, "--kafka-key") && strings.Contains(r.UnusableFiles, "--kafka-password-file") {
+			return ""
+		}
+		return fmt.Sprintf("the daemon reports %q: %v", r.UnusableFiles, errors.Join(errList, err))
+	})
 }
 
 func TestPlainPasswordStaysOnLoopback(t *testing.T) {

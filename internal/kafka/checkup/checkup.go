@@ -29,7 +29,7 @@ type Report struct {
 	Certificates string `json:"certificates,omitempty"`
 	// UnfitCertificate says why clients would refuse that of the listeners.
 	UnfitCertificate string `json:"unfit_certificate,omitempty"`
-	// UnusableFiles says why it goes on with an earlier content of TLS files.
+	// UnusableFiles says why it goes on with an earlier content of TLS or login files.
 	UnusableFiles string `json:"unusable_files,omitempty"`
 	// Trust is no problem by itself, but must be the same on all daemons.
 	Trust pemfile.Trust `json:"trust,omitzero"`
