@@ -28,7 +28,7 @@ type migration struct {
 
 // migrateToKafka takes a group from a simulated ZooKeeper to Kafka, by the steps of docs/migrate.md.
 func (s *show) migrateToKafka(ctx context.Context) error {
-	m := &migration{show: s, g: s.group(role{Group: "invoices", Topic: ordersTopic, Kafka: true}, ordersPartitions)}
+	m := &migration{show: s, g: s.group(role{Group: "shipping", Topic: ordersTopic, Kafka: true}, ordersPartitions)}
 	s.say("Stage", "ZooKeeper and the consumers of Kafka 0.8 are simulated, and the demo's daemon plays Kafka. "+
 		"A second daemon runs in front of both. That one is real, and so are the commands and the Kafka client.")
 	if err := m.setUp(ctx); err != nil {
@@ -38,7 +38,7 @@ func (s *show) migrateToKafka(ctx context.Context) error {
 	if err := m.g.settle(ctx); err != nil {
 		return err
 	}
-	s.say("We do", "The group \"invoices\" reads through ZooKeeper. We deploy it with Muster's address: old-m starts, and old-zk stops.")
+	s.say("We do", "The group \"shipping\" reads through ZooKeeper. We deploy it with Muster's address: old-m starts, and old-zk stops.")
 	s.say("Watch", "http://%s/?view=cutover\nThe group moves from left to right.", m.front)
 	m.g.mark()
 	stopAtMuster := m.startOld(ctx, "old-m", m.port)
@@ -47,9 +47,9 @@ func (s *show) migrateToKafka(ctx context.Context) error {
 	}
 	first := s.showOutcome(m.g, "old-m has waited without partitions, and goes on where old-zk has stopped")
 
-	s.say("We do", "We run \"muster offsets migrate invoices\". Then a current client starts at Kafka, and old-m stops.")
+	s.say("We do", "We run \"muster offsets migrate shipping\". Then a current client starts at Kafka, and old-m stops.")
 	m.g.mark()
-	if _, err := m.run("offsets", "migrate", "invoices"); err != nil {
+	if _, err := m.run("offsets", "migrate", "shipping"); err != nil {
 		return err
 	}
 	if err := m.g.start(ctx, "new"); err != nil {
@@ -60,11 +60,11 @@ func (s *show) migrateToKafka(ctx context.Context) error {
 	}
 	second := s.showOutcome(m.g, "The group no longer needs ZooKeeper or Muster")
 
-	proof, err := m.run("cutover", "verify", "invoices")
+	proof, err := m.run("cutover", "verify", "shipping")
 	if err != nil {
 		return err
 	}
-	s.say("We do", "We run \"muster cutover verify invoices\".")
+	s.say("We do", "We run \"muster cutover verify shipping\".")
 	s.say("We see", "%s", strings.TrimSpace(proof))
 	if first.repeated+first.skipped+second.repeated+second.skipped > 0 || !strings.Contains(proof, "2 intact") {
 		return errors.New("expected each record once, and two intact moves")
@@ -114,7 +114,7 @@ func (m *migration) run(args ...string) (string, error) {
 // finishRoll waits until the survey advises next, stops the last consumer, and waits for its successor.
 func (m *migration) finishRoll(ctx context.Context, next string, stop func(), successor string) error {
 	err := waitFor(ctx, func(context.Context) error {
-		if status, _ := m.run("cutover", "status", "invoices"); !strings.Contains(status, next) { // it fails while ZooKeeper is needed
+		if status, _ := m.run("cutover", "status", "shipping"); !strings.Contains(status, next) { // it fails while ZooKeeper is needed
 			return fmt.Errorf("muster cutover status does not say %q:\n%s", next, status)
 		}
 		return nil
