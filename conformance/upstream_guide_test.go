@@ -189,7 +189,6 @@ func (w *kafka4Walk) rollConsumers() {
 	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/ids")
 	w.startBothOld("the blocker is removed", w.behind.zookeeper)
 	w.startServer("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181")
-	w.do("muster offsets delete billing --store registry")
 	w.restartProducer(w.kafka)
 }
 
@@ -200,10 +199,15 @@ func (w *kafka4Walk) checkOffsets() {
 	w.do("kafka-consumer-offset-checker.sh --zookeeper zk1:2181 --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
 }
 
-// The way by hand.
-func (w *kafka4Walk) moveConsumers() {
+// The way by hand. The checker shows the copies in Kafka until they are deleted, which the guide of
+// 0b359920 does not do.
+func (w *kafka4Walk) moveConsumers(deleteCopies bool) {
 	w.stopOld()
-	w.checkOffsets()
+	w.do("kafka-consumer-offset-checker.sh --zookeeper zk1:2181 --group billing", `^billing +orders +0 .* none`)
+	if deleteCopies {
+		w.do("muster offsets delete billing --store registry")
+		w.checkOffsets()
+	}
 	w.do("muster offsets import --zookeeper zk1:2181 --group billing", `^3 offsets written`)
 	w.startBothOld("the consumers are at Muster", w.zookeeper)
 	w.do("muster groups verify billing --wait 1m")
@@ -214,7 +218,6 @@ func (w *kafka4Walk) moveConsumersBack() {
 	w.stopOld()
 	w.do("muster offsets export billing --format kafka-0.8.2 --file billing.offsets")
 	w.do("kafka-run-class.sh kafka.tools.ImportZkOffsets --zkconnect zk1:2181 --input-file billing.offsets")
-	w.do("muster offsets delete billing --store registry")
 	w.do("muster offsets release audit")
 	w.startBothOld("the consumers are back at ZooKeeper", w.behind.zookeeper)
 }
@@ -310,9 +313,11 @@ func TestFromZooKeeperToKafka4(t *testing.T) {
 	w := newKafka4Walk(t, commands)
 	w.moveProducer()
 	w.rollConsumers()
-	w.moveConsumers()
-	w.moveConsumersBack()
-	w.moveConsumers()
+	for range 2 {
+		w.moveConsumers(false)
+		w.moveConsumersBack()
+	}
+	w.moveConsumers(true)
 	w.upgradeKafka()
 	w.replaceConsumers()
 	w.restoreOldConsumers()
