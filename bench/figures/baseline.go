@@ -52,6 +52,30 @@ func (b *bench) compareCommits(ctx context.Context) error {
 	return nil
 }
 
+// compareTakeovers runs both builds in turns. It leaves out the kills that only the lease's end reveals.
+func (b *bench) compareTakeovers(ctx context.Context) error {
+	builds, err := b.builds()
+	if err != nil {
+		return err
+	}
+	for run := range b.runs {
+		var turns [2]bench
+		for _, i := range []int{run % 2, 1 - run%2} {
+			turns[i] = *builds[i]
+			turns[i].figures = nil
+			if err := turns[i].timeTakeovers(ctx, fmt.Sprintf("takeover-%d-%d", run, i), true); err != nil {
+				return err
+			}
+		}
+		for _, f := range turns[1].figures {
+			if f.Target != nil {
+				b.figure("baseline", f.Name+", of the baseline's time", "times").add(f.Median / turns[0].figure(f.Section, f.Name, f.Unit).Median)
+			}
+		}
+	}
+	return nil
+}
+
 // measureBaseline compares produce and fetch with those of the build that -baseline names.
 func (b *bench) measureBaseline(ctx context.Context) error {
 	if b.baseline == "" {

@@ -31,7 +31,7 @@
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
-//	baseline.go    commits, produce and fetch beside an earlier build
+//	baseline.go    take-over, commits, produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests
 //	transactions_load.go  their producers and their reader
 //	share.go       share groups beside Kafka 4.4: the loads, and their rates

@@ -43,11 +43,18 @@ var members = []string{"a", "b", "c"}
 // measureTakeover ends one of three consumers again and again, and takes the time
 // until the other two hold all partitions, each its share; and has it come back.
 func (b *bench) measureTakeover(ctx context.Context) error {
+	if b.baseline != "" {
+		return b.compareTakeovers(ctx)
+	}
+	return b.timeTakeovers(ctx, "takeover", true, false)
+}
+
+func (b *bench) timeTakeovers(ctx context.Context, dir string, notices ...bool) error {
 	p, err := freePorts()
 	if err != nil {
 		return err
 	}
-	d, err := b.startDaemon(ctx, filepath.Join(b.dir, "takeover"), p)
+	d, err := b.startDaemon(ctx, filepath.Join(b.dir, dir), p)
 	if err != nil {
 		return err
 	}
@@ -61,7 +68,7 @@ func (b *bench) measureTakeover(ctx context.Context) error {
 	}
 	defer trickle()
 	for _, strategy := range []string{"range", "sticky"} {
-		for _, noticed := range []bool{true, false} {
+		for _, noticed := range notices {
 			if err := d.measureGroup(ctx, strategy, noticed); err != nil {
 				return fmt.Errorf("%s: %w", strategy, err)
 			}
