@@ -117,7 +117,7 @@ func TestScriptsHaveZooKeepersAnswers(t *testing.T) {
 				continue
 			}
 			step, want, _ := strings.Cut(line, " => ")
-			got := p.play(step)
+			got := p.awaitClose(step, p.play(step), want)
 			if lines[i] = step + " => " + got; got != want && !*rewrite {
 				t.Errorf("%s:%d: %s\n got %s\nwant %s", file, i+1, step, got, want)
 			}

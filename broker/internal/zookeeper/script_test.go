@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -81,6 +82,18 @@ func (p *player) play(step string) string {
 		return "ok"
 	}
 	return strings.ReplaceAll(strings.Join(answers, "; "), p.home, "~")
+}
+
+// awaitClose completes an answer that lacks only the close of the step's client. ZooKeeper closes on
+// another thread, and may answer further requests first.
+func (p *player) awaitClose(step, got, want string) string {
+	name, _, _ := strings.Cut(step, " ")
+	if want != got+"; "+name+" closed" {
+		return got
+	}
+	wait.Until(p.t, "the connection is closed after "+step, func() bool { return p.clients[name].Do(zk.Sync()).Err == zk.ConnectionLoss })
+	delete(p.clients, name)
+	return want
 }
 
 func events(prefix, verb string, c *zk.Client) []string {
