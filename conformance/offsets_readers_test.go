@@ -257,7 +257,7 @@ func (r *offsetsReaders) commit(groups []string, offset int64) {
 func (r *offsetsReaders) deleteOffsets(groups []string) {
 	r.t.Helper()
 	for _, group := range groups {
-		r.tool("offsets", "delete", group, "--store", "topic")
+		r.tool("offsets", "delete", group, "--store", "topic", "--force", "readers") // the test commits as a reader does
 		r.written[group] = append(r.written[group], deleted)
 	}
 }
