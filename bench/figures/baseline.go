@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"path/filepath"
 )
 
@@ -52,26 +54,28 @@ func (b *bench) compareCommits(ctx context.Context) error {
 	return nil
 }
 
-// compareTakeovers runs both builds in turns. It leaves out the kills that only the lease's end reveals.
+// compareTakeovers runs both builds in turns of one take-over, because the machine's speed drifts. It leaves
+// out the kills that only the lease's end reveals.
 func (b *bench) compareTakeovers(ctx context.Context) error {
 	builds, err := b.builds()
 	if err != nil {
 		return err
 	}
-	for run := range b.runs {
-		var turns [2]bench
-		for _, i := range []int{run % 2, 1 - run%2} {
-			turns[i] = *builds[i]
-			turns[i].figures = nil
-			if err := turns[i].timeTakeovers(ctx, fmt.Sprintf("takeover-%d-%d", run, i), true); err != nil {
-				return err
-			}
-		}
-		for _, f := range turns[1].figures {
-			if f.Target != nil {
-				b.figure("baseline", f.Name+", of the baseline's time", "times").add(f.Median / turns[0].figure(f.Section, f.Name, f.Unit).Median)
-			}
-		}
+	earlier, this := *builds[0], *builds[1]
+	earlier.figures, this.figures = nil, nil
+	var errEarlier error
+	next, finish := iter.Pull(func(yield func(struct{}) bool) {
+		earlier.yield = func() { yield(struct{}{}) }
+		errEarlier = earlier.timeTakeovers(ctx, "takeover-baseline", true)
+	})
+	this.yield = func() { next() }
+	err = this.timeTakeovers(ctx, "takeover", true)
+	finish()
+	if err := errors.Join(err, errEarlier); err != nil {
+		return err
+	}
+	for _, f := range this.figures {
+		b.figure("baseline", f.Name+", of the baseline's time", "times").add(f.Median / earlier.figure(f.Section, f.Name, f.Unit).Median)
 	}
 	return nil
 }

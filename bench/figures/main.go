@@ -51,6 +51,7 @@ type bench struct {
 	figures     []*figure
 	comparisons []*comparison
 	front       *front // in the section behind
+	yield       func() // if set, gives another build its turn
 }
 
 // part is a section, or a part of one, that a flag can select.

@@ -257,6 +257,9 @@ func (t *takeovers) once(ctx context.Context, how syscall.Signal, run int) error
 	if err := t.complete(ctx); err != nil {
 		return err
 	}
+	if t.b.yield != nil {
+		t.b.yield()
+	}
 	// A lease is renewed every third of its time. The runs are spread over that, so
 	// that what is left of the lease at the kill is neither always long nor short.
 	spread := lease / 3 * time.Duration(run) / time.Duration(t.b.kills)
