@@ -54,6 +54,8 @@ type ClaimOutcome struct {
 	// ClaimAnswered.Revision. The member watches the owner key from this revision on. A claim may
 	// take several transactions, and a watch from the last could miss the key's deletion.
 	Revision int64
+	// Denied means that the member lacks the right to the topic, so nothing was written. The other fields are zero.
+	Denied bool
 }
 
 // ProposeAnswered reports the result of the [Propose] with the same Number.

@@ -35,10 +35,11 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 	// follow from it yet, the claim is treated like one that etcd has refused as stale.
 	unconfirmed := c.Confirm && (m.considered != m.snapshot || m.frozen) && !m.off.Confirm
 	var out []Action
+	denied := false
 	for i, w := range c.Wants {
 		pt := m.parts[w.Partition]
 		m.touch(w.Partition)
-		if i < len(e.Outcomes) {
+		if i < len(e.Outcomes) && !e.Outcomes[i].Denied {
 			out = append(out, m.outcome(w, pt, e.Revision, e.Outcomes[i], unconfirmed)...)
 			continue
 		}
@@ -46,6 +47,10 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 			pt.doubt = true
 		}
 		pt.state, pt.news = idle, nil
+		if i < len(e.Outcomes) {
+			denied = true
+			continue
+		}
 		if e.Stale && m.off.Recompute {
 			pt.state = waiting
 		}
@@ -57,7 +62,7 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 	switch {
 	case e.Stale:
 		m.stale(now, c)
-	case e.Unknown:
+	case e.Unknown, denied:
 		m.pause(now)
 	default:
 		m.retrying, m.stales = minRetryPause, 0

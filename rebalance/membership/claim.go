@@ -42,8 +42,8 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 	if a.Confirm {
 		guard.IDs = ""
 	}
-	results, revision, err := registry.Claim(ctx, m.store, s.Lease(), guard, claims, note)
-	confirm := a.Confirm && slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil })
+	results, revision, err := m.claimPermitted(ctx, s, guard, claims, note)
+	confirm := a.Confirm && slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil && !isDenied(r) })
 	if confirm {
 		// The view sees a registration whoever has written it, which no cheap condition does.
 		if behind := m.seat.view.CatchUp(ctx, revision); behind != nil {
@@ -60,6 +60,9 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		}
 		if r.Holder != nil {
 			o.Holder = string(r.Holder.KV.Value)
+		}
+		if isDenied(r) {
+			o = rebalance.ClaimOutcome{Denied: true}
 		}
 		answer.Outcomes = append(answer.Outcomes, o)
 	}
@@ -87,6 +90,31 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 	})
 	m.prune()
 }
+
+// claimPermitted is like registry.Claim, but gives an empty result for each partition that the member has no right to.
+// etcd refuses a transaction as a whole, so one such topic, which a filter may match any day, would stall all others.
+func (m *Membership) claimPermitted(ctx context.Context, s *registry.Session, guard registry.Guard, claims []registry.OwnerClaim, note registry.Note) ([]registry.ClaimResult, int64, error) {
+	results, revision, err := registry.Claim(ctx, m.store, s.Lease(), guard, claims, note)
+	if !errors.Is(err, registry.ErrPermission) {
+		return results, revision, err
+	}
+	m.log.Warn("claim denied; the member reads its other topics, and tries again", "error", err)
+	for len(results) < len(claims) {
+		part := claims[len(results):]
+		if end := slices.IndexFunc(part, func(c registry.OwnerClaim) bool { return c.Topic != part[0].Topic }); end > 0 {
+			part = part[:end]
+		}
+		decided, at, err := registry.Claim(ctx, m.store, s.Lease(), guard, part, note)
+		results, revision = append(results, decided...), max(revision, at)
+		if err != nil && !errors.Is(err, registry.ErrPermission) {
+			return results, revision, err
+		}
+		results = append(results, make([]registry.ClaimResult, len(part)-len(decided))...)
+	}
+	return results, revision, nil
+}
+
+func isDenied(r registry.ClaimResult) bool { return r.Holder == nil && r.Token == 0 }
 
 // retireToken deletes the owner key of a refused token, in case it still exists. A coordinator refuses the
 // owner too once somebody has sent its token with a higher sequence number, and only a new key ends that.
@@ -136,7 +164,10 @@ func (m *Membership) release(s *registry.Session, a rebalance.Release, note regi
 		list[i] = registry.OwnerRelease{Key: m.group.Owner(h.Partition), Token: h.Token}
 	}
 	_, err := registry.Release(ctx, m.store, s.Lease(), list, note)
-	if err != nil && m.ctx.Err() == nil {
+	if errors.Is(err, registry.ErrPermission) {
+		m.log.Warn("release denied; the member ends its session, which frees its partitions", "error", err)
+		s.Abandon(err)
+	} else if err != nil && m.ctx.Err() == nil {
 		m.log.Warn("release failed, trying again", "error", err)
 	}
 	m.post(func() {

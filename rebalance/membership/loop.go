@@ -366,6 +366,10 @@ func (m *Membership) warnOfSilence() {
 		return
 	}
 	m.silence = now
+	if err := m.seat.denial.Load(); err != nil {
+		m.log.Warn("registry refuses this member", "error", *err)
+		return
+	}
 	m.log.Warn("registry does not answer; the member keeps its partitions until the session ends")
 }
 

@@ -170,14 +170,17 @@ func (t *meter) claimed(asked int, results []registry.ClaimResult, a rebalance.C
 			t.metrics.claims.WithLabelValues(t.group, outcome).Add(float64(n))
 		}
 	}
-	held := 0
+	held, denied := 0, 0
 	for _, r := range results {
 		if r.Holder != nil {
 			held++
+		} else if isDenied(r) {
+			denied++
 		}
 	}
 	count(claimHeld, held)
-	count(claimWon, len(results)-held)
+	count(claimWon, len(results)-held-denied)
+	count(claimUnknown, denied) // as any other failure
 	switch {
 	case a.Stale:
 		count(claimStale, asked-len(results))

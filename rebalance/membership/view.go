@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
@@ -45,6 +46,8 @@ type View struct {
 	restores int
 
 	notices notices
+
+	denial atomic.Pointer[error] // set while the registry refuses the view
 }
 
 // seat connects one membership to a View. Its channels hold a token after a change or
@@ -73,6 +76,11 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
 	v.reader = rebalance.NewReader(root, v.group, "")
 	o.Listener = func(e registry.ViewEvent) {
+		if e.Kind == registry.ViewTrouble && errors.Is(e.Err, registry.ErrPermission) {
+			v.denial.Store(&e.Err)
+		} else {
+			v.denial.Store(nil)
+		}
 		if e.Kind == registry.ViewTrouble {
 			v.tell(func(s *seat) chan struct{} { return s.trouble })
 		}
