@@ -31,8 +31,10 @@ import (
 )
 
 const (
-	// peerLimit bounds a question to another member. A start waits so long for a host that is down.
+	// peerLimit bounds the connection to another member. A start waits so long for a host that is down.
 	peerLimit = time.Second
+	// peerAnswerLimit is the time for a member that has accepted the connection: one that is busy must not pass for stopped.
+	peerAnswerLimit = 5 * time.Second
 	// silentPatience is how long a new member waits for one that takes connections and is silent.
 	// That may be a survivor that stands still, but also a proxy with nothing behind it.
 	silentPatience = 15 * time.Second
@@ -66,14 +68,14 @@ func started(m *membership.Member) bool { return m != nil && len(m.ClientURLs) >
 
 // askPeers asks all URLs for their members at once.
 func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.Duration) ([]peer, error) {
-	transport := &http.Transport{DisableKeepAlives: true}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: (&net.Dialer{Timeout: limit}).DialContext}
 	if !cfg.PeerTLSInfo.Empty() {
 		var err error
 		if transport.TLSClientConfig, err = peerTLS(cfg.PeerTLSInfo); err != nil {
 			return nil, fmt.Errorf("ask the other etcd members: %w", err)
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, limit)
+	limited, cancel := context.WithTimeout(ctx, max(limit, peerAnswerLimit))
 	defer cancel()
 	peers := make([]peer, len(urls))
 	var asking sync.WaitGroup
