@@ -47,7 +47,7 @@ func senderOf(may rights, r *wire.Request, req *kmsg.OffsetCommitRequest) *Sende
 	}
 	s := &Sender{Client: req.MemberID, Connected: r.Connected, request: r}
 	if s.Client == "" {
-		s.Client = clientHost(r.Remote) + " " + r.ClientID
+		s.Client = "/" + withoutPort(r.Remote) + " " + r.ClientID // as clientHost, in one allocation
 	}
 	if value, _ := client.Field(&req.UnknownTags, private.TagOrigin); len(value) >= 8 && may.gets(access.ClusterAction, access.Cluster()) {
 		s.Origin = &Sender{Client: string(value[8:]), Connected: time.Unix(0, int64(binary.BigEndian.Uint64(value)))}

@@ -49,9 +49,11 @@ func (h *handlers) joinGroup(ctx context.Context, r *wire.Request) wire.Answer {
 }
 
 // clientHost formats a client's address as Kafka does: "/127.0.0.1".
-func clientHost(remote string) string {
-	if host, _, err := net.SplitHostPort(remote); err == nil {
-		remote = host
+func clientHost(remote string) string { return "/" + withoutPort(remote) }
+
+func withoutPort(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
 	}
-	return "/" + remote
+	return address
 }

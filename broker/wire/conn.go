@@ -171,6 +171,8 @@ type conn struct {
 	last   bool // the queue is closed for good
 	broken bool // an answer has failed; used by whoever answers the oldest request
 
+	readDeadline, writeDeadline deadline
+
 	writing atomic.Int64 // since when an answer is written, in Unix ns; 0 while none is
 	parked  atomic.Int64 // likewise, since when an answer waits for other clients
 	bulky   atomic.Bool  // that answer takes more than the connection's own memory

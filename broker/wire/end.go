@@ -54,8 +54,10 @@ func (c *conn) armRead(wait time.Duration) error {
 	if c.draining {
 		return errDraining
 	}
-	if err := c.nc.SetReadDeadline(time.Now().Add(wait)); err != nil {
-		return c.gone(err)
+	if at, moved := c.readDeadline.renew(wait); moved {
+		if err := c.nc.SetReadDeadline(at); err != nil {
+			return c.gone(err)
+		}
 	}
 	return nil
 }

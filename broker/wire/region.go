@@ -131,8 +131,13 @@ func (c *conn) writeBytes(b []byte, more bool) (int, error) {
 }
 
 func (c *conn) armWrite() error {
-	if err := c.nc.SetWriteDeadline(time.Now().Add(c.srv.opts.IdleTimeout)); err != nil {
-		return c.gone(err)
+	if c.tls != nil { // which clears the deadline after each write
+		c.writeDeadline = deadline{}
+	}
+	if at, moved := c.writeDeadline.renew(c.srv.opts.IdleTimeout); moved {
+		if err := c.nc.SetWriteDeadline(at); err != nil {
+			return c.gone(err)
+		}
 	}
 	return nil
 }

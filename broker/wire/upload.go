@@ -27,6 +27,10 @@ func (c *conn) readBody(n int, l *loan, spare []byte) (body []byte, err error) {
 	} else if !inParts {
 		body = c.srv.memory.get(n)
 	}
+	if n <= min(cap(body), c.br.Buffered()) && !isClosed(c.srv.draining) { // the usual request needs no clock
+		_, err = c.br.Read(body[:n])
+		return body[:n], err
+	}
 	now := time.Now()
 	p := pace{began: now, period: now, latest: now}
 	for len(body) < n {
