@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"os"
 	"path/filepath"
 )
 
@@ -12,6 +13,8 @@ import (
 const targetOfBaseline = 0.98
 
 var buildNames = []string{"baseline", "this build"}
+
+var buildContest = contest{"baseline", "this build : baseline", targetOfBaseline}
 
 // builds returns what starts the programs of buildNames.
 func (b *bench) builds() (_ []*bench, err error) {
@@ -35,9 +38,10 @@ func (b *bench) compareCommits(ctx context.Context) error {
 		defer d.kill()
 		stores = append(stores, &store{name: buildNames[i], address: d.kafka, server: d.process})
 	}
+	all := &pairedLoad{name: "all loads of commits"}
 	for _, kind := range commitKinds {
 		seconds, commits := map[*store]float64{}, map[*store]float64{}
-		err := b.compareBuilds(stores, kind.name, "commits/s", func(s *store) (float64, error) {
+		ratios, err := b.ratiosOfBuilds(stores, kind.name, "commits/s", func(s *store) (float64, error) {
 			l := kind.load(s.address, 2)
 			r, cpu, err := b.commit(ctx, &l, s.server)
 			seconds[s] += cpu.Seconds()
@@ -50,7 +54,9 @@ func (b *bench) compareCommits(ctx context.Context) error {
 		for _, s := range stores {
 			b.figure("baseline", kind.name+", CPU for 100,000, "+s.name, "s").add(seconds[s] / commits[s] * 100_000)
 		}
+		all.ratios = append(all.ratios, ratios...)
 	}
+	b.conclude(buildContest, all)
 	return nil
 }
 
@@ -63,6 +69,9 @@ func (b *bench) compareTakeovers(ctx context.Context) error {
 	}
 	earlier, this := *builds[0], *builds[1]
 	earlier.figures, this.figures = nil, nil
+	if err := errors.Join(earlier.useCopy("muster-earlier"), this.useCopy("muster-this")); err != nil {
+		return err
+	}
 	var errEarlier error
 	next, finish := iter.Pull(func(yield func(struct{}) bool) {
 		earlier.yield = func() { yield(struct{}{}) }
@@ -78,6 +87,17 @@ func (b *bench) compareTakeovers(ctx context.Context) error {
 		b.figure("baseline", f.Name+", of the baseline's time", "times").add(f.Median / earlier.figure(f.Section, f.Name, f.Unit).Median)
 	}
 	return nil
+}
+
+// useCopy makes b run a fresh copy of its program. A killed process must unmap its file before the daemon
+// notices its end, and that time depends on how the file came into the page cache.
+func (b *bench) useCopy(name string) error {
+	program, err := os.ReadFile(b.binary)
+	if err != nil {
+		return err
+	}
+	b.binary = filepath.Join(b.dir, name)
+	return os.WriteFile(b.binary, program, 0o755)
 }
 
 // measureBaseline compares produce and fetch with those of the build that -baseline names.
@@ -132,10 +152,16 @@ func (b *bench) measureBaseline(ctx context.Context) error {
 }
 
 func (b *bench) compareBuilds(stores []*store, name, unit string, turn func(*store) (float64, error)) error {
-	c, l := contest{"baseline", "this build : baseline", targetOfBaseline}, &pairedLoad{name: name, unit: unit, rounds: max(b.runs, 2), turn: turn}
-	if err := b.alternate(c, l, stores); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+	_, err := b.ratiosOfBuilds(stores, name, unit, turn)
+	return err
+}
+
+// ratiosOfBuilds enters the figures of a load, and returns the ratio of each round.
+func (b *bench) ratiosOfBuilds(stores []*store, name, unit string, turn func(*store) (float64, error)) ([]float64, error) {
+	l := &pairedLoad{name: name, unit: unit, rounds: max(b.runs, 2), turn: turn}
+	if err := b.alternate(buildContest, l, stores); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	b.conclude(c, l)
-	return nil
+	b.conclude(buildContest, l)
+	return l.ratios, nil
 }

@@ -147,7 +147,8 @@
 //     the prepared rows the client reuses batches of 100 kB and does not decode what it fetches.
 //   - Memory is VmRSS after a run. Kafka has its default heap of 1 GB.
 //
-// With -baseline, two standard errors are up to 0.1, so a run cannot show a loss of 2 %.
+// With -baseline, two standard errors are up to 0.1, so one load cannot show a loss of 2 %. The row of
+// all loads of commits can, with -commits 250ms -runs 40.
 // To see the noise, pass the same file to -binary and -baseline.
 //
 // # The Go consumer
