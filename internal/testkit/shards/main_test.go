@@ -60,7 +60,8 @@ func TestOnlyListedSkipsPass(t *testing.T) {
 
 func TestVirtualTimeIsFoundThroughHelpers(t *testing.T) {
 	t.Chdir(t.TempDir())
-	const source = `package p; func TestDirect() { bubble.Test() }; func TestHelped() { r.play() }; func (rig) play() { bubble.Test() }; func TestReal() {}`
+	const source = `package p; func TestDirect() { bubble.Test() }; func TestHelped() { r.play() }; func (rig) play() { bubble.Test() }
+		func TestReal() { d.stop() }; func (virtual) stop() { synctest.Wait() }`
 	if err := os.WriteFile("p_test.go", []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}

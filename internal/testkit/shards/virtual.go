@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"maps"
 	"path/filepath"
@@ -49,7 +50,7 @@ func findVirtual(dir string) (map[string]bool, error) {
 		}
 		// A package and its external tests share only exported names.
 		qualified := func(id *ast.Ident) string {
-			if id.IsExported() || id.Name == "bubble" || id.Name == "synctest" {
+			if id.IsExported() {
 				return id.Name
 			}
 			return file.Name.Name + "." + id.Name
@@ -60,14 +61,21 @@ func findVirtual(dir string) (map[string]bool, error) {
 				continue
 			}
 			for node := range ast.Preorder(f) {
-				if id, ok := node.(*ast.Ident); ok {
-					callers[qualified(id)] = append(callers[qualified(id)], qualified(f.Name))
+				var name string
+				switch node := node.(type) {
+				case *ast.Ident:
+					name = qualified(node)
+				case *ast.SelectorExpr:
+					name = types.ExprString(node)
+				default:
+					continue
 				}
+				callers[name] = append(callers[name], qualified(f.Name))
 			}
 		}
 	}
 	found := map[string]bool{}
-	for next := []string{"bubble", "synctest"}; len(next) > 0; next = next[1:] {
+	for next := []string{"bubble.Test", "synctest.Test"}; len(next) > 0; next = next[1:] {
 		if name := next[0]; !found[name] {
 			found[name] = true
 			next = append(next, callers[name]...)
