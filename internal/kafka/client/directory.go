@@ -111,11 +111,14 @@ func (d *directory) awaitAddress(ctx context.Context, address string) bool {
 }
 
 // setPath notes which address has reached the daemon. A failure counts only for its registration.
-func (d *directory) setPath(r route, p path) {
+// A lost race is not certain, and leaves a greater path in place.
+func (d *directory) setPath(r route, p path, certain bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if b := d.daemons[r.id]; b.inner == r.inner && (p == byInner || b.revision == r.revision) {
-		b.path = p
+		if certain || p > b.path {
+			b.path = p
+		}
 		d.daemons[r.id] = b
 	}
 }

@@ -14,13 +14,14 @@ import (
 // private addresses mean something else on each host. So may an advertised address like
 // localhost:9092. If a daemon has both, each connection therefore asks who answers.
 
-// A path says which address has reached a daemon from this process.
+// A path says which address has reached a daemon from this process. A greater one says more for the inner address.
 type path int
 
 const (
 	untried path = iota
-	byInner
 	byAdvertised
+	innerLagged // like byAdvertised, but the inner port has accepted a connection
+	byInner
 )
 
 const (
@@ -46,7 +47,7 @@ func (d Dialer) dialEither(ctx context.Context, network string, r route) (net.Co
 	lead := min(headStart, timeLeft(ctx)/2)
 	var inner, outer *attempt
 	switch r.path {
-	case byAdvertised:
+	case byAdvertised, innerLagged:
 		outer = begin(r.address, dialLimit)
 		if outer.succeeds(dialLimit) {
 			return outer.conn, nil
@@ -107,19 +108,22 @@ func awaitEither(inner, outer *attempt, lag time.Duration) {
 // Callers take a refused connection for the daemon's end. So the error wraps the inner address's
 // only if that has worked before, or if the daemon may be there: it is slow, or has just changed.
 func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
-	slow := errors.Is(inner.err, errGreeting) && (errors.Is(inner.err, context.DeadlineExceeded) || errors.Is(inner.err, os.ErrDeadlineExceeded))
+	late := errors.Is(inner.err, context.DeadlineExceeded) || errors.Is(inner.err, os.ErrDeadlineExceeded)
+	accepts := errors.Is(inner.err, errGreeting) || r.path == innerLagged
+	slow := late && accepts
 	switch {
 	case inner.err == nil:
 		if outer != nil && outer.err == nil {
 			outer.conn.Close()
 		}
-		d.setPath(r, byInner)
+		d.setPath(r, byInner, true)
 		return inner.conn, nil
 	case outer.err == nil:
 		stranger := errors.Is(inner.err, errOtherDaemon) || errors.Is(inner.err, ErrOtherCluster)
-		passing := errors.Is(inner.err, context.Canceled) || (errors.Is(inner.err, errGreeting) && !stranger)
-		if r.path != byInner || !passing {
-			d.setPath(r, byAdvertised)
+		if errors.Is(inner.err, errGreeting) && !stranger {
+			d.setPath(r, innerLagged, false)
+		} else {
+			d.setPath(r, byAdvertised, !late && !errors.Is(inner.err, context.Canceled))
 		}
 		return outer.conn, nil
 	case r.path == byInner || slow || errors.Is(inner.err, errOutdated) || r.path == untried && keysDiffer(inner.err):
