@@ -81,6 +81,11 @@ func (r *results) endTest(e event, out io.Writer) {
 	switch e.Action {
 	case "fail":
 		r.failed++
+		for i, o := range r.output[e.Package] { // with -count, a later pass would delete it
+			if o.Test == e.Test {
+				r.output[e.Package][i].Test = ""
+			}
+		}
 		fmt.Fprintf(out, "failed: %s (output follows when %s ends)\n", e.Test, e.Package)
 		return
 	case "pass":

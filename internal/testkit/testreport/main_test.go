@@ -27,6 +27,7 @@ func TestFollow(t *testing.T) {
 		{"pass", passed + ended("", "pass", 2), "ok  \tp\t2.0s\n", true},
 		{"plain text", "warning\n" + passed, "warning\n", true},
 		{"failure", printed("TestB", "wrong") + passed + ended("TestB", "fail", 1) + failed, "failed: TestB (output follows when p ends)\nwrong\n", false},
+		{"failure, then a pass", printed("TestA", "wrong") + ended("TestA", "fail", 1) + passed + failed, "failed: TestA (output follows when p ends)\nwrong\n", false},
 		{"timeout", passed + printed("TestB", "panic: test timed out") + failed, "panic: test timed out\n", false},
 		{"race in a passed test", printed("TestA", "WARNING: DATA RACE") + passed + failed, "WARNING: DATA RACE\nnoise\n", false},
 		{"build error", passed + `{"Action":"build-output","Output":"undefined: x\n"}` + "\n" + failed, "undefined: x\n", false},
