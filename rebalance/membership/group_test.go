@@ -153,12 +153,20 @@ func TestSharedView(t *testing.T) {
 		a.must(err)
 		var members []*member
 		var want []string
-		for i := range 30 {
-			members = append(members, a.join(membership.Config{ID: fmt.Sprintf("c%02d", i), View: view}, nil))
+		var cables [30]cable
+		for i := range cables {
+			cables[i].Store = a.st
+			members = append(members, a.join(membership.Config{Store: &cables[i], ID: fmt.Sprintf("c%02d", i), View: view}, nil))
 			want = append(want, fmt.Sprintf("t/%d:c%02d-0", i, i))
 		}
 		a.ownedAs(5*time.Second, strings.Join(want, " "))
-		a.st.Expire(a.list(a.group.ID("c07"))[0].Lease)
+		// The lease must run out. If it were revoked, a successor could begin before the owner hears of that.
+		cables[7].cut.Store(true)
+		time.Sleep(10 * time.Second)
+		if len(a.list(a.group.ID("c07"))) > 0 {
+			t.Error("c07 has kept its session")
+		}
+		cables[7].cut.Store(false)
 		time.Sleep(5 * time.Second)
 		a.ownedAs(5*time.Second, strings.Join(want, " "))
 		for _, m := range members {

@@ -19,6 +19,7 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 		w := newWorld(t, 1, 3)
 		w.do(w.startDaemon)
 		w.await("there is a coordinator", func() bool { return w.coordinator() != nil })
+		w.await("the gate sees the cut-over", w.gate.Begun) // a real daemon opens it only then
 		test(t, w)
 	})
 }
