@@ -14,6 +14,15 @@ const minReusedFrame = 32 << 10
 // up to the limit are few, and would leave the process large.
 const maxReusedFrame = 16 << 20
 
+// recycled is the memory that a Server uses again. It is allocated apart, because the runtime keeps
+// whatever contains a sync.Pool for two more collections, and a Server refers to its whole daemon.
+type recycled struct {
+	buffers sync.Pool // of *[]byte, for responses
+	readers sync.Pool // of *bufio.Reader
+	spare   sync.Pool // of *Request, after Respond
+	memory  framePool // of large requests
+}
+
 // framePool is memory of large requests that nobody uses any more, by the order of its
 // size, so that a small request does not sit on the memory of a large one.
 type framePool [bits.UintSize + 1]sync.Pool // of *[]byte

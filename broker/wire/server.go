@@ -116,10 +116,7 @@ type Server struct {
 
 	frames, decoded *pool        // memory for requests
 	responses       atomic.Int64 // bytes of the large responses that are being written
-	buffers         sync.Pool    // of *[]byte, for responses
-	readers         sync.Pool    // of *bufio.Reader
-	spare           sync.Pool    // of *Request, after Respond
-	memory          framePool    // of large requests, to be used again
+	*recycled
 
 	mu          sync.Mutex
 	serving     map[net.Listener]chan struct{} // closed when that Serve has returned
@@ -134,6 +131,7 @@ func New(o Options) *Server {
 	o.setDefaults()
 	return &Server{
 		opts:        o,
+		recycled:    new(recycled),
 		draining:    make(chan struct{}),
 		hashing:     make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 		frames:      newPool(o.MaxRequestMemory / 2),
