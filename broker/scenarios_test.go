@@ -177,6 +177,7 @@ func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
 			}
 			ln = newPipeListener()
 			d, err = startVirtual(cfg, store, ln)
+			synctest.Wait() // for all tables to load; until then, clients are told to try again
 			return err
 		},
 	}
