@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 const (
@@ -180,6 +182,12 @@ func TestHoldsEndWithTheCoordinatorsLead(t *testing.T) {
 		b.beat()
 		b.park()
 		a.sendBeat()
+		s.store.SetHooks(memory.Hooks{Before: func(_ context.Context, op string) error {
+			if op == "grant" { // or the daemon may have its lead back in the same instant
+				time.Sleep(time.Second)
+			}
+			return nil
+		}})
 		s.store.Expire(s.boot(1).daemon.dir.Lease())
 		a.expectBeat(0, kerr.NotCoordinator)
 		b.expect(b.heartbeat(), 0, kerr.NotCoordinator)
