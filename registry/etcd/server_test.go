@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -268,7 +269,8 @@ func TestServerTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer server.Close()
+	stop := sync.OnceFunc(server.Close)
+	defer stop()
 	endpoints := []string{server.Endpoint}
 	st, err := Open(t.Context(), Options{Endpoints: endpoints, CACert: o.CACert, Cert: o.Cert, Key: o.Key})
 	if err != nil {
@@ -303,6 +305,22 @@ func TestServerTLS(t *testing.T) {
 			t.Errorf("the server says %v, want %s", err, says)
 		}
 	}
+
+	stop()
+	wrong := o
+	wrong.Cert, wrong.Key = otherCert, otherKey
+	if server, err = StartServer(t.Context(), wrong); err == nil {
+		server.Close()
+		t.Fatal("a restart has replaced the good pair by one of another CA")
+	}
+	if !strings.Contains(err.Error(), otherCert+": x509: certificate signed by unknown authority") {
+		t.Errorf("the restart fails with: %v", err)
+	}
+	wrong.CACert = otherCA // a whole new set is no slip
+	if server, err = StartServer(t.Context(), wrong); err != nil {
+		t.Fatal(err)
+	}
+	server.Close()
 }
 
 // refusal connects and only reads.

@@ -109,6 +109,9 @@ func (o *ServerOptions) copyTLS(cfg *embed.Config) (*tlsFiles, error) {
 	if err := cmp.Or(f.loadCAs(), os.MkdirAll(o.Dir, 0o700)); err != nil {
 		return nil, err
 	}
+	if last, err := pemfile.Pair("--etcd", f.copied, f.copied); err == nil { // so a restart checks a new pair as a reload does
+		f.pair.Store(last)
+	}
 	f.checks = []pemfile.Check{pemfile.IssuedBy(f.owners.list, x509.ExtKeyUsageServerAuth), pemfile.IssuedBy(f.owners.list, x509.ExtKeyUsageClientAuth)}
 	use := func(port *transport.TLSInfo, at url.URL, name string, cas []*x509.Certificate) error {
 		if port.Empty() {
