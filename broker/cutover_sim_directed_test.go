@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
@@ -125,6 +126,18 @@ var cutoverCases = map[string]func(*estate, *app){
 		time.Sleep(10 * time.Second)
 		e.finishByNext()
 		e.want("repeated records", a.repeats(), int64(0))
+	},
+	"second address under a hold": func(e *estate, _ *app) {
+		a := e.newAppOf(kind{brokers: kafkaAddress}, "pixy", false)
+		a.stop()
+		a.request(cutover.ActionTake)
+		a.migrate(migrate.Migrate, migrate.Force{migrate.ByAhead: true})
+		a.deploy(cutover.Muster)
+		time.Sleep(2 * time.Minute)
+		e.want("the group is held", len(e.kafka.GroupInfo(a.group).Members), 1)
+		a.wantObstacles(survey.SecondAddress)
+		a.followNext()
+		a.wantObstacles()
 	},
 	"lookalike": func(e *estate, _ *app) {
 		a := e.newAppOf(kind{lookalike: true}, "elodina", false)
@@ -310,6 +323,7 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.start(cutover.Muster)
 		e.restartAll()
 		e.want("it reads at Muster", a.pods[cutover.Muster].reads.Load(), false)
+		e.want("the findings", e.findings(), fmt.Sprint([]inspect.Code{inspect.CodeKafkaGroupTaken}))
 		a.stopAt(cutover.Kafka)
 		e.await("it reads", a.reads)
 		e.want("repeated records", a.repeats(), int64(0))
@@ -439,6 +453,19 @@ func (a *app) wantObstacles(kinds ...string) {
 	if got := a.status().BlockedBy; !slices.EqualFunc(got, kinds, func(o survey.Obstacle, kind string) bool { return o.Kind == kind }) {
 		a.e.t.Fatalf("violation: obstacles %v, want %v", got, kinds)
 	}
+}
+
+// findings returns the codes of the doctor's errors and warnings.
+func (e *estate) findings() string {
+	report, err := (&inspect.Doctor{Store: e.store, Ask: inspect.NetworkWith(e.options().Dialer)}).Examine(e.ctx)
+	e.must(err)
+	var codes []inspect.Code
+	for _, f := range report.Findings {
+		if f.Severity != inspect.Notice {
+			codes = append(codes, f.Code)
+		}
+	}
+	return fmt.Sprint(codes)
 }
 
 func (a *app) wantMoves(results ...cutover.Result) {

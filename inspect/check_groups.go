@@ -61,7 +61,7 @@ func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {
 		// A large sticky group is too costly for the moment between a change and its next target.
 		f.Group, f.suspicion = &p.Group, p.Strategy() == rebalance.StrategySticky
 	}
-	if !c.waitsForZooKeeper(p.Group, g) {
+	if !c.waitsForZooKeeper(p.Group, g) && !c.waitsForKafka(p.Group, g) {
 		c.checkUnowned(g, l)
 		c.checkZooKeeperMembers(g, p)
 	}

@@ -240,6 +240,17 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 	f.Group = &name
 }
 
+// waitsForKafka reports whether the members own nothing because Kafka's own clients have the group.
+// checkKafkaHold reports that.
+func (c *checker) waitsForKafka(name string, g *keys.Group) bool {
+	hold := c.probes.kafka.holds[name]
+	if !hold.Taken() || len(g.Owners) > 0 {
+		return false
+	}
+	conflict, _ := kafkagroup.ReadersOf(g, c.probes.Classic[name]).Conflict(hold)
+	return conflict == kafkagroup.Taken
+}
+
 // aheadInKafka returns how many records a group in the registry would skip by taking Kafka's offsets.
 func (c *checker) aheadInKafka(name string, g *keys.Group) (records int64) {
 	positions := g.Positions(false, c.mirrored)

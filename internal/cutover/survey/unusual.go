@@ -132,10 +132,9 @@ func (f *facts) readSecondAddresses(ctx context.Context, o Options) error {
 		kvs, _, err := registry.List(ctx, o.Store, keys.ZooKeeperSessionPrefix(o.Root), 0)
 		return kvs, err
 	})
-	otherClient := func(m groups.Member) bool { return m.ZooKeeperClient != "" && m.ZooKeeperClient != keys.ClientJVM }
 	for name, g := range f.muster {
 		s := f.standingOf(name)
-		if s.kafka.hold == nil || len(s.inKafka()) == 0 || !slices.ContainsFunc(s.membersHere(), otherClient) {
+		if s.kafka.hold == nil || len(s.inKafka()) == 0 || !slices.ContainsFunc(s.membersHere(), mayHaveBrokerList) {
 			continue
 		}
 		kvs, _, err := registry.List(ctx, o.Store, o.Root.Group(name).Prefix(), 0)
@@ -149,10 +148,29 @@ func (f *facts) readSecondAddresses(ctx context.Context, o Options) error {
 }
 
 func (s standing) secondAddress(*Group) Obstacle {
-	if s.here == nil || s.here.secondAddress == "" {
+	if s.here == nil {
 		return Obstacle{}
 	}
-	return Obstacle{SecondAddress, s.here.secondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses}
+	if s.here.secondAddress != "" {
+		return Obstacle{SecondAddress, s.here.secondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses}
+	}
+	// Under a hold such commits leave no trace in Kafka, so the member only looks stalled.
+	var stalled []string
+	for _, m := range s.membersHere() {
+		if mayHaveBrokerList(m) && slices.ContainsFunc(s.here.Stalls, func(stall groups.Stall) bool { return stall.Member == m.ID }) {
+			stalled = append(stalled, m.ID)
+		}
+	}
+	if !s.kafka.held || len(stalled) == 0 {
+		return Obstacle{}
+	}
+	return Obstacle{SecondAddress, "member " + kafkagroup.Names(stalled) + " is stalled; if it sends its commits to Kafka itself, they are refused",
+		"unless it hangs, " + kafkagroup.BothAddresses, kafkagroup.BothAddresses}
+}
+
+// mayHaveBrokerList reports whether m is a ZooKeeper member that need not find its brokers there.
+func mayHaveBrokerList(m groups.Member) bool {
+	return m.ZooKeeperClient != "" && m.ZooKeeperClient != keys.ClientJVM
 }
 
 // differentTopics finds groups in which the side that has the group would not read all topics.
