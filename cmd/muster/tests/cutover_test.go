@@ -306,6 +306,7 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.set("/consumers/flink/offsets/orders/0", "5")
 	e.rows(1, "ETCD flink", "flink split unregistered - - lag=13 [late-commits] stop the reader, then muster cutover take flink")
 	e.muster(1, "cutover status ETCD --idle-after 0", "flink: late-commits")
+	e.muster(0, "groups delete flink ETCD", "keeps its nodes and its blocker in the old ZooKeeper", "muster cutover ignore flink")
 
 	e.runOld("spark")
 	e.pretendTake("spark")

@@ -276,7 +276,7 @@ func callEachMethod(ctx context.Context, c *clientv3.Client, want func(any, erro
 	}
 }
 
-// TestClusterLife in deploy rotates three nodes under load.
+// TestSlipsAndRotation in deploy rotates three nodes under load.
 func TestRotationNeedsOnlyTheNodesFolders(t *testing.T) {
 	parallel(t)
 	n := startInitialized(t)

@@ -40,6 +40,7 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 		f.t = t
 		f.await("status", "group taken waits for the upstream group")
 		f.await("status", "group new cannot use the upstream group")
+		f.await("groups verify taken", "group taken waits for the upstream group")
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -50,12 +51,17 @@ func deleteEach(ctx context.Context, c *cli.Context, cl *connect.Client, topic g
 	var failed []error
 	for _, name := range c.Args().Slice() {
 		d := deletedGroup{Group: name}
+		side, _ := cutover.ReadGroup(ctx, cl.Store, cl.Root, name) // only for a notice; the deletion reports a failure of etcd
 		if gone, err := remove(name); err != nil {
 			text := err.Error()
 			d.Error = &text
 			failed = append(failed, err)
 		} else {
 			d.Keys, d.InTopic = &gone.Keys, gone.InTopic
+			if side != nil && side.Here() && !side.Record.Adopted {
+				output.Notice(c, "group %s keeps its nodes and its blocker in the old ZooKeeper; to leave them behind, run muster cutover ignore %s",
+					name, safetext.ShellWord(cutover.PatternOf(name)))
+			}
 		}
 		list = append(list, d)
 	}

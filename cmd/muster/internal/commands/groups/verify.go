@@ -71,8 +71,10 @@ func verifyGroup(c *cli.Context) error {
 			*groups.Verdict
 			Stalls []groups.Stall `json:"stalls"` // nil if unknown
 		}{v, f.Stalls}, func(w io.Writer) {
-			if len(f.Troubles) > 0 && f.Troubles[0].Kind == groups.TroubleStalled {
-				output.Say(c.App.ErrWriter, "%s", troubleText(name, f.Troubles[0], time.Now()))
+			for _, t := range f.Troubles { // right owners do not show these
+				if t.Kind == groups.TroubleStalled || t.Kind == groups.TroubleKafka {
+					output.Say(c.App.ErrWriter, "%s", troubleText(name, t, time.Now()))
+				}
 			}
 			printVerdict(w, c.App.ErrWriter, v)
 		})
