@@ -111,7 +111,8 @@ type Config struct {
 	LeaveTimeout time.Duration
 	// ReleaseTimeout bounds how long the release of a partition waits for the application.
 	// After it the partition is lost: the handler's context ends, and the next owner starts at
-	// the last commit. Zero means no limit.
+	// the last commit. Zero means no limit. A handler that ignores its context still blocks the
+	// partition if that returns to this consumer.
 	ReleaseTimeout time.Duration
 	// Flush, if not nil, tells an application that defers work to finish that of one partition:
 	// to call done for its held records, or [Consumer.Commit]. It is called after the last record
