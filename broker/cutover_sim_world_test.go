@@ -227,11 +227,35 @@ func (e *estate) expireOffsets(a *app) {
 
 // An estateDaemon is a daemon from its start to its power cut, after which nothing gets out of it.
 type estateDaemon struct {
-	registry.Store
+	*memory.Store
 	daemon *Daemon
 	ln     *pipeListener
 	power  context.Context
 	cut    context.CancelFunc
+
+	mu           sync.Mutex
+	toldAt       time.Time // when all its watches last got a response of progress; zero if one has begun since
+	toldRevision int64
+}
+
+func (d *estateDaemon) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.toldAt = time.Time{}
+	return d.Store.Watch(ctx, prefix, from)
+}
+
+// RequestProgress drops a request whose answer all watches have just got. Each view asks, and the
+// store answers all, which would be most of the work of a pause.
+func (d *estateDaemon) RequestProgress(ctx context.Context) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	revision := d.Revision()
+	if revision == d.toldRevision && time.Since(d.toldAt) < 500*time.Millisecond {
+		return nil
+	}
+	d.toldAt, d.toldRevision = time.Now(), revision
+	return d.Store.RequestProgress(ctx)
 }
 
 func (d *estateDaemon) powered(conn net.Conn, err error) (net.Conn, error) {
