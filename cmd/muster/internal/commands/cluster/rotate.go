@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -46,9 +48,9 @@ func rotateCA(c *cli.Context) error {
 		if len(q.Members) > len(daemons) {
 			return fmt.Errorf("only %d of %d nodes run: start the others; remove a lost one with: muster cluster remove HOST --dir %s", len(daemons), len(q.Members), pathIn(d))
 		}
-		for _, t := range daemons {
-			if d.Stage == clusterdir.ProfilesIssued && t.Outdated != "" && !c.Bool("cut-off") {
-				return fmt.Errorf("members still use old profiles: %s; give them the new ones, or add --cut-off", t.Outdated)
+		if d.Stage == clusterdir.ProfilesIssued && !c.Bool("cut-off") {
+			if err := refuseOldProfiles(c.Context, cl.Client, daemons); err != nil {
+				return err
 			}
 		}
 		err = d.Rotate(daemons, cl.Table.Users(), func() error {
@@ -60,6 +62,33 @@ func rotateCA(c *cli.Context) error {
 		}
 		return err
 	})
+}
+
+// refuseOldProfiles looks twice, a session timeout apart. A daemon knows a member only while that is
+// connected, so one look misses those that are changing daemons, as after a restart.
+func refuseOldProfiles(ctx context.Context, cl *connect.Client, before clusterdir.Daemons) error {
+	if err := checkProfiles(before); err != nil {
+		return err
+	}
+	if !pause.Sleep(ctx, registry.DefaultTTL) {
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	now, err := askDaemons(ctx, cl)
+	if err == nil && len(now) < len(before) {
+		err = errors.New("a daemon has just stopped, so its members are unknown: start it, and run this command again")
+	}
+	return cmp.Or(err, checkProfiles(now))
+}
+
+func checkProfiles(daemons clusterdir.Daemons) error {
+	for _, t := range daemons {
+		if t.Outdated != "" {
+			return fmt.Errorf("members still use old profiles: %s; give them the new ones, or add --cut-off", t.Outdated)
+		}
+	}
+	return nil
 }
 
 func printStage(c *cli.Context, d *clusterdir.Dir, users []access.User) {
@@ -97,20 +126,9 @@ func withDaemons(c *cli.Context, d *clusterdir.Dir, f func(context.Context, *acc
 		if cl.Root != "" {
 			d.Reach = append(d.Reach, clusterdir.Setting{Name: "registry-root", Value: cl.Root.String()})
 		}
-		live, _, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
-		if err != nil || len(live) == 0 {
-			return cmp.Or(err, registry.ErrNoBroker)
-		}
-		daemons := clusterdir.Daemons{}
-		for id, rec := range live {
-			report, err := checkup.AskOnce(ctx, cl.Dialer, id, rec)
-			if err != nil {
-				return fmt.Errorf("ask daemon %d for its CAs: %w", id, err)
-			}
-			if report.Trust.Cluster == "" {
-				return fmt.Errorf("daemon %d has no embedded etcd with TLS, or needs an upgrade", id)
-			}
-			daemons[id] = report.Trust
+		daemons, err := askDaemons(ctx, cl)
+		if err != nil {
+			return err
 		}
 		editor, err := accessclient.Load(ctx, cl)
 		if err != nil {
@@ -118,4 +136,23 @@ func withDaemons(c *cli.Context, d *clusterdir.Dir, f func(context.Context, *acc
 		}
 		return f(ctx, editor, daemons)
 	})
+}
+
+func askDaemons(ctx context.Context, cl *connect.Client) (clusterdir.Daemons, error) {
+	live, _, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
+	if err != nil || len(live) == 0 {
+		return nil, cmp.Or(err, registry.ErrNoBroker)
+	}
+	daemons := clusterdir.Daemons{}
+	for id, rec := range live {
+		report, err := checkup.AskOnce(ctx, cl.Dialer, id, rec)
+		if err != nil {
+			return nil, fmt.Errorf("ask daemon %d for its CAs: %w", id, err)
+		}
+		if report.Trust.Cluster == "" {
+			return nil, fmt.Errorf("daemon %d has no embedded etcd with TLS, or needs an upgrade", id)
+		}
+		daemons[id] = report.Trust
+	}
+	return daemons, nil
 }
