@@ -245,7 +245,8 @@ func (m *machine) up() {
 		journal, _ := m.command("journalctl", "--no-pager", "-u", "muster").Output() // the machine may be off
 		checkPanics(m.t, m.name, string(journal))
 		if m.t.Failed() {
-			out, err := m.command("journalctl", "--no-pager", "-u", "muster", "-n", "60").CombinedOutput()
+			// The journal may lag behind a start that has just failed, and lacks the reason if that is systemd's.
+			out, err := m.command("sh", "-c", "journalctl --sync; systemctl status -n 0 muster; journalctl --no-pager -u muster -n 60").CombinedOutput()
 			m.t.Logf("--- journal of %s (%v)\n%s", m.name, err, out)
 		}
 	})
