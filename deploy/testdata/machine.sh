@@ -15,7 +15,11 @@ cd "$dir/root"
 mount --rbind /dev dev
 mount -t proc proc proc
 mount -t sysfs sysfs sys
+# In one control group, a systemd that stops a unit would remove the group in which another is starting it.
 mount -t cgroup2 cgroup2 sys/fs/cgroup
+mkdir -p "sys/fs/cgroup/muster-$2"
+echo $$ >"sys/fs/cgroup/muster-$2/cgroup.procs"
+umount sys/fs/cgroup
 mount -t tmpfs tmpfs run
 mount -t tmpfs tmpfs tmp
 # No services of the machine that we are a copy of; only what a unit stands on.
@@ -35,4 +39,5 @@ mkdir -p run/systemd/old
 pivot_root . run/systemd/old
 umount -l /run/systemd/old
 export container=test PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-exec /lib/systemd/systemd --system --unit=boot.target --log-target=console --log-level=info --show-status=no </dev/null
+exec unshare --cgroup sh -c 'mount -t cgroup2 cgroup2 /sys/fs/cgroup &&
+  exec /lib/systemd/systemd --system --unit=boot.target --log-target=console --log-level=info --show-status=no' </dev/null
