@@ -40,7 +40,11 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 		f.t = t
 		f.await("status", "group taken waits for the upstream group")
 		f.await("status", "group new cannot use the upstream group")
-		f.await("groups verify taken", "group taken waits for the upstream group")
+
+		f.joinAtKafka("twice")
+		f.putOffset("twice", "orders", 0)
+		f.start("consume", "orders", "--group", "twice")
+		f.await("groups verify twice", "group twice is read both through Muster and at Kafka")
 	})
 }
 
