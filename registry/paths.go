@@ -30,6 +30,7 @@ func ParseRoot(text string) (Root, error) {
 // already, it keeps them, and Check only warns; log may be nil. A proper root costs no request.
 //
 // Members, daemons, offsets.Manual, [CreateTopic], [LiveBrokers], [Backup] and [Restore] call it themselves.
+// So do the functions that list, describe, migrate, reset or delete groups and their offsets.
 func (r Root) Check(ctx context.Context, st Store, log *slog.Logger) error {
 	var want Root
 	for name := range strings.SplitSeq(strings.ReplaceAll(string(r), "\x00", ""), "/") {

@@ -21,6 +21,9 @@ type unread map[registry.Partition]int64
 
 // read is readStores, and also finds the records that phase dual would skip, and unregistered readers.
 func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
+	if err := m.Root.Check(ctx, m.Store, nil); err != nil {
+		return Facts{}, err
+	}
 	once := func() (Facts, error) {
 		f, err := m.readStores(ctx, group, to, create)
 		if err == nil {

@@ -545,3 +545,23 @@ func TestCommitsUnderWayDoNotHoldUpAStep(t *testing.T) {
 		t.Errorf("the topic has %d, want 10: %v, %+v", got, err, r)
 	}
 }
+
+func TestMisspelledRootIsRefused(t *testing.T) {
+	w, m := still(t)
+	w.setRegistry(0, 42)
+	m.Root += "/"
+	o := migrate.Options{Force: migrate.Force{migrate.ByGroup: true}}
+	errs := map[string]error{}
+	_, errs["Status"] = m.Status(t.Context(), group)
+	_, errs["Copy"] = m.Copy(t.Context(), group, "other", o)
+	_, errs["Run"] = m.Run(t.Context(), group, migrate.Migrate, o)
+	for call, err := range errs {
+		if !strings.Contains(fmt.Sprint(err), "misspelled") {
+			t.Errorf("%s: got %v", call, err)
+		}
+	}
+	// One key would make members accept that spelling.
+	if kvs, _, err := registry.List(t.Context(), w.st, m.Root.Prefix(), 0); err != nil || len(kvs) > 0 {
+		t.Errorf("the misspelled root has %d keys: %v", len(kvs), err)
+	}
+}

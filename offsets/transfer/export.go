@@ -178,6 +178,9 @@ func (g *groupOffsets) lines(from Which) []Line {
 
 // listGroups returns all groups that have anything in the stores.
 func (e *export) listGroups(ctx context.Context) ([]string, error) {
+	if err := e.Root.Check(ctx, e.Registry, nil); err != nil {
+		return nil, err
+	}
 	found := map[string]bool{}
 	inKafka, err := e.inKafka(ctx)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 // What lines become: written under the home of the topic here, whatever it was there;
@@ -174,6 +175,21 @@ func TestDelete(t *testing.T) {
 	for _, group := range []string{"g", "nosuch"} {
 		if _, err := w.Delete(t.Context(), transfer.Deletion{Group: group, From: from}); !errors.Is(err, transfer.ErrNotFound) {
 			t.Errorf("%s: %v", group, err)
+		}
+	}
+}
+
+func TestMisspelledRootIsRefused(t *testing.T) {
+	s, from := transfer.Stores{Registry: memory.New(), Root: "/r/"}, transfer.Which{Registry: true}
+	errs := map[string]error{}
+	_, _, errs["Export"] = s.Export(t.Context(), from)
+	_, _, errs["Show"] = s.Show(t.Context(), "g")
+	_, _, errs["PlanReset"] = s.PlanReset(t.Context(), transfer.Reset{Group: "g"}, nil)
+	_, errs["Delete"] = s.Delete(t.Context(), transfer.Deletion{Group: "g", From: from})
+	_, errs["Import"] = s.Import(t.Context(), transfer.Import{Lines: []transfer.Line{{Group: "g", Topic: "t"}}})
+	for call, err := range errs {
+		if !strings.Contains(fmt.Sprint(err), "misspelled") {
+			t.Errorf("%s: got %v", call, err)
 		}
 	}
 }

@@ -197,6 +197,9 @@ func (g *groupOffsets) addCommits(list map[groupapi.Partition]groupapi.Offset) {
 // readTopics reads all topic records, and what cannot be read. It leaves out those that Kafka no longer has.
 // mirrored is like [keys.Topics].Mirrored.
 func readTopics(ctx context.Context, s Stores, revision int64) (topics map[string]registry.TopicRecord, mirrored map[string]int64, bad []error, err error) {
+	if err := s.Root.Check(ctx, s.Registry, nil); err != nil {
+		return nil, nil, nil, err
+	}
 	kvs, _, err := registry.List(ctx, s.Registry, s.Root.Topics(), revision)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("read topics: %w", err)

@@ -66,6 +66,9 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 
 // permitDeletion leaves Kafka members to noKafkaMembers, because a protocol key may be left over.
 func permitDeletion(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return nil, err
+	}
 	f, err := keys.ReadAuthority(ctx, st, root, group, authority.Delete)
 	switch conds, objection := f.Decide(authority.Delete, authority.ByProtocol); {
 	case objection == nil:

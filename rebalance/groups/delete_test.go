@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -134,5 +135,34 @@ func TestDeleteDoesNotHarmWhoJoins(t *testing.T) {
 	}
 	if n := count(t, st, root.Group("g").Prefix()); n != 201 {
 		t.Errorf("%d keys are left of 201", n)
+	}
+}
+
+// deletingTopic records the groups that it is asked to delete.
+type deletingTopic struct {
+	groups.Topic
+	deleted []string
+}
+
+func (d *deletingTopic) DeleteGroup(_ context.Context, group string) error {
+	d.deleted = append(d.deleted, group)
+	return nil
+}
+
+func TestMisspelledRootIsNoEmptyRegistry(t *testing.T) {
+	st, topic, wrong := memory.New(), &deletingTopic{}, root+"/"
+	offsetsOf(t, st, "g", 1)
+	errs := map[string]error{}
+	_, errs["Delete"] = groups.Delete(t.Context(), st, wrong, "g", topic)
+	_, _, errs["List"] = groups.List(t.Context(), st, wrong, nil)
+	_, _, errs["Describe"] = groups.Describe(t.Context(), st, wrong, "g", nil, nil)
+	_, _, errs["Verify"] = groups.Verify(t.Context(), st, wrong, "g")
+	for call, err := range errs {
+		if !strings.Contains(fmt.Sprint(err), "misspelled") {
+			t.Errorf("%s: got %v", call, err)
+		}
+	}
+	if len(topic.deleted) > 0 {
+		t.Errorf("the topic has lost the offsets of %q", topic.deleted)
 	}
 }

@@ -169,6 +169,9 @@ func (s *listed) describe(root registry.Root, revision int64, topics *keys.Topic
 
 // gather reads the keys of all groups at one revision, and asks the coordinators.
 func gather(ctx context.Context, st registry.Store, root registry.Root, topic Topic) (found listing, revision int64, bad []error, err error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return nil, 0, nil, err
+	}
 	kvs, revision, err := registry.List(ctx, st, root.Groups(), 0)
 	if err != nil {
 		return nil, 0, nil, fmt.Errorf("list groups: %w", err)

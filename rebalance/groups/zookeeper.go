@@ -28,6 +28,9 @@ const maxSessionReads = 32
 // readKeys lists a group's keys and the sessions of its ZooKeeper members. If it has no keys,
 // it returns the group's directories, which show that it exists.
 func readKeys(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.KV, int64, error) {
+	if err := root.Check(ctx, st, nil); err != nil {
+		return nil, 0, err
+	}
 	paths := root.Group(group)
 	kvs, revision, err := registry.List(ctx, st, paths.Prefix(), 0)
 	if err != nil {
