@@ -1,8 +1,12 @@
 package offsets
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -107,7 +111,41 @@ type Outcome struct {
 // owner key must match the token, which fences former owners. The offset's revision must
 // match Previous, so that a delayed commit cannot overwrite a later one. After an error,
 // outcomes covers only the commits that were decided before it.
+//
+// A missing right on one of several topics fails only the commits of that topic. The error is
+// returned, and the outcomes say which other commits are stored.
 func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
+	outcomes, err = r.commitTogether(ctx, commits)
+	if !errors.Is(err, registry.ErrPermission) {
+		return outcomes, err
+	}
+	// etcd denies a transaction as a whole.
+	byTopic := map[string][]int{}
+	for i := len(outcomes); i < len(commits); i++ {
+		topic := commits[i].Partition.Topic
+		byTopic[topic] = append(byTopic[topic], i)
+	}
+	if len(byTopic) == 1 {
+		return outcomes, err
+	}
+	outcomes = append(outcomes, make([]Outcome, len(commits)-len(outcomes))...)
+	var failure error
+	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
+		var part []Commit
+		for _, i := range byTopic[topic] {
+			part = append(part, commits[i])
+		}
+		ofTopic, err := r.commitTogether(ctx, part)
+		for k, i := range byTopic[topic] {
+			outcomes[i] = decided(ofTopic, k, err)
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return outcomes, failure
+}
+
+// commitTogether uses as few transactions as it can, and stops at the first that fails.
+func (r *Registry) commitTogether(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
 	for len(commits) > 0 {
 		// Each commit is a nested transaction with two reads in its Else branch, so only half
 		// of MaxNested fit within etcd's limit on operations.
@@ -157,7 +195,7 @@ func (r *Registry) replaceEmpty(ctx context.Context, commits []Commit, results [
 			again, index = append(again, c), append(index, i)
 		}
 	}
-	repeated, err := r.Commit(ctx, again)
+	repeated, err := r.commitTogether(ctx, again)
 	for k, i := range index {
 		outcomes[i] = decided(repeated, k, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/muster-io/muster/offsets"
@@ -237,5 +238,41 @@ func TestEmptyKeyIsNoOffset(t *testing.T) {
 	}
 	if out := commitOne(t, o, offsets.Commit{Partition: partition(0), Offset: 7, Token: token}); !out.Stored || value(t, o, 0) != 7 {
 		t.Errorf("the first commit: %+v", out)
+	}
+}
+
+// denyingStore refuses each transaction that commits an offset of the topic "ledger".
+type denyingStore struct{ registry.Store }
+
+func (s denyingStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	for _, op := range t.Then {
+		if op.Kind == registry.OpTxn && strings.Contains(op.Txn.Then[0].Key, "/ledger/") {
+			return registry.TxnResult{}, registry.ErrPermission
+		}
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestDeniedTopicFailsOnlyItsOwnCommits(t *testing.T) {
+	o := offsets.NewRegistry(denyingStore{memory.New()}, group)
+	commits := make([]offsets.Commit, 2*registry.MaxNested)
+	for i := range commits {
+		commits[i] = offsets.Commit{Partition: partition(i), Offset: int64(i)}
+		if i > registry.MaxNested && i%3 == 0 { // the first transactions succeed
+			commits[i].Partition.Topic = "ledger"
+		}
+	}
+	outcomes, err := o.Commit(t.Context(), commits)
+	if !errors.Is(err, registry.ErrPermission) || len(outcomes) != len(commits) {
+		t.Fatalf("got %d outcomes of %d commits: %v", len(outcomes), len(commits), err)
+	}
+	for i, out := range outcomes {
+		if commits[i].Partition.Topic == "ledger" {
+			if out.Stored || !errors.Is(out.Err, registry.ErrPermission) {
+				t.Errorf("denied commit %d: %+v", i, out)
+			}
+		} else if !out.Stored || out.Now.Offset != int64(i) || value(t, o, i) != int64(i) {
+			t.Errorf("permitted commit %d: %+v", i, out)
+		}
 	}
 }

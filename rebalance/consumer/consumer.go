@@ -386,7 +386,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	case failure != nil:
 		return *failure
 	case errors.Is(err, membership.ErrLeftBehind):
-		return fmt.Errorf("handlers did not finish their records in time, so those are not committed: %w", err)
+		return fmt.Errorf("handlers did not finish their records in time, or the last commit failed, so those records will repeat: %w", err)
 	}
 	return err
 }
