@@ -39,6 +39,6 @@ mkdir -p run/systemd/old
 pivot_root . run/systemd/old
 umount -l /run/systemd/old
 export container=test PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-# A mount shows the namespace in which it was made, so systemd needs a new one to see its group as the root.
+# A mount shows the namespace in which it was made, so systemd needs a new mount to see its group as the root.
 exec unshare --cgroup sh -c 'mount -t cgroup2 cgroup2 /sys/fs/cgroup &&
   exec /lib/systemd/systemd --system --unit=boot.target --log-target=console --log-level=info --show-status=no' </dev/null
