@@ -81,7 +81,8 @@ func (m *Membership) open(former *registry.Session, departure []registry.Op) (*r
 		if err := m.recordLoss(ctx, former, departure); err != nil {
 			return nil, err
 		}
-		if err := former.Close(ctx); err != nil {
+		// With a new profile, the lease may be another user's. It then expires, and the registration waits for that.
+		if err := former.Close(ctx); err != nil && !errors.Is(err, registry.ErrPermission) {
 			return nil, err
 		}
 		m.reload()
