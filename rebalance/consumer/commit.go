@@ -10,8 +10,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // committer commits the offsets of finished records: every CommitInterval for all deliveries,
@@ -113,8 +115,13 @@ func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 	for i, w := range list {
 		deliveries[i] = w.o
 	}
-	c.commit(deliveries)
+	failures := c.commit(deliveries)
 	for _, w := range list {
+		if err := failures[w.o]; isDenial(err) {
+			w.o.denial.Store(&err)
+		} else {
+			w.o.denial.Store(nil)
+		}
 		switch {
 		case !w.o.Alive():
 			w.done <- false
@@ -158,8 +165,9 @@ func (c *committer) due(o *delivery) (offset int64, is bool) {
 	return 0, false
 }
 
-// commit tries once to commit the deliveries that are due and still owned.
-func (c *committer) commit(list []*delivery) {
+// commit tries once to commit the deliveries that are due and still owned. It returns the errors
+// of those that have failed.
+func (c *committer) commit(list []*delivery) map[*delivery]error {
 	var commits []offsets.Commit
 	var owners []*delivery
 	for _, o := range list {
@@ -169,16 +177,19 @@ func (c *committer) commit(list []*delivery) {
 		}
 	}
 	outcomes, err := c.attempt(owners, commits)
-	failed := len(commits) - len(outcomes)
-	for _, out := range outcomes {
-		if out.Err != nil {
-			failed++
-			err = cmp.Or(err, out.Err)
+	failures := map[*delivery]error{}
+	for i, o := range owners {
+		if i >= len(outcomes) {
+			failures[o] = err
+		} else if outcomes[i].Err != nil {
+			failures[o] = outcomes[i].Err
 		}
+		err = cmp.Or(err, failures[o])
 	}
-	if failed > 0 && c.d.ctx.Err() == nil {
-		c.d.log.Warn("commit failed, trying again", "partitions", failed, "error", err)
+	if len(failures) > 0 && c.d.ctx.Err() == nil {
+		c.d.log.Warn("commit failed, trying again", "partitions", len(failures), "error", err)
 	}
+	return failures
 }
 
 // attempt sends the commits once and records the outcomes. Only the committer's goroutine
@@ -352,6 +363,10 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 		}
 	}
 	return again
+}
+
+func isDenial(err error) bool {
+	return errors.Is(err, registry.ErrPermission) || client.IsDenial(err)
 }
 
 // mayPass reports whether a retry may succeed.

@@ -385,7 +385,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	switch failure := d.failure.Load(); {
 	case failure != nil:
 		return *failure
-	case errors.Is(err, membership.ErrLeftBehind):
+	case errors.Is(err, membership.ErrLeftBehind) && !isDenial(err):
 		return fmt.Errorf("handlers did not finish their records in time, or the last commit failed, so those records will repeat: %w", err)
 	}
 	return err

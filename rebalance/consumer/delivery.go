@@ -33,6 +33,7 @@ type delivery struct {
 
 	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
+	denial     atomic.Pointer[error]      // set while the last commit lacks a right
 	losses     atomic.Int64               // how often the broker has lost records
 	awaited    atomic.Int64               // the end that WaitEnd has learned last, or None
 	logEnd     atomic.Int64               // for the lag; None while it is unknown

@@ -157,6 +157,16 @@ func (d *driver) Failure() []history.Cause {
 	return nil
 }
 
+// Denial implements reporting.Reader.
+func (d *driver) Denial(p registry.Partition) error {
+	if o := d.table.get(p); o != nil {
+		if err := o.denial.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
+}
+
 // Unfinished implements reporting.Reader.
 func (d *driver) Unfinished(p registry.Partition) (int64, bool) {
 	if o := d.table.get(p); o != nil {

@@ -314,36 +314,50 @@ func (m *Membership) drain(o *Ownership) {
 	})
 }
 
-// superviseDrain warns of a Drain that takes long, and ends its ownership after ReleaseTimeout.
+// superviseDrain warns of a Drain that takes long. It ends the ownership after ReleaseTimeout, or if the
+// last commit is denied: the right may never return, and the next owner may have it.
 func (m *Membership) superviseDrain(o *Ownership) {
 	began := time.Now()
-	var timeout <-chan time.Time
+	var timeout, checks <-chan time.Time
 	if m.cfg.ReleaseTimeout > 0 {
 		timeout = time.After(m.cfg.ReleaseTimeout)
 	}
-	for delay := min(reporting.Patience, m.cfg.ComplaintPause); ; delay = m.cfg.ComplaintPause {
+	reader, reads := m.work.(reporting.Reader)
+	if reads {
+		checks = time.Tick(reporting.Patience)
+	}
+	warning := time.After(min(reporting.Patience, m.cfg.ComplaintPause))
+	for {
 		select {
 		case <-o.ctx.Done():
 			return
-		case <-time.After(delay):
+		case <-warning:
 			m.logOf(o).Warn("unfinished work delays the release of the partition", "since", time.Since(began).Round(time.Second))
+			warning = time.After(m.cfg.ComplaintPause)
+		case <-checks:
+			if err := reader.Denial(o.Partition); err != nil {
+				err = fmt.Errorf("the last commit is denied: %w", err)
+				m.post(func() { m.forceRelease(o, err.Error(), fmt.Errorf("%w: %w", ErrLeftBehind, err)) })
+				return
+			}
 		case <-timeout:
-			m.post(func() { m.forceRelease(o) })
+			reason := fmt.Sprintf("work did not finish within the release timeout of %s", m.cfg.ReleaseTimeout)
+			m.post(func() { m.forceRelease(o, reason, ErrLeftBehind) })
 			return
 		}
 	}
 }
 
 // forceRelease reports the partition as lost before it deletes the owner key, so that the Work
-// commits nothing more.
-func (m *Membership) forceRelease(o *Ownership) {
+// commits nothing more. A member that is leaving ends with err.
+func (m *Membership) forceRelease(o *Ownership, reason string, err error) {
 	if !o.Alive() {
 		return
 	}
 	if m.leaving && m.err == nil {
-		m.err = ErrLeftBehind
+		m.err = err
 	}
-	m.lose(rebalance.Lose{Partition: o.Partition, Token: o.Token, Reason: fmt.Sprintf("work did not finish within the release timeout of %s", m.cfg.ReleaseTimeout)})
+	m.lose(rebalance.Lose{Partition: o.Partition, Token: o.Token, Reason: reason})
 	m.step(rebalance.Drained{Partition: o.Partition, Token: o.Token})
 }
 

@@ -368,8 +368,8 @@ func (m *Membership) callBack(f func()) {
 // standingRetry is how often Standing checks whether Run has returned.
 const standingRetry = 100 * time.Millisecond
 
-// ErrLeftBehind means that a stop took longer than Config.LeaveTimeout or ReleaseTimeout. The
-// work that was still running has lost its partitions.
+// ErrLeftBehind means that a stop took longer than Config.LeaveTimeout or ReleaseTimeout, or that
+// a consumer's last commit was denied. The work that was still running has lost its partitions.
 var ErrLeftBehind = errors.New("stopped before all work had finished; its partitions were lost")
 
 // Run joins the group and drives w until ctx ends. It then drains and releases all

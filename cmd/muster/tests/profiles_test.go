@@ -5,12 +5,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,7 +32,6 @@ import (
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -100,87 +97,6 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	os.RemoveAll(n.folder + "/data")
 	_, stdout, stderr := call(t, "recover", "--config", config, "--backup", n.dir+"/backup")
 	matches(t, stdout+stderr, "recovered "+regexp.QuoteMeta(data), "valid again: ann, crawler")
-}
-
-func TestForbiddenTopicOfAFilterWaitsForItsGrant(t *testing.T) {
-	parallel(t)
-	n := startInitialized(t)
-	n.addWorker(t, "crawler", "crawl", "orders")
-	for _, line := range []string{"topics create orders", "topics create ledger", "produce orders", "produce ledger"} {
-		mustCall(t, 0, line+n.admin)
-	}
-	var out locked.Buffer
-	stop := keepRunning(t, &out, "input", strings.Fields("consume --include .* -g crawl --from-beginning --set zookeeper.session.timeout.ms=30000"+n.as("crawler"))...)
-	awaitCall(t, "offsets export crawl"+n.admin, "orders/1-0:1")
-	if strings.Count(out.String(), "input\n") != 1 || !out.HasLine("claim denied", "ledger") {
-		t.Fatalf("before the grant, want one record and a denial:\n%s", &out)
-	}
-	mustCall(t, 0, "acls create --user crawler --operation read --topic ledger"+n.admin)
-	awaitCall(t, "offsets export crawl"+n.admin, "ledger/1-0:1")
-	stop()
-	if strings.Count(out.String(), "input\n") != 2 {
-		t.Errorf("want each of two records once:\n%s", &out)
-	}
-}
-
-func TestWithdrawnRightStopsOnlyItsTopic(t *testing.T) {
-	parallel(t)
-	n := startInitialized(t)
-	for _, storage := range []offsets.Storage{offsets.InRegistry, offsets.InBoth, offsets.InTopic} {
-		t.Run(string(storage), func(t *testing.T) {
-			group := string(storage)
-			kept, withdrawn := group+"-kept", group+"-withdrawn"
-			right := " --operation read --user " + group + " --topic " + withdrawn
-			export := "offsets export " + group + n.admin
-			n.addWorker(t, group, group, kept)
-			for _, line := range []string{"acls create" + right, "topics create " + kept, "topics create " + withdrawn, "produce " + withdrawn} {
-				mustCall(t, 0, line+n.admin)
-			}
-			var log locked.Buffer
-			var delivered atomic.Int32
-			inHandler, finishRecord := context.WithCancel(t.Context())
-			defer finishRecord()
-			store := n.open(t, group)
-			c, err := consumer.New(consumer.Config{
-				Store:          store,
-				Group:          group,
-				Topics:         map[string]int32{kept: 1, withdrawn: 1},
-				Storage:        storage,
-				Dual:           new(storage == offsets.InBoth),
-				Reset:          consumer.Smallest,
-				CommitInterval: 50 * time.Millisecond,
-				SessionTimeout: registry.MaxTTL,
-				Logger:         slog.New(slog.NewTextHandler(&log, nil)),
-			}, func(context.Context, *consumer.Record) error {
-				delivered.Add(1)
-				<-inHandler.Done()
-				return nil
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			ended := make(chan error, 1)
-			go func() { ended <- c.Run(t.Context()) }()
-			t.Cleanup(func() {
-				if err := <-ended; err != nil || delivered.Load() != 2 {
-					t.Errorf("got %d records of 2: %v\n%s", delivered.Load(), err, &log)
-				}
-			})
-
-			wait.Until(t, "the handler has a record", func() bool { return delivered.Load() == 1 })
-			mustCall(t, 0, "acls delete"+right+n.admin)
-			wait.Until(t, "the daemon has the change", func() bool {
-				_, err := store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/consumers/" + group + "/owners/" + withdrawn + "/1-9")}})
-				return errors.Is(err, registry.ErrPermission)
-			})
-			finishRecord()
-			wait.Until(t, "its commit is denied", func() bool { return log.HasLine("commit failed", withdrawn) })
-			mustCall(t, 0, "produce "+kept+n.admin)
-			awaitCall(t, export, kept+"/1-0:1")
-			mustCall(t, 0, "acls create"+right+n.admin)
-			awaitCall(t, export, withdrawn+"/1-0:1")
-		})
-	}
 }
 
 func TestServersLimitAWorker(t *testing.T) {

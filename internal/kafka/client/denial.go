@@ -23,9 +23,13 @@ func LacksKey(d Dialer) bool {
 // ExplainDenial adds to a refusal for lack of a right why d has no more rights. It returns any
 // other error unchanged.
 func ExplainDenial(d Dialer, err error) error {
-	denied := errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed)
-	if denied && LacksKey(d) {
+	if IsDenial(err) && LacksKey(d) {
 		return fmt.Errorf("%w (%s)", err, WithoutKey)
 	}
 	return err
+}
+
+// IsDenial reports whether err says that a right on a topic or a group is missing.
+func IsDenial(err error) bool {
+	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed)
 }

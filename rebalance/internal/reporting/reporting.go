@@ -24,6 +24,8 @@ type Fallible interface {
 type Reader interface {
 	// Unfinished returns the offset of the partition's first unfinished record, if the application has any.
 	Unfinished(p registry.Partition) (offset int64, ok bool)
+	// Denial returns an error if only a missing right keeps the partition's last commit from being stored.
+	Denial(p registry.Partition) error
 	// Count is called before the first ownership, if the member has metrics. The label of
 	// records is the topic, and that of commits the outcome.
 	Count(records, commits *prometheus.CounterVec)
