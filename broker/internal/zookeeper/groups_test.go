@@ -391,6 +391,7 @@ func TestNodesWithoutASessionMakeNoMember(t *testing.T) {
 			c.Must(zk.Create(path, "9", zk.Persistent))
 			c.Must(zk.SetData(path, "8", 0))
 		}
+		c.Want(zk.BadArguments, zk.Create(shopOwners+"/99", "9", zk.Persistent))
 		s.wantKeys(shopIDs)
 		s.wantKeys(shopOwners)
 		s.wantKeys(shopOffsets, "/1-0=8")

@@ -43,7 +43,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return errNoAuth // the Authorizer logs it
 	}
 	if z.inert {
-		return nil
+		return p.admitPartition(s, o, g)
 	}
 	at := t.root.Locate(z.path)
 	if at.Kind == registry.KindUnknown {
@@ -75,12 +75,8 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 			return err
 		}
 	}
-	if g.isPartition() && o.op.creates() {
-		if !t.hasPartition(g) {
-			return t.refuseClaim(s, g, errBadArguments).because("topic %s has no partition %s; create the topic first", g.name, g.rest)
-		}
-		topic := t.root.Topics() + g.name
-		p.require(registry.CreatedAt(topic, t.nodes[topic].kv.CreateRevision))
+	if err := p.admitPartition(s, o, g); err != nil {
+		return err
 	}
 	switch {
 	case at.Kind == registry.KindOffset:
@@ -91,6 +87,21 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	case o.op != opDelete || p.hasMembers(g.group):
 		return errNoAuth.because("only Muster writes this node, and it can be deleted only while the group is stopped")
 	}
+	return nil
+}
+
+// admitPartition refuses to create a node for a partition that does not exist. Its key would lack the
+// partition's home, so no client could reach it once the partition exists.
+func (p *plan) admitPartition(s *session, o operation, g groupPath) error {
+	t := p.tree
+	if !g.isPartition() || !o.op.creates() {
+		return nil
+	}
+	if !t.hasPartition(g) {
+		return t.refuseClaim(s, g, errBadArguments).because("topic %s has no partition %s; create the topic first", g.name, g.rest)
+	}
+	topic := t.root.Topics() + g.name
+	p.require(registry.CreatedAt(topic, t.nodes[topic].kv.CreateRevision))
 	return nil
 }
 
