@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 )
 
 // DefaultPort is Kafka's.

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"

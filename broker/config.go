@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )

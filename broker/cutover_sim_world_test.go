@@ -19,9 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"

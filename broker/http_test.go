@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 )
 
 func TestInnerHostOfAWildcard(t *testing.T) {

@@ -3,9 +3,9 @@ package broker
 import (
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )

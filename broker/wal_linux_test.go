@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"

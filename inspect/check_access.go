@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

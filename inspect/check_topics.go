@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )

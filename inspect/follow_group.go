@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )

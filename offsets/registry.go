@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

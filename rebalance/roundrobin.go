@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf16"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // ErrNotUniform means that roundrobin cannot divide a group. It needs all members to

@@ -15,7 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 // A backup is a text file with one JSON object on each line: a header, one line for each key,

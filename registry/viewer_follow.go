@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 // ErrTakenAway means that someone else has deleted or replaced the key of an ownership or

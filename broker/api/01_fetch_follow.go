@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // This file is what fetch sessions do: it brings them to the requests that go on with

@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // What Fetch does differently in front of Kafka. Records may exist, but not be here yet, so the

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const journalSuffix = ".journal"

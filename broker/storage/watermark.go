@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // watermark is an offset that only grows, and those who wait for it. It costs

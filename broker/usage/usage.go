@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // Limits, so that memory stays bounded whatever clients call themselves.

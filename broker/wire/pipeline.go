@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // storedFactor is how many times its size a pipeline holds of requests that only wait for

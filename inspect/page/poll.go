@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 // retryGap is the shortest time between the starts of two reads of a poll. It keeps a viewer

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

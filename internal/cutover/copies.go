@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/textfile"
 )
 
 // Kafka has the flags that say how to log in to a Kafka cluster; see broker.KafkaCredentials. The

@@ -25,9 +25,9 @@ import (
 	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
 
-	"github.com/muster-io/muster/internal/hedge"
+	"github.com/muster-io/muster/internal/base/hedge"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // The library makes and checks the messages, but does not send them. It would pick a KDC by lot and

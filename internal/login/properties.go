@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 const maxTextBytes = 1 << 20

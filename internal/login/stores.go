@@ -19,7 +19,7 @@ import (
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
 	"software.sslmate.com/src/go-pkcs12"
 
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 const maxStoreBytes = 4 << 20

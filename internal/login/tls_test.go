@@ -16,9 +16,9 @@ import (
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
 	"software.sslmate.com/src/go-pkcs12"
 
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/certs"
-	"github.com/muster-io/muster/internal/textfile"
 )
 
 // shake connects to a server on loopback that advertises host. It returns the name in the client's

@@ -16,8 +16,8 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/muster-io/muster/internal/hedge"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/hedge"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (

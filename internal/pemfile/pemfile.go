@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 const maxBytes = 4 << 20

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // ErrPending means that an open transaction may still change a group's offsets.

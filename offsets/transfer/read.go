@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 var (

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )

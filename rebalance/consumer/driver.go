@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/internal/reporting"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"

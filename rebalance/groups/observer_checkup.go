@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect/page"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/internal/testkit/soak"

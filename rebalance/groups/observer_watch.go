@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

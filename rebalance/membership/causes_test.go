@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/rebalance/membership"

@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/admission"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"

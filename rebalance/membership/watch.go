@@ -3,8 +3,8 @@ package membership
 import (
 	"context"
 
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 

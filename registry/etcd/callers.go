@@ -22,8 +22,8 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -21,8 +21,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
-	"github.com/muster-io/muster/internal/forksafe"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // Server is an etcd server inside this process.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/forksafe"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"

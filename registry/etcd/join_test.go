@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 func TestBusyPeerIsNotTakenForStopped(t *testing.T) {

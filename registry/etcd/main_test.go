@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/storage/wal"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"

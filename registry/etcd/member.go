@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/mod/semver"
 
-	"github.com/muster-io/muster/internal/atomicfile"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // memberRecord is the file beside etcd's own data that says whose they are: etcd

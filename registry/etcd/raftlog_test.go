@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -24,7 +24,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/muster-io/muster/internal/diskspace"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // A Reserve is disk space that is held back for a [Server]. It must be safe for

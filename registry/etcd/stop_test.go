@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/muster-io/muster/internal/forksafe"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )

@@ -21,8 +21,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-io/muster/internal/atomicfile"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/pemfile"
 )
 

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/forksafe"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/isolate"

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/settingsfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/settingsfile"
-	"github.com/muster-io/muster/internal/textfile"
 )
 
 const (

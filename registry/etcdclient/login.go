@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // maxLogins is how many new tokens in a row etcd may refuse to one call.

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
-	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

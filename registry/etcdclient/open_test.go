@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 )
 

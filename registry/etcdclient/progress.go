@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 // etcd tells all watches of a stream together how far they have come. It looks at

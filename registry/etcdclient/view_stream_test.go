@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
-	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/testkit/soak"
-	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

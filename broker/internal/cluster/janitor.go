@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

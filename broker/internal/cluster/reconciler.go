@@ -15,9 +15,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // checkLayout fails while a group such as team/app runs below this one, since no blocker makes that wait. It also

@@ -16,9 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/muster-io/muster/internal/atomicfile"
-	"github.com/muster-io/muster/internal/forksafe"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/internal/diskspace"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // A level is the space that a kind of write must leave, in units. Space means the free

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 

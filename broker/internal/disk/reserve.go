@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
 )
 
 // reserve is a file that only occupies space. It needs no sync, and may be deleted at any

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // Each of the two logs, of logins and of denials, has these limits.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

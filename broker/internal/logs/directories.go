@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

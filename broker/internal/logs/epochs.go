@@ -3,7 +3,7 @@ package logs
 import (
 	"slices"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // A log that may have lost records begins a new leader epoch by itself, so it does not

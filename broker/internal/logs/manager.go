@@ -20,9 +20,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/diskspace"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/internal/buildinfo"
+	"github.com/muster-io/muster/internal/base/buildinfo"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"

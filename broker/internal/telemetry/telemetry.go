@@ -16,7 +16,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/internal/buildinfo"
+	"github.com/muster-io/muster/internal/base/buildinfo"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"

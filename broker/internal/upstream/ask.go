@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/hedge"
+	"github.com/muster-io/muster/internal/base/hedge"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/hangup"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // This file decides who waits while etcd is slow. None of it lets an owner outlive its lease: a

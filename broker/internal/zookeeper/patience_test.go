@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

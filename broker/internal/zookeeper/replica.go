@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/linger"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/linger"
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

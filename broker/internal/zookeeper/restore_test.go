@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"

@@ -7,8 +7,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/zkport"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

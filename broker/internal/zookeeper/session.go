@@ -12,9 +12,9 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/registry"
 )
 

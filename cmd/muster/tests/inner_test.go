@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/buildinfo"
+	"github.com/muster-io/muster/internal/base/buildinfo"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )

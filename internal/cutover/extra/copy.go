@@ -13,10 +13,10 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
 )

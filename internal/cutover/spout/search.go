@@ -11,8 +11,8 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 const (

@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"

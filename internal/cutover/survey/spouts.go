@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover/spout"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // A Spout is one of Storm whose offsets are in ZooKeeper.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/millis"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 

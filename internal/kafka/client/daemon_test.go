@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 

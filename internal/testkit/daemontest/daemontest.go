@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"

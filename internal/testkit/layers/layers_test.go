@@ -13,7 +13,7 @@ import (
 const (
 	module = "github.com/muster-io/muster/"
 	root   = "../../.."
-	leaves = `internal/(atomicfile|diskspace|freeport|linger|monitor|pause|safetext|textfile|watchstream)`
+	leaves = `internal/(base/(atomicfile|diskspace|freeport|linger|pause|safetext|textfile|watchstream)|monitor)`
 	coord  = `broker/internal/coord/`
 	cli    = `cmd/muster/internal/`
 	ours   = `(broker|cmd|inspect|internal|offsets|rebalance|registry|vigil)(/.*)?`
@@ -30,7 +30,7 @@ type layer struct {
 
 var layers = []layer{
 	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
-	{from: leaves, to: ours, example: "internal/pause registry"},
+	{from: leaves, to: ours, example: "internal/base/pause registry"},
 	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
 	{from: `(rebalance|offsets|inspect|vigil|internal/(browse|group|kafka|observe|zkpath))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
 	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},

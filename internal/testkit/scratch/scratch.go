@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/base/diskspace"
 )
 
 const (

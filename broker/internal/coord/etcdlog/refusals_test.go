@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

@@ -14,9 +14,9 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/base/linger"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/linger"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

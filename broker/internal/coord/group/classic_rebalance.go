@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // joinPhase is the state of a group that collects joins.

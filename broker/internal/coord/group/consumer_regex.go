@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Matching takes as long as clients and the number of topics make it, so the driver does it on

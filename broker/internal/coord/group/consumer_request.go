@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/assignor"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // maxMemberString limits the member id, instance id and rack of a consumer group's member.

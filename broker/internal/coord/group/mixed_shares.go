@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Versions of Kafka's GroupMetadata record.

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 const (

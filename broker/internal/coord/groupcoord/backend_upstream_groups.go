@@ -15,9 +15,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

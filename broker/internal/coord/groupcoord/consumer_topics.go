@@ -8,8 +8,8 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/assignor"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 // While many topics are being created, the pause after each round gathers them. It grows by

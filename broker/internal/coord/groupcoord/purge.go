@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // queue is a FIFO queue that, unlike a channel, holds no memory while it is empty.

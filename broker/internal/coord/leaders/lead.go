@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/catalog"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // A daemon keeps a silent connection to each other daemon. If it closes and new ones are

@@ -16,7 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"

@@ -14,10 +14,10 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"

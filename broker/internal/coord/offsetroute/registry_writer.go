@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/linger"
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
 

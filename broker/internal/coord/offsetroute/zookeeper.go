@@ -13,9 +13,9 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )

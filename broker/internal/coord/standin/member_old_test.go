@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 )

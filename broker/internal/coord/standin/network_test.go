@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const latency = time.Millisecond

@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 const (

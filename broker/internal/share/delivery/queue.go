@@ -4,7 +4,7 @@ import (
 	"container/list"
 	"sync"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // A queue has the fetches that wait at a share-partition, in the order of their arrival. Only the

@@ -25,9 +25,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/peers"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (

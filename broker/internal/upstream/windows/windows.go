@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/messageset"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // ACLFacts is an ACL as it is shown.

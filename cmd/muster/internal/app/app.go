@@ -33,7 +33,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/complete"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // Main runs the command line of this process, and exits.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/buildinfo"
+	"github.com/muster-io/muster/internal/base/buildinfo"
 )
 
 func versionCommand() *cli.Command {

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 const nodeCert, nodeKey = "node.pem", "node-key.pem"

@@ -26,9 +26,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/atomicfile"
-	"github.com/muster-io/muster/internal/settingsfile"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/settingsfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 // The names of files.

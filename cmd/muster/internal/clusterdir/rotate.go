@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/settingsfile"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/settingsfile"
 )
 
 // A Stage says which files a rotation of the CAs has written. It signs nothing with the old keys, which may be

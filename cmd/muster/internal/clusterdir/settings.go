@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/atomicfile"
-	"github.com/muster-io/muster/internal/settingsfile"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/settingsfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 const clientPort, peerPort = "2379", "2380"

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // scripts ask the binary for candidates, so they stay right after an upgrade. The first line of its

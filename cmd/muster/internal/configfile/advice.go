@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/internal/base/settingsfile"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/settingsfile"
 	"github.com/muster-io/muster/registry"
 )
 

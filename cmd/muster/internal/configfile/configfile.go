@@ -8,9 +8,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/settingsfile"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/settingsfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -15,11 +15,11 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/browse"
 	"github.com/muster-io/muster/internal/daemons"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pemfile"
-	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/base/safetext"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"

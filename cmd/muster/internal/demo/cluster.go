@@ -12,8 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
 )

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // Config describes one run. All fields are required.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/forksafe"
+	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/offsets/groupapi"
 )

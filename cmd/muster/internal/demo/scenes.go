@@ -7,8 +7,8 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

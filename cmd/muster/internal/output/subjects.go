@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // columnGap is the number of spaces between columns.

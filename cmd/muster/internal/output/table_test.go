@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 func fitted(t *testing.T, width int, rows ...[]any) string {

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/configfile"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // A Profile has the flags that lead to one cluster, and its cluster-name. Its file has the syntax of

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/consumer"

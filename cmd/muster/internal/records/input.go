@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 const (

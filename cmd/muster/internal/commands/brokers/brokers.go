@@ -18,8 +18,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

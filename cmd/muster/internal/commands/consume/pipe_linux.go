@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // onClosedPipe calls stop if out is a pipe whose reader exits before ctx ends. Otherwise

@@ -19,10 +19,10 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 const (

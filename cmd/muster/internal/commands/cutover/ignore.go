@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 func ignoreCommand() *cli.Command {

@@ -15,9 +15,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/zkport"
 )
 

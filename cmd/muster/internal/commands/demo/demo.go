@@ -19,7 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/demo"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (

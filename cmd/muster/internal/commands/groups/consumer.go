@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )

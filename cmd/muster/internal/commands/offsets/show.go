@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )

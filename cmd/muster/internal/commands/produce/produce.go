@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/records"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

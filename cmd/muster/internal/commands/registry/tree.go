@@ -12,8 +12,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/internal/safetext"
 )
 
 // treeLimit is how many keys side by side a person looks at.

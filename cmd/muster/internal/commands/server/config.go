@@ -19,7 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/configfile"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/internal/settingsfile"
+	"github.com/muster-io/muster/internal/base/settingsfile"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // RecoverCommand is no setting of the daemon, and fails when it is repeated, so that it cannot

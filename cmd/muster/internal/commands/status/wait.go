@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 // awaitHealth repeats the check until it passes or --wait is over, and prints only the last whole

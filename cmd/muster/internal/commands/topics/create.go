@@ -17,9 +17,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/admin"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // userChange is what the flags of users create and alter ask for.

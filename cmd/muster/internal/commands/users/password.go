@@ -15,7 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 // readCredentials returns the credentials of the password in --password-file.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/base/freeport"
 )
 
 // In these tests, a duplicate stands for the copy of a child that has not reached its exec.

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/muster-io/muster/internal/textfile"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 var (
