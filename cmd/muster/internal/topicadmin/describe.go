@@ -8,9 +8,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/kafka/admin"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"

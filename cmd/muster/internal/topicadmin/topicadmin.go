@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/internal/kafka/admin"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/registry"
 )

@@ -9,12 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/kafka/admin"
 	"github.com/muster-io/muster/registry"
 )
 
