@@ -25,7 +25,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/diskspace"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -48,7 +48,7 @@ func (d *Daemon) assemble() {
 	d.groupMetrics.Observed = d.observer.Latest
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
 	groupmetrics.RegisterStatus(d.metrics, d.observer.Latest)
-	d.roster = watch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
+	d.roster = roster.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	if d.statDisk == nil {

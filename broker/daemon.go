@@ -48,8 +48,8 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -95,7 +95,7 @@ type Daemon struct {
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
 	rosterStore   connectedStore
-	roster        *watch.Roster
+	roster        *roster.Roster
 	observer      *groups.Observer
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -44,14 +44,14 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	}
 	paths := f.Root.Group(f.Group)
 	g := &groupLines{queue: queue{root: f.Root, kick: make(chan struct{}, 1)}, group: f.Group, paths: paths, claimed: make(chan struct{}, 1)}
-	o := watch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents,
+	o := roster.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents,
 		Extra: []string{paths.History(), paths.Protocol(), paths.Mixed(), paths.Joinings()},
 		View:  registry.ViewOptions{Stall: silenceLimit, Listener: g.viewEvent}}
 	if f.Offsets {
 		o.Extra = append(o.Extra, paths.Offsets())
 	}
-	var first watch.Update
-	follower, err := watch.Open(ctx, f.Store, o, func(u watch.Update) { first = u })
+	var first roster.Update
+	follower, err := roster.Open(ctx, f.Store, o, func(u roster.Update) { first = u })
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)
 	}
@@ -81,7 +81,7 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	return g.deliver(ctx, emit)
 }
 
-func summary(u watch.Update) groups.GroupChange {
+func summary(u roster.Update) groups.GroupChange {
 	p, due := u.Picture, 0
 	for _, list := range p.Snapshot.Topology {
 		due += len(list)
@@ -151,7 +151,7 @@ func (g *groupLines) isBookkeeping(l Line) bool {
 	return l.Detail && (key == g.paths.Mixed() || strings.HasPrefix(key, g.paths.Joinings()))
 }
 
-func (g *groupLines) addUpdate(u watch.Update) {
+func (g *groupLines) addUpdate(u roster.Update) {
 	had := g.standIns
 	g.standIns = countStandIns(u.Picture)
 	// Between a Kafka group and a mixed one, stand-ins come and go although their clients stay.

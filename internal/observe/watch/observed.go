@@ -1,3 +1,5 @@
+// Package watch has the two ends of one request, Ask and Tell. By that request a tool learns from a
+// daemon's groups.Observer the trends, stalls and troubles of groups of every kind.
 package watch
 
 import (

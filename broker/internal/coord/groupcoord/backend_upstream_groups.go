@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -134,7 +134,7 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 		}
 	}
 	snap := b.opts.Cluster.Snapshot()
-	for kv := range keys.All(watch.RosterGroups) {
+	for kv := range keys.All(roster.RosterGroups) {
 		if !strings.Contains(kv.Key, "/ids/") { // most keys are owners, and parsing them is costly
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -55,7 +55,7 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 			return nil, err
 		}
 	}
-	p, g := watch.Paint(root, req.Group, all)
+	p, g := roster.Paint(root, req.Group, all)
 	started := ofTopics(list, func(topic string) bool { return maySubscribe(g, p, topic) })
 	if !req.Foreign || hasStandIns(p) {
 		return started, nil

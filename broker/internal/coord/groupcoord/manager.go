@@ -30,7 +30,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -109,7 +109,7 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Session Session
-	Roster  *watch.Roster
+	Roster  *roster.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -149,7 +149,7 @@ func New(r prometheus.Registerer) *Collector {
 }
 
 // Observe records an Update of a registry group or a mixed group.
-func (c *Collector) Observe(u watch.Update) {
+func (c *Collector) Observe(u roster.Update) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	name := u.Picture.Group
@@ -223,7 +223,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 	unnamed.add(c.untracked)
 	unnamed.add(kafka[""])
 	for name, g := range c.groups {
-		if g.state == "" && time.Since(g.kafkaAt) > watch.ForgetAfter {
+		if g.state == "" && time.Since(g.kafkaAt) > roster.ForgetAfter {
 			c.forget(name)
 			continue
 		}

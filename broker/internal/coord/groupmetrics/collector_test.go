@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -24,7 +24,7 @@ type scene struct {
 	c        *Collector
 	store    *memory.Store
 	lease    registry.LeaseID
-	follower *watch.Follower
+	follower *roster.Follower
 }
 
 func play(t *testing.T, script func(*scene)) {
@@ -40,7 +40,7 @@ func play(t *testing.T, script func(*scene)) {
 
 func (s *scene) follow() {
 	var err error
-	if s.follower, err = watch.Open(s.t.Context(), s.store, watch.Options{}, s.c.Observe); err != nil {
+	if s.follower, err = roster.Open(s.t.Context(), s.store, roster.Options{}, s.c.Observe); err != nil {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(s.follower.Close)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -22,10 +22,10 @@ func TestScrapesUnderRandomEvents(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w, r, latest := churn.New(seed), prometheus.NewRegistry(), &groups.Observation{At: time.Now()}
 				RegisterLag(r, func() *groups.Observation { return latest })
-				roster := watch.NewRoster(w.Store, churn.Root, registry.ViewOptions{}, New(r).Observe)
-				roster.Start()
+				allGroups := roster.NewRoster(w.Store, churn.Root, registry.ViewOptions{}, New(r).Observe)
+				allGroups.Start()
 				var running sync.WaitGroup
-				running.Go(func() { roster.Run(t.Context()) })
+				running.Go(func() { allGroups.Run(t.Context()) })
 				t.Cleanup(running.Wait)
 				for step := range 150 {
 					w.Step()

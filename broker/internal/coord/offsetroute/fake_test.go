@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -126,11 +126,11 @@ type routed struct {
 func route(t *testing.T) *routed {
 	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}}}
 	metrics := prometheus.NewRegistry()
-	roster := watch.NewRoster(r.st, "", registry.ViewOptions{}, func(watch.Update) {})
+	allGroups := roster.NewRoster(r.st, "", registry.ViewOptions{}, func(roster.Update) {})
 	r.Router = New(Options{BrokerID: 9, Topic: r.topic, Order: offsetstore.NewOrder(), Commits: offsetstore.NewCounters(metrics),
-		Store: r.st, Roster: roster, Cluster: loneDaemon{}, Session: loneDaemon{}, Metrics: metrics, Logger: slog.New(slog.DiscardHandler)})
-	roster.OnOffsetKey = r.SawOffsetKey
-	r.work.Go(func() { roster.Run(t.Context()) })
+		Store: r.st, Roster: allGroups, Cluster: loneDaemon{}, Session: loneDaemon{}, Metrics: metrics, Logger: slog.New(slog.DiscardHandler)})
+	allGroups.OnOffsetKey = r.SawOffsetKey
+	r.work.Go(func() { allGroups.Run(t.Context()) })
 	t.Cleanup(func() {
 		r.work.Wait()
 		r.Close()

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -73,7 +73,7 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Session Session
-	Roster  *watch.Roster
+	Roster  *roster.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }

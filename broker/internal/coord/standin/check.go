@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/internal/observe/mixing"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 )
 
 // CheckMembers refuses to mix a group whose ZooKeeper members divide it by another rule than
@@ -18,7 +18,7 @@ func (k *Keeper) CheckMembers(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	p, g := watch.Paint(k.opts.Root, name, all)
+	p, g := roster.Paint(k.opts.Root, name, all)
 	why, err := mixing.Find(ctx, k.opts.Store, k.opts.Root, p, g)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -37,7 +37,7 @@ type Term struct {
 type Options struct {
 	Store  registry.Store
 	Root   registry.Root
-	Roster *watch.Roster // of the topics
+	Roster *roster.Roster // of the topics
 	// Term returns the current term of a group, or ErrElsewhere.
 	Term func(ctx context.Context, group string) (Term, error)
 	// Align is offsetroute.Router.Align.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -103,7 +103,7 @@ func newState(m *memory, lineup group.Lineup, res registry.TxnResult, cluster re
 		}
 	}
 	registered := keys.Parse(s.root, s.root.Locate(s.paths.Mixed()).Group, res.Items[3].KVs)
-	s.snapshot, _ = s.reader.Read(s.revision, res.Items[3].KVs, registered.TopicsIn(s.root, cluster, watch.RosterTopics), nil)
+	s.snapshot, _ = s.reader.Read(s.revision, res.Items[3].KVs, registered.TopicsIn(s.root, cluster, roster.RosterTopics), nil)
 	s.observe(s.snapshot)
 	s.findShared()
 	return s
@@ -188,7 +188,7 @@ func (s *state) isOwn(kv registry.KV) bool { return kv.Lease != 0 && kv.Lease ==
 func (s *state) topic(name string) *topic {
 	t, known := s.topics[name]
 	if !known {
-		kv, _ := s.cluster.Get(watch.RosterTopics, s.root.Topic(name))
+		kv, _ := s.cluster.Get(roster.RosterTopics, s.root.Topic(name))
 		if _, rec, ok, _ := s.root.ParseTopic(kv); ok && rec.Gone == "" {
 			t = &topic{rec, rec.ID(), kv.CreateRevision}
 		}

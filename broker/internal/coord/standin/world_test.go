@@ -32,7 +32,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/scratch"
@@ -216,7 +216,7 @@ func (w *world) startDaemon(index int) {
 	dir, err := datadir.Open(ctx, filepath.Join(w.dir, p.name), id)
 	w.must(err)
 	collector := groupmetrics.New(metrics)
-	roster := watch.NewRoster(store, root, viewing, collector.Observe)
+	allGroups := roster.NewRoster(store, root, viewing, collector.Observe)
 	session := registration.New(registration.Options{BrokerID: id, Host: p.name, Port: kafkaPort, SessionTimeout: sessionTimeout, Store: store, Dir: dir, Metrics: metrics, Logger: log})
 	local := logs.New(logs.Options{DataDir: dir.Path(), FS: w.disks[id], MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
 	state := cluster.NewState(id, local, metrics)
@@ -227,11 +227,11 @@ func (w *world) startDaemon(index int) {
 		GroupSettings: func(string) group.Settings {
 			return group.Settings{SessionTimeout: kafkaSession, HeartbeatInterval: 2 * time.Second, AssignmentInterval: time.Second}
 		},
-		Host: hosted, Order: order, Commits: commits, Store: store, Cluster: state, Session: session, Roster: roster, GroupMetrics: collector, Metrics: metrics, Logger: log})
+		Host: hosted, Order: order, Commits: commits, Store: store, Cluster: state, Session: session, Roster: allGroups, GroupMetrics: collector, Metrics: metrics, Logger: log})
 	router := offsetroute.New(offsetroute.Options{BrokerID: id, Address: address(index, kafkaPort), Dialer: dialer, Topic: groups, Order: order, Commits: commits,
-		Store: store, Cluster: state, Session: session, Roster: roster, Metrics: metrics, Logger: log})
+		Store: store, Cluster: state, Session: session, Roster: allGroups, Metrics: metrics, Logger: log})
 	groups.SetRouter(router)
-	roster.OnOffsetKey = router.SawOffsetKey
+	allGroups.OnOffsetKey = router.SawOffsetKey
 	leads := leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: store, Piggyback: router.Piggyback,
 		Session: session, Coordinator: hosted, Dial: dialer.DialContext, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
 	hosted.SetLeaders(leads)
@@ -248,7 +248,7 @@ func (w *world) startDaemon(index int) {
 	w.must(reconciler.Load(ctx, dir.ClusterID()))
 	var work sync.WaitGroup
 	work.Go(func() { reconciler.Run(ctx, view.Trouble()) })
-	work.Go(func() { roster.Run(ctx) })
+	work.Go(func() { allGroups.Run(ctx) })
 	work.Go(func() { groups.Run(ctx) })
 	work.Go(func() { router.Run(ctx, nil, nil) })
 	work.Go(func() { leads.Run(ctx, nil) })

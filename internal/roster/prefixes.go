@@ -1,4 +1,4 @@
-package watch
+package roster
 
 // The indexes of the prefixes in the snapshot that Roster.Keys returns.
 const (

@@ -1,13 +1,10 @@
-// Package watch tells how groups change over time.
+// Package roster tells how registry groups change over time.
 //
 // A Follower follows registry groups and reports their state and their rebalances. It drives one
 // groups.Tracker for each group from a registry.View. A big group that rebalances changes faster
 // than it can be evaluated, so the Follower records changes with their time when they arrive,
 // and evaluates them in batches. A Roster is a daemon's Follower of all groups.
-//
-// Ask and Tell are the two ends of the request by which a tool learns from a daemon's
-// groups.Observer the trends, stalls and troubles of groups of every kind.
-package watch
+package roster
 
 import (
 	"cmp"
