@@ -6,12 +6,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-
-	"github.com/muster-io/muster/internal/access"
 )
-
-// AccessEditor lets a test make changes that hold on the daemon when they return.
-func (d *Daemon) AccessEditor() *access.Editor { return d.guard.Editor() }
 
 type wildcardListener struct{ net.Listener }
 

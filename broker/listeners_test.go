@@ -52,9 +52,39 @@ func startEveryListener(t *testing.T) *everyListener {
 	cfg.TLSCert, cfg.TLSKey, cfg.TLSCACert, cfg.ACLs = own.Cert, own.Key, d.authority.Cert, "enforce"
 	cfg.Logger = slog.New(slog.NewTextHandler(&d.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	d.Daemon = daemontest.Start(t, cfg)
-	d.editor = d.AccessEditor()
+	d.editor = accessEditor(t, d.Daemon)
 	must(t, d.editor.ChangeUser(t.Context(), "alice", func(u *access.User, _ bool) (bool, error) { return true, u.SetPassword("alice's secret") }))
 	return d
+}
+
+// accessEditor returns an editor whose changes hold on the daemon when they return.
+func accessEditor(t *testing.T, d *broker.Daemon) *access.Editor {
+	editor := &access.Editor{Store: d.Registry(), Table: access.NewTable("")}
+	editor.CatchUp = func(ctx context.Context, _ int64) error {
+		wait.For(t, func() string {
+			table, err := access.Load(ctx, editor.Store, "")
+			must(t, err)
+			editor.Table = table
+			if table.Key() == nil {
+				return "no cluster key"
+			}
+			s := dial(t, d)
+			defer s.nc.Close()
+			s.nc = tls.Client(s.nc, table.Key().TLS())
+			// The daemon catches up with the registry before it answers this request.
+			resp, err := s.try(&kmsg.DescribeUserSCRAMCredentialsRequest{})
+			if err == nil {
+				err = kerr.ErrorForCode(resp.(*kmsg.DescribeUserSCRAMCredentialsResponse).ErrorCode)
+			}
+			if err != nil {
+				return err.Error()
+			}
+			return ""
+		})
+		return nil
+	}
+	must(t, editor.Sync(t.Context()))
+	return editor
 }
 
 func (d *everyListener) allow(user string, op access.Operation, r access.Resource) {
@@ -198,6 +228,7 @@ func TestRevocationClosesConnections(t *testing.T) {
 		must(t, replace())
 		awaitClose(t, own.nc)
 		wait.For(t, func() string {
+			must(t, d.editor.Sync(t.Context()))
 			if next := d.editor.Table.Key(); next == nil || next.Equal(key) {
 				return "no new key"
 			}

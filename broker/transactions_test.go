@@ -324,7 +324,7 @@ func TestTransactionsOnASecuredCluster(t *testing.T) {
 		acls[i].Principal, acls[i].Host = access.Everybody, access.Wildcard
 	}
 	for _, d := range c.live {
-		must(t, d.AccessEditor().CreateACLs(t.Context(), acls))
+		must(t, accessEditor(t, d).CreateACLs(t.Context(), acls))
 		shown(t, d, "t")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
