@@ -89,6 +89,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const reaperVariable = "MUSTER_CONFORMANCE_REAPER"
@@ -116,6 +118,7 @@ func TestMain(m *testing.M) {
 		runShim(dir, os.Args[1:])
 		return
 	}
+	rig.DisableResultCache()
 	status := m.Run()
 	if builtIn != "" {
 		os.RemoveAll(builtIn)

@@ -41,6 +41,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -72,6 +74,7 @@ func TestMain(m *testing.M) {
 			fmt.Println("host of the tests:", err)
 			os.Exit(1)
 		}
+		rig.DisableResultCache()
 		os.Exit(m.Run())
 	}
 	status, err := outside()

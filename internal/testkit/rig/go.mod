@@ -1,0 +1,3 @@
+module github.com/muster-io/muster/internal/testkit/rig
+
+go 1.26.0
