@@ -57,7 +57,7 @@ func followTour(t *testing.T, bin, home string) {
 	short.run(t, t.TempDir(), bin)
 
 	dir := t.TempDir()
-	terminal := startShell(t, "the second terminal", bash(dir, filepath.Join(in.Repo, "deploy/testdata/shell.sh")), nil)
+	terminal := startShell(t, "the second terminal", bash(dir, filepath.Join(in.Repo, "deploy/tests/testdata/shell.sh")), nil)
 	consumers := 0
 	for _, b := range blocks {
 		terminal.do(b)

@@ -1,4 +1,4 @@
-module github.com/muster-io/muster/deploy
+module github.com/muster-io/muster/deploy/tests
 
 go 1.26.8
 
@@ -57,4 +57,4 @@ require (
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
 )
 
-replace github.com/muster-io/muster/internal/testkit/rig => ../internal/testkit/rig
+replace github.com/muster-io/muster/internal/testkit/rig => ../../internal/testkit/rig

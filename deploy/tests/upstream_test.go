@@ -43,11 +43,11 @@ func TestKafkaEnvironmentFile(t *testing.T) {
 // optionalSettings returns the settings of a file that the unit reads if it is installed.
 func optionalSettings(t *testing.T, file string) map[string]string {
 	t.Helper()
-	unit, err := os.ReadFile("systemd/muster.service")
+	unit, err := os.ReadFile("../systemd/muster.service")
 	if err != nil || !strings.Contains(string(unit), "\nEnvironmentFile=-/etc/muster/"+file+"\n") {
 		t.Errorf("the unit does not read %s: %v", file, err)
 	}
-	data, err := os.ReadFile("systemd/" + file)
+	data, err := os.ReadFile("../systemd/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,8 +30,8 @@ const (
 	recoveryPage = "docs/troubleshoot.md"
 	securePage   = "docs/secure.md"
 	runningPage  = "docs/secure-running.md"
-	releasedPage = "deploy/testdata/released/guides.txt"
-	stepsFile    = "deploy/testdata/steps.txt"
+	releasedPage = "deploy/tests/testdata/released/guides.txt"
+	stepsFile    = "deploy/tests/testdata/steps.txt"
 	// localCluster is the chapter of stepsFile that starts three daemons and a consumer.
 	localCluster = "a cluster to lose"
 	// threeMachines is the chapter of deployPage with which other pages continue.
@@ -234,7 +234,7 @@ func newReader(t *testing.T, checkout, bin string) *reader {
 		}
 	}
 	env := append(cleanEnvironment(), "PATH="+bin+":"+os.Getenv("PATH"), "MACHINES="+machines)
-	here := exec.Command("bash", filepath.Join(in.Repo, "deploy/testdata/shell.sh"))
+	here := exec.Command("bash", filepath.Join(in.Repo, "deploy/tests/testdata/shell.sh"))
 	here.Dir, here.Env = checkout, env
 	return &reader{t, machines, map[string]*shell{"here": startShell(t, "here", here, nil)}}
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package deploy runs what this directory holds, and the commands of
+// Package deploy runs what the directory above holds, and the commands of
 // the guides, as they stand: the very flags, paths, ports and environment.
 //
 //	main_test.go        builds the programs and enters the namespaces
@@ -143,7 +143,7 @@ func cleanEnvironment() []string {
 }
 
 func (p *prepared) build() (err error) {
-	if p.Repo, err = filepath.Abs(".."); err != nil {
+	if p.Repo, err = filepath.Abs("../.."); err != nil {
 		return err
 	}
 	image, err := readContainerfile(filepath.Join(p.Repo, containerfile))

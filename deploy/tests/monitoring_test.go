@@ -25,7 +25,7 @@ func TestDashboardOnPrometheus(t *testing.T) {
 	need(t, "ip", "kcat", "prometheus")
 	setHosts(t, "127.0.0.11 node1\n127.0.0.12 node2\n127.0.0.13 node3\n")
 	dir := makeCertificate(t, []string{"node1", "node2", "node3"})
-	run(t, toolLimit, "cp", "prometheus/prometheus.yaml", "prometheus/alerts.yaml", dir)
+	run(t, toolLimit, "cp", "../prometheus/prometheus.yaml", "../prometheus/alerts.yaml", dir)
 	run(t, toolLimit, "cp", dir+"/ca.crt", dir+"/ca.pem")
 	nodes := startScrapedNodes(t, dir)
 	prometheus := start(t, "prometheus", exec.Command("prometheus", "--config.file", dir+"/prometheus.yaml",
@@ -119,7 +119,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 			Panels      []any
 		}
 	}
-	data, err := os.ReadFile("grafana/dashboard.json")
+	data, err := os.ReadFile("../grafana/dashboard.json")
 	if err == nil {
 		err = json.Unmarshal(data, &dashboard)
 	}

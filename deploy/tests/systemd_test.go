@@ -27,7 +27,7 @@ func TestUnit(t *testing.T) {
 		"/etc/systemd/system/muster.service": "muster.service",
 		"/etc/sysusers.d/muster.conf":        "muster.sysusers",
 	} {
-		data, err := os.ReadFile(filepath.Join("systemd", file))
+		data, err := os.ReadFile(filepath.Join("../systemd", file))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -69,8 +69,8 @@ func TestConfigurationDirectoryMode(t *testing.T) {
 		}
 		return string(found[1])
 	}
-	page := find("../docs/deploy.md", `install -m (\d+) .*-d /etc/muster\n`)
-	if unit := find("systemd/muster.service", `ConfigurationDirectoryMode=(\d+)`); unit != page {
+	page := find("../../docs/deploy.md", `install -m (\d+) .*-d /etc/muster\n`)
+	if unit := find("../systemd/muster.service", `ConfigurationDirectoryMode=(\d+)`); unit != page {
 		t.Errorf("the unit says %s, the page %s", unit, page)
 	}
 }
