@@ -9,13 +9,13 @@ import (
 )
 
 // A daemonMutant lacks one guard, and names the test that needs it. Packages txn and storage
-// have their own.
+// have their own, and so has package tests for the guards that its tests need.
 type daemonMutant mutate.Case
 
 func transactionMutants() []daemonMutant {
 	const (
 		driver, markers, peers = "internal/coord/txncoord/coordinator.go", "internal/coord/txncoord/markers.go", "internal/coord/txncoord/peers.go"
-		groups, router         = "internal/coord/groupcoord/", "internal/coord/offsetroute/"
+		groups                 = "internal/coord/groupcoord/"
 		pending, shard         = groups + "transactions.go", groups + "shard.go"
 		produce, commit        = "api/00_produce_transaction.go", "api/28_txn_offset_commit.go"
 		directed, recorded     = "TestTransactionsDirected/", "TestScenarios/^transactions$/^"
@@ -26,7 +26,6 @@ func transactionMutants() []daemonMutant {
 		{"list before the log", driver, "return coordinator.Result{Barrier: true}", "return coordinator.Result{}", directed + "addition_not_durable"},
 		{"init before the markers", driver, "c.awaitMarkers(ctx, id)", "", directed + "successor"},
 		{"commit before the markers", driver, "c.awaitMarkers(ctx, req.ID)", "", directed + "dead_daemon"},
-		{"init beside an old daemon", driver, "b.Format < registry.FormatTransactions", "false", "TestTransactionsWaitForAnUpgrade.*"},
 		{"id in an old directory", driver, "err := c.markDirectory()", "err := error(nil)", directed + "directories_marked"},
 		{"batch in an old directory", driver, "reply.Err = c.markDirectory()", "", directed + "directories_marked"},
 		{"marker in an old directory", markers, "c.markDirectory()", "error(nil)", directed + "directories_marked"},
@@ -54,16 +53,10 @@ func transactionMutants() []daemonMutant {
 		{"deleted topic stays unstable", groups + "purge.go", "t.pending.DropTopic(topic,", `t.pending.DropTopic("",`, directed + "input_deleted"},
 		{"decision is not reverted", shard, "t.transactions.Revert(offset)", "", directed + "decision_not_appended"},
 		{"marker is not reverted", shard, "t.pending.Revert(offset)", "", directed + "frozen_log"},
-		{"offsets expire", shard, "case t.pending.Has(name):", "case false:", "TestOffsetsDoNotExpireInATransaction"},
 		{"load resumes nothing", groups + "members.go", ", Timers: t.transactions.Loaded()", "", directed + "dead_daemon"},
 		{"verification outlives a load", groups + "members.go", "t.pending.Loaded(now)", "t.pending.Loaded(time.Time{})", directed + "offset_after_a_takeover"},
 		{"fetch is always stable", groups + "backend_log.go", "req.RequireStable && t.pending", "false && t.pending", directed + "offset_not_durable"},
 		{"any member commits", groups + "commit.go", ` && generation < 0 && req.Member == "" && req.Instance == nil`, "", recorded + "offsets-generation"},
-		{"registry hides a pending offset", router + "fallback.go", "f.Offset = req.List[i].Offset", "", "TestTransactionsInEveryPhase"},
-		{"registry gets a pending offset", router + "dual.go", "req.Transaction != nil || ", "", "TestTransactionsInEveryPhase"},
-		{"registry gets no copy", pending, "m.copyCommitted(ended, active)", "_ = ended", "TestTransactionsInEveryPhase"},
-		{"hand-over does not wait", router + "mixed.go", "RequireStable: true, ", "", "TestOldConsumerTakesOverAfterTheTransaction"},
-		{"transactions are restored", "../registry/coordination.go", ` || parts[2] == "transactions"`, "", "TestTransactionMovesToEtcdButIsNotRestored"},
 
 		{"batch outside", produce, "reply.Lacks(key)", "false", directed + "write_outside.*"},
 		{"batch despite an error", produce, "case reply.Err != nil:", "case false:", directed + "successor"},

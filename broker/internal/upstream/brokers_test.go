@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // A brokersRig is a Cluster and two brokers in virtual time. --kafka names only broker 0, which leads
@@ -49,8 +48,15 @@ func withBrokers(t *testing.T, test func(*brokersRig), opts ...kfake.Opt) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
-		r := &brokersRig{T: t, kafka: upstreamtest.Kafka(t, append(opts, kfake.Ports(9000, 9001), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "orders"))...)}
-		r.direct = upstreamtest.Client(t, r.kafka.ListenAddrs(), kgo.Dialer(network.DialContext))
+		// Package upstreamtest would link the whole daemon into these tests.
+		var err error
+		r := &brokersRig{T: t}
+		r.kafka, err = kfake.NewCluster(append(opts, kfake.Ports(9000, 9001), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "orders"))...)
+		r.must(err)
+		t.Cleanup(r.kafka.Close)
+		r.direct, err = kgo.NewClient(kgo.SeedBrokers(r.kafka.ListenAddrs()...), kgo.MetadataMinAge(20*time.Millisecond), kgo.Dialer(network.DialContext))
+		r.must(err)
+		t.Cleanup(r.direct.Close)
 		r.must(r.kafka.MoveTopicPartition("orders", 0, 0))
 		dialer := client.Dialer{Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := network.DialContext(ctx, "tcp", address)
