@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/inputs"
 )
 
 // aroundFragments declares what the guide's single functions leave to the reader.
@@ -65,8 +67,10 @@ func TestProgramsOfTheGuide(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	programs := append([]string{"-overlay", write("overlay.json", overlay)}, packages...)
+	inputs.Packages(t, programs...)
 	// Unlike go build, go list -export compiles without linking.
-	args := append([]string{"list", "-export", "-overlay", write("overlay.json", overlay)}, packages...)
+	args := append([]string{"list", "-export"}, programs...)
 	if out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput(); err != nil {
 		t.Errorf("the guide's programs do not compile: %v\n%s", err, out)
 	}

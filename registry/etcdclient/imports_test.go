@@ -4,11 +4,15 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/inputs"
 )
 
 func TestClientsDoNotLinkTheServer(t *testing.T) {
 	t.Parallel()
-	list := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "..", "../../rebalance/consumer", "../../rebalance/membership")
+	clients := []string{".", "..", "../../rebalance/consumer", "../../rebalance/membership"}
+	inputs.Packages(t, clients...)
+	list := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps"}, clients...)...)
 	out, err := list.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "go.etcd.io/etcd/client/v3\n") {
 		t.Fatalf("go list: %v\n%s", err, out)

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/inputs"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -90,8 +91,10 @@ func startZooKeeper(t *testing.T) func() net.Conn {
 	}
 	dir, address := t.TempDir(), freeport.Must()
 	_, port, _ := net.SplitHostPort(address)
+	const script = "../../../conformance/peers/zookeeper-3.8/run"
+	inputs.Files(t, script)
 	run := func(args ...string) {
-		cmd := exec.Command("../../../conformance/peers/zookeeper-3.8/run", args...)
+		cmd := exec.Command(script, args...)
 		cmd.Env = append(os.Environ(), "JAVA_OPTS=-Dznode.container.checkIntervalMs=86400000")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s ZooKeeper: %v\n%s", args[0], err, out)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/inputs"
 )
 
 const variable = "TEST_IN_CHILD"
@@ -21,7 +23,7 @@ func Run(t *testing.T, attr *syscall.SysProcAttr) bool {
 		return true
 	}
 	t.Parallel()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$", inputs.ChildFlag(t))
 	for _, name := range []string{"test.short", "test.gocoverdir"} {
 		cmd.Args = append(cmd.Args, "-"+name+"="+flag.Lookup(name).Value.String())
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/inputs"
 )
 
 const (
@@ -63,6 +65,7 @@ type graph map[string][]string
 
 func readGraph(t *testing.T) graph {
 	t.Helper()
+	inputs.Files(t, root)
 	out, err := exec.Command("go", "list", "-C", root, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)

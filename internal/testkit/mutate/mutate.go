@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/inputs"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -56,7 +57,7 @@ func Run[C ~Case](t *testing.T, cases []C, failure string, env ...string) {
 				binary = build(t, map[string]string{e.File: e.apply(0, len(e.source))})
 			}
 			run := func(failFast bool) ([]byte, error) {
-				cmd := exec.CommandContext(t.Context(), binary, fmt.Sprint("-test.failfast=", failFast), "-test.timeout=10m", "-test.run=^"+e.Test+"$")
+				cmd := exec.CommandContext(t.Context(), binary, fmt.Sprint("-test.failfast=", failFast), "-test.timeout=10m", "-test.run=^"+e.Test+"$", inputs.ChildFlag(t))
 				cmd.Env = append(os.Environ(), "SOAK=", "SEED=", "LOG=", fmt.Sprint(switchVariable, "=", i))
 				cmd.Env = append(cmd.Env, env...)
 				return cmd.CombinedOutput()
