@@ -78,7 +78,10 @@ func findPeer(c *net.UnixConn, pidfd func(socket int) (int, error)) (*process, e
 
 // wait returns true when the process has ended, all of its threads; false if the
 // process was closed before, or an error says why it cannot be waited for.
-func (p *process) wait() (ended bool, err error) {
+func (p *process) wait() (ended bool, err error) { return p.waitUntil(readable) }
+
+// waitUntil is wait with the function that polls the pidfd.
+func (p *process) waitUntil(readable func(fd int) bool) (ended bool, err error) {
 	raw, err := p.file.SyscallConn()
 	if err != nil && p.closed.Load() {
 		return false, nil

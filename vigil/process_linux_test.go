@@ -4,11 +4,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
-	"strings"
+	"sync"
 	"testing"
-
-	"github.com/muster-io/muster/internal/testkit/wait"
+	"time"
 )
 
 // Who is watched no more, as after every orderly leave, is no trouble to be told of.
@@ -39,20 +37,28 @@ func TestWaitEndsWithClose(t *testing.T) {
 		if early {
 			p.close()
 		}
-		done := make(chan error, 1)
+		done, polled := make(chan error, 1), make(chan struct{})
+		notePoll := sync.OnceFunc(func() { close(polled) })
 		go func() {
-			ended, err := p.wait()
+			ended, err := p.waitUntil(func(fd int) bool {
+				defer notePoll()
+				return readable(fd)
+			})
 			if ended {
 				t.Error("this process is told to have ended")
 			}
 			done <- err
 		}()
 		if !early {
-			waits := func() bool {
-				b := make([]byte, 1<<20)
-				return strings.Contains(string(b[:runtime.Stack(b, true)]), "(*rawConn).Read")
+			select {
+			case <-polled:
+			case err := <-done:
+				t.Fatalf("the wait ended before the close: %v", err)
 			}
-			wait.Until(t, "a blocked read", waits)
+			// After its first poll the wait blocks, if Go can poll the file. Only such a file has deadlines.
+			if err := p.file.SetReadDeadline(time.Time{}); err != nil {
+				t.Errorf("the wait cannot block: %v", err)
+			}
 			p.close()
 		}
 		if err := <-done; err != nil {

@@ -59,6 +59,9 @@ func TestCase07(t *testing.T) {
 		"ghost-host-9 stream nil registered false host nil",
 		"nil stream nil registered nil host nil",
 	}
+	if len(d.Partitions) != len(want) {
+		t.Fatalf("%d partitions, want %d", len(d.Partitions), len(want))
+	}
 	for i, r := range d.Partitions {
 		got := fmt.Sprintf("%s stream %s registered %s host %s", show(r.Owner), show(r.Stream), show(r.OwnerRegistered), show(r.Host))
 		if got != want[i] {

@@ -56,11 +56,10 @@ func TestPartStartsAgainWithBackoff(t *testing.T) {
 		if n := values(r)["muster_panics_total observer"]; n != 9 || strings.Count(log.String(), "contain_test.explode") != 9 {
 			t.Errorf("%v panics counted; want 9, each with the stack of its goroutine:\n%s", n, &log)
 		}
-		for _, file := range []string{"../../../conformance/process_test.go", "../../../deploy/process_test.go"} {
-			text, err := os.ReadFile(file)
-			if message := strings.Split(log.String(), `"`)[1]; err != nil || !strings.Contains(string(text), message) {
-				t.Errorf("%s does not look for %q: %v", file, message, err)
-			}
+		// The tests with real processes find a survived panic by this message; see package rig.
+		const message = `msg="a monitoring component panicked and restarts"`
+		if n := strings.Count(log.String(), message); n != 9 {
+			t.Errorf("%d lines have %s, want 9:\n%s", n, message, &log)
 		}
 	})
 }

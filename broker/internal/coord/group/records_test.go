@@ -47,6 +47,9 @@ func kafkaRecords(t testing.TB) (records []kafkaRecord) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if len(records) != 3 {
+		t.Fatalf("%d records of Kafka, want 3", len(records))
+	}
 	return records
 }
 
@@ -68,6 +71,7 @@ func (d *driver) checkReplay(t *testing.T, groupName string) {
 }
 
 func TestReadsKafkasRecords(t *testing.T) {
+	members := 0
 	for _, r := range kafkaRecords(t) {
 		d, want := newDriver(group.Config{}), r.Decoded
 		wantErr(t, d.load(r.Key, r.Value), nil)
@@ -76,6 +80,7 @@ func TestReadsKafkasRecords(t *testing.T) {
 			g.Generation != want.Generation || g.Since.UnixMilli() != want.CurrentStateTimestamp || len(g.Members) != len(want.Members) {
 			t.Fatalf("got %+v\nwant %+v", g, want)
 		}
+		members += len(want.Members)
 		for _, mb := range want.Members {
 			wantErr(t, d.Heartbeat(&kmsg.HeartbeatRequest{Group: r.Group, Generation: want.Generation, MemberID: mb.MemberID, InstanceID: mb.GroupInstanceID}, d.now), nil)
 			if got := memberOf(g, mb.MemberID); got.ClientID != mb.ClientID || got.ClientHost != mb.ClientHost {
@@ -86,6 +91,9 @@ func TestReadsKafkasRecords(t *testing.T) {
 		if _, exists := d.Summary(r.Group); exists || d.memory.Load() != 0 {
 			t.Errorf("%s outlives its tombstone", r.Group)
 		}
+	}
+	if members == 0 {
+		t.Error("no record has a member")
 	}
 }
 
