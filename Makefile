@@ -1,10 +1,13 @@
-.PHONY: run help test lint gate build dist docs soak simulation flakes
+.PHONY: run help test quick lint gate build dist docs soak simulation flakes
 
 run: ## start a daemon
 	go run ./cmd/muster server
 
 test: ## run the short tests
 	go test ./...
+
+quick: ## run the checks before a commit
+	@.ci/run quick
 
 lint: ## run the linters and the API check
 	@.ci/run lint

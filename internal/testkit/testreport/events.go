@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,15 +37,16 @@ func (c counts) String() string {
 // results is the outcome of one run of "go test".
 type results struct {
 	counts
-	broken  bool               // a package failed, perhaps outside any test
-	seconds map[string]float64 // by top-level test
-	seeds   map[string]string  // the first one logged, by top-level test
-	output  map[string][]event // by package, without that of passed and skipped tests
+	broken   bool               // a package failed, perhaps outside any test
+	seconds  map[string]float64 // by top-level test
+	packages map[string]float64 // the seconds of each package that has run, and was not cached
+	seeds    map[string]string  // the first one logged, by top-level test
+	output   map[string][]event // by package, without that of passed and skipped tests
 }
 
 // readEvents reads a run to its end and prints each package as it finishes.
 func readEvents(in io.Reader, out io.Writer) (results, error) {
-	r := results{seconds: map[string]float64{}, seeds: map[string]string{}, output: map[string][]event{}}
+	r := results{seconds: map[string]float64{}, packages: map[string]float64{}, seeds: map[string]string{}, output: map[string][]event{}}
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 16<<20)
 	for lines.Scan() {
@@ -103,10 +105,18 @@ func (r *results) endTest(e event, out io.Writer) {
 // endPackage prints, for a failed package, also the output of tests that never
 // ended, which is where a timeout or a crash shows.
 func (r *results) endPackage(e event, out io.Writer) {
-	switch e.Action {
-	case "pass":
+	name := strings.TrimPrefix(e.Package, modulePrefix)
+	cached := slices.ContainsFunc(r.output[e.Package], func(o event) bool { return o.Test == "" && strings.Contains(o.Output, "\t(cached)") })
+	switch {
+	case e.Action == "pass" && cached:
+		// The cache repeats the times of an earlier run.
+		maps.DeleteFunc(r.seconds, func(test string, _ float64) bool { return strings.HasPrefix(test, name+" ") })
+		fmt.Fprintf(out, "ok  \t%s\t(cached)\n", e.Package)
+	case e.Action == "pass":
+		r.packages[name] += e.Elapsed
 		fmt.Fprintf(out, "ok  \t%s\t%.1fs\n", e.Package, e.Elapsed)
-	case "fail":
+	case e.Action == "fail":
+		r.packages[name] += e.Elapsed
 		r.broken = true
 		for _, o := range r.output[e.Package] {
 			fmt.Fprint(out, o.Output)

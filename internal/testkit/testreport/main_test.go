@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -25,6 +26,7 @@ func TestFollow(t *testing.T) {
 		ok                 bool
 	}{
 		{"pass", passed + ended("", "pass", 2), "ok  \tp\t2.0s\n", true},
+		{"cached", passed + printed("", "ok  \tp\t(cached)") + ended("", "pass", 0), "ok  \tp\t(cached)\n", true},
 		{"plain text", "warning\n" + passed, "warning\n", true},
 		{"failure", printed("TestB", "wrong") + passed + ended("TestB", "fail", 1) + failed, "failed: TestB (output follows when p ends)\nwrong\n", false},
 		{"failure, then a pass", printed("TestA", "wrong") + ended("TestA", "fail", 1) + passed + failed, "failed: TestA (output follows when p ends)\nwrong\n", false},
@@ -76,6 +78,22 @@ func TestSummaryShowsTheFifteenSlowest(t *testing.T) {
 	}
 	if got, err := reportOn(t, "summary", "test 0 9\n", events); err != nil || !strings.Contains(got, "Test5\n== results") {
 		t.Errorf("error %v, printed\n%s", err, got)
+	}
+}
+
+func TestSummaryShowsTheTenSlowestPackagesAndConformanceTests(t *testing.T) {
+	in := func(pkg, events string) string {
+		return strings.ReplaceAll(events, `"p"`, strconv.Quote(modulePrefix+pkg))
+	}
+	events := in("kept", ended("TestOld", "pass", 99)+printed("", "ok  \tkept\t(cached)")+ended("", "pass", 99))
+	for i := range 12 {
+		events += in(fmt.Sprint("p", i), ended("", "pass", i)) + in("conformance", ended(fmt.Sprint("Test", i), "pass", i))
+	}
+	got, err := reportOn(t, "summary", "test 0 9\n", events)
+	for _, want := range []string{"packages\n  11.0 s  test: p11\n", "p2\n== slowest conformance tests\n  11.0 s  test: conformance Test11\n", "Test2\n== results"} {
+		if err != nil || !strings.Contains(got, want) {
+			t.Errorf("error %v, and no %q in\n%s", err, want, got)
+		}
 	}
 }
 

@@ -13,8 +13,6 @@ import (
 	"strings"
 )
 
-const slowestShown = 15
-
 // step is a finished step of the gate, or a suite of the soak run.
 type step struct {
 	name            string
@@ -63,19 +61,36 @@ func printSeeds(out io.Writer, steps []step) {
 	}
 }
 
+// printSlowest lists the tests of conformance apart, since they would hide all others.
 func printSlowest(out io.Writer, steps []step) {
-	seconds := map[string]float64{}
+	packages, conformance, others := map[string]float64{}, map[string]float64{}, map[string]float64{}
 	for _, s := range steps {
+		for name, took := range s.tests.packages {
+			packages[s.name+": "+name] = took
+		}
 		for test, took := range s.tests.seconds {
-			seconds[s.name+": "+test] = took
+			if strings.HasPrefix(test, "conformance ") {
+				conformance[s.name+": "+test] = took
+			} else {
+				others[s.name+": "+test] = took
+			}
 		}
 	}
-	tests := slices.SortedFunc(maps.Keys(seconds), func(a, b string) int {
+	printRanking(out, "slowest packages", packages, 10)
+	printRanking(out, "slowest conformance tests", conformance, 10)
+	printRanking(out, "slowest tests", others, 15)
+}
+
+func printRanking(out io.Writer, title string, seconds map[string]float64, shown int) {
+	if len(seconds) == 0 {
+		return
+	}
+	names := slices.SortedFunc(maps.Keys(seconds), func(a, b string) int {
 		return cmp.Or(cmp.Compare(seconds[b], seconds[a]), cmp.Compare(a, b))
 	})
-	fmt.Fprintln(out, "== slowest tests")
-	for _, test := range tests[:min(len(tests), slowestShown)] {
-		fmt.Fprintf(out, "%6.1f s  %s\n", seconds[test], test)
+	fmt.Fprintln(out, "==", title)
+	for _, name := range names[:min(len(names), shown)] {
+		fmt.Fprintf(out, "%6.1f s  %s\n", seconds[name], name)
 	}
 }
 
