@@ -18,7 +18,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        run: .ci/soak --list | sed 's/ /","/g; s/.*/shards=["&"]/' >>"$GITHUB_OUTPUT"
+        run: .ci/soak --names | sed 's/ /","/g; s/.*/shards=["&"]/' >>"$GITHUB_OUTPUT"
   soak:
     needs: list
     strategy:

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,7 +35,8 @@ func CaughtBy[M ~Mutant](test string, mutants []M) []Case {
 // Run requires that the tests of each case fail, with output that matches the pattern failure.
 // They have the sizes and seeds of the short run, unless env says otherwise.
 //
-// Outside the soak run, Run checks that each guard exists, and then skips.
+// Outside the soak run, Run checks that each guard exists, and then skips. Under ".ci/soak --since",
+// it runs only the cases whose file or test has changed.
 func Run[C ~Case](t *testing.T, cases []C, failure string, env ...string) {
 	sign := regexp.MustCompile(failure)
 	edits := make([]edit, len(cases))
@@ -44,6 +46,12 @@ func Run[C ~Case](t *testing.T, cases []C, failure string, env ...string) {
 	soak.Only(t, "it builds the package again")
 	if len(edits) == 0 {
 		t.Skip("there are no mutants")
+	}
+	if list := os.Getenv("SOAK_CHANGES"); list != "" {
+		if edits = keepChanged(t, edits, list); len(edits) == 0 {
+			t.Log("no mutant's file or test has changed")
+			return
+		}
 	}
 	files, combined, err := combine(edits)
 	if err != nil {
@@ -72,6 +80,27 @@ func Run[C ~Case](t *testing.T, cases []C, failure string, env ...string) {
 			t.Logf("%s", sign.Find(out))
 		})
 	}
+}
+
+// keepChanged returns the edits whose file or test is in the list, which has one absolute path on
+// each line. A test stands there as if it were a file of its package. If the running test is listed,
+// its table may have changed, so all edits stay.
+func keepChanged(t *testing.T, edits []edit, list string) []edit {
+	text, err := os.ReadFile(list)
+	if err != nil {
+		t.Fatalf("read the list of changes: %v", err)
+	}
+	dir, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	changed := strings.Split(string(text), "\n")
+	own, _, _ := strings.Cut(t.Name(), "/")
+	return slices.DeleteFunc(edits, func(e edit) bool {
+		topLevel, _, _ := strings.Cut(e.Test, "/")
+		tests := regexp.MustCompile("^" + regexp.QuoteMeta(dir+"/") + "(" + topLevel + "|" + own + ")$")
+		return !slices.Contains(changed, filepath.Join(dir, e.File)) && !slices.ContainsFunc(changed, tests.MatchString)
+	})
 }
 
 // An edit is a case with the text of its file, and the guard's offset in it.

@@ -6,10 +6,15 @@
 //	shards fuzz             print a line "MODULE PACKAGE TARGET" for each fuzz target
 //	shards virtual          print a line "PACKAGE PATTERN" for go test -skip, which leaves the tests in virtual time
 //	shards skips            read "go test -json" from stdin, and fail at a skip without a listed reason
+//	shards record FILE SHARD...   print the last run of each shard, beginning with the oldest
+//
+// With "--since COMMIT" before them, names, plan and virtual have only the tests that the changes since
+// that commit can affect, and "changes" lists those changes for package mutate.
 package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,13 +30,13 @@ import (
 )
 
 func main() {
-	if err := run(os.Args[1:], os.Stdin, os.Stdout); err != nil {
+	if err := run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr); err != nil {
 		fmt.Fprintln(os.Stderr, "shards:", err)
 		os.Exit(1)
 	}
 }
 
-func run(args []string, in io.Reader, out io.Writer) error {
+func run(args []string, in io.Reader, out, warnings io.Writer) error {
 	table, err := readTable(".ci/shards")
 	if err != nil {
 		return err
@@ -40,27 +45,37 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	switch args = append(args, "", ""); args[0] {
-	case "names":
-		for _, r := range table.rules {
-			if args[1] == "" || args[1] == r.module {
-				fmt.Fprintln(out, r.shard)
-			}
+	chosen, repeated := everyTest, everyTest
+	var since *change
+	if len(args) >= 2 && args[0] == "--since" {
+		if since, err = readChange(args[1], tests); err != nil {
+			return err
 		}
-	case "plan":
-		table.printPlan(out, args[1], tests)
-	case "fuzz":
+		args = args[2:]
+		chosen = since.chooses
+		repeated = func(t test) bool { return since.tests[t] }
+	}
+	switch words := slices.Concat(args, []string{"", ""}); {
+	case words[0] == "names":
+		table.printNames(out, words[1], tests, chosen)
+	case words[0] == "plan":
+		table.printPlan(out, words[1], tests, chosen)
+	case words[0] == "fuzz":
 		for _, t := range tests {
 			if strings.HasPrefix(t.name, "Fuzz") {
 				fmt.Fprintln(out, t.module, "./"+t.pkg, t.name)
 			}
 		}
-	case "virtual":
-		return printVirtual(out, tests)
-	case "skips":
+	case words[0] == "virtual":
+		return printVirtual(out, tests, repeated)
+	case words[0] == "skips":
 		return table.checkSkips(in)
+	case words[0] == "changes" && since != nil:
+		return since.print(out, warnings)
+	case words[0] == "record" && len(args) >= 2:
+		return printRecord(out, args[1], args[2:])
 	default:
-		return errors.New("usage: shards names [MODULE] | plan SHARD | fuzz | virtual | skips")
+		return errors.New("usage: shards [--since COMMIT] names [MODULE] | plan SHARD | virtual | changes | fuzz | skips | record FILE SHARD...")
 	}
 	return nil
 }
@@ -99,6 +114,10 @@ func readTable(path string) (t table, err error) {
 
 // A test is a test, an example or a fuzz target. pkg is relative to the module's directory.
 type test struct{ module, pkg, name string }
+
+func (t test) folder() string { return filepath.Join(t.module, t.pkg) }
+
+func everyTest(test) bool { return true }
 
 var testFunc = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)\w*)\(`)
 
@@ -145,11 +164,27 @@ func (t table) shardOf(of test) string {
 	return ""
 }
 
+// printNames prints the shards that have a chosen test. An empty module stands for all modules.
+func (t table) printNames(out io.Writer, module string, tests []test, chosen func(test) bool) {
+	used := map[string]bool{}
+	for _, one := range tests {
+		if chosen(one) && cmp.Or(module, one.module) == one.module {
+			used[t.shardOf(one)] = true
+		}
+	}
+	for _, r := range t.rules {
+		if used[r.shard] {
+			fmt.Fprintln(out, r.shard)
+			delete(used, r.shard) // A shard may have several lines.
+		}
+	}
+}
+
 // printPlan puts the packages that a shard has whole into one run, in which they run side by side.
-func (t table) printPlan(out io.Writer, shard string, tests []test) {
+func (t table) printPlan(out io.Writer, shard string, tests []test, chosen func(test) bool) {
 	names, divided := map[test][]string{}, map[test]bool{}
 	for _, one := range tests {
-		if pkg := (test{module: one.module, pkg: one.pkg}); t.shardOf(one) == shard {
+		if pkg := (test{module: one.module, pkg: one.pkg}); t.shardOf(one) == shard && chosen(one) {
 			names[pkg] = append(names[pkg], one.name)
 		} else {
 			divided[pkg] = true

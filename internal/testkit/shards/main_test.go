@@ -16,7 +16,7 @@ func TestEachTestRunsInOneShard(t *testing.T) {
 	if err := errors.Join(err, findErr); err != nil {
 		t.Fatal(err)
 	}
-	for _, known := range []test{{".", "internal/testkit/shards", t.Name()}, {"conformance", ".", "TestEndToEnd"}, {"deploy", ".", "TestTour"}} {
+	for _, known := range []test{{".", "internal/testkit/shards", t.Name()}, {"conformance", ".", "TestEndToEnd"}, {"deploy/tests", ".", "TestTour"}} {
 		if !slices.Contains(tests, known) {
 			t.Fatalf("%v is not found", known)
 		}
@@ -24,7 +24,7 @@ func TestEachTestRunsInOneShard(t *testing.T) {
 	runs := map[test][]string{}
 	for _, r := range table.rules {
 		var plan strings.Builder
-		table.printPlan(&plan, r.shard, tests)
+		table.printPlan(&plan, r.shard, tests, everyTest)
 		if plan.Len() == 0 {
 			t.Errorf("shard %s is empty", r.shard)
 		}
@@ -66,7 +66,7 @@ func TestVirtualTimeIsFoundThroughHelpers(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	err := printVirtual(&out, []test{{".", ".", "TestDirect"}, {".", ".", "TestHelped"}, {".", ".", "TestReal"}, {".", "other", "TestReal"}})
+	err := printVirtual(&out, []test{{".", ".", "TestDirect"}, {".", ".", "TestHelped"}, {".", ".", "TestReal"}, {".", "other", "TestReal"}}, everyTest)
 	if want := "./. ^(TestReal)$\n"; err != nil || out.String() != want {
 		t.Errorf("got %q and %v, want %q", &out, err, want)
 	}

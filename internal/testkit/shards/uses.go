@@ -1,0 +1,125 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// printVirtual prints each package of the product that has chosen tests in virtual time, with a pattern
+// of its other tests. That is for -skip, because -run would also select the cases of soak.Every.
+func printVirtual(out io.Writer, tests []test, chosen func(test) bool) error {
+	names := map[string][]string{}
+	for _, t := range tests {
+		if t.module == "." {
+			names[t.pkg] = append(names[t.pkg], t.name)
+		}
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(names)) {
+		declared, err := readDeclarations(pkg)
+		if err != nil {
+			return err
+		}
+		virtual := findUsers(declared, "bubble.Test", "synctest.Test")
+		others := slices.DeleteFunc(slices.Clone(names[pkg]), func(name string) bool { return virtual[name] && chosen(test{".", pkg, name}) })
+		if len(others) < len(names[pkg]) {
+			fmt.Fprintf(out, "./%s ^(%s)$\n", pkg, strings.Join(others, "|"))
+		}
+	}
+	return nil
+}
+
+// A declaration is a function, a method, or one name of a type, variable or constant in a test file.
+type declaration struct {
+	name, source string
+	uses         []string
+}
+
+// readDeclarations returns the declarations of a directory's test files.
+func readDeclarations(dir string) (all []declaration, err error) {
+	paths, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range paths {
+		source, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		declared, err := parseDeclarations(path, source)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, declared...)
+	}
+	return all, nil
+}
+
+func parseDeclarations(path string, source []byte) (declared []declaration, err error) {
+	file, err := parser.ParseFile(token.NewFileSet(), path, source, parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	// A package and its external tests share only exported names.
+	qualified := func(id *ast.Ident) string {
+		if id.IsExported() {
+			return id.Name
+		}
+		return file.Name.Name + "." + id.Name
+	}
+	declare := func(name *ast.Ident, whole ast.Node) {
+		d := declaration{name: qualified(name), source: string(source[whole.Pos()-file.FileStart : whole.End()-file.FileStart])}
+		for node := range ast.Preorder(whole) {
+			switch node := node.(type) {
+			case *ast.Ident:
+				d.uses = append(d.uses, qualified(node))
+			case *ast.SelectorExpr:
+				d.uses = append(d.uses, types.ExprString(node))
+			}
+		}
+		declared = append(declared, d)
+	}
+	ast.Inspect(file, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.File, *ast.GenDecl:
+			return true
+		case *ast.FuncDecl:
+			declare(node.Name, node)
+		case *ast.TypeSpec:
+			declare(node.Name, node)
+		case *ast.ValueSpec:
+			for _, name := range node.Names {
+				declare(name, node)
+			}
+		}
+		return false
+	})
+	return declared, nil
+}
+
+// findUsers returns the names, and all declarations that lead to one of them. It goes by names
+// alone, so it may return too many.
+func findUsers(declared []declaration, names ...string) map[string]bool {
+	users := map[string][]string{}
+	for _, d := range declared {
+		for _, used := range d.uses {
+			users[used] = append(users[used], d.name)
+		}
+	}
+	found := map[string]bool{}
+	for next := slices.Clone(names); len(next) > 0; next = next[1:] {
+		if name := next[0]; !found[name] {
+			found[name] = true
+			next = append(next, users[name]...)
+		}
+	}
+	return found
+}
