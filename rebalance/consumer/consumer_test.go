@@ -257,6 +257,7 @@ func TestCase15(t *testing.T) {
 	}
 	wait.For(t, ids)
 	c1.cancel()
+	c1.awaitReleasing(t, p)
 	// Longer than a commit interval and a renewal: ownership must outlast the record.
 	select {
 	case o := <-first:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"runtime"
 	"strings"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
@@ -148,6 +150,37 @@ func (r *running) wait(t *testing.T) {
 		buf := make([]byte, 1<<20)
 		t.Fatalf("consumer %s does not stop:\n%s", r.ID(), buf[:runtime.Stack(buf, true)])
 	}
+}
+
+// awaitReleasing waits until the consumer has begun to release p. A test must call it before it
+// lets a blocked handler return, if it expects that record to be the consumer's last. A consumer
+// learns of a stop or a join in its own time, possibly long after the other members.
+func (r *running) awaitReleasing(t *testing.T, p registry.Partition) {
+	t.Helper()
+	wait.Until(t, fmt.Sprintf("%s begins to release %s", r.ID(), p), func() bool { return r.Releasing(p) })
+}
+
+// logOnFailure returns a logger whose lines are printed if the test fails. Call it before start,
+// so that the lines include the consumers' stop.
+func logOnFailure(t *testing.T) *slog.Logger {
+	var log locked.Buffer
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the consumers logged:\n%s", log.String())
+		}
+	})
+	return slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// receive returns the next value of c. The test fails if none comes.
+func receive[T any](t *testing.T, what string, c <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-c:
+	case <-time.After(patience):
+		t.Fatalf("after %s: still waiting: %s", patience, what)
+	}
+	return v
 }
 
 // journal collects what handlers were given, and watches that no two have a

@@ -69,40 +69,60 @@ func TestF14(t *testing.T) {
 		defer mu.Unlock()
 		told[fmt.Sprint(what, " ", p.Number)]++
 	}
+	log := logOnFailure(t)
 	inHand, finish := make(chan struct{}), make(chan struct{})
-	a := start(t, consumer.Config{ID: "a", Group: group, Topics: map[string]int32{topic: 2}, Reset: consumer.Smallest, Listener: consumer.Listener{
+	noteInHand := sync.OnceFunc(func() { close(inHand) }) // s reports a repeated record better than a panic does
+	cfg := consumer.Config{ID: "a", Group: group, Topics: map[string]int32{topic: 2}, Reset: consumer.Smallest, Logger: log}
+	cfg.Listener = consumer.Listener{
 		Assigned: func(_ context.Context, a consumer.Assignment) { note("assigned", a.Partition) },
 		Revoked:  func(p registry.Partition, _ int64) { note("revoked", p) },
 		Lost:     func(p registry.Partition, _ string) { note("lost", p) },
-	}}, func(ctx context.Context, r *consumer.Record) error {
+	}
+	a := start(t, cfg, func(ctx context.Context, r *consumer.Record) error {
 		if r.Partition == ps[3] && r.Offset == 9 {
-			close(inHand)
-			<-finish
+			noteInHand()
+			select {
+			case <-finish:
+			case <-t.Context().Done(): // the test has failed, and waits for a to stop
+			}
 		}
 		return s.handle(ctx, r)
 	})
 	produce(t, topic, 4, 0, 10)
-	<-inHand
+	receive(t, "a gets offset 9 of partition 3", inHand)
 	// Streams a-0 and a-1 have two partitions each; then a-0 has 0 and 1, a-1 has 2, b-0 has 3.
-	waits := make(chan string, 10)
-	b := start(t, consumer.Config{ID: "b", Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest,
-		Listener: consumer.Listener{Waiting: func(p registry.Partition, holder string) { waits <- fmt.Sprint(p.Number, " held by ", holder) }}}, s.handle)
-	if got := <-waits; got != "3 held by a-1" {
-		t.Errorf("b waits for %s", got)
+	waits, begun := make(chan string, 10), make(chan string, 10)
+	cfg.ID, cfg.Topics = "b", map[string]int32{topic: 1}
+	cfg.Listener = consumer.Listener{
+		Waiting: func(p registry.Partition, holder string) { waits <- fmt.Sprint(p.Number, " held by ", holder) },
+		Assigned: func(_ context.Context, a consumer.Assignment) {
+			begun <- fmt.Sprint(a.Partition.Number, " at ", a.Offset)
+		},
 	}
+	b := start(t, cfg, s.handle)
+	if got := receive(t, "b's claim is refused", waits); got != "3 held by a-1" {
+		t.Errorf("b waits for %s, want 3 held by a-1", got)
+	}
+	// That b waits does not mean that a has seen b. Until it has, a would read partition 3 to its end.
+	a.awaitReleasing(t, ps[3])
 	produce(t, topic, 4, 10, 500)
 	s.reach(ps[:2], 510)
 	close(finish)
 	s.reach(ps, 510)
+	if got := receive(t, "b gets a partition", begun); got != "3 at 10" {
+		t.Errorf("b begins partition %s, want 3 at 10", got)
+	}
+	const want = "map[assigned 0:1 assigned 1:1 assigned 2:1 assigned 3:1 revoked 3:1]"
 	mu.Lock()
-	if got := fmt.Sprint(told); got != "map[assigned 0:1 assigned 1:1 assigned 2:1 assigned 3:1 revoked 3:1]" {
-		t.Errorf("a was told: %s", got)
+	if got := fmt.Sprint(told); got != want {
+		t.Errorf("a was told %s, want %s", got, want)
 	}
 	mu.Unlock()
 	a.stop(t)
 	b.stop(t)
-	must(t, a.err)
-	must(t, b.err)
+	if a.err != nil || b.err != nil {
+		t.Fatalf("a stopped with error %v, and b with %v", a.err, b.err)
+	}
 	committedAs(t, group, ps, "510")
 }
 

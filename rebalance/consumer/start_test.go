@@ -279,7 +279,7 @@ func TestNoPauseIsLeftBehind(t *testing.T) {
 			inHand, finish := make(chan struct{}), make(chan struct{})
 			var first sync.Once
 			s := newSequence(t)
-			start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 2}, Reset: consumer.Smallest,
+			c := start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 2}, Reset: consumer.Smallest,
 				CommitInterval: 20 * time.Millisecond, MaxBufferedBytes: 1}, func(ctx context.Context, r *consumer.Record) error {
 				var lost error
 				if r.Partition == p {
@@ -317,6 +317,7 @@ func TestNoPauseIsLeftBehind(t *testing.T) {
 				value, err := registry.Encode(registry.ConsumerRecord{Version: 1, Subscription: map[string]int32{topic: 2}, Pattern: registry.PatternStatic, Strategy: []string{"range"}})
 				must(t, err)
 				write(t, registry.Put(ghost, value, lease.ID))
+				c.awaitReleasing(t, p) // or the handler could empty the queue first, which ends the pause
 				close(finish)
 				wait.For(t, func() string {
 					if _, owned := owners(t, group)[p]; owned {
