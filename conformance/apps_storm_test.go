@@ -42,7 +42,7 @@ func TestAppsStorm(t *testing.T) {
 	storm.args = []string{"127.0.0.1", oldPort, oldPort}
 	r.launch(storm, r.kafka.zookeeper, r.kafka.direct)
 	awaitCommit(r.kafka.zookeeper)
-	storm.runs[0].kill()
+	storm.runs[0].Kill()
 
 	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper)
 	port := freePorts(b, 1)[0] // a spout has one port for all servers
@@ -65,14 +65,14 @@ func TestAppsStorm(t *testing.T) {
 	storm.args = []string{strings.Join(hosts, ","), port, oldPort}
 	r.launch(storm, strings.Join(addresses, ","), r.daemons.kafka)
 	for i, n := range r.daemons.nodes {
-		n.daemon.kill()
+		n.daemon.Kill()
 		r.produce()
 		r.awaitAllRead(storm, fmt.Sprint("without daemon ", n.id))
 		awaitCommit(addresses[(i+1)%len(addresses)])
 		r.daemons.launch(n)
 		n.ready(n.daemon)
 	}
-	storm.runs[1].kill()
+	storm.runs[1].Kill()
 	for value, times := range storm.read() {
 		if times > 1 && value < 20 {
 			t.Errorf("the spout has read record %d again after its move", value)

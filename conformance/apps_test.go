@@ -14,6 +14,8 @@ import (
 
 	"github.com/go-zookeeper/zk"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -100,7 +102,7 @@ func TestApps(t *testing.T) {
 	}
 
 	for _, n := range r.daemons.nodes { // each application uses at least one of them
-		n.daemon.kill()
+		n.daemon.Kill()
 		r.produce()
 		for _, a := range r.apps {
 			r.awaitAllRead(a, fmt.Sprint("without daemon ", n.id))
@@ -165,8 +167,7 @@ func (r *appRun) produce() {
 // launch starts an application, and waits until it has read all records.
 func (r *appRun) launch(a *app, zookeeper, brokers string) {
 	r.t.Helper()
-	logging := a.jars.file("log4j.properties", "log4j.rootLogger=WARN, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender", "log4j.appender.A.target=System.err",
-		"log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%d{ABSOLUTE} %p %c{1} %m%n")
+	logging := a.jars.file("log4j.properties", rig.Log4j("WARN", "%d{ABSOLUTE} %p %c{1} %m%n")...)
 	a.jars.options = []string{"-Xmx600m", "-Xverify:none", "-Dlog4j.configuration=file:" + logging, "-Djava.io.tmpdir=" + r.dir}
 	argv := a.jars.java(a.class, append([]string{zookeeper, brokers, a.name, appTopic}, a.args...)...)
 	argv[0] = filepath.Join(r.jdk, "bin/java")
@@ -190,7 +191,7 @@ func (r *appRun) stop(a *app) {
 	r.t.Helper()
 	p := a.runs[len(a.runs)-1]
 	p.signal(syscall.SIGTERM)
-	until(r.t, javaPatience, a.name+" ends", func() bool { return !p.running() })
+	until(r.t, javaPatience, a.name+" ends", func() bool { return !p.Running() })
 }
 
 // read returns how often the application has printed each value.

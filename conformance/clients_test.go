@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -52,18 +51,17 @@ func TestKcat(t *testing.T) {
 // compares them.
 func (c *cluster) reads(p *process, want []string) {
 	c.t.Helper()
-	until(c.t, patience, fmt.Sprintf("%s prints %d lines", p.name, len(want)), func() bool {
+	until(c.t, patience, fmt.Sprintf("%s prints %d lines", p.Name, len(want)), func() bool {
 		data, err := os.ReadFile(p.stdout)
 		return err == nil && bytes.Count(data, []byte("\n")) >= len(want)
 	})
-	p.signal(syscall.SIGTERM)
-	p.exits(0, patience)
+	p.stopInOrder()
 	data, err := os.ReadFile(p.stdout)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	if got := sortedLines(data); !slices.Equal(got, want) {
-		c.t.Errorf("%s: %q printed %d lines that differ from the %d wanted", p.name, p.cmd.Args, len(got), len(want))
+		c.t.Errorf("%s: %q printed %d lines that differ from the %d wanted", p.Name, p.Cmd.Args, len(got), len(want))
 	}
 }
 

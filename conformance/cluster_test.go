@@ -119,9 +119,9 @@ func (c *cluster) startDaemon(more ...string) time.Duration {
 // ready waits for a daemon's line on stdout.
 func (c *cluster) ready(p *process) {
 	c.t.Helper()
-	until(c.t, patience, p.name+" is ready", func() bool {
-		if !p.running() {
-			c.t.Fatalf("%s ended: %s; stderr: %s", p.name, p.state(), tail(p.stderr))
+	until(c.t, patience, p.Name+" is ready", func() bool {
+		if !p.Running() {
+			c.t.Fatalf("%s ended: %s; stderr: %s", p.Name, p.State(), tail(p.stderr))
 		}
 		out, err := os.ReadFile(p.stdout)
 		return err == nil && bytes.HasPrefix(out, []byte("ready")) && bytes.HasSuffix(out, []byte("\n"))
@@ -147,11 +147,7 @@ func (c *cluster) feed(stdin []byte, argv ...string) []byte {
 	c.t.Helper()
 	p := c.start("tool", bytes.NewReader(stdin), nil, argv...)
 	p.exits(0, patience)
-	out, err := os.ReadFile(p.stdout)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return out
+	return []byte(p.printed())
 }
 
 // tool runs one of Muster's client commands.

@@ -18,10 +18,7 @@ func startComparedKafka(b *sandbox, brokers int, delay time.Duration, settings [
 	k = &realKafka{peer: newPeer(b, "kafka-3.9")}
 	port := freePorts(b, 1)[0]
 	zookeeper := "127.0.0.1:" + port
-	config := k.file("zookeeper.properties", "dataDir="+k.path("zookeeper"), "clientPort="+port, "clientPortAddress=127.0.0.1",
-		"admin.enableServer=false", "4lw.commands.whitelist=ruok")
-	k.start("zookeeper", nil, nil, k.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
-	until(b.t, javaPatience, "ZooKeeper answers", func() bool { return zooKeeperAnswers(zookeeper) })
+	k.serveZooKeeper(port)
 	var direct, front []string
 	for i := range brokers {
 		ports := freePorts(b, 2)

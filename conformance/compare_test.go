@@ -369,7 +369,7 @@ func (c *comparison) withRestarts() {
 	for _, broker := range c.brokers {
 		c.randomSteps(30)
 		broker.signal(syscall.SIGTERM)
-		c.stepUntil("the broker has stopped", func() bool { return !broker.running() })
+		c.stepUntil("the broker has stopped", func() bool { return !broker.Running() })
 		broker.launch()
 		c.stepUntil("the broker has started", func() bool { return broker.timesLogged("] started") > 0 })
 		c.awaitInSync("direct", "through", "__consumer_offsets")

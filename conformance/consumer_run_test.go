@@ -45,7 +45,7 @@ func (mode heartbeatMode) start(t *testing.T, partitions int, assignor string) (
 // crash kills the daemon and starts it again.
 func (mode heartbeatMode) crash(c *cluster) {
 	c.t.Helper()
-	c.daemon.kill()
+	c.daemon.Kill()
 	c.startDaemon(mode.flags...)
 }
 

@@ -165,7 +165,7 @@ func TestConsumerGroupOnThreeDaemons(t *testing.T) {
 			for range 3 {
 				n := c.nodes[c.offsetsStates()[0].Leader-1]
 				g.undisturbed(fmt.Sprintf("daemon %d is killed", n.id), func() {
-					n.daemon.kill()
+					n.daemon.Kill()
 					until(t, patience, "another daemon coordinates", func() bool {
 						leader := c.offsetsStates()[0].Leader
 						return leader > 0 && leader != n.id

@@ -110,7 +110,7 @@ func (r *coordinatorRounds) play(round int, o outage) {
 	case cutOff:
 		resume = r.network.cut(victim)
 	default:
-		victim.daemon.kill()
+		victim.daemon.Kill()
 	}
 	took := r.awaitCommits(when, 1)
 	away := since(began)
@@ -129,12 +129,12 @@ func (c *cluster) awaitOwnMember() {
 	c.t.Helper()
 	for began := time.Now(); time.Since(began) < patience; {
 		p := c.start("tool", nil, nil, "etcdctl", "--endpoints", c.etcd, "get", "/")
-		if <-p.done; p.cmd.ProcessState.Success() {
+		if <-p.Done; p.Cmd.ProcessState.Success() {
 			return
 		}
 	}
 	c.daemon.signal(syscall.SIGQUIT)
-	<-c.daemon.done
+	<-c.daemon.Done
 	c.t.Fatalf("the etcd of daemon %d does not answer; its goroutines are in %s", c.id, c.daemon.stderr)
 }
 

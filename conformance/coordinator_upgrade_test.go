@@ -71,9 +71,9 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 
 	for _, n := range c.nodes {
 		p := c.start("alter", nil, nil, current, "topics", "alter", consumerOffsets, "--config", "muster.store=etcd", "--etcd-endpoints", c.etcd)
-		<-p.done
-		if says := tail(p.stderr); p.cmd.ProcessState.Success() || len(lacks(says, fmt.Sprintf(`\[%d[ 0-9]*\] are too old`, n.id))) > 0 {
-			t.Fatalf("the setting before the upgrade of daemon %d: %s: %s", n.id, p.state(), says)
+		<-p.Done
+		if says := tail(p.stderr); p.Cmd.ProcessState.Success() || len(lacks(says, fmt.Sprintf(`\[%d[ 0-9]*\] are too old`, n.id))) > 0 {
+			t.Fatalf("the setting before the upgrade of daemon %d: %s: %s", n.id, p.State(), says)
 		}
 		roll(n, current)
 	}
@@ -146,7 +146,7 @@ func (w *crowd) moveWithKill(store string, victim *cluster) {
 	until(w.t, patience, "the move to "+store+" begins", func() bool {
 		return slices.ContainsFunc(victim.offsetsStates(), func(s offsetsState) bool { return s.Leader == victim.id && moved(s) })
 	})
-	victim.daemon.kill()
+	victim.daemon.Kill()
 	alter.exits(0, patience)
 	left := slices.DeleteFunc(w.offsetsStates(), moved)
 	w.t.Logf("daemon %d is killed with %d partitions still to move to %s", victim.id, len(left), store)
@@ -187,7 +187,7 @@ func TestRestoreOfCoordinators(t *testing.T) {
 	c.tool("registry", "backup", "registry.backup")
 
 	for _, n := range c.nodes {
-		n.daemon.kill()
+		n.daemon.Kill()
 	}
 	for _, n := range c.nodes {
 		// The other Kafka port keeps the crowd away from this empty cluster.

@@ -251,9 +251,9 @@ func (w *crowd) replaceMember(g *crowdGroup) {
 func (w *crowd) collect() {
 	for _, g := range w.groups {
 		for _, m := range g.members {
-			if m.process != nil && !m.stopped && !m.process.running() {
+			if m.process != nil && !m.stopped && !m.process.Running() {
 				m.stopped = true
-				w.faults = append(w.faults, fmt.Sprintf("%s ended: %s", m.process.name, m.process.state()))
+				w.faults = append(w.faults, fmt.Sprintf("%s ended: %s", m.process.Name, m.process.State()))
 			}
 			if err := m.collect(); err != nil {
 				w.faults = append(w.faults, err.Error())

@@ -79,8 +79,8 @@ func (e *estate) try(args ...string) (string, int) {
 
 func (e *estate) finish(p *process) (string, int) {
 	e.t.Helper()
-	until(e.t, javaPatience, p.name+" ends", func() bool { return !p.running() })
-	return p.printed() + readText(e.t, p.stderr), p.cmd.ProcessState.ExitCode()
+	until(e.t, javaPatience, p.Name+" ends", func() bool { return !p.Running() })
+	return p.printed() + readText(e.t, p.stderr), p.Cmd.ProcessState.ExitCode()
 }
 
 // awaitOutput waits until a command prints lines that match the patterns.
@@ -156,7 +156,7 @@ func (d *deployment) startJava(address string) *process {
 func (d *deployment) awaitStarted() {
 	d.t.Helper()
 	pod := d.pods[len(d.pods)-1]
-	until(d.t, javaPatience, d.name+": "+pod.name+" has started", func() bool {
+	until(d.t, javaPatience, d.name+": "+pod.Name+" has started", func() bool {
 		time.Sleep(50 * time.Millisecond)
 		pod.output() // fails if it has ended
 		return pod.timesLogged("selected partitions") > 0
@@ -167,7 +167,7 @@ func (d *deployment) signalOldest() { d.pods[0].signal(syscall.SIGTERM) }
 
 func (d *deployment) awaitOldestGone() {
 	d.t.Helper()
-	until(d.t, javaPatience, d.name+": "+d.pods[0].name+" ends", func() bool { return !d.pods[0].running() })
+	until(d.t, javaPatience, d.name+": "+d.pods[0].Name+" ends", func() bool { return !d.pods[0].Running() })
 	d.pods = d.pods[1:]
 }
 
@@ -199,7 +199,7 @@ func valuesRead(pods []*process) map[int]int {
 func (d *deployment) wantIdle(event string) {
 	d.t.Helper()
 	pods := d.generations[len(d.generations)-1]
-	if n := len(valuesRead(pods)); n > 0 || slices.ContainsFunc(pods, func(p *process) bool { return !p.running() }) {
+	if n := len(valuesRead(pods)); n > 0 || slices.ContainsFunc(pods, func(p *process) bool { return !p.Running() }) {
 		d.t.Fatalf("%s: the new pods of %s have read %d records, or one has ended", event, d.name, n)
 	}
 }

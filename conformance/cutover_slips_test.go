@@ -165,7 +165,7 @@ func (e *estate) forgottenPod() {
 		e.tool("cutover", move.command, d.name)
 		d.awaitAllRead("after cutover " + move.command)
 		if move.reader.size() == before {
-			e.t.Errorf("%s has read nothing after cutover %s", move.reader.name, move.command)
+			e.t.Errorf("%s has read nothing after cutover %s", move.reader.Name, move.command)
 		}
 	}
 	// As in any rebalance, the record that the consumer is working on may come twice.

@@ -109,7 +109,7 @@ func TestCutoverByRolls(t *testing.T) {
 			killed = r.coordinator()
 			r.each((*deployment).signalOldest)
 			r.groups[0].awaitOldestGone()
-			killed.daemon.kill()
+			killed.daemon.Kill()
 			for _, d := range r.groups[1:] {
 				d.awaitOldestGone()
 			}

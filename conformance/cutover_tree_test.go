@@ -283,7 +283,7 @@ func (e *oldTree) consumerWithSASL() {
 	withSASL.jars.options = append(withSASL.jars.options, "-Djava.security.auth.login.config="+jaas)
 	pod := withSASL.startOld(e.zookeeper)
 	e.awaitOutput("cutover status", `127.0.0.1 tries SASL .*section Client`)
-	pod.kill()
+	pod.Kill()
 
 	d.nextGeneration()
 	d.startOld(e.zookeeper)
@@ -322,7 +322,7 @@ func (e *oldTree) roundRobinStray() {
 	strays.stopAll()
 	stray := strays.startOld(e.behind.zookeeper, "partition.assignment.strategy=roundrobin", "rebalance.backoff.ms=100")
 	until(e.t, javaPatience, "the stray with roundrobin gives up", func() bool { return len(stray.linesWith("can't rebalance")) > 0 })
-	stray.kill()
+	stray.Kill()
 	d.awaitAllRead("beside the strays")
 	if n := len(valuesRead(strays.generations[0])); n > 0 {
 		e.t.Errorf("the strays have read %d records", n)

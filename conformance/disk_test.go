@@ -33,7 +33,7 @@ func newDisk(b *sandbox, path string, megabytes int) *disk {
 	d := &disk{path: path}
 	d.holder = b.start("disk", nil, nil, append(argv, "sh", "-c", fmt.Sprintf(`mount -t tmpfs -o size=%dm none "$0" && echo mounted && exec sleep infinity`, megabytes), path)...)
 	until(b.t, patience, "the disk is mounted", func() bool {
-		if !d.holder.running() {
+		if !d.holder.Running() {
 			b.t.Skipf("no disk of our own can be mounted here: %s", tail(d.holder.stderr))
 		}
 		return d.holder.size() > 0
@@ -43,7 +43,7 @@ func newDisk(b *sandbox, path string, megabytes int) *disk {
 
 // enter is what the command line of a process begins with that sees the disk.
 func (d *disk) enter() []string {
-	argv := []string{"nsenter", "--mount", "--target", fmt.Sprint(d.holder.cmd.Process.Pid)}
+	argv := []string{"nsenter", "--mount", "--target", fmt.Sprint(d.holder.Pid())}
 	if os.Getuid() != 0 {
 		argv = append(argv, "--user", "--preserve-credentials")
 	}
@@ -51,7 +51,7 @@ func (d *disk) enter() []string {
 }
 
 func (d *disk) filler() string {
-	return fmt.Sprintf("/proc/%d/root%s/filler", d.holder.cmd.Process.Pid, d.path)
+	return fmt.Sprintf("/proc/%d/root%s/filler", d.holder.Pid(), d.path)
 }
 
 // fill takes what room there is, which may be called again for what was given back.
@@ -203,7 +203,7 @@ func TestFullDisk(t *testing.T) {
 			}
 			each("commits go on", everyone, (*committer).acknowledged, func() {})
 		}
-		c.one.daemon.kill()
+		c.one.daemon.Kill()
 		work.Wait()
 		os.Remove(d.filler()) // the last daemon was killed while it had no room
 		c.ready(c.restart())

@@ -99,7 +99,7 @@ func (s *scenario) join(name string) {
 	p := s.startConsumer("consumer-"+name, group, topic, "--from-beginning", "--set", fmt.Sprintf("zookeeper.session.timeout.ms=%d", lease.Milliseconds()))
 	began := time.Now()
 	var id string
-	s.history.until(patience, p.name+" registers", func(tr tree) bool {
+	s.history.until(patience, p.Name+" registers", func(tr tree) bool {
 		for _, m := range tr.members(group) {
 			if !slices.Contains(before, m) {
 				id = m
@@ -196,7 +196,7 @@ func (s *scenario) caught(m *member, what string, is func() bool) {
 			last, still = m.size(), 0
 		}
 		if still == 0 && is() {
-			s.note("%s was caught at try %d: %s", m.name, try, what)
+			s.note("%s was caught at try %d: %s", m.Name, try, what)
 			return
 		}
 		m.thaw()
@@ -204,14 +204,14 @@ func (s *scenario) caught(m *member, what string, is func() bool) {
 			time.Sleep(max(10*time.Millisecond, stood/4)) // it has a lease to renew, too
 		}
 	}
-	s.t.Fatalf("%s was never caught: %s", m.name, what)
+	s.t.Fatalf("%s was never caught: %s", m.Name, what)
 }
 
 // moved waits until partitions have other owners than one consumer, and returns
 // when that was.
 func (s *scenario) moved(from *member, owned []int) time.Time {
 	s.t.Helper()
-	s.history.until(patience, "the partitions of "+from.name+" have other owners", func(tr tree) bool {
+	s.history.until(patience, "the partitions of "+from.Name+" have other owners", func(tr tree) bool {
 		owners := tr.owners(group, topic)
 		return !slices.ContainsFunc(owned, func(p int) bool { return owners[p] == "" || owners[p] == from.id+"-0" })
 	})
@@ -238,14 +238,14 @@ func (s *scenario) killConsumer(name string) {
 		return len(s.tail.lagging()) > 0 && len(s.tail.tails()) > 0
 	})
 	m.signal(syscall.SIGKILL)
-	<-m.done
+	<-m.Done
 	s.killed = m
 	s.drop(m)
 	// That nothing of it was committed after the look is for judgeKilled to see, in the
 	// history: the next owner may commit before anybody could look once more.
 	s.feeder.more(3_000, 1_000, reserve) // so that the others are busy meanwhile
 	took := s.moved(m, s.tail.owned).Sub(since)
-	s.note("kill -9 of %s: owned %v, lag in %v, tails in %v; others own all after %v (lease %v)", m.name, s.tail.owned, s.tail.lagging(),
+	s.note("kill -9 of %s: owned %v, lag in %v, tails in %v; others own all after %v (lease %v)", m.Name, s.tail.owned, s.tail.lagging(),
 		s.tail.tails(), took.Round(time.Millisecond), ttl)
 	if took > ttl+ttl*4/5 { // it takes a second more than the lease; what waits for two is too late
 		s.t.Errorf("partitions of a killed consumer moved after %v, want at most its lease of %v and a moment", took, ttl)
@@ -259,7 +259,7 @@ func (s *scenario) terminateConsumer(name string) {
 	m := s.members[name]
 	before := m.size()
 	s.feeder.more(8_000, unpaced, reserve)
-	until(s.t, patience, m.name+" works on the burst", func() bool { return m.size() > before+4096 })
+	until(s.t, patience, m.Name+" works on the burst", func() bool { return m.size() > before+4096 })
 	var owned []int
 	for p, thread := range s.history.snapshot().owners(group, topic) {
 		if thread == m.id+"-0" {
@@ -271,8 +271,8 @@ func (s *scenario) terminateConsumer(name string) {
 	s.drop(m)
 	took := s.moved(m, owned).Sub(since)
 	m.exits(0, patience)
-	s.note("SIGTERM of %s: others own %v after %v; it exited after %v", m.name, owned, took.Round(time.Millisecond),
-		m.ended.Sub(since).Round(time.Millisecond))
+	s.note("SIGTERM of %s: others own %v after %v; it exited after %v", m.Name, owned, took.Round(time.Millisecond),
+		m.Ended.Sub(since).Round(time.Millisecond))
 	if took > lease*4/5 { // without waiting for a lease
 		s.t.Errorf("partitions of a consumer that left in order moved after %v", took)
 	}
@@ -305,11 +305,11 @@ func (s *scenario) pauseConsumer(name string) {
 	s.drop(m)
 	took := s.moved(m, l.owned).Sub(since)
 	s.settled()
-	s.note("SIGSTOP of %s: owned %v, lag in %v; others own all after %v (lease %v)", m.name, l.owned, l.lagging(), took.Round(time.Millisecond), ttl)
+	s.note("SIGSTOP of %s: owned %v, lag in %v; others own all after %v (lease %v)", m.Name, l.owned, l.lagging(), took.Round(time.Millisecond), ttl)
 
 	s.feeder.more(4_000, unpaced, reserve)
 	s.feeder.drained()
-	s.consumed("while " + m.name + " stands")
+	s.consumed("while " + m.Name + " stands")
 	records, err := readOutput(m.stdout, s.lines)
 	if err != nil {
 		s.t.Fatal(err)
@@ -319,12 +319,12 @@ func (s *scenario) pauseConsumer(name string) {
 	s.feeder.more(4_000, 4_000, reserve)
 	began := time.Now()
 	m.thaw()
-	s.history.until(patience, m.name+" is registered under a new lease", func(tr tree) bool {
+	s.history.until(patience, m.Name+" is registered under a new lease", func(tr tree) bool {
 		return tr[idKey].Lease != 0 && tr[idKey].Lease != former
 	})
 	s.live = append(s.live, m.id)
 	s.settled()
-	s.note("SIGCONT of %s: back in the group with its share after %v", m.name, time.Since(began).Round(time.Millisecond))
+	s.note("SIGCONT of %s: back in the group with its share after %v", m.Name, time.Since(began).Round(time.Millisecond))
 }
 
 func (s *scenario) lastRevision() int64 {
@@ -359,7 +359,7 @@ func (s *scenario) killDaemon() {
 	former := s.history.snapshot()[brokerKey]
 	s.outage = time.Now()
 	s.daemon.signal(syscall.SIGKILL)
-	<-s.daemon.done
+	<-s.daemon.Done
 	atKill, limit := s.feeder.progress()
 	if atKill == limit {
 		s.t.Fatalf("nothing is left to produce at the kill: %d of %d", sent, limit)
@@ -414,7 +414,7 @@ func (s *scenario) registeredAnew() {
 		if !slices.Contains(s.live, m.id) {
 			continue
 		}
-		until(s.t, patience, m.name+" is registered since it lost its last session", func() bool {
+		until(s.t, patience, m.Name+" is registered since it lost its last session", func() bool {
 			log, err := os.ReadFile(m.stderr)
 			if err != nil {
 				s.t.Fatal(err)
@@ -445,7 +445,7 @@ func (s *scenario) leaveAll() {
 		}
 	}
 	for _, m := range s.members {
-		if m.running() {
+		if m.Running() {
 			m.signal(syscall.SIGTERM)
 		}
 	}
@@ -567,11 +567,11 @@ func (s *scenario) judgeStopped(outputs map[string][]record) {
 		}
 		for i, r := range outputs[name] {
 			if (i >= s.stoppedAt) != (r.stint.claimed > s.thawed) {
-				s.t.Errorf("%s: record %d of its output (%d before SIGCONT) belongs to %v; SIGCONT at revision %d", m.name, i, s.stoppedAt, r.stint, s.thawed)
+				s.t.Errorf("%s: record %d of its output (%d before SIGCONT) belongs to %v; SIGCONT at revision %d", m.Name, i, s.stoppedAt, r.stint, s.thawed)
 				return
 			}
 		}
-		s.note("%s printed %d lines before SIGSTOP and %d after it owned again", m.name, s.stoppedAt, len(outputs[name])-s.stoppedAt)
+		s.note("%s printed %d lines before SIGSTOP and %d after it owned again", m.Name, s.stoppedAt, len(outputs[name])-s.stoppedAt)
 	}
 }
 
@@ -579,9 +579,8 @@ func (s *scenario) judgeStopped(outputs map[string][]record) {
 // another daemon, of another id, serves a copy of it.
 func (s *scenario) stopDaemon() {
 	s.t.Helper()
-	s.history.p.kill()
-	s.daemon.signal(syscall.SIGTERM)
-	s.daemon.exits(0, patience)
+	s.history.p.Kill()
+	s.daemon.stopInOrder()
 	other := *s.cluster
 	other.id, other.data = 9, s.path("copy")
 	if err := os.CopyFS(other.data+"/etcd", os.DirFS(s.data+"/etcd")); err != nil {
@@ -596,6 +595,5 @@ func (s *scenario) stopDaemon() {
 	if leases := other.leases(); len(leases) != 1 {
 		s.t.Errorf("leases left after SIGTERM of everything: %x", slices.Collect(maps.Keys(leases)))
 	}
-	other.daemon.signal(syscall.SIGTERM)
-	other.daemon.exits(0, patience)
+	other.daemon.stopInOrder()
 }

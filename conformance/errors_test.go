@@ -103,8 +103,8 @@ func (c *cluster) readThrough(gate *offsetGate, readers []offsetReader, commit f
 	mend()
 	for i, p := range processes {
 		until(c.t, patience, names[i]+" reads", func() bool {
-			if !p.running() {
-				c.t.Fatalf("%s ended: %s; stderr: %s", names[i], p.state(), tail(p.stderr))
+			if !p.Running() {
+				c.t.Fatalf("%s ended: %s; stderr: %s", names[i], p.State(), tail(p.stderr))
 			}
 			out, _ := os.ReadFile(p.stdout)
 			m := firstOffsetRead.FindSubmatch(out)
@@ -113,7 +113,7 @@ func (c *cluster) readThrough(gate *offsetGate, readers []offsetReader, commit f
 			}
 			return m != nil
 		})
-		p.kill()
+		p.Kill()
 	}
 }
 
@@ -187,12 +187,12 @@ var coordinatorFaults = []coordinatorFault{
 		return thaw
 	}},
 	{"stopped", false, func(_ *three, n *cluster, _ []*cluster) func() { n.terminate(); return n.startAgain }},
-	{"killed", false, func(_ *three, n *cluster, _ []*cluster) func() { n.daemon.kill(); return n.startAgain }},
+	{"killed", false, func(_ *three, n *cluster, _ []*cluster) func() { n.daemon.Kill(); return n.startAgain }},
 }
 
 // startAgain starts the daemon with its last arguments. The topic's only log may be on its disk.
 func (c *cluster) startAgain() {
-	c.daemon = c.start("daemon-again", nil, nil, c.daemon.cmd.Args...)
+	c.daemon = c.start("daemon-again", nil, nil, c.daemon.Cmd.Args...)
 	c.ready(c.daemon)
 }
 

@@ -136,7 +136,7 @@ func (c *cluster) watch() *history {
 // watchAgain goes on with a history whose watch was ended, as one is without a quorum.
 func (c *cluster) watchAgain(h *history) {
 	c.t.Helper()
-	h.p.kill()
+	h.p.Kill()
 	<-h.ended
 	h.mu.Lock()
 	h.err = nil
@@ -159,7 +159,7 @@ func (c *cluster) watchFrom(h *history, revision int64) {
 	}()
 	h.p = c.start("etcdctl-watch", nil, w, "etcdctl", "--endpoints", c.etcd, "-w", "json", "watch", "--prefix", "", "--rev", fmt.Sprint(revision))
 	go func() {
-		<-h.p.done
+		<-h.p.Done
 		w.Close()
 	}()
 }

@@ -64,7 +64,7 @@ func TestThreeDaemonsAreOneCluster(t *testing.T) {
 	for round, victim := range nodes {
 		alive := nodes[(round+1)%3]
 		victim.daemon.signal(syscall.SIGKILL)
-		<-victim.daemon.done
+		<-victim.daemon.Done
 		down := time.Now()
 		// Past the consumer's deadline, had it lost its registry with the one endpoint.
 		for time.Since(down) < session+time.Second {
@@ -91,12 +91,10 @@ func TestThreeDaemonsAreOneCluster(t *testing.T) {
 		})
 	}
 	for _, p := range []*process{consumer, fourth.daemon, nodes[0].daemon, nodes[1].daemon} {
-		p.signal(syscall.SIGTERM)
-		p.exits(0, patience)
+		p.stopInOrder()
 	}
 	// The last one has no quorum any more in which to take its keys away.
-	nodes[2].daemon.signal(syscall.SIGTERM)
-	nodes[2].daemon.exits(0, patience)
+	nodes[2].daemon.stopInOrder()
 	if says := tail(nodes[2].daemon.stderr); !strings.Contains(says, "left to expire") || !strings.Contains(says, "etcd has no quorum") {
 		t.Errorf("the last daemon does not say why it could not leave: %s", says)
 	}

@@ -194,7 +194,7 @@ func (g *groupRun) enlist(m *groupMember, p *process) *groupMember {
 
 func (m *groupMember) kill() {
 	m.stopped = true
-	m.process.kill()
+	m.process.Kill()
 }
 
 func (m *groupMember) hasRead(p position) bool {
@@ -206,7 +206,7 @@ func (g *groupRun) leave(m *groupMember) {
 	g.t.Helper()
 	m.stopped = true
 	m.process.signal(syscall.SIGTERM)
-	until(g.t, patience, m.name+" ends", func() bool { return !m.process.running() })
+	until(g.t, patience, m.name+" ends", func() bool { return !m.process.Running() })
 }
 
 func (g *groupRun) live() []*groupMember {
@@ -217,8 +217,8 @@ func (g *groupRun) live() []*groupMember {
 func (g *groupRun) collect() {
 	g.t.Helper()
 	for _, m := range g.members {
-		if !m.stopped && !m.process.running() {
-			g.t.Fatalf("%s ended: %s", m.name, m.process.state())
+		if !m.stopped && !m.process.Running() {
+			g.t.Fatalf("%s ended: %s", m.name, m.process.State())
 		}
 		if err := m.collect(); err != nil {
 			g.t.Fatal(err)

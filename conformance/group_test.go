@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,7 +23,7 @@ func startGroupDaemon(t *testing.T) (*cluster, *outside) {
 // crashGroupDaemon kills the daemon and starts it again.
 func (c *cluster) crashGroupDaemon() {
 	c.t.Helper()
-	c.daemon.kill()
+	c.daemon.Kill()
 	c.startDaemon(groupFlags...)
 }
 
@@ -230,8 +229,7 @@ func TestGroupRelay(t *testing.T) {
 	}
 	g.judge()
 
-	c.daemon.signal(syscall.SIGTERM)
-	c.daemon.exits(0, patience)
+	c.daemon.stopInOrder()
 	dump := c.dumpOffsetsLog()
 	var records strings.Builder
 	for line := range strings.Lines(dump) {
@@ -275,7 +273,7 @@ func groupOnThreeDaemons(t *testing.T, store string) {
 	for _, n := range c.nodes {
 		leader := g.leader()
 		leader.kill()
-		n.daemon.kill()
+		n.daemon.Kill()
 		c.restart(n)
 		g.add(leader.client)
 		g.settle(fmt.Sprintf("daemon %d and %s are killed", n.id, leader.name))

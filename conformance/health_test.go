@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -145,8 +144,7 @@ func TestSupervision(t *testing.T) {
 		}
 	}
 
-	p.signal(syscall.SIGTERM)
-	p.exits(0, patience)
+	p.stopInOrder()
 	until(t, patience, "STOPPING=1", func() bool { return s.has("STOPPING=1") == 1 })
 	if s.has("READY=1") != 1 {
 		t.Error("READY=1 came more than once")

@@ -143,7 +143,7 @@ func TestDisconnectedClients(t *testing.T) {
 					h.proxy.listen()
 				})
 				h.outlast(client, "the daemon restarts", func() {
-					h.daemon.daemon.kill()
+					h.daemon.daemon.Kill()
 					h.daemon.startDaemon(append(flags, "--advertise", h.proxy.address)...)
 				})
 			}

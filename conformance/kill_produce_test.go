@@ -153,9 +153,9 @@ func TestKillUnderProducers(t *testing.T) {
 		before := n.acked.Load()
 		until(t, patience, "records are acknowledged", func() bool { return n.acked.Load() > before })
 		time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond) // a kill may come at any time
-		c.daemon.kill()
+		c.daemon.Kill()
 		c.startDaemon()
-		if !kcat.running() {
+		if !kcat.Running() {
 			t.Fatalf("round %d: kcat has ended: %s", round, tail(kcat.stderr))
 		}
 	}

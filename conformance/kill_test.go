@@ -191,7 +191,7 @@ func TestKillUnderCommits(t *testing.T) {
 			}
 			time.Sleep(time.Duration(random.IntN(150)) * time.Millisecond)
 		}
-		c.daemon.kill()
+		c.daemon.Kill()
 		work.Wait()
 		close(failed)
 		for err := range failed {
@@ -370,8 +370,8 @@ func (c *cluster) startInWindow(t *testing.T, group string, kill func(), restart
 	left := func() int {
 		seen := map[string]bool{}
 		for _, p := range members {
-			if !p.running() {
-				t.Fatalf("%s ended: %s: %s", p.name, p.state(), tail(p.stderr))
+			if !p.Running() {
+				t.Fatalf("%s ended: %s: %s", p.Name, p.State(), tail(p.stderr))
 			}
 			out := must(t, func() ([]byte, error) { return os.ReadFile(p.stdout) })
 			for line := range strings.Lines(string(out)) {
@@ -394,7 +394,7 @@ func (c *cluster) startInWindow(t *testing.T, group string, kill func(), restart
 		}
 	}
 	for _, p := range members {
-		p.kill()
+		p.Kill()
 		if log := must(t, func() ([]byte, error) { return os.ReadFile(p.stderr) }); bytes.Contains(log, []byte("COORDINATOR_LOAD_IN_PROGRESS")) {
 			told++
 		}
@@ -428,7 +428,7 @@ func TestF21(t *testing.T) {
 	w.close()
 	hits, told, n := 0, 0, 0
 	for ; n < windows || hits == 0 && n < most; n++ { // a busy machine may miss all of them
-		seen := both.startInWindow(t, groups[n], func() { one.daemon.kill() }, both.restart)
+		seen := both.startInWindow(t, groups[n], func() { one.daemon.Kill() }, both.restart)
 		if told += seen; seen > 0 {
 			hits++
 		}
@@ -468,7 +468,7 @@ func TestCoordinatorKilled(t *testing.T) {
 		var answer <-chan error
 		c.startInWindow(t, g, func() {
 			victim.daemon.signal(syscall.SIGKILL)
-			<-victim.daemon.done
+			<-victim.daemon.Done
 			answer = c.commitsByKadm(t, admin)
 			if i == 0 {
 				c.withoutCoordinator(t, g, other)

@@ -185,7 +185,7 @@ func (f *feeder) progress() (sent, limit int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil {
-		f.t.Fatalf("kcat takes no more input: %v; it is %s: %s", f.err, f.kcat.state(), tail(f.kcat.stderr))
+		f.t.Fatalf("kcat takes no more input: %v; it is %s: %s", f.err, f.kcat.State(), tail(f.kcat.stderr))
 	}
 	return f.sent, f.limit
 }

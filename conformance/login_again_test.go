@@ -96,7 +96,7 @@ func renewSessions(t *testing.T) (faults []string, stall time.Duration) {
 		r.run = g.startCopier(r.client, g.newJob(r.client.name, user, count))
 	}
 	for _, r := range renewers {
-		until(t, javaPatience, r.run.name+" copies", func() bool { return !r.run.running() || g.logEnd(r.run.To) > 0 })
+		until(t, javaPatience, r.run.Name+" copies", func() bool { return !r.run.Running() || g.logEnd(r.run.To) > 0 })
 	}
 	tick := time.Tick(pace)
 	traffic := func(first, end int) (counts []loginCounts) {
@@ -115,12 +115,12 @@ func renewSessions(t *testing.T) (faults []string, stall time.Duration) {
 	after := traffic(settled, count-1)
 	g.supply(count-1, count)
 	for i, r := range renewers {
-		report := fmt.Sprintf("%s: from %+v to %+v", r.run.name, before[i], after[i])
+		report := fmt.Sprintf("%s: from %+v to %+v", r.run.Name, before[i], after[i])
 		t.Log(report)
 		// At least the producer and the consumer have renewed twice.
 		if after[i].connections > before[i].connections || after[i].failed > 0 || after[i].ok < before[i].ok+4 {
 			faults = append(faults, report)
-			r.run.kill()
+			r.run.Kill()
 			continue
 		}
 		g.checkCopy(r.run)

@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -83,14 +82,14 @@ func (g *guarded) checkProducersStand(failures func() int) {
 func (g *guarded) checkConsumersStand(consumers []*steadyConsumer) {
 	g.t.Helper()
 	for _, c := range consumers {
-		until(g.t, patience, c.name+" logs a refused fetch", func() bool { return len(c.linesWith(`Error for partition`)) > 0 })
+		until(g.t, patience, c.Name+" logs a refused fetch", func() bool { return len(c.linesWith(`Error for partition`)) > 0 })
 	}
 	end := g.logEnd("orders")
 	until(g.t, patience, "the log grows", func() bool { return g.logEnd("orders") > end+100 })
 	for _, c := range consumers {
 		for words := range wholeLines(string(c.output())) {
 			if numberOrMinusOne(words[2]) >= end {
-				g.t.Fatalf("%s has read offset %s without the right", c.name, words[2])
+				g.t.Fatalf("%s has read offset %s without the right", c.Name, words[2])
 			}
 		}
 	}
@@ -99,8 +98,7 @@ func (g *guarded) checkConsumersStand(consumers []*steadyConsumer) {
 func (g *guarded) judgeOldLoad(l *oldLoad) {
 	g.t.Helper()
 	for _, p := range l.producers {
-		p.signal(syscall.SIGTERM)
-		p.exits(0, patience)
+		p.stopInOrder()
 	}
 	log := map[int][]string{0: g.values(l.topic)}
 	for _, p := range l.producers {
@@ -115,8 +113,7 @@ func (g *guarded) judgeOldLoad(l *oldLoad) {
 			rows := g.describe(c.group).Partitions
 			return len(rows) == 1 && rows[0].Offset != nil && int(*rows[0].Offset) == len(log[0])
 		})
-		c.signal(syscall.SIGTERM)
-		c.exits(0, patience)
+		c.stopInOrder()
 		if v := judgeConsumer(c.printed(), log); len(v.faults) > 0 || v.repeated > 0 {
 			g.t.Errorf("%s read %d records again; %q", c.group, v.repeated, v.faults)
 		}

@@ -179,13 +179,13 @@ func (g *guarded) checkCopy(c copying) {
 // checkRefusal requires that the copier reports an error, and stores nothing.
 func (g *guarded) checkRefusal(c copying, says string) {
 	g.t.Helper()
-	until(g.t, patience, fmt.Sprintf("%s says %q", c.name, says), func() bool { return !c.running() || len(c.linesWith(says)) > 0 })
-	c.kill() // some clients go on trying
+	until(g.t, patience, fmt.Sprintf("%s says %q", c.Name, says), func() bool { return !c.Running() || len(c.linesWith(says)) > 0 })
+	c.Kill() // some clients go on trying
 	if len(c.linesWith(says)) == 0 {
-		g.t.Errorf("%s does not say %q: %s", c.name, says, tail(c.stderr))
+		g.t.Errorf("%s does not say %q: %s", c.Name, says, tail(c.stderr))
 	}
 	if end := g.logEnd(c.To); end > 0 {
-		g.t.Errorf("%s has stored %d records", c.name, end)
+		g.t.Errorf("%s has stored %d records", c.Name, end)
 	}
 }
 

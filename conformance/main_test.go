@@ -50,9 +50,9 @@
 //	                  and page_bench_test.go measures it
 //	health_test.go    what a service manager and probes see of a daemon
 //
-// and what those stand on:
+// and what those stand on, besides the module internal/testkit/rig:
 //
-//	main_test.go      the binary, the tools, the reaper
+//	main_test.go      the binary, seeds, and the short and the full run
 //	process_test.go   processes: start, signal, freeze, logs
 //	peers_test.go     Kafka 0.8.2.2 with its ZooKeeper, and Kafka 4.4, resolved by Maven
 //	upstream_kafka_test.go  Kafka behind daemons; upstream_load_test.go runs old clients there, and upstream_judge_test.go judges
@@ -75,11 +75,9 @@
 package conformance
 
 import (
-	"bufio"
 	"cmp"
 	"flag"
 	"fmt"
-	"io"
 	"log"
 	"math/rand/v2"
 	"os"
@@ -87,19 +85,22 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
-const reaperVariable = "MUSTER_CONFORMANCE_REAPER"
+// Nearly every file calls these functions of the rig.
+var (
+	soaking  = rig.Soaking
+	soakOnly = rig.SoakOnly
+	need     = rig.Need
+	missing  = rig.Missing
+	until    = rig.Until[*process]
+	tail     = rig.TailOfFile
+)
 
 func TestMain(m *testing.M) {
-	if os.Getenv(reaperVariable) != "" {
-		reap(os.Stdin)
-		return
-	}
 	if client := os.Getenv(memberVariable); client != "" {
 		runGoMember(client, os.Args[1:])
 		return
@@ -124,48 +125,6 @@ func TestMain(m *testing.M) {
 		os.RemoveAll(builtIn)
 	}
 	os.Exit(status)
-}
-
-// The reaper is a copy of this program that outlives it by a moment: told of each
-// process that starts and ends, it kills what is left when its input closes. So
-// nothing stays behind even when the test is killed, or ends in the panic of a
-// timeout, in which no cleanup runs.
-func reap(in io.Reader) {
-	alive := map[int]bool{}
-	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if pid, err := strconv.Atoi(lines.Text()); err == nil && pid != 0 {
-			if alive[max(pid, -pid)] = pid > 0; pid < 0 {
-				delete(alive, -pid)
-			}
-		}
-	}
-	for pid := range alive {
-		syscall.Kill(-pid, syscall.SIGKILL)
-	}
-}
-
-var reaper = sync.OnceValues(func() (io.Writer, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.Command(self)
-	cmd.Env = append(os.Environ(), reaperVariable+"=1")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for the test, not for the reaper
-	pipe, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	return pipe, cmd.Start()
-})
-
-// tellReaper says that a process has started, or with its negative, that it is over.
-func tellReaper(pid int) error {
-	w, err := reaper()
-	if err == nil {
-		_, err = fmt.Fprintln(w, pid)
-	}
-	return err
 }
 
 var builtIn string // directory of the binary
@@ -209,18 +168,6 @@ func plainBinary(b *sandbox) string {
 	return must(b.t, musterWithoutRace)
 }
 
-// soaking reports whether this is the full run. It mirrors the product's
-// internal/testkit/soak, because this module does not depend on the product.
-func soaking() bool { return os.Getenv("SOAK") == "1" }
-
-// soakOnly skips the test in the short run. The reason says what makes it slow.
-func soakOnly(t *testing.T, reason string) {
-	t.Helper()
-	if !soaking() {
-		t.Skipf("runs in make soak (SOAK=1): %s", reason)
-	}
-}
-
 // parallelUnlessSoak is t.Parallel for a test whose processes, at full size, need the whole machine.
 func parallelUnlessSoak(t *testing.T) {
 	if !soaking() {
@@ -261,28 +208,4 @@ func newRandom(t testing.TB) *rand.Rand {
 	seed := cmp.Or(*seedFlag, named, shortOrFull(1, rand.Uint64()>>16))
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 0))
-}
-
-// need asks for the clients of others. In CI a missing one is a failure: a check
-// that nobody runs protects nobody.
-func need(t testing.TB, tools ...string) {
-	t.Helper()
-	packages := map[string]string{"kcat": "kcat", "etcdctl": "etcd-client", "java": "default-jdk-headless", "javac": "default-jdk-headless", "mvn": "maven",
-		"chromium": "chromium", "node": "nodejs", "npm": "npm", "make": "make", "g++": "g++", debianPython: "python3",
-		"keytool": "default-jdk-headless", "kinit": "krb5-user", "/usr/sbin/krb5kdc": "krb5-kdc", "/usr/sbin/kadmin.local": "krb5-admin-server"}
-	for _, tool := range tools {
-		if _, err := exec.LookPath(tool); err == nil {
-			continue
-		}
-		missing(t, fmt.Sprintf("%s is not installed: apt-get install %s", tool, packages[tool]))
-	}
-}
-
-// missing ends a test that lacks something: as a failure in CI.
-func missing(t testing.TB, text string) {
-	t.Helper()
-	if os.Getenv("CI") == "true" {
-		t.Fatal(text)
-	}
-	t.Skip(text)
 }

@@ -77,7 +77,7 @@ func TestMigrationInEtcd(t *testing.T) {
 		})
 		victim := c.nodes[c.coordinatorID(t, scriptGroup)-1]
 		p, _ := m.under(st, true)
-		victim.daemon.kill()
+		victim.daemon.Kill()
 		m.refusesLateCommits(slices.DeleteFunc(slices.Clone(c.nodes), func(n *cluster) bool { return n == victim }), had)
 		c.restart(victim)
 		m.tell("%s -> %s: daemon %d is killed, and the command ends with %d%s", m.phase, st.phase, victim.id, m.ended(p), m.again(st))
@@ -153,7 +153,7 @@ func (m *migration) kill() string {
 	a := m.slots[slot]
 	m.killed[a.id] = m.reader.size()
 	a.signal(syscall.SIGKILL)
-	<-a.done
+	<-a.Done
 	a.gone = true
 	m.join(slot)
 	m.done["kills"]++
@@ -166,8 +166,7 @@ func (m *migration) replace(slot int) {
 	a := m.slots[slot]
 	m.registered(a) // a program that has hardly begun just ends
 	a.gone = true
-	a.signal(syscall.SIGTERM)
-	a.exits(0, patience)
+	a.stopInOrder()
 	m.join(slot)
 }
 
@@ -176,8 +175,8 @@ func (m *migration) settled() {
 	m.t.Helper()
 	var ids []string
 	for _, a := range m.slots {
-		if !a.running() {
-			m.t.Fatalf("%s has ended: %s", a.id, a.state())
+		if !a.Running() {
+			m.t.Fatalf("%s has ended: %s", a.id, a.State())
 		}
 		ids = append(ids, a.id)
 	}
@@ -278,14 +277,14 @@ func (m *migration) whileOneIsKilled(st step, cut, declared bool) string {
 	p, when := m.under(st, declared)
 	if declared && !cut {
 		// What it has not carried yet, consumers must not miss.
-		syscall.Kill(p.cmd.Process.Pid, syscall.SIGSTOP) // it may have ended
+		syscall.Kill(p.Pid(), syscall.SIGSTOP) // it may have ended
 		when += ", at which it stands"
 	}
 	how := fmt.Sprintf("%s is killed %s", m.kill(), when)
 	if declared && !cut {
 		began := time.Now()
 		m.settled()
-		syscall.Kill(p.cmd.Process.Pid, syscall.SIGCONT)
+		syscall.Kill(p.Pid(), syscall.SIGCONT)
 		if time.Since(began) > requestLimit-time.Second {
 			// What it had asked the coordinator when it was stopped has failed by now.
 			if m.ended(p) != 0 {
@@ -294,7 +293,7 @@ func (m *migration) whileOneIsKilled(st step, cut, declared bool) string {
 		}
 	}
 	if cut {
-		p.kill()
+		p.Kill()
 		return how + ", and the command with it" + m.again(st)
 	}
 	p.exits(0, commandLimit+patience)
@@ -331,11 +330,11 @@ func (m *migration) again(st step) string {
 func (m *migration) whileTheDaemonIsKilled(st step) string {
 	m.t.Helper()
 	p, when := m.under(st, st.phase == "dual" || m.r.IntN(2) == 0)
-	if p.running() {
+	if p.Running() {
 		m.done["daemon killed during "+st.phase]++
 	}
 	m.daemon.signal(syscall.SIGKILL)
-	<-m.daemon.done
+	<-m.daemon.Done
 	m.startDaemon()
 	return fmt.Sprintf("the daemon is killed %s, and the command ends with %d", when, m.ended(p)) + m.again(st)
 }
@@ -344,11 +343,11 @@ func (m *migration) whileTheDaemonIsKilled(st step) string {
 func (m *migration) ended(p *process) int {
 	m.t.Helper()
 	select {
-	case <-p.done:
+	case <-p.Done:
 	case <-time.After(commandLimit + patience):
-		m.t.Fatalf("%v does not end", p.cmd.Args[1:])
+		m.t.Fatalf("%v does not end", p.Cmd.Args[1:])
 	}
-	return p.cmd.ProcessState.ExitCode()
+	return p.Cmd.ProcessState.ExitCode()
 }
 
 // migrationStatus is what the test reads of migrate status.
@@ -540,8 +539,7 @@ func (m *migration) finish() (log []inTopic) {
 	m.listen()
 	m.doctor()
 	log = m.topicLog()
-	m.reader.signal(syscall.SIGTERM)
-	m.reader.exits(0, patience)
+	m.reader.stopInOrder()
 	chart, err := readChart(m.history.all())
 	if err != nil {
 		m.t.Fatalf("the history of the registry: %v", err)
@@ -556,7 +554,7 @@ func (m *migration) finish() (log []inTopic) {
 	if v.repeated == 0 || m.t.Failed() {
 		m.t.Errorf("%d records were delivered again, %d of them committed before; %d were lost", v.repeated, v.beyond, v.lost)
 	}
-	m.history.p.kill()
+	m.history.p.Kill()
 	if m.daemon != nil { // three daemons have no single one
 		m.terminate()
 	}

@@ -37,7 +37,7 @@ func newNetwork(c *three) *network {
 
 // cut holds back all bytes to and from a daemon. They arrive after heal, as TCP would deliver them.
 func (w *network) cut(n *cluster) (heal func()) {
-	cut := &networkCut{node: n, pid: n.daemon.cmd.Process.Pid, healed: make(chan struct{})}
+	cut := &networkCut{node: n, pid: n.daemon.Pid(), healed: make(chan struct{})}
 	w.current.Store(cut)
 	return func() {
 		w.current.Store(nil)

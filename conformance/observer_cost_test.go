@@ -81,5 +81,5 @@ func startObserved(b *testing.B, binary string) int {
 		page.Body.Close()
 		reading.Wait()
 	})
-	return p.daemon.cmd.Process.Pid
+	return p.daemon.Pid()
 }

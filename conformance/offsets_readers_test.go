@@ -108,8 +108,8 @@ func kcatCommits(t testing.TB, out []byte) commitLog {
 // output returns what a process that must still run has printed.
 func (p *process) output() []byte {
 	p.t.Helper()
-	if !p.running() {
-		p.t.Fatalf("%s ended: %s", p.name, p.state())
+	if !p.Running() {
+		p.t.Fatalf("%s ended: %s", p.Name, p.State())
 	}
 	return must(p.t, func() ([]byte, error) { return os.ReadFile(p.stdout) })
 }
@@ -130,7 +130,7 @@ func (c *cluster) followWithConsole() (*process, func() commitLog) {
 			if err := d.Decode(&r); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				return log
 			} else if err != nil {
-				c.t.Fatalf("output of %s: %v", p.name, err)
+				c.t.Fatalf("output of %s: %v", p.Name, err)
 			}
 			offset := int64(deleted)
 			if r.Value != nil {
@@ -235,7 +235,7 @@ func TestOffsetsReaders(t *testing.T) {
 		if i == 1 {
 			n.terminate()
 		} else {
-			n.daemon.kill()
+			n.daemon.Kill()
 		}
 		when := fmt.Sprintf("without daemon %d", n.id)
 		r.readAnew(when + ", before any commit")
@@ -297,6 +297,6 @@ func (r *offsetsReaders) readAnew(when string) {
 	if soaking() {
 		p, read := r.followWithConsole()
 		r.awaitReader("a new console consumer reads "+when, read, func(got commitLog) bool { return maps.Equal(got.newest(), want) })
-		p.kill()
+		p.Kill()
 	}
 }

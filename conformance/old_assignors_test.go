@@ -53,6 +53,6 @@ func TestOldAssignors(t *testing.T) {
 				return err == nil && described.Strategy == strategy && described.State == "stable"
 			})
 		}
-		idlers.kill()
+		idlers.Kill()
 	}
 }

@@ -167,9 +167,9 @@ func (g *oldGroup) crash(a *actor) {
 	g.t.Helper()
 	a.gone = true
 	if a.kind == commandConsumer {
-		a.kill()
+		a.Kill()
 	} else {
-		g.whenAllPrinted(a.kill)
+		g.whenAllPrinted(a.Kill)
 	}
 }
 
@@ -239,8 +239,8 @@ func (g *oldGroup) await(what string, obstacle func() string) {
 	}()
 	until(g.t, patience, what, func() bool {
 		for _, a := range g.live() {
-			if !a.running() {
-				g.t.Fatalf("%s: %s has ended: %s", what, a.id, a.state())
+			if !a.Running() {
+				g.t.Fatalf("%s: %s has ended: %s", what, a.id, a.State())
 			}
 		}
 		last = obstacle()

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,7 +19,7 @@ var quickRetries = []string{"rebalance.backoff.ms=200", "rebalance.max.retries=5
 
 func (g *oldGroup) crashDaemon() {
 	g.t.Helper()
-	g.daemon.kill()
+	g.daemon.Kill()
 	g.startDaemon(oldGroupFlags...)
 }
 
@@ -89,8 +88,7 @@ func TestOldGroupFaults(t *testing.T) {
 			g.settle("muster consume joins old consumers")
 			g.withoutRebalance("the daemon is killed", g.crashDaemon)
 			g.withoutRebalance("the daemon is restarted", func() {
-				g.daemon.signal(syscall.SIGTERM)
-				g.daemon.exits(0, patience)
+				g.daemon.stopInOrder()
 				g.startDaemon(oldGroupFlags...)
 			})
 			g.addMuster("n", longestZooKeeperSession, nil)
@@ -218,7 +216,7 @@ func TestOldGroupOnThreeDaemons(t *testing.T) {
 	g.checkTools()
 	for _, n := range c.nodes {
 		g.withoutRebalance(fmt.Sprintf("daemon %d is killed", n.id), func() {
-			n.daemon.kill()
+			n.daemon.Kill()
 			g.history.until(patience, "its registration expires", func(tr tree) bool { return tr[n.brokerKey()].Lease == 0 })
 			c.launch(n)
 			c.ready(n.daemon)
@@ -234,7 +232,7 @@ func TestOldGroupOnThreeDaemons(t *testing.T) {
 // awaitLine waits until the process has printed a line.
 func (p *process) awaitLine(line string) {
 	p.t.Helper()
-	until(p.t, patience, p.name+" prints "+line, func() bool {
+	until(p.t, patience, p.Name+" prints "+line, func() bool {
 		out, err := os.ReadFile(p.stdout)
 		return err == nil && slices.Contains(sortedLines(out), line)
 	})
@@ -281,10 +279,9 @@ func TestOldConsumerAndClassicGroup(t *testing.T) {
 	readsOnly := func(p *process, line string) {
 		t.Helper()
 		p.awaitLine(line)
-		p.signal(syscall.SIGTERM)
-		p.exits(0, patience)
+		p.stopInOrder()
 		if got := strings.TrimSpace(tail(p.stdout)); got != line {
-			t.Errorf("%s printed %q, want %q", p.name, got, line)
+			t.Errorf("%s printed %q, want %q", p.Name, got, line)
 		}
 	}
 	o := oldConsumer{zookeeper: c.zookeeper, group: "g", name: "a", topics: []string{mainTopic}}
@@ -306,7 +303,7 @@ func TestOldConsumerAndClassicGroup(t *testing.T) {
 	old.awaitLine("main 0 1 second")
 	refused = startKcat()
 	until(t, patience, "kcat is refused", func() bool { return refused.timesLogged("Inconsistent group protocol") > 0 })
-	refused.kill()
+	refused.Kill()
 	readsOnly(old, "main 0 1 second")
 	produce("third")
 	readsOnly(startKcat(), "third")

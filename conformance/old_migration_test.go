@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -75,12 +74,6 @@ func (b *batches) awaitPrinted(event string) {
 		}
 		return len(times) == b.produced
 	})
-}
-
-func (p *process) stopInOrder() {
-	p.t.Helper()
-	p.signal(syscall.SIGTERM)
-	p.exits(0, patience)
 }
 
 // oldMove is a group whose offsets migrate. Members come and go only while all is committed.
@@ -279,7 +272,7 @@ func TestOldGroupMigrates(t *testing.T) {
 		m.migrate(s)
 		victim := m.join(oldConsumer{name: fmt.Sprint("b", i), session: shortSession})
 		m.step("a member joins in phase " + s.phase)
-		m.members[victim].kill()
+		m.members[victim].Kill()
 		delete(m.members, victim)
 		m.step("a member is killed in phase " + s.phase)
 
@@ -288,7 +281,7 @@ func TestOldGroupMigrates(t *testing.T) {
 			n = c.nodes[c.coordinatorID(t, scriptGroup)-1]
 		}
 		m.batches.produce(m.client)
-		n.daemon.kill()
+		n.daemon.Kill()
 		m.history.until(patience, "its registration expires", func(tr tree) bool { return tr[n.brokerKey()].Lease == 0 })
 		c.launch(n)
 		c.ready(n.daemon)

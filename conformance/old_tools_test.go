@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -43,8 +42,7 @@ func newOldTools(t *testing.T) *oldTools {
 	leaving := o.consume(oddGroup)
 	o.awaitOffsets("live", 3, 4, 5)
 	o.awaitOffsets(oddGroup, 3, 4, 5)
-	leaving.signal(syscall.SIGTERM)
-	leaving.exits(0, patience)
+	leaving.stopInOrder()
 	return o
 }
 
@@ -142,8 +140,7 @@ func (o *oldTools) importAndExport() {
 	file := o.path("export.txt")
 	o.jars.tool("kafka.tools.ExportZkOffsets", "--zkconnect", o.address, "--output-file", file)
 	o.expect(strings.Join(sortedLines([]byte(tail(file))), "\n"), append(imported, lines("live", 3, 4, 5)...)...)
-	idle.signal(syscall.SIGTERM)
-	idle.exits(0, patience)
+	idle.stopInOrder()
 }
 
 func (o *oldTools) offsetChecker() {

@@ -61,7 +61,7 @@ func TestLongOutage(t *testing.T) {
 		t.Errorf("%d lines printed, want %d", n, len(all))
 	}
 	c.daemon.signal(syscall.SIGKILL)
-	<-c.daemon.done
+	<-c.daemon.Done
 	away := time.Now()
 	until(t, patience, "both consumers have lost their sessions", func() bool {
 		for _, p := range []*process{a, b} {
@@ -94,7 +94,6 @@ func TestLongOutage(t *testing.T) {
 		t.Errorf("%d lines printed, want %d: nothing was uncommitted when the outage began", n, len(all))
 	}
 	for _, p := range []*process{a, b} {
-		p.signal(syscall.SIGTERM)
-		p.exits(0, patience)
+		p.stopInOrder()
 	}
 }

@@ -23,7 +23,7 @@ func BenchmarkPage(b *testing.B) {
 
 		p.openGroup("shop")
 		w.shows("#members tr", `^node-3 `)
-		times.measure("death", func() { p.members["node-3"].kill(); p.showsDeath() })
+		times.measure("death", func() { p.members["node-3"].Kill(); p.showsDeath() })
 		p.join("node-3")
 
 		times.measure("frozen", func() { p.daemon.freeze(); p.showsBanner() })
@@ -36,8 +36,7 @@ func BenchmarkPage(b *testing.B) {
 
 		// New processes, so that the new daemon watches them from their start.
 		for _, member := range p.members {
-			member.signal(syscall.SIGTERM)
-			member.exits(0, patience)
+			member.stopInOrder()
 		}
 		p.startTour()
 	}

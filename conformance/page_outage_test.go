@@ -29,7 +29,7 @@ func TestPageInAnOutage(t *testing.T) {
 	w.shows("#summary", `^6 groups, none unhealthy$`)
 	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1…3-9f3a1b2c joined$`)
 
-	c.nodes[1].daemon.kill()
+	c.nodes[1].daemon.Kill()
 	w.shows("#summary", `^Daemon 2 is down$`)
 	w.shows("#causes li", `\ADaemon 2 is down since \d\d:\d\d:\d\d .* 2 partitions wait; it blocks 6 groups: .* muster brokers describe 2 .*\z`)
 	w.shows("#census", `^6 groups, 6 blocked$`)
@@ -41,7 +41,7 @@ func TestPageInAnOutage(t *testing.T) {
 	w.click("#to-groups")
 	w.shows("#groups tr", `^shop blocked `)
 
-	c.nodes[2].daemon.kill()
+	c.nodes[2].daemon.Kill()
 	w.shows("#summary", `^etcd has no quorum$`)
 	w.shows("#causes li", `\Aetcd has no quorum since .* no answer from daemon 2, daemon 3; .*\z`)
 	p.review("no-quorum")

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -37,9 +38,9 @@ func BenchmarkPageAtScale(b *testing.B) {
 	times, shares := stopwatch{}, map[string][]float64{}
 	spend := func(name string) {
 		time.Sleep(2 * time.Second) // the load itself is measured apart
-		daemon, browser := cpuTime(b, p.daemon.cmd.Process.Pid), browserTime(b)
+		daemon, browser := cpuTime(b, p.daemon.Pid()), browserTime(b)
 		time.Sleep(scaleWindow)
-		shares["daemon-"+name] = append(shares["daemon-"+name], 100*(cpuTime(b, p.daemon.cmd.Process.Pid)-daemon).Seconds()/scaleWindow.Seconds())
+		shares["daemon-"+name] = append(shares["daemon-"+name], 100*(cpuTime(b, p.daemon.Pid())-daemon).Seconds()/scaleWindow.Seconds())
 		shares["browser-"+name] = append(shares["browser-"+name], 100*(browserTime(b)-browser).Seconds()/scaleWindow.Seconds())
 	}
 	show := func() {
@@ -144,23 +145,9 @@ func (p *pageRun) startManyGroups() (stop func()) {
 	return stop
 }
 
-// procStat returns the fields of /proc/PID/stat from the state on, or nil if the process is gone.
-func procStat(pid int) []string {
-	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	return strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
-}
-
 // cpuTime is the processor time that a process has used.
-func cpuTime(b *testing.B, pid int) (total time.Duration) {
-	fields := procStat(pid)
-	if len(fields) < 13 {
-		b.Fatalf("process %d is gone", pid)
-	}
-	for _, field := range fields[11:13] {
-		ticks, _ := strconv.Atoi(field)
-		total += time.Duration(ticks) * 10 * time.Millisecond
-	}
-	return total
+func cpuTime(b *testing.B, pid int) time.Duration {
+	return must(b, func() (time.Duration, error) { return rig.CPUTime(pid) })
 }
 
 // browserTime is cpuTime for all processes of the browser that this process has started.
@@ -171,9 +158,9 @@ func browserTime(b *testing.B) (total time.Duration) {
 			continue
 		}
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(name)))
-		for fields := procStat(pid); len(fields) > 1; {
+		for fields := rig.Stat(pid); len(fields) > 1; {
 			parent, _ := strconv.Atoi(fields[1])
-			if fields = procStat(parent); parent == os.Getpid() {
+			if fields = rig.Stat(parent); parent == os.Getpid() {
 				total += cpuTime(b, pid)
 				break
 			}

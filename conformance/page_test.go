@@ -87,7 +87,7 @@ func (p *pageRun) watchMembersChange() {
 	p.openGroup("shop")
 	w.shows("#members tr", `\Anode-1 \S+ orders 0–1 0 <?\d+ \w+\nnode-2 \S+ orders 2–3 0 .*\nnode-3 \S+ orders 4–5 0 .*\z`)
 
-	p.timed("a death", func() { p.members["node-3"].kill(); p.showsDeath() })
+	p.timed("a death", func() { p.members["node-3"].Kill(); p.showsDeath() })
 	w.shows("#picture tbody tr", `^orders 4(–5)? .*node-3 <?[\d.]+ m?s node-2$`)
 
 	p.members["node-2"].signal(syscall.SIGTERM)

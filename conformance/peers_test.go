@@ -2,19 +2,14 @@ package conformance
 
 import (
 	"bytes"
-	"context"
-	"crypto/sha256"
-	"fmt"
-	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // javaPatience is for programs of Java, which a busy machine takes many seconds to start.
@@ -34,15 +29,9 @@ type peer struct {
 func newPeer(b *sandbox, name string, options ...string) *peer {
 	b.t.Helper()
 	need(b.t, "java", "javac", "mvn")
-	pom, err := filepath.Abs(filepath.Join("peers", name, "pom.xml"))
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	jars := cached(b.t, name, append([]string{pom}, options...), func(part string) {
-		argv := append([]string{"mvn", "-q", "-B", "-U", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory=" + part}, options...)
-		download(b.t, part, argv...)
-	})
-	return &peer{sandbox: b, classes: filepath.Join(jars, "*"), source: filepath.Join(filepath.Dir(pom), "Client.java")}
+	classes := must(b.t, func() (string, error) { return rig.Jars(b.t.Context(), b.t.Logf, name, options...) })
+	source := must(b.t, func() (string, error) { return filepath.Abs(filepath.Join("peers", name, "Client.java")) })
+	return &peer{sandbox: b, classes: classes, source: source}
 }
 
 // compile adds the classes of source files to those of the jars.
@@ -59,77 +48,24 @@ func (p *peer) compileWith(javac []string, sources ...string) {
 	p.classes += ":" + classes
 }
 
-// cached returns a directory of the user's cache, which build fills once for each content of
-// the files that the key names, and each other word of it. Who else wants the same waits;
-// the directory appears by one rename, so that a build that breaks off leaves nothing.
+// cached is rig.Cached for a build that fails the test.
 func cached(t testing.TB, name string, key []string, build func(part string)) string {
 	t.Helper()
-	cache, err := os.UserCacheDir()
+	dir, err := rig.Cached(name, key, func(part string) error {
+		build(part)
+		return nil
+	})
 	if err != nil {
-		t.Fatal(err)
-	}
-	sum := sha256.New()
-	for _, word := range key {
-		text, err := os.ReadFile(word)
-		if err != nil {
-			text = []byte(word)
-		}
-		fmt.Fprintf(sum, "%d %s", len(text), text)
-	}
-	dir := filepath.Join(cache, "muster-conformance", fmt.Sprintf("%s-%x", name, sum.Sum(nil)))
-	if _, err := os.Stat(dir); err == nil {
-		return dir
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	lock, err := os.Create(dir + ".lock")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(dir); err == nil {
-		return dir
-	}
-	part, err := os.MkdirTemp(filepath.Dir(dir), "part-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(part)
-	build(part)
-	if err := os.Rename(part, dir); err != nil {
-		t.Fatal(err)
+		t.Fatalf("cache %s: %v", name, err)
 	}
 	return dir
 }
 
-// A download that breaks off or stands still is tried again, and goes on from what is there.
-const (
-	downloadAttempts = 4
-	downloadLimit    = 3 * time.Minute // of one; all of it takes less than one when nothing is wrong
-	downloadPause    = 5 * time.Second
-)
-
 // download runs a command that fills a directory.
 func download(t testing.TB, part string, argv ...string) {
 	t.Helper()
-	for left := downloadAttempts - 1; ; left-- {
-		ctx, cancel := context.WithTimeout(t.Context(), downloadLimit)
-		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-		cmd.Dir, cmd.WaitDelay = part, time.Second
-		out, err := cmd.CombinedOutput()
-		cancel()
-		if err == nil {
-			return
-		}
-		t.Logf("%s: %v\n%s", argv[0], err, out)
-		if left == 0 {
-			t.FailNow()
-		}
-		time.Sleep(downloadPause)
+	if err := rig.Download(t.Context(), t.Logf, part, argv...); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -145,25 +81,27 @@ func (p *peer) tool(class string, args ...string) string {
 	p.t.Helper()
 	proc := p.start("tool", nil, nil, p.java(class, args...)...)
 	proc.exits(0, javaPatience)
-	out, err := os.ReadFile(proc.stdout)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	return string(out)
+	return proc.printed()
 }
 
-// serve starts a class that goes on, and waits until its output says so.
-func (p *peer) serve(name, class, says string, args ...string) {
+// serveZooKeeper starts the ZooKeeper among the jars on a port of loopback, and waits until it answers.
+// settings are more lines of its configuration.
+func (p *peer) serveZooKeeper(port string, settings ...string) *process {
 	p.t.Helper()
-	proc := p.start(name, nil, nil, p.java(class, args...)...)
-	until(p.t, javaPatience, name+" says "+says, func() bool {
-		if !proc.running() {
-			p.t.Fatalf("%s ended: %s", name, proc.state())
-		}
-		out, err := os.ReadFile(proc.stdout)
-		logged, err2 := os.ReadFile(proc.stderr)
-		return err == nil && err2 == nil && (bytes.Contains(out, []byte(says)) || bytes.Contains(logged, []byte(says)))
-	})
+	common := []string{"dataDir=" + p.path("zookeeper-"+port), "clientPort=" + port, "clientPortAddress=127.0.0.1",
+		"admin.enableServer=false", "4lw.commands.whitelist=ruok"}
+	config := p.file("zookeeper-"+port+".properties", append(common, settings...)...)
+	server := p.start("zookeeper", nil, nil, p.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
+	until(p.t, javaPatience, "ZooKeeper answers", func() bool { return rig.ZooKeeperAnswers("127.0.0.1:" + port) }, server)
+	return server
+}
+
+// serveKafka starts the Kafka among the jars as broker 1, and waits until it serves.
+func (p *peer) serveKafka(config string) *kafkaBroker {
+	p.t.Helper()
+	broker := &kafkaBroker{jars: p, id: 1, config: config}
+	broker.restart()
+	return broker
 }
 
 // joins makes a consumer of Kafka 4.4 a member of a group, until leave is called.
@@ -202,8 +140,7 @@ func newKafka082(b *sandbox, logging ...string) *peer {
 	b.t.Helper()
 	p := newPeer(b, "kafka-0.8.2")
 	p.compile(filepath.Join(filepath.Dir(p.source), "OldConsumer.java"))
-	log := p.file("log4j.properties", append(logging, "log4j.rootLogger=INFO, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
-		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%d{ABSOLUTE} %p %m%n")...)
+	log := p.file("log4j.properties", append(logging, rig.Log4j("INFO", "%d{ABSOLUTE} %p %m%n")...)...)
 	p.options = []string{"-Dlog4j.configuration=file:" + log}
 	return p
 }
@@ -213,32 +150,13 @@ func startKafka082(b *sandbox) (p *peer, zookeeper string) {
 	b.t.Helper()
 	p = newKafka082(b)
 	ports := freePorts(b, 2)
-	conf := p.file("zookeeper.properties", "dataDir="+p.path("zookeeper"), "clientPort="+ports[0], "clientPortAddress=127.0.0.1", "maxClientCnxns=0")
-	p.start("zookeeper", nil, nil, p.java("org.apache.zookeeper.server.quorum.QuorumPeerMain", conf)...)
-	address := "127.0.0.1:" + ports[0]
-	until(b.t, javaPatience, "ZooKeeper answers", func() bool { return zooKeeperAnswers(address) })
-	zookeeper = address + "/old/kafka"
-	conf = p.file("broker.properties", "broker.id=1", "host.name=127.0.0.1", "port="+ports[1], "log.dirs="+p.path("log-082"), "zookeeper.connect="+zookeeper,
+	p.serveZooKeeper(ports[0], "maxClientCnxns=0")
+	zookeeper = "127.0.0.1:" + ports[0] + "/old/kafka"
+	conf := p.file("broker.properties", "broker.id=1", "host.name=127.0.0.1", "port="+ports[1], "log.dirs="+p.path("log-082"), "zookeeper.connect="+zookeeper,
 		"zookeeper.session.timeout.ms=30000", "zookeeper.connection.timeout.ms=60000")
-	p.serve("kafka-0.8.2", "kafka.Kafka", "[Kafka Server 1], started", conf)
+	p.serveKafka(conf)
 	p.address = "127.0.0.1:" + ports[1]
 	return p, zookeeper
-}
-
-func zooKeeperAnswers(address string) bool {
-	conn, err := net.DialTimeout("tcp", address, time.Second)
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(2 * time.Second)); err != nil {
-		return false
-	}
-	if _, err := io.WriteString(conn, "ruok"); err != nil {
-		return false
-	}
-	answer, err := io.ReadAll(conn)
-	return err == nil && string(answer) == "imok"
 }
 
 // startKafka44 runs Kafka 4.4, one broker that is its own controller, and returns its address.
@@ -251,6 +169,6 @@ func startKafka44(b *sandbox) (p *peer, address string) {
 		"listeners=PLAINTEXT://127.0.0.1:"+ports[0]+",CONTROLLER://127.0.0.1:"+ports[1], "controller.listener.names=CONTROLLER", "log.dirs="+p.path("log-44"),
 		"offsets.topic.replication.factor=1", "offsets.topic.num.partitions=3")
 	p.tool("kafka.tools.StorageTool", "format", "--standalone", "--config", conf, "--cluster-id", "muster-conformance-44A")
-	p.serve("kafka-4.4", "kafka.Kafka", "Kafka Server started", conf)
+	p.serveKafka(conf)
 	return p, "127.0.0.1:" + ports[0]
 }

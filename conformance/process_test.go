@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // keepVariable keeps the directory of a failed test.
@@ -53,7 +55,7 @@ func newSandbox(t testing.TB) *sandbox {
 // close ends what still runs, by pid, and shows the logs if the test failed.
 func (b *sandbox) close() {
 	for _, p := range b.procs {
-		p.kill()
+		p.Kill()
 	}
 	for _, p := range b.procs {
 		p.checkRaces()
@@ -63,10 +65,10 @@ func (b *sandbox) close() {
 	}
 	if b.t.Failed() {
 		for _, p := range b.procs {
-			if p.cmd.ProcessState.Success() && strings.HasPrefix(p.name, "tool") {
+			if p.Cmd.ProcessState.Success() && strings.HasPrefix(p.Name, "tool") {
 				continue
 			}
-			b.t.Logf("--- %s (pid %d, %s): %s\n%s", p.name, p.cmd.Process.Pid, p.state(), strings.Join(p.cmd.Args[1:], " "), tail(p.stderr))
+			b.t.Logf("--- %s (pid %d, %s): %s\n%s", p.Name, p.Pid(), p.State(), strings.Join(p.Cmd.Args[1:], " "), tail(p.stderr))
 		}
 		if os.Getenv(keepVariable) != "" {
 			b.t.Logf("kept %s", b.dir)
@@ -81,27 +83,11 @@ func (b *sandbox) close() {
 
 func (b *sandbox) path(name string) string { return filepath.Join(b.dir, name) }
 
-// tail returns the end of a log.
-func tail(path string) string {
-	const most = 4000
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	if len(data) > most {
-		data = append([]byte("…"), data[len(data)-most:]...)
-	}
-	return string(data)
-}
-
 // process is a running program with its output in two files.
 type process struct {
+	*rig.Process
 	t              testing.TB
-	name           string
-	cmd            *exec.Cmd
 	stdout, stderr string
-	done           chan struct{} // closed when it has ended
-	ended          time.Time     // valid then
 	races          sync.Once
 }
 
@@ -114,42 +100,20 @@ func (b *sandbox) start(name string, stdin io.Reader, out io.Writer, argv ...str
 	if b.names[name]++; b.names[name] > 1 {
 		name = fmt.Sprintf("%s-%d", name, b.names[name])
 	}
-	p := &process{t: b.t, name: name, cmd: exec.Command(argv[0], argv[1:]...), done: make(chan struct{}),
-		stdout: b.path(name + ".out"), stderr: b.path(name + ".err")}
-	var opened []*os.File
-	create := func(path string) *os.File {
-		f, err := os.Create(path)
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		opened = append(opened, f)
-		return f
+	p := &process{t: b.t, stdout: b.path(name + ".out"), stderr: b.path(name + ".err")}
+	if out == nil {
+		file := must(b.t, func() (*os.File, error) { return os.Create(p.stdout) })
+		defer file.Close()
+		out = file
 	}
-	p.cmd.Stderr = create(p.stderr)
-	if p.cmd.Stdout = out; out == nil {
-		p.cmd.Stdout = create(p.stdout)
-	}
-	p.cmd.Stdin, p.cmd.Dir, p.cmd.Env = stdin, b.dir, cleanEnvironment()
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdin, cmd.Stdout = stdin, out
+	cmd.Dir, cmd.Env = b.dir, cleanEnvironment()
 	if b.root != "" {
-		p.cmd.Env = append(p.cmd.Env, "MUSTER_REGISTRY_ROOT="+b.root)
+		cmd.Env = append(cmd.Env, "MUSTER_REGISTRY_ROOT="+b.root)
 	}
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := p.cmd.Start(); err != nil {
-		b.t.Fatalf("start %s: %v", name, err)
-	}
-	for _, f := range opened {
-		f.Close()
-	}
-	if err := tellReaper(p.cmd.Process.Pid); err != nil {
-		b.t.Fatalf("reaper: %v", err)
-	}
+	p.Process = must(b.t, func() (*rig.Process, error) { return rig.Start(name, cmd, p.stderr) })
 	b.procs = append(b.procs, p)
-	go func() {
-		p.cmd.Wait() // the status is in ProcessState
-		p.ended = time.Now()
-		tellReaper(-p.cmd.Process.Pid)
-		close(p.done)
-	}()
 	return p
 }
 
@@ -158,59 +122,35 @@ func (b *sandbox) start(name string, stdin io.Reader, out io.Writer, argv ...str
 // most of the time that a tool runs; a tenth is left. And etcdctl gives up sooner than we do:
 // see also etcdctlArgs.
 func cleanEnvironment() []string {
-	var env []string
-	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "MUSTER_") && !strings.HasPrefix(e, "ETCDCTL_") && !strings.HasPrefix(e, "GORACE=") {
-			env = append(env, e)
-		}
-	}
+	env := rig.EnvironmentWithout("MUSTER_", "ETCDCTL_", "GORACE=")
 	return append(env, "ETCDCTL_API=3", "ETCDCTL_DIAL_TIMEOUT=60s", fmt.Sprintf("GORACE=halt_on_error=0 exitcode=%d atexit_sleep_ms=100", raceStatus))
-}
-
-func (p *process) running() bool {
-	select {
-	case <-p.done:
-		return false
-	default:
-		return true
-	}
-}
-
-// state says how the process ended.
-func (p *process) state() string {
-	if p.running() {
-		return "running"
-	}
-	return p.cmd.ProcessState.String()
 }
 
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
-	if err := syscall.Kill(p.cmd.Process.Pid, s); err != nil {
-		p.t.Fatalf("%s to %s, which is %s: %v", s, p.name, p.state(), err)
+	if err := p.Signal(s); err != nil {
+		p.t.Fatal(err)
 	}
-}
-
-// kill ends the process and all that it started.
-func (p *process) kill() {
-	if p.running() {
-		syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
-	}
-	<-p.done
 }
 
 // exits waits for the end of the process and requires a status.
 func (p *process) exits(status int, limit time.Duration) {
 	p.t.Helper()
-	select {
-	case <-p.done:
-	case <-time.After(limit):
-		p.t.Fatalf("%s has not ended after %s", p.name, limit)
+	// A cleanup may call this, and the test's context has ended by then.
+	if err := p.AwaitEnd(context.Background(), limit); err != nil {
+		p.t.Fatal(err)
 	}
 	p.checkRaces()
-	if got := p.cmd.ProcessState.ExitCode(); got != status {
-		p.t.Fatalf("%s ended with %s, want exit status %d; stderr ends: %s\nstdout ends: %s", p.name, p.state(), status, tail(p.stderr), tail(p.stdout))
+	if got := p.Cmd.ProcessState.ExitCode(); got != status {
+		p.t.Fatalf("%s ended with %s, want exit status %d; stderr ends: %s\nstdout ends: %s", p.Name, p.State(), status, tail(p.stderr), tail(p.stdout))
 	}
+}
+
+// stopInOrder sends SIGTERM and requires a good end.
+func (p *process) stopInOrder() {
+	p.t.Helper()
+	p.signal(syscall.SIGTERM)
+	p.exits(0, patience)
 }
 
 // checkRaces fails the test if the process, which has ended, saw a data race or survived a panic.
@@ -220,14 +160,9 @@ func (p *process) checkRaces() {
 		if err != nil {
 			p.t.Error(err)
 		}
-		if i := bytes.Index(data, []byte("DATA RACE")); i >= 0 {
-			p.t.Errorf("data race in %s:\n%s", p.name, data[max(i-100, 0):min(i+6000, len(data))])
-		}
-		if i := bytes.Index(data, []byte("a monitoring component panicked and restarts")); i >= 0 {
-			p.t.Errorf("%s: %s", p.name, data[i:min(i+6000, len(data))])
-		}
-		if p.cmd.ProcessState.ExitCode() == raceStatus {
-			p.t.Errorf("%s ended with the status of a data race", p.name)
+		rig.CheckLog(p.t, p.Name, string(data))
+		if p.Cmd.ProcessState.ExitCode() == raceStatus {
+			p.t.Errorf("%s ended with the status of a data race", p.Name)
 		}
 	})
 }
@@ -244,7 +179,7 @@ func (p *process) freeze() {
 	}
 	for end := time.Now().Add(patience); !p.everyThread(stands); time.Sleep(100 * time.Microsecond) {
 		if time.Now().After(end) {
-			p.t.Fatalf("%s does not stand after SIGSTOP", p.name)
+			p.t.Fatalf("%s does not stand after SIGSTOP", p.Name)
 		}
 	}
 }
@@ -264,7 +199,7 @@ func (p *process) writing() bool {
 }
 
 func (p *process) everyThread(is func(task string) bool) bool {
-	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", p.cmd.Process.Pid))
+	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", p.Pid()))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -297,14 +232,4 @@ func (b *sandbox) repeat(f func(context.Context)) (stop func()) {
 	})
 	b.t.Cleanup(loop.Wait)
 	return func() { cancel(); loop.Wait() }
-}
-
-// until polls a condition, and fails the test if it does not come true.
-func until(t testing.TB, limit time.Duration, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(limit); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", limit, what)
-		}
-	}
 }

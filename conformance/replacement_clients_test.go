@@ -82,7 +82,7 @@ func tryStreams(l *replacement) {
 	streams := newWordCountPeer(l.outside)
 	streams.options = append(streams.options, "-Dgroup="+scriptGroup)
 	p := l.start("wordcount", nil, nil, streams.java("WordCount", l.kafka, l.t.TempDir())...)
-	defer p.kill()
+	defer p.Kill()
 	until(l.t, javaPatience, "Kafka Streams is refused", func() bool { return p.timesLogged("InconsistentGroupProtocolException") > 0 })
 }
 

@@ -211,7 +211,7 @@ func (l *replacement) crashCoordinator(last func()) {
 	id := l.site.coordinatorID(l.t, scriptGroup)
 	victim, other := l.site.nodes[id-1], l.site.nodes[id%len(l.site.nodes)]
 	last()
-	victim.daemon.kill()
+	victim.daemon.Kill()
 	until(l.t, patience, "another daemon coordinates", func() bool { return other == victim || other.coordinatorID(l.t, scriptGroup) != id })
 	l.site.restart(victim)
 }

@@ -91,13 +91,13 @@ func TestReadersWaitForAListener(t *testing.T) {
 		readers = append(readers, one.start(name, nil, nil, argv...))
 	}
 	for _, p := range readers {
-		until(t, javaPatience, p.name+" reads from daemon 1", func() bool { return reads(p) > 0 })
+		until(t, javaPatience, p.Name+" reads from daemon 1", func() bool { return reads(p) > 0 })
 	}
 	time.Sleep(20 * time.Second) // the length of the fault
 	two.terminate()
 	startTwo("--listener", "NEW=PLAINTEXT://127.0.0.1:"+ports[1])
 	for _, p := range readers {
-		until(t, patience, p.name+" reads from both", func() bool { return reads(p) == 2 })
+		until(t, patience, p.Name+" reads from both", func() bool { return reads(p) == 2 })
 	}
 }
 

@@ -103,7 +103,7 @@ func (s *rolling) begin() {
 		var f *feeder
 		if i < rollProducers-1 {
 			f = s.startFeeder(topic, s.lines[from:to], telling...)
-			s.traffic.producer(f.kcat.name, f.kcat, from, to)
+			s.traffic.producer(f.kcat.Name, f.kcat, from, to)
 		} else {
 			// It does not tell of each record; it ends with status 0 only if all are stored.
 			f = s.startProducer("produce", s.lines[from:to], s.muster, "produce", "--etcd-endpoints", s.nodes[i%len(s.nodes)].etcd, "--topic", topic, "-K", keyDelimiter,
@@ -204,8 +204,8 @@ func (s *rolling) round(number int, f fault) {
 func (s *rolling) sessionsEnded(before tree) {
 	s.t.Helper()
 	for _, p := range s.consumers {
-		key := "/consumers/" + group + "/ids/" + p.name
-		s.history.until(patience, p.name+" is registered anew", func(tr tree) bool {
+		key := "/consumers/" + group + "/ids/" + p.Name
+		s.history.until(patience, p.Name+" is registered anew", func(tr tree) bool {
 			return tr[key].Lease != 0 && tr[key].Lease != before[key].Lease
 		})
 	}
@@ -233,7 +233,7 @@ func (s *rolling) kill(f fault, list []*cluster) absence {
 		n.daemon.signal(syscall.SIGKILL)
 	}
 	for _, n := range list {
-		<-n.daemon.done
+		<-n.daemon.Done
 	}
 	pause := 1500 * time.Millisecond
 	if f != kill {
@@ -288,10 +288,10 @@ func (s *rolling) verify(when string) {
 	until(s.t, patience, "everything acknowledged is consumed "+when, func() bool { return s.traffic.missing(goals) == 0 })
 	ids := make([]string, len(s.consumers))
 	for i, p := range s.consumers {
-		if !p.running() {
-			s.t.Fatalf("%s has ended: %s", p.name, p.state())
+		if !p.Running() {
+			s.t.Fatalf("%s has ended: %s", p.Name, p.State())
 		}
-		ids[i] = p.name
+		ids[i] = p.Name
 	}
 	s.history.until(patience, "the consumers share the partitions by the rule "+when, func(tr tree) bool {
 		return tr.shared(group, topic, s.home, ids...)
@@ -331,9 +331,9 @@ func (s *rolling) checkTree(ids []string) {
 func (s *rolling) doctor(member *cluster) {
 	s.t.Helper()
 	p := s.start("doctor", nil, nil, s.muster, "registry", "doctor", "--etcd-endpoints", member.etcd)
-	<-p.done
-	if p.cmd.ProcessState.ExitCode() != 0 {
-		s.t.Errorf("registry doctor, %s:\n%s%s", p.state(), tail(p.stdout), tail(p.stderr))
+	<-p.Done
+	if p.Cmd.ProcessState.ExitCode() != 0 {
+		s.t.Errorf("registry doctor, %s:\n%s%s", p.State(), tail(p.stdout), tail(p.stderr))
 	}
 }
 
@@ -352,7 +352,7 @@ func (s *rolling) judge() []*stint {
 		}
 		outputs, _ = s.traffic.snapshot()
 		for _, p := range s.consumers {
-			if err = explain(p.name, outputs[p.name], stints); err != nil {
+			if err = explain(p.Name, outputs[p.Name], stints); err != nil {
 				break
 			}
 		}
@@ -424,7 +424,7 @@ func (s *rolling) finish() {
 			all = append(all, i*rollLines+k)
 		}
 		if log := tail(f.kcat.stderr); strings.Contains(log, "Delivery failed") {
-			s.t.Errorf("%s: %s", f.kcat.name, log)
+			s.t.Errorf("%s: %s", f.kcat.Name, log)
 		}
 	}
 	s.verify("at the end")
@@ -442,7 +442,7 @@ func (s *rolling) finish() {
 	s.left()
 	_, repeats := s.traffic.snapshot()
 	s.t.Logf("%d lines acknowledged, all consumed; %d printed a second time", sent, repeats)
-	s.history.p.kill()
+	s.history.p.Kill()
 	s.stopAll()
 	// The last one could not take its keys away. Started again, all find their own.
 	s.startAll()

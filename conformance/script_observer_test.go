@@ -67,7 +67,7 @@ func (o *observation) news(p *process, f func(words []string) error) error {
 	o.read[p] += int64(len(data))
 	for text := range bytes.Lines(data) {
 		if err := f(strings.Fields(string(text))); err != nil {
-			return fmt.Errorf("%s printed %q: %w", p.name, text, err)
+			return fmt.Errorf("%s printed %q: %w", p.Name, text, err)
 		}
 		o.lines++
 	}

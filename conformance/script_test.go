@@ -93,9 +93,8 @@ type producer struct {
 // stop ends it once it has written something.
 func (p *producer) stop() {
 	p.t.Helper()
-	until(p.t, patience, p.name+" was told that something is stored", func() bool { return p.size() > 0 })
-	p.signal(syscall.SIGTERM)
-	p.exits(0, patience)
+	until(p.t, patience, p.Name+" was told that something is stored", func() bool { return p.size() > 0 })
+	p.stopInOrder()
 }
 
 // newScript starts a daemon and a watch of its registry.
@@ -279,8 +278,7 @@ func (s *script) leave() string {
 	a := s.one()
 	s.registered(a) // a program that has hardly begun just ends
 	a.gone = true
-	a.signal(syscall.SIGTERM)
-	a.exits(0, patience)
+	a.stopInOrder()
 	return a.id + " leaves"
 }
 
@@ -291,7 +289,7 @@ func (s *script) killOne() string {
 	a := s.one()
 	a.gone = true
 	a.signal(syscall.SIGKILL)
-	<-a.done
+	<-a.Done
 	return a.id + " is killed"
 }
 
@@ -410,7 +408,7 @@ func (s *script) revoke() string {
 	s.harm.revoked[lease] = true
 	// It may be gone at that moment.
 	p := s.start("tool", nil, nil, s.etcdctlArgs("lease", "revoke", fmt.Sprintf("%x", lease))...)
-	<-p.done
+	<-p.Done
 	return "somebody revokes the lease of " + a.id
 }
 
@@ -430,7 +428,7 @@ func (s *script) restart() string {
 	sig := []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM}[s.r.IntN(2)]
 	s.daemon.signal(sig)
 	select {
-	case <-s.daemon.done:
+	case <-s.daemon.Done:
 	case <-time.After(patience):
 		s.t.Fatalf("the daemon does not end after %v", sig)
 	}
@@ -456,8 +454,8 @@ func (s *script) quiet() {
 	s.t.Helper()
 	var ids []string
 	for _, a := range s.live() {
-		if !a.running() {
-			s.t.Fatalf("%s has ended: %s", a.id, a.state())
+		if !a.Running() {
+			s.t.Fatalf("%s has ended: %s", a.id, a.State())
 		}
 		ids = append(ids, a.id)
 	}
@@ -473,9 +471,9 @@ func (s *script) quiet() {
 		return why == ""
 	})
 	p := s.start("tool", nil, nil, s.muster, "groups", "verify", scriptGroup, "--wait", patience.String(), "--etcd-endpoints", s.etcd)
-	<-p.done
-	if p.cmd.ProcessState.ExitCode() != 0 {
-		s.t.Fatalf("groups verify: %s\n%s%s", p.state(), tail(p.stdout), tail(p.stderr))
+	<-p.Done
+	if p.Cmd.ProcessState.ExitCode() != 0 {
+		s.t.Fatalf("groups verify: %s\n%s%s", p.State(), tail(p.stdout), tail(p.stderr))
 	}
 	// A member that has just lost its session may not have been seen to.
 	until(s.t, patience, "groups describe says the same", func() bool {
@@ -529,9 +527,8 @@ func (s *script) finish() {
 	}
 	until(s.t, patience, "no lease is left but the daemon's", func() bool { return len(s.leases()) == 1 })
 	s.doctor()
-	s.history.p.kill()
-	s.daemon.signal(syscall.SIGTERM)
-	s.daemon.exits(0, patience)
+	s.history.p.Kill()
+	s.daemon.stopInOrder()
 	s.tell("all over: %s", s.sums())
 }
 
@@ -541,8 +538,7 @@ func (s *script) drain() {
 	for _, a := range s.live() {
 		if !a.kind.consumes() {
 			a.gone = true
-			a.signal(syscall.SIGTERM)
-			a.exits(0, patience)
+			a.stopInOrder()
 		}
 	}
 	if len(s.live()) == 0 {
@@ -569,9 +565,9 @@ func (s *script) drain() {
 func (s *script) doctor() {
 	s.t.Helper()
 	p := s.start("doctor", nil, nil, s.muster, "registry", "doctor", "--etcd-endpoints", s.etcd)
-	<-p.done
-	if p.cmd.ProcessState.ExitCode() != 0 {
-		s.t.Errorf("registry doctor, %s:\n%s%s", p.state(), tail(p.stdout), tail(p.stderr))
+	<-p.Done
+	if p.Cmd.ProcessState.ExitCode() != 0 {
+		s.t.Errorf("registry doctor, %s:\n%s%s", p.State(), tail(p.stdout), tail(p.stderr))
 	}
 }
 

@@ -154,7 +154,7 @@ func runService(c *cluster, program, brokers string) {
 	}
 	victim := 0
 	r.inEachPhase(func() {
-		r.copies[victim].kill()
+		r.copies[victim].Kill()
 		r.awaitProgress()
 		r.startCopy(victim)
 		victim = (victim + 1) % len(r.copies)
@@ -223,14 +223,13 @@ func (r *serviceRun) startCopy(i int) {
 
 // awaitShare waits until a copy has had more than so many partitions, and the group has settled.
 func (r *serviceRun) awaitShare(p *process, before int) {
-	until(r.t, patience, p.name+" has a partition", func() bool { return p.timesLogged("partition assigned") > before })
+	until(r.t, patience, p.Name+" has a partition", func() bool { return p.timesLogged("partition assigned") > before })
 	r.tool("groups", "verify", "shop", "--wait", "60s")
 	r.awaitProgress()
 }
 
 func (r *serviceRun) stopCopy(i int) {
-	r.copies[i].signal(syscall.SIGTERM)
-	r.copies[i].exits(0, patience)
+	r.copies[i].stopInOrder()
 }
 
 func (r *serviceRun) roll() {

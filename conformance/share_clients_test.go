@@ -102,7 +102,7 @@ func TestShareConsumersInFrontOfKafka(t *testing.T) {
 	for _, kind := range []string{javaImplicit, franzWorker} {
 		p := shareWorker{kind, kind, []string{"g"}, login{Address: c.kafka}}.start(c.sandbox)
 		p.awaitPrinted("poll: .*Kafka itself")
-		p.kill()
+		p.Kill()
 	}
 }
 
@@ -130,7 +130,7 @@ func TestShareRights(t *testing.T) {
 			shareFromEarliest(t, g.admin, group)
 			p := shareWorker{kind, group, []string{group}, l}.start(g.sandbox)
 			p.awaitPrinted(user.prints)
-			p.kill()
+			p.Kill()
 			if user.name != "alice" && strings.Contains(p.printed(), "job-1") {
 				t.Errorf("%s has got a record", group)
 			}

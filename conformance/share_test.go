@@ -191,20 +191,20 @@ func (r *shareRun) startWorker(kind string) *process {
 
 func (r *shareRun) killDaemon(random *rand.Rand) {
 	n := r.nodes[random.IntN(len(r.nodes))]
-	n.daemon.kill()
+	n.daemon.Kill()
 	r.startDaemons(n)
 }
 
 func (r *shareRun) killAllDaemons(*rand.Rand) {
 	for _, n := range r.nodes {
-		n.daemon.kill()
+		n.daemon.Kill()
 	}
 	r.startDaemons(r.nodes...)
 }
 
 func (r *shareRun) killWorkers(random *rand.Rand) {
 	for _, slot := range random.Perm(len(r.workers))[:2] {
-		r.workers[slot].kill()
+		r.workers[slot].Kill()
 		r.workers[slot] = r.startWorker(shareRunKinds[slot])
 	}
 }
@@ -218,7 +218,7 @@ func (r *shareRun) killBoth(random *rand.Rand) {
 func (r *shareRun) freezeWorker(random *rand.Rand) {
 	p := r.workers[random.IntN(len(r.workers))]
 	p.freeze()
-	r.awaitFinished("while "+p.name+" stands still", r.fed.Load()+200)
+	r.awaitFinished("while "+p.Name+" stands still", r.fed.Load()+200)
 	p.thaw()
 }
 
@@ -227,8 +227,8 @@ func (r *shareRun) await(what string, done func(*shareJudge) bool) {
 	r.t.Helper()
 	until(r.t, javaPatience, what, func() bool {
 		for _, p := range r.workers {
-			if !p.running() {
-				r.t.Fatalf("%s: %s has ended: %s", what, p.name, p.state())
+			if !p.Running() {
+				r.t.Fatalf("%s: %s has ended: %s", what, p.Name, p.State())
 			}
 		}
 		r.judge.mu.Lock()
@@ -247,7 +247,7 @@ func (r *shareRun) awaitProgress(when string) {
 	before := maps.Clone(r.judge.byClient)
 	r.judge.mu.Unlock()
 	for _, p := range r.workers {
-		r.await(when+", "+p.name+" accepts records", func(j *shareJudge) bool { return j.byClient[p.name] > before[p.name] })
+		r.await(when+", "+p.Name+" accepts records", func(j *shareJudge) bool { return j.byClient[p.Name] > before[p.Name] })
 	}
 	r.awaitFinished(when, r.fed.Load())
 }
@@ -309,12 +309,12 @@ func (r *shareRun) conclude() {
 	})
 	values, value, failure := map[string]bool{}, regexp.MustCompile(`job-\d+\b`), regexp.MustCompile(`poll: .*(Exception|[A-Z]_[A-Z]).*`)
 	for _, p := range r.all {
-		p.kill()
+		p.Kill()
 		for _, v := range value.FindAllString(p.printed(), -1) {
 			values[v] = true
 		}
 		if line := failure.FindString(p.printed()); line != "" {
-			r.t.Errorf("%s: %s", p.name, line)
+			r.t.Errorf("%s: %s", p.Name, line)
 		}
 	}
 	if len(values) != int(fed) {

@@ -107,7 +107,7 @@ func (p *process) awaitPrinted(pattern string) {
 	p.t.Helper()
 	for began := time.Now(); len(lacks(p.printed(), pattern)) > 0; time.Sleep(memberPause) {
 		if time.Since(began) > javaPatience {
-			p.t.Fatalf("%s has not printed %q, but: %s", p.name, pattern, tail(p.stdout))
+			p.t.Fatalf("%s has not printed %q, but: %s", p.Name, pattern, tail(p.stdout))
 		}
 	}
 }

@@ -96,8 +96,7 @@ func TestStartBesideAnother(t *testing.T) {
 		return string(tr["/brokers/topics/both/1"].Value) == "2" && string(tr["/brokers/topics/both/2"].Value) == "2"
 	})
 	since := time.Now()
-	other.daemon.signal(syscall.SIGTERM)
-	other.daemon.exits(0, patience)
+	other.daemon.stopInOrder()
 	took := time.Since(since)
 	for key, kv := range c.readTree() {
 		if kv.Lease == lease {
@@ -108,9 +107,8 @@ func TestStartBesideAnother(t *testing.T) {
 		t.Errorf("lease %x is left after SIGTERM of its daemon", lease)
 	}
 	t.Logf("broker 2 left without a trace, and exited, %v after SIGTERM", took.Round(time.Millisecond))
-	h.p.kill()
-	c.daemon.signal(syscall.SIGTERM)
-	c.daemon.exits(0, patience)
+	h.p.Kill()
+	c.daemon.stopInOrder()
 	c.refuses("directory of another broker", c.serverArgs("--broker-id", "7"), regexp.QuoteMeta(c.data), "belongs to broker 1", "--broker-id 1")
 }
 
@@ -135,7 +133,7 @@ func TestRestartAfterKill(t *testing.T) {
 		for range 2 {
 			former := c.readTree()["/brokers/ids/3"]
 			c.daemon.signal(syscall.SIGKILL)
-			<-c.daemon.done
+			<-c.daemon.Done
 			took := c.startDaemon(args...)
 			now := c.readTree()["/brokers/ids/3"]
 			t.Logf("external etcd %v: ready %v after a start that follows kill -9", external, took.Round(time.Millisecond))
@@ -146,7 +144,6 @@ func TestRestartAfterKill(t *testing.T) {
 				t.Errorf("lease is %x, was %x, which is left: %v", now.Lease, former.Lease, c.leases()[former.Lease])
 			}
 		}
-		c.daemon.signal(syscall.SIGTERM)
-		c.daemon.exits(0, patience)
+		c.daemon.stopInOrder()
 	}
 }

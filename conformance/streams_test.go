@@ -54,7 +54,7 @@ func TestStreamsWordCount(t *testing.T) {
 
 	w.startInstance()
 	w.write()
-	second.kill()
+	second.Kill()
 	w.write()
 	w.awaitCounts("a kill of one of two instances", false)
 
@@ -69,10 +69,10 @@ func (w *wordCount) startInstance() *process {
 	w.t.Helper()
 	state := must(w.t, func() (string, error) { return os.MkdirTemp(w.dir, "state-") })
 	p := w.start("wordcount", nil, nil, w.streams.java("WordCount", w.kafka, state)...)
-	until(w.t, javaPatience, p.name+" runs", func() bool {
+	until(w.t, javaPatience, p.Name+" runs", func() bool {
 		out, err := os.ReadFile(p.stdout)
-		if err != nil || !p.running() || bytes.Contains(out, []byte("ERROR")) {
-			w.t.Fatalf("%s is %s and printed %q: %v", p.name, p.state(), out, err)
+		if err != nil || !p.Running() || bytes.Contains(out, []byte("ERROR")) {
+			w.t.Fatalf("%s is %s and printed %q: %v", p.Name, p.State(), out, err)
 		}
 		return bytes.Contains(out, []byte("RUNNING"))
 	})

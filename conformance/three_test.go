@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -116,8 +115,7 @@ func (c *three) stopAll() {
 	c.t.Helper()
 	for _, n := range c.nodes {
 		began := time.Now()
-		n.daemon.signal(syscall.SIGTERM)
-		n.daemon.exits(0, patience)
+		n.daemon.stopInOrder()
 		c.t.Logf("broker %d ended %v after SIGTERM", n.id, since(began))
 	}
 }
@@ -208,6 +206,5 @@ func (c *three) restart(n *cluster) {
 // terminate ends the daemon in order.
 func (c *cluster) terminate() {
 	c.t.Helper()
-	c.daemon.signal(syscall.SIGTERM)
-	c.daemon.exits(0, patience)
+	c.daemon.stopInOrder()
 }

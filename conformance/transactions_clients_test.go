@@ -22,8 +22,8 @@ func txnProducers(o *outside) map[string]func() error {
 	program := func(name string, argv []string) {
 		producers[name] = func() error {
 			p := o.start(name, nil, nil, append(argv, o.kafka, name)...)
-			until(o.t, javaPatience, name+" ends", func() bool { return !p.running() })
-			if !p.cmd.ProcessState.Success() {
+			until(o.t, javaPatience, name+" ends", func() bool { return !p.Running() })
+			if !p.Cmd.ProcessState.Success() {
 				return errors.New(tail(p.stderr))
 			}
 			return nil
@@ -164,9 +164,9 @@ func runFranzSuite(b *sandbox, pattern string, flags ...string) string {
 	var out strings.Builder
 	p := b.start("suite", nil, &out, "env", "KGO_SEEDS="+c.kafka, "KGO_TEST_RF=1", fmt.Sprint("KGO_TEST_RECORDS=", soakRounds(0, 500_000)),
 		suite, "-test.v", "-test.timeout=20m", "-test.run="+pattern)
-	<-p.done
-	if !p.cmd.ProcessState.Success() {
-		t.Errorf("%s:\n%s", p.state(), &out)
+	<-p.Done
+	if !p.Cmd.ProcessState.Success() {
+		t.Errorf("%s:\n%s", p.State(), &out)
 	}
 	return out.String()
 }

@@ -143,15 +143,15 @@ func (r *jobRun) launch(j *job, slot int) {
 func (r *jobRun) supervise(j *job) {
 	r.t.Helper()
 	for slot, p := range j.instances {
-		if p.running() || len(j.tally.missing) == 0 {
+		if p.Running() || len(j.tally.missing) == 0 {
 			continue
 		}
 		if j.recovers {
-			r.t.Fatalf("%s has ended: %s", p.name, p.state())
+			r.t.Fatalf("%s has ended: %s", p.Name, p.State())
 		}
-		if !p.cmd.ProcessState.Success() {
+		if !p.Cmd.ProcessState.Success() {
 			j.failures++
-			r.t.Logf("%s has ended: %s", p.name, lastError(p))
+			r.t.Logf("%s has ended: %s", p.Name, lastError(p))
 		}
 		r.launch(j, slot)
 	}
@@ -211,7 +211,7 @@ func (r *jobRun) conclude() {
 	admin, ctx := kadm.NewClient(r.client), r.t.Context()
 	for _, j := range r.jobs {
 		for _, p := range j.instances {
-			p.kill()
+			p.Kill()
 		}
 	}
 	until(r.t, patience, "all transactions have ended", func() bool {

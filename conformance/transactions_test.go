@@ -83,7 +83,7 @@ func (r *jobRun) killDaemons(random *rand.Rand) {
 
 func (r *jobRun) killDaemon(random *rand.Rand) {
 	n := r.nodes[random.IntN(len(r.nodes))]
-	n.daemon.kill()
+	n.daemon.Kill()
 	r.restart(n)
 }
 
@@ -91,7 +91,7 @@ func (r *jobRun) killDaemon(random *rand.Rand) {
 func (r *jobRun) killClients(random *rand.Rand) {
 	for _, j := range r.jobs {
 		slot := random.IntN(len(j.instances))
-		j.instances[slot].kill()
+		j.instances[slot].Kill()
 		r.launch(j, slot)
 	}
 }
@@ -113,8 +113,8 @@ func (r *jobRun) freezeDaemon(random *rand.Rand) {
 func (r *jobRun) freezeClients(random *rand.Rand) {
 	var zombies []int
 	for _, j := range r.jobs {
-		if p := j.instances[random.IntN(len(j.instances))]; p.running() {
-			zombies = append(zombies, p.cmd.Process.Pid)
+		if p := j.instances[random.IntN(len(j.instances))]; p.Running() {
+			zombies = append(zombies, p.Pid())
 		}
 	}
 	signal := func(s syscall.Signal) {

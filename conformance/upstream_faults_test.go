@@ -58,7 +58,7 @@ func TestOldClientsOutlastBrokers(t *testing.T) {
 	for _, how := range []string{"stopped", "killed"} {
 		for _, b := range l.behind.brokers {
 			if how == "killed" {
-				b.kill()
+				b.Kill()
 			} else {
 				b.terminate()
 			}
@@ -104,7 +104,7 @@ func TestOldClientsOutlastDaemons(t *testing.T) {
 	l := startFaultyLoad(t, true)
 	l.addProducers("daemons", []string{"request.required.acks=-1"}, []string{"acks=all"})
 	for _, n := range l.daemons.nodes {
-		n.daemon.kill()
+		n.daemon.Kill()
 		l.after("daemon %d is killed", n.id)
 		l.daemons.restart(n)
 		l.after("daemon %d is back", n.id)

@@ -28,10 +28,7 @@ func startKafka39(b *sandbox, settings ...string) *upgradedKafka {
 	k := &upgradedKafka{v39: newPeer(b, "kafka-3.9"), v44: newPeer(b, "kafka-4.4"), zookeeper: "127.0.0.1:" + ports[1], quorum: "127.0.0.1:" + ports[2],
 		broker: &kafkaBroker{id: 1}, controller: &kafkaBroker{id: 3000}}
 	k.realKafka = &realKafka{peer: k.v39, brokers: []*kafkaBroker{k.broker}, direct: "127.0.0.1:" + ports[0]}
-	config := k.file("zookeeper.properties", "dataDir="+k.path("zookeeper"), "clientPort="+ports[1], "clientPortAddress=127.0.0.1",
-		"admin.enableServer=false", "4lw.commands.whitelist=ruok")
-	k.zooKeeperServer = k.start("zookeeper", nil, nil, k.v39.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
-	until(b.t, javaPatience, "ZooKeeper answers", func() bool { return zooKeeperAnswers(k.zookeeper) })
+	k.zooKeeperServer = k.v39.serveZooKeeper(ports[1])
 	k.zookeeper += "/kafka"
 	k.startBroker(k.v39, append(k.onZooKeeper(), settings...))
 	k.admin = kadm.NewClient(k.connect())
@@ -112,7 +109,7 @@ func (k *upgradedKafka) finalize() {
 	k.t.Helper()
 	k.restartController(k.v39)
 	k.awaitControllerLog("Completing the ZK migration")
-	k.zooKeeperServer.kill()
+	k.zooKeeperServer.Kill()
 }
 
 // install restarts the controller and the broker with other jars.

@@ -75,7 +75,7 @@ func (w *kafka4Walk) send() {
 	w.t.Helper()
 	for range movePartitions * moveBatch {
 		if _, err := fmt.Fprintf(w.input, "%d\t%d\n", w.sent%movePartitions, w.sent); err != nil {
-			w.t.Fatalf("the producer is %s: %v", w.producer.state(), err)
+			w.t.Fatalf("the producer is %s: %v", w.producer.State(), err)
 		}
 		w.sent++
 	}
@@ -91,8 +91,8 @@ func (w *kafka4Walk) produce() {
 		for _, end := range w.behind.ends("orders") {
 			stored += int(end)
 		}
-		if stored > w.sent || !w.producer.running() {
-			w.t.Fatalf("Kafka has %d of %d records, and the producer is %s", stored, w.sent, w.producer.state())
+		if stored > w.sent || !w.producer.Running() {
+			w.t.Fatalf("Kafka has %d of %d records, and the producer is %s", stored, w.sent, w.producer.State())
 		}
 		return stored == w.sent
 	})

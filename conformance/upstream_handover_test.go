@@ -153,7 +153,7 @@ func (h *handover) reads(members ...*process) map[int][]int64 {
 				continue
 			}
 			if len(words) < 4 || words[3] != words[1]+"/"+words[2] {
-				h.t.Fatalf("%s printed %q, which the producer has not written", m.name, words)
+				h.t.Fatalf("%s printed %q, which the producer has not written", m.Name, words)
 			}
 			p := numberOrMinusOne(words[1])
 			offsets[p] = append(offsets[p], int64(numberOrMinusOne(words[2])))
@@ -171,8 +171,8 @@ func (h *handover) goOn(event string, more int64, members ...*process) {
 		time.Sleep(200 * time.Millisecond) // the output is long
 		partitions, readers := map[int]bool{}, map[*process]bool{}
 		for _, m := range members {
-			if !m.running() {
-				h.t.Fatalf("%s: %s has ended: %s", event, m.name, m.state())
+			if !m.Running() {
+				h.t.Fatalf("%s: %s has ended: %s", event, m.Name, m.State())
 			}
 			for p, offsets := range h.reads(m) {
 				if slices.Max(offsets) >= ends[p]+more {
@@ -193,7 +193,7 @@ func (h *handover) end(t *turn, beforeLast func()) {
 	first, last := t.members[0], t.members[1]
 	first.signal(syscall.SIGTERM)
 	first.exits(t.stopped, patience)
-	h.goOn(last.name+" reads alone", 0, last)
+	h.goOn(last.Name+" reads alone", 0, last)
 	beforeLast()
 	last.signal(syscall.SIGTERM)
 	last.exits(t.stopped, patience)
@@ -204,7 +204,7 @@ func (h *handover) end(t *turn, beforeLast func()) {
 		from, to := offsets[0], offsets[len(offsets)-1]+1
 		if from != h.next[p] || to-from != int64(len(offsets)) {
 			h.t.Fatalf("%s and %s have read %d records of partition %d from offset %d to %d, but the other side has stopped at %d",
-				first.name, last.name, len(offsets), p, from, to, h.next[p])
+				first.Name, last.Name, len(offsets), p, from, to, h.next[p])
 		}
 		h.next[p] = to
 	}
@@ -213,14 +213,14 @@ func (h *handover) end(t *turn, beforeLast func()) {
 // keptOut has the current turn read on, and requires that the next one reads nothing meanwhile.
 func (h *handover) keptOut(current, next *turn) {
 	h.t.Helper()
-	h.goOn(next.members[0].name+" is too early", earlyRecords, current.members...)
+	h.goOn(next.members[0].Name+" is too early", earlyRecords, current.members...)
 	h.end(current, func() { h.requireSilence(next) })
 }
 
 func (h *handover) requireSilence(t *turn) {
 	h.t.Helper()
 	if reads := h.reads(t.members...); len(reads) > 0 {
-		h.t.Fatalf("the side of %s reads %d partitions while the other side runs", t.members[0].name, len(reads))
+		h.t.Fatalf("the side of %s reads %d partitions while the other side runs", t.members[0].Name, len(reads))
 	}
 }
 
@@ -258,16 +258,16 @@ func (h *handover) release() {
 // awaitMention waits until a command names the consumers of a turn.
 func (h *handover) awaitMention(t *turn, args ...string) {
 	h.t.Helper()
-	until(h.t, javaPatience, fmt.Sprint(args, " names ", t.members[0].name), func() bool {
+	until(h.t, javaPatience, fmt.Sprint(args, " names ", t.members[0].Name), func() bool {
 		time.Sleep(500 * time.Millisecond)
-		return strings.Contains(string(h.tool(args...)), t.members[0].name)
+		return strings.Contains(string(h.tool(args...)), t.members[0].Name)
 	})
 }
 
 // forth hands the group from consumers at the daemons to consumers at Kafka.
 func (h *handover) forth(old *turn, consumerProtocol, early bool) *turn {
 	h.t.Helper()
-	h.refused(old.members[0].name, "offsets", "release", handoverGroup)
+	h.refused(old.members[0].Name, "offsets", "release", handoverGroup)
 	h.refused("muster offsets release", "offsets", "export", handoverGroup, "--store", "topic", "--kafka", h.behind.direct)
 	if early { // they wait, and the holder leaves by itself
 		next := h.begin(kafkaSide(consumerProtocol))
@@ -283,7 +283,7 @@ func (h *handover) forth(old *turn, consumerProtocol, early bool) *turn {
 // back hands the group from consumers at Kafka to consumers at the daemons.
 func (h *handover) back(current *turn, old side, early bool) *turn {
 	h.t.Helper()
-	h.refused(current.members[0].name, "offsets", "reset", handoverGroup, "--to-earliest", "--execute")
+	h.refused(current.members[0].Name, "offsets", "reset", handoverGroup, "--to-earliest", "--execute")
 	h.refused("group has members", "offsets", "export", handoverGroup, "--store", "topic", "--kafka", h.behind.direct)
 	if !early {
 		h.end(current, func() {})

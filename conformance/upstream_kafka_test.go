@@ -105,12 +105,14 @@ func (b *kafkaBroker) launch() {
 
 func (b *kafkaBroker) awaitStarted() {
 	b.t.Helper()
-	until(b.t, javaPatience, b.name+" has started", func() bool {
-		if !b.running() {
-			b.t.Fatalf("%s ended: %s", b.name, b.state())
+	// The line differs between Kafka on KRaft, Kafka on ZooKeeper, and Kafka 0.8.
+	started := []string{"Kafka Server started", fmt.Sprintf("[KafkaServer id=%d] started", b.id), fmt.Sprintf("[Kafka Server %d], started", b.id)}
+	until(b.t, javaPatience, b.Name+" has started", func() bool {
+		if !b.Running() {
+			b.t.Fatalf("%s ended: %s", b.Name, b.State())
 		}
 		time.Sleep(100 * time.Millisecond) // the log is long
-		return b.timesLogged("Kafka Server started")+b.timesLogged(fmt.Sprintf("[KafkaServer id=%d] started", b.id)) > 0
+		return slices.ContainsFunc(started, func(line string) bool { return b.timesLogged(line) > 0 })
 	})
 }
 
@@ -155,7 +157,7 @@ func (k *realKafka) awaitInSync(topics ...string) {
 // awaitGone waits until Kafka has replaced a broker that has ended.
 func (k *realKafka) awaitGone(b *kafkaBroker, topics ...string) {
 	k.t.Helper()
-	k.awaitPartitions(b.name+" is replaced", topics, func(p kadm.PartitionDetail) bool { return !slices.Contains(p.ISR, int32(b.id)) })
+	k.awaitPartitions(b.Name+" is replaced", topics, func(p kadm.PartitionDetail) bool { return !slices.Contains(p.ISR, int32(b.id)) })
 }
 
 func (k *realKafka) awaitPartitions(what string, topics []string, is func(kadm.PartitionDetail) bool) {
@@ -237,13 +239,10 @@ func startKafka2(b *sandbox, version string, settings ...string) *realKafka {
 	k := &realKafka{peer: newPeer(b, "kafka-2", "-Dkafka="+version)}
 	ports := freePorts(b, 2)
 	k.direct, k.front = "127.0.0.1:"+ports[1], "127.0.0.1:"+ports[1]
-	config := k.file("zookeeper-"+ports[0]+".properties", "dataDir="+k.path("zookeeper-"+ports[0]), "clientPort="+ports[0],
-		"clientPortAddress=127.0.0.1", "admin.enableServer=false")
-	k.start("zookeeper", nil, nil, k.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
-	config = k.file("kafka-"+ports[1]+".properties", append(slices.Concat(smallKafka(1), settings), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
+	k.serveZooKeeper(ports[0])
+	config := k.file("kafka-"+ports[1]+".properties", append(slices.Concat(smallKafka(1), settings), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
 		"log.dirs="+k.path("kafka-"+ports[1]), "zookeeper.connect=127.0.0.1:"+ports[0], "zookeeper.connection.timeout.ms=90000")...)
-	k.brokers = []*kafkaBroker{{jars: k.peer, id: 1, config: config}}
-	k.brokers[0].restart()
+	k.brokers = []*kafkaBroker{k.serveKafka(config)}
 	k.admin = kadm.NewClient(k.connect())
 	return k
 }

@@ -101,7 +101,7 @@ func (l *oldLoad) flows(event string) {
 		marks[c.process] = c.size()
 	}
 	for p, mark := range marks {
-		until(l.t, javaPatience, event+": "+p.name+" goes on", func() bool {
+		until(l.t, javaPatience, event+": "+p.Name+" goes on", func() bool {
 			time.Sleep(50 * time.Millisecond) // the output grows long
 			news := string(p.output()[mark:])
 			return strings.Count(news, "\n")-strings.Count(news, "failed ") >= 50
@@ -183,7 +183,7 @@ func (l *oldLoad) endConsumers() map[string]consumerVerdict {
 	for _, c := range l.consumers {
 		until(l.t, patience, fmt.Sprintf("%s commits the ends %v", c.group, ends), func() bool { return maps.Equal(l.offsetsOf(c), ends) })
 		c.signal(syscall.SIGTERM)
-		until(l.t, patience, c.group+" ends", func() bool { return !c.running() })
+		until(l.t, patience, c.group+" ends", func() bool { return !c.Running() })
 		v := judgeConsumer(c.printed(), log)
 		l.t.Logf("%s: read %d records, %d of them again", c.group, v.read, v.repeated)
 		for _, fault := range v.faults[:min(len(v.faults), 10)] {

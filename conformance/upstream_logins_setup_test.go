@@ -80,8 +80,8 @@ func (c *company) startKDC() {
 	c.kadmin(staffRealm, "addprinc", "+requires_preauth", "-pw", userPassword, "ann")
 	c.kdc = c.start("kdc", nil, nil, "/usr/sbin/krb5kdc", "-n", "-r", kafkaRealm, "-r", staffRealm)
 	until(c.t, patience, "the KDC serves", func() bool {
-		if !c.kdc.running() {
-			c.t.Fatalf("the KDC ended: %s", c.kdc.state())
+		if !c.kdc.Running() {
+			c.t.Fatalf("the KDC ended: %s", c.kdc.State())
 		}
 		return len(c.kdc.linesWith("commencing operation")) > 0
 	})
@@ -176,10 +176,9 @@ func (c *company) startKafka() *realKafka {
 // session of the user who alone may read /consumers.
 func (c *company) startZooKeeper(nodes ...[2]string) (port string, conn *zk.Conn) {
 	ports, jars := freePorts(c.sandbox, 2), newPeer(c.sandbox, "kafka-3.9")
-	config := jars.file("zoo.cfg", "dataDir="+c.path("zookeeper"), "admin.enableServer=false", "clientPortAddress=127.0.0.1", "clientPort="+ports[0],
-		"secureClientPortAddress=127.0.0.1", "secureClientPort="+ports[1], "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
+	jars.serveZooKeeper(ports[0], "secureClientPortAddress=127.0.0.1", "secureClientPort="+ports[1],
+		"serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
 		"ssl.keyStore.location=server.jks", "ssl.keyStore.password="+storePassword, "ssl.trustStore.location=clients.pem")
-	jars.start("zookeeper", nil, nil, jars.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
 	conn, _, err := zk.Connect([]string{"127.0.0.1:" + ports[0]}, longestZooKeeperSession, zk.WithLogger(log.New(io.Discard, "", 0)))
 	if err != nil {
 		c.t.Fatal(err)

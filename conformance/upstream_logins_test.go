@@ -95,10 +95,10 @@ func TestCompanyLogins(t *testing.T) {
 func (l *logins) fails(what, says string, argv []string) {
 	l.t.Helper()
 	p := l.start("refused", nil, nil, argv...)
-	until(l.t, patience, what+": the command ends", func() bool { return !p.running() })
+	until(l.t, patience, what+": the command ends", func() bool { return !p.Running() })
 	message := strings.TrimPrefix(strings.TrimSpace(readText(l.t, p.stderr)), "connecting to ZooKeeper\n") // a line of progress
-	if p.cmd.ProcessState.Success() || strings.Contains(message, "\n") || !regexp.MustCompile(says).MatchString(message) {
-		l.t.Errorf("%s: %s; want a failure with one line that matches %q", what, p.state(), says)
+	if p.Cmd.ProcessState.Success() || strings.Contains(message, "\n") || !regexp.MustCompile(says).MatchString(message) {
+		l.t.Errorf("%s: %s; want a failure with one line that matches %q", what, p.State(), says)
 	}
 	l.t.Logf("%s: %s", what, message)
 }
@@ -311,7 +311,7 @@ func (l *logins) checkNoSecretIsLogged() {
 	keyLine := strings.Split(readText(l.t, l.path("client.key")), "\n")[1]
 	searched := 0
 	for _, p := range l.procs {
-		if p.cmd.Args[0] != l.muster {
+		if p.Cmd.Args[0] != l.muster {
 			continue
 		}
 		searched++

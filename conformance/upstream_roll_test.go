@@ -143,7 +143,7 @@ func (r *podSet) requireExact(pods []*process) {
 		slices.Sort(reads[p])
 		for _, offset := range reads[p] {
 			if offset != r.next[p] {
-				r.t.Fatalf("%s and %s have read offset %d of partition %d where %d is due", pods[0].name, pods[1].name, offset, p, r.next[p])
+				r.t.Fatalf("%s and %s have read offset %d of partition %d where %d is due", pods[0].Name, pods[1].Name, offset, p, r.next[p])
 			}
 			r.next[p]++
 		}
@@ -155,7 +155,7 @@ func (r *podSet) killHolder() {
 	r.t.Helper()
 	holder := *r.describe().InKafka.Holder
 	killed := r.daemons.nodes[holder-1]
-	killed.daemon.kill()
+	killed.daemon.Kill()
 	r.goOn("the holder is killed", 0, r.pods[1])
 	r.awaitCommit()
 	if g := r.describe(); g.InKafka.Holder == nil || *g.InKafka.Holder == holder || len(g.InKafka.Clients) != 1 {
@@ -169,7 +169,7 @@ func (r *podSet) crashWaitingPod() {
 	r.t.Helper()
 	crashing, leaving := r.startWaiting(r.behind.direct), r.startWaiting(r.behind.direct)
 	r.awaitState("Stable")
-	crashing.kill()
+	crashing.Kill()
 	r.stopPod(leaving)
 	r.goOn("the holder has joined the rebalance", 200, r.pods[1])
 	r.awaitCommit()

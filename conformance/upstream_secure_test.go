@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -275,7 +274,7 @@ func TestKafkaRefusesTheDaemon(t *testing.T) {
 	producer := s.addProducer("refused", java010, 20)
 	once = c.saysOnce("no right to write", `right=Write topic=orders`)
 	until(t, patience, "the producer is told", func() bool { return strings.Count(producer.printed(), "TopicAuthorizationException") > 40 })
-	producer.kill()
+	producer.Kill()
 	s.producers = nil
 	once()
 	k.grant(write)
@@ -301,13 +300,12 @@ func TestKafkaRefusesTheDaemon(t *testing.T) {
 func (s *keptState) goesOnWhereItWas() {
 	s.t.Helper()
 	consumer := s.consumers[0]
-	s.addProducer("after-"+consumer.name, java010, 200)
+	s.addProducer("after-"+consumer.Name, java010, 200)
 	s.flows("the trouble is over")
 	s.endProducers()
 	ends, want := s.behind.ends(s.topic), int64(0)
 	until(s.t, patience, "the consumer commits", func() bool { return maps.Equal(s.offsetsOf(consumer), ends) })
-	consumer.signal(syscall.SIGTERM)
-	consumer.exits(0, patience)
+	consumer.stopInOrder()
 	for p, end := range ends {
 		want += end - s.inKafka[p]
 	}

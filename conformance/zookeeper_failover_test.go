@@ -49,11 +49,11 @@ func TestZooKeeperSessionMoves(t *testing.T) {
 		t.Logf("wrote %v after %s", since(began), after)
 	}
 	first := c.nodes[slices.Index(addresses, conn.Server())]
-	first.daemon.kill()
+	first.daemon.Kill()
 	writes("kill -9 of its daemon")
 
 	inUse := conn.Server()
-	c.nodes[slices.IndexFunc(c.nodes, func(n *cluster) bool { return n != first && n.zookeeper != inUse })].daemon.kill()
+	c.nodes[slices.IndexFunc(c.nodes, func(n *cluster) bool { return n != first && n.zookeeper != inUse })].daemon.Kill()
 	began := time.Now()
 	until(t, patience, "the daemon without a quorum drops the client and stops serving", func() bool {
 		_, serving := zk.FLWSrvr([]string{inUse}, patience)

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -60,7 +59,7 @@ func testLibraryGroup(t *testing.T, install func(*outside) []string) {
 	second := g.join()
 	g.checkStep("a second member joins", first, second)
 
-	first.kill()
+	first.Kill()
 	g.produceBatch() // half of it waits for the end of the dead member's session
 	g.checkStep("the first member is killed", second)
 
@@ -96,8 +95,7 @@ func (g *libraryGroup) join() *process {
 
 func (g *libraryGroup) stopMember(p *process) {
 	g.t.Helper()
-	p.signal(syscall.SIGTERM)
-	p.exits(0, patience)
+	p.stopInOrder()
 }
 
 func libraryValue(p position) string { return fmt.Sprintf("view-%d.%d", p.partition, p.offset) }
@@ -132,7 +130,7 @@ func (g *libraryGroup) outputOf(p *process) (out libraryOutput) {
 		if words := strings.Fields(line); len(words) > 1 && words[0] == "owns" {
 			out.id, out.owns = words[1], words[2:]
 		} else if err := out.parse(line); err != nil {
-			g.t.Fatalf("%s printed %q: %v", p.name, line, err)
+			g.t.Fatalf("%s printed %q: %v", p.Name, line, err)
 		}
 	}
 	return out
@@ -153,11 +151,11 @@ func (g *libraryGroup) checkStep(step string, live ...*process) {
 		for _, r := range out.reads {
 			switch {
 			case seen[r.position]:
-				g.t.Fatalf("%s: %s read %+v again", step, p.name, r.position)
+				g.t.Fatalf("%s: %s read %+v again", step, p.Name, r.position)
 			case r.value != libraryValue(r.position):
-				g.t.Fatalf("%s: %s read %q at %+v", step, p.name, r.value, r.position)
+				g.t.Fatalf("%s: %s read %q at %+v", step, p.Name, r.value, r.position)
 			case r.offset >= g.end-libraryBatch && !slices.Contains(out.owns, fmt.Sprint(r.partition)):
-				g.t.Fatalf("%s: %s read %+v, but owns %v", step, p.name, r.position, out.owns)
+				g.t.Fatalf("%s: %s read %+v, but owns %v", step, p.Name, r.position, out.owns)
 			}
 			seen[r.position] = true
 		}
@@ -186,12 +184,12 @@ func (g *libraryGroup) notAtRest(live []*process) string {
 	g.t.Helper()
 	shares := map[string][]string{}
 	for _, p := range live {
-		if !p.running() {
-			g.t.Fatalf("%s ended: %s", p.name, p.state())
+		if !p.Running() {
+			g.t.Fatalf("%s ended: %s", p.Name, p.State())
 		}
 		out := g.outputOf(p)
 		if len(out.owns) != libraryPartitions/len(live) {
-			return fmt.Sprintf("%s owns %v", p.name, out.owns)
+			return fmt.Sprintf("%s owns %v", p.Name, out.owns)
 		}
 		shares[out.id] = out.owns
 	}

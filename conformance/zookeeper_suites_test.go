@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -160,17 +159,14 @@ func (s *clientSuite) runIsolated(t *testing.T, command ...string) string {
 	t.Helper()
 	const limit = 15 * time.Minute
 	p := s.start("tool", nil, nil, inOwnNetwork(append([]string{"env", shimVariable + "=" + s.dir, "TMPDIR=" + s.dir}, command...)...)...)
-	select {
-	case <-p.done:
-	case <-time.After(limit):
+	if p.AwaitEnd(t.Context(), limit) != nil {
 		t.Errorf("the suite has not ended after %v", limit)
 	}
-	syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // a suite that has crashed leaves its daemons
-	<-p.done
-	if !p.cmd.ProcessState.Success() {
-		t.Errorf("the suite ended with %s:\n%s", p.state(), tail(p.stdout))
+	p.KillGroup() // a suite that has crashed leaves its daemons
+	if !p.Cmd.ProcessState.Success() {
+		t.Errorf("the suite ended with %s:\n%s", p.State(), tail(p.stdout))
 	}
-	s.checkDaemonLogs(t, p.name)
+	s.checkDaemonLogs(t, p.Name)
 	return s.contents(p.stdout)
 }
 

@@ -35,7 +35,7 @@ func (b *bench) compareCommits(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		defer d.kill()
+		defer d.Kill()
 		stores = append(stores, &store{name: buildNames[i], address: d.kafka, server: d.process})
 	}
 	all := &pairedLoad{name: "all loads of commits"}
@@ -118,7 +118,7 @@ func (b *bench) measureBaseline(ctx context.Context) error {
 		if stores[i], err = build.startStore(ctx, buildNames[i], fmt.Sprint("baseline-", i)); err != nil {
 			return err
 		}
-		defer stores[i].server.kill()
+		defer stores[i].server.Kill()
 		if err := stores[i].create(ctx, txnTopic, txnPartitions, flushNever); err != nil {
 			return err
 		}

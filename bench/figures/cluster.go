@@ -48,9 +48,9 @@ func (b *bench) withDaemons(ctx context.Context, flags func(ports) []string, f f
 	defer func() {
 		for _, d := range c.daemons {
 			if d != c.victim.Load() {
-				err = errors.Join(err, d.alive())
+				err = errors.Join(err, d.Alive())
 			}
-			d.kill()
+			d.Kill()
 		}
 		if !b.keep {
 			err = errors.Join(err, os.RemoveAll(dir))

@@ -34,7 +34,7 @@ func (b *bench) measureConsumer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	besideFranz, withHold := []string{"franz-go", "batches", "singly"}, []string{"singly", "held"}
 	for i, l := range []readLoad{
 		{100, 4_000_000, 8, besideFranz},

@@ -82,7 +82,7 @@ func (b *bench) moveOffsets(ctx context.Context, c *cluster) error {
 	const clients = 20
 	took := make([]time.Duration, len(members))
 	at := time.Now()
-	victim.kill()
+	victim.Kill()
 	err = c.forGroups(ctx, clients, members, func(l *link, i int) error {
 		err := l.checkOffsets(1, members[i])
 		took[i] = time.Since(at)

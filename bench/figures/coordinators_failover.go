@@ -81,7 +81,7 @@ func (f fault) measure(ctx context.Context, c *cluster) error {
 		return err
 	}
 	if f.signal == syscall.SIGKILL {
-		victim.kill()
+		victim.Kill()
 	} else if err := victim.stop(ctx); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 var cutoverParts = []part{
@@ -26,11 +28,11 @@ const oldChroot = "/kafka"
 // startOldKafka runs ZooKeeper 3.8, and one broker of Kafka 3.9 in its chroot oldChroot. The field
 // zookeeper of the result lacks that chroot. settings are lines of zoo.cfg.
 func (b *bench) startOldKafka(ctx context.Context, settings ...string) (_ *peer, err error) {
-	root, err := repository()
+	root, err := rig.Repository()
 	if err != nil {
 		return nil, err
 	}
-	jars, err := b.jars(ctx, "kafka-3.9")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-3.9")
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +49,7 @@ func (b *bench) startOldKafka(ctx context.Context, settings ...string) (_ *peer,
 	dir := filepath.Join(b.dir, fmt.Sprint("kafka-39-", ports.kafka))
 	argv := []string{"env", "JAVA_OPTS=" + strings.Join(javaOptions, " "), filepath.Join(root, "conformance", "peers", "zookeeper-3.8", "run"),
 		"serve", dir + "-zookeeper", "--port", fmt.Sprint(ports.zookeeper)}
-	if err := p.serve(ctx, b, "zookeeper-3.8", append(argv, settings...), func() bool { return answersRuok(p.zookeeper) }); err != nil {
+	if err := p.serve(ctx, b, "zookeeper-3.8", append(argv, settings...), func() bool { return rig.ZooKeeperAnswers(p.zookeeper) }); err != nil {
 		return nil, err
 	}
 	conf, err := b.writeLines(filepath.Base(dir)+".properties", "broker.id=1", "listeners=PLAINTEXT://"+p.address, "log.dirs="+dir,

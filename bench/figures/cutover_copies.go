@@ -40,7 +40,7 @@ func (b *bench) withTakenGroup(ctx context.Context, measure func(context.Context
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := d.takeIdle(ctx); err != nil {
 		return err
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -65,7 +67,7 @@ func (b *bench) measureDeadGroups(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	d.b = b // the commands have no cap
 	began := time.Now()
 	err = d.takeIdle(ctx)
@@ -123,7 +125,7 @@ func (b *bench) timeRestarts(ctx context.Context, dir string, first, again *figu
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := errors.Join(d.takeIdle(ctx), sleep(ctx, settleFor)); err != nil {
 		return err
 	}
@@ -137,7 +139,7 @@ func (b *bench) timeRestarts(ctx context.Context, dir string, first, again *figu
 			after, err := d.cpu()
 			f.addTime(after - before)
 			if measured = err == nil && run == b.runs; measured {
-				d.kill() // which saves the last stop
+				d.Kill() // which saves the last stop
 			}
 			return err
 		})
@@ -154,7 +156,7 @@ func (b *bench) timeRestarts(ctx context.Context, dir string, first, again *figu
 // measureBlocker takes the CPU for the start of a console consumer of Kafka 1.1.1 in the old ZooKeeper: alone, and
 // while a member with two streams has its group at Muster.
 func (b *bench) measureBlocker(ctx context.Context) error {
-	jars, err := b.jars(ctx, "kafka-1.1")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-1.1")
 	if err != nil {
 		return err
 	}
@@ -182,8 +184,8 @@ func (b *bench) measureBlocker(ctx context.Context) error {
 		if err != nil {
 			return 0, err
 		}
-		defer p.kill()
-		if err := until(ctx, 20*time.Millisecond, 2*companyLimit, "the consumer starts", func() (bool, error) { return started.Load(), p.alive() }); err != nil {
+		defer p.Kill()
+		if err := until(ctx, 20*time.Millisecond, 2*companyLimit, "the consumer starts", func() (bool, error) { return started.Load(), p.Alive() }); err != nil {
 			return 0, err
 		}
 		return p.cpu()
@@ -196,7 +198,7 @@ func (b *bench) measureBlocker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	own := func(z zkSession) error { return z.ownByRange(ctx, "wide", partitions) }
 	return withSessions(ctx, d.zookeeper, 1, own, keepAlive, func() error {
 		if err := sleep(ctx, settleFor/2); err != nil {

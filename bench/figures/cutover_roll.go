@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 // measureRolls deploys a group of three console consumers with their default settings, one at a time, and
 // takes the longest time that a partition goes unread: within ZooKeeper, to Muster, back, and on to Kafka.
 func (b *bench) measureRolls(ctx context.Context) error {
-	jars, err := b.jars(ctx, "kafka-4.4")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
 	if err != nil {
 		return err
 	}
@@ -35,7 +37,7 @@ func (b *bench) measureRolls(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
 		return err
 	}

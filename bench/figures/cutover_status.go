@@ -31,7 +31,7 @@ func (b *bench) measureSurvey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	for i := range surveyTopics {
 		if err := d.createTopic(ctx, fmt.Sprint("topic-", i), surveyPartitions); err != nil {
 			return err
@@ -93,10 +93,10 @@ func (b *bench) timeSurvey(ctx context.Context, argv []string, groups int, compl
 	if err != nil {
 		return 0, err
 	}
-	defer p.kill()
+	defer p.Kill()
 	err = p.wait(ctx, 2*time.Minute) // its status is 1, because the groups need ZooKeeper
-	took := time.Since(p.started)
-	p.kill()
+	took := time.Since(p.Started)
+	p.Kill()
 	if !strings.HasPrefix(totals, fmt.Sprintf("%d groups: %[1]d in ZooKeeper", groups)) || complete && note != "" {
 		return 0, errors.Join(fmt.Errorf("the survey of %d groups says %q and %q", groups, totals, note), err)
 	}

@@ -55,7 +55,7 @@ func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...st
 		return nil, err
 	}
 	if err := d.awaitReady(ctx); err != nil {
-		d.kill()
+		d.Kill()
 		return nil, err
 	}
 	return d, nil
@@ -87,12 +87,12 @@ func (d *daemon) awaitReady(ctx context.Context) error {
 	defer limit.Stop()
 	select {
 	case at := <-d.ready:
-		d.toward = at.Sub(d.started)
+		d.toward = at.Sub(d.Started)
 		return nil
-	case <-d.exited:
-		return d.alive()
+	case <-d.Done:
+		return d.Alive()
 	case <-limit.C:
-		return d.explain(fmt.Errorf("no ready line within %s", startLimit))
+		return d.Explain(fmt.Errorf("no ready line within %s", startLimit))
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

@@ -3,7 +3,7 @@
 //
 //	main.go        flags, order, output
 //	figure.go      what a figure is, and how it is printed
-//	process.go     child processes, each bounded in time and ended by its pid
+//	process.go     child processes, each bounded in time; internal/testkit/rig starts and ends them
 //	daemon.go      a daemon on free ports
 //	start.go       start to ready; memory
 //	kcat.go        records for start and takeover

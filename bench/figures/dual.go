@@ -39,7 +39,7 @@ func (b *bench) withOffsetsIn(ctx context.Context, store string, f func(*cluster
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	d.zookeeper = wire
 	err = b.call(ctx, "topics-create", d.client("topics", "create", "__consumer_offsets", "--partitions", "50", "--config", "muster.store="+store)...)
 	if err != nil {

@@ -78,7 +78,7 @@ func (b *bench) withCoordinators(ctx context.Context, dir string, variants []var
 	var servers []*coordinator
 	defer func() {
 		for _, s := range servers {
-			s.kill()
+			s.Kill()
 		}
 	}()
 	for i, v := range append([]variant{{}}, variants...) {
@@ -95,7 +95,7 @@ func (b *bench) withCoordinators(ctx context.Context, dir string, variants []var
 		}
 		defer k.kill()
 		servers = append(servers, &coordinator{k.server, b, kafkaLabel, k.address, func() (*process, error) {
-			err := k.serve(ctx, b, k.server.name, k.server.cmd.Args, k.answers)
+			err := k.serve(ctx, b, k.server.Name, k.server.Cmd.Args, k.answers)
 			return k.server, err
 		}})
 	}
@@ -121,7 +121,7 @@ func (b *bench) startCoordinator(ctx context.Context, dir string, v variant) (*c
 		return nil, err
 	}
 	if err := d.createTopic(ctx, commitTopic, commitOf); err != nil {
-		d.kill()
+		d.Kill()
 		return nil, err
 	}
 	return &coordinator{d.process, b, v.label, d.kafka, func() (*process, error) {

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strconv"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -50,7 +52,7 @@ func (b *bench) measureConsumerGroups(ctx context.Context) error {
 func createReadTopic(ctx context.Context, servers []*coordinator) error {
 	return inTurns(1, servers, func(_ int, s *coordinator) error {
 		// Neither server syncs the records, which are not what is measured.
-		return (&store{name: s.name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
+		return (&store{name: s.Name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
 	})
 }
 
@@ -183,7 +185,7 @@ func (c *coordinator) measureNewReader(ctx context.Context, g *readers) error {
 
 // measureAssignors runs the Go benchmark of the assignors, which no request isolates.
 func (b *bench) measureAssignors(ctx context.Context) error {
-	root, err := repository()
+	root, err := rig.Repository()
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // A herd program runs members of one client, with stock settings. Its arguments are
@@ -38,14 +40,14 @@ const herdVariable = "FIGURES_HERD"
 
 // herdProgram installs what a client's program needs, and returns its command.
 func (b *bench) herdProgram(ctx context.Context, client string) ([]string, error) {
-	root, err := repository()
+	root, err := rig.Repository()
 	if err != nil {
 		return nil, err
 	}
 	sources, dir := filepath.Join(root, "conformance", "peers", "members"), filepath.Join(b.dir, client)
 	switch client {
 	case javaClient:
-		jars, err := b.jars(ctx, "kafka-4.4")
+		jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
 		if err != nil {
 			return nil, err
 		}
@@ -154,7 +156,7 @@ func (h *herd) settle(ctx context.Context) error {
 	return until(ctx, feedPause, answerLimit, "settle group "+h.group, func() (bool, error) {
 		hungry, even, err := h.survey()
 		if err != nil || len(hungry) == 0 {
-			return even, cmp.Or(err, h.processes[0].alive())
+			return even, cmp.Or(err, h.processes[0].Alive())
 		}
 		return false, cmp.Or(h.produce(ctx, hungry), sleep(ctx, time.Duration(len(hungry))*100*time.Microsecond-feedPause))
 	})
@@ -197,7 +199,7 @@ func (h *herd) meanPause(since time.Time) time.Duration {
 
 func (h *herd) close() {
 	for _, p := range h.processes {
-		p.kill()
+		p.Kill()
 	}
 	h.driver.Close()
 }

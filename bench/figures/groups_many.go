@@ -161,8 +161,8 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	for _, l := range c.links {
 		_ = l.Close()
 	}
-	err := cmp.Or(c.signal(syscall.SIGTERM), c.wait(ctx, answerLimit))
-	if c.kill(); err != nil && c.cmd.ProcessState.ExitCode() != 143 { // Java's status after SIGTERM
+	err := cmp.Or(c.Signal(syscall.SIGTERM), c.wait(ctx, answerLimit))
+	if c.Kill(); err != nil && c.Cmd.ProcessState.ExitCode() != 143 { // Java's status after SIGTERM
 		return err
 	}
 	p, err := c.start()
@@ -174,7 +174,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	if err := c.awaitLoaded(ctx); err != nil {
 		return err
 	}
-	c.record(fmt.Sprintf("restart with %d offsets", c.b.groups*offsetsPerGroup), "s", 2, time.Since(c.started).Seconds())
+	c.record(fmt.Sprintf("restart with %d offsets", c.b.groups*offsetsPerGroup), "s", 2, time.Since(c.Started).Seconds())
 	c.record("… since it serves", "s", 0, time.Since(serving).Seconds())
 	if c.links, err = dialLinks(ctx, c.address, len(c.members)); err != nil {
 		return err

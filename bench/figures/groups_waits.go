@@ -119,7 +119,7 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 
 func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, protocol string) (times []time.Duration, err error) {
 	const survivors, partitions = 2, 12
-	if err := (&store{name: c.name, address: c.address}).create(ctx, group, partitions, flushNever); err != nil {
+	if err := (&store{name: c.Name, address: c.address}).create(ctx, group, partitions, flushNever); err != nil {
 		return nil, err
 	}
 	h, err := c.newHerd(program, group, protocol, group, partitions)
@@ -138,7 +138,7 @@ func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, 
 			return nil, err
 		}
 		began := time.Now()
-		h.processes[len(h.processes)-1].kill()
+		h.processes[len(h.processes)-1].Kill()
 		h.members = h.members[:survivors]
 		if err := h.settle(ctx); err != nil {
 			return nil, err

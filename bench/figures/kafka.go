@@ -1,18 +1,16 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"io"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // readAnswer reads one frame and returns what follows the correlation id.
@@ -46,43 +44,8 @@ type peer struct {
 // kill ends the processes. Nothing that they have is needed any more.
 func (p *peer) kill() {
 	for _, proc := range p.processes {
-		proc.kill()
+		proc.Kill()
 	}
-}
-
-// jars resolves those of conformance/peers with Maven, once, into the user's cache.
-func (b *bench) jars(ctx context.Context, name string) (string, error) {
-	root, err := repository()
-	if err != nil {
-		return "", err
-	}
-	pom := filepath.Join(root, "conformance", "peers", name, "pom.xml")
-	text, err := os.ReadFile(pom)
-	if err != nil {
-		return "", err
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return "", err
-	}
-	dir := filepath.Join(cache, "muster-conformance", fmt.Sprintf("%s-%x", name, sha256.Sum256(text)))
-	if _, err := os.Stat(dir); err == nil {
-		return filepath.Join(dir, "*"), nil
-	}
-	b.progress("Maven brings the jars of %s …", name)
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return "", err
-	}
-	part, err := os.MkdirTemp(filepath.Dir(dir), "part-")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(part)
-	cmd := exec.CommandContext(ctx, "mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory="+part)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("mvn: %w\n%s", err, out)
-	}
-	return filepath.Join(dir, "*"), os.Rename(part, dir)
 }
 
 // javaOptions are those of Kafka's own scripts.
@@ -104,7 +67,7 @@ func (p *peer) serve(ctx context.Context, b *bench, name string, argv []string, 
 	p.processes = append(p.processes, proc)
 	p.server = proc
 	return until(ctx, 50*time.Millisecond, time.Minute, name+" answers", func() (bool, error) {
-		return answers(), proc.alive()
+		return answers(), proc.Alive()
 	})
 }
 
@@ -115,12 +78,11 @@ func (b *bench) writeLines(name string, lines ...string) (string, error) {
 
 // java082 returns a function that makes the command line of a class of Kafka 0.8.2.2.
 func (b *bench) java082(ctx context.Context) (func(class string, args ...string) []string, error) {
-	jars, err := b.jars(ctx, "kafka-0.8.2")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-0.8.2")
 	if err != nil {
 		return nil, err
 	}
-	log, err := b.writeLines("log4j.properties", "log4j.rootLogger=WARN, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
-		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%p %m%n")
+	log, err := b.writeLines("log4j.properties", rig.Log4j("WARN", "%p %m%n")...)
 	return func(class string, args ...string) []string {
 		return java(jars, []string{"-Dlog4j.configuration=file:" + log}, class, args...)
 	}, err
@@ -150,7 +112,7 @@ func (b *bench) startKafka082(ctx context.Context, partitions int, zookeeper str
 		if err != nil {
 			return nil, err
 		}
-		err = p.serve(ctx, b, "zookeeper", command("org.apache.zookeeper.server.quorum.QuorumPeerMain", conf), func() bool { return answersRuok(zookeeper) })
+		err = p.serve(ctx, b, "zookeeper", command("org.apache.zookeeper.server.quorum.QuorumPeerMain", conf), func() bool { return rig.ZooKeeperAnswers(zookeeper) })
 		if err != nil {
 			return nil, err
 		}
@@ -199,7 +161,7 @@ func (b *bench) startBrokers(ctx context.Context, more ...string) (brokers []*pe
 // startBroker44 runs a broker of Kafka 4.4. Without a controller it is its own. Listeners among
 // the lines of more are added to the usual ones.
 func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, more ...string) (*peer, error) {
-	jars, err := b.jars(ctx, "kafka-4.4")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
 	if err != nil {
 		return nil, err
 	}
@@ -242,20 +204,4 @@ func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, mor
 func (p *peer) answers() bool {
 	_, err := ask(p.address, 3, 0, []byte{0, 0, 0, 0})
 	return err == nil
-}
-
-func answersRuok(address string) bool {
-	nc, err := net.DialTimeout("tcp", address, time.Second)
-	if err != nil {
-		return false
-	}
-	defer nc.Close()
-	if err := nc.SetDeadline(time.Now().Add(2 * time.Second)); err != nil {
-		return false
-	}
-	if _, err := io.WriteString(nc, "ruok"); err != nil {
-		return false
-	}
-	answer, err := io.ReadAll(nc)
-	return err == nil && bytes.Equal(answer, []byte("imok"))
 }

@@ -39,7 +39,7 @@ func (b *bench) runProbe(ctx context.Context, probe, strategy string, target flo
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := b.call(ctx, "topics-create", d.client("topics", "create", "t", "--partitions", "1000", "--no-log")...); err != nil {
 		return err
 	}

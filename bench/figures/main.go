@@ -10,11 +10,12 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // options are the flags, which explain them.
@@ -85,10 +86,6 @@ var sections = []part{
 	{"security", (*bench).measureSecurity},
 	{"scale", (*bench).measureScale},
 }
-
-// The children ask the kernel to be killed when the thread that started them
-// ends, so that one must last as long as the program: all are started from here.
-func init() { runtime.LockOSThread() }
 
 func main() {
 	run := run
@@ -178,7 +175,7 @@ func run() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := needPrograms(); err != nil {
+	if err := errors.Join(rig.FindProgram("kcat"), rig.FindProgram("etcdctl")); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -224,17 +221,6 @@ func run() (err error) {
 	return errors.Join(append(failed, print(os.Stdout, env))...)
 }
 
-// needPrograms says at once, and for all of them, what is not installed.
-func needPrograms() error {
-	var errs []error
-	for _, need := range []struct{ program, debian string }{{"kcat", "kcat"}, {"etcdctl", "etcd-client"}} {
-		if _, err := exec.LookPath(need.program); err != nil {
-			errs = append(errs, fmt.Errorf("%s is not on PATH: install it (on Debian: apt-get install %s)", need.program, need.debian))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // build makes the program as its users get it: without the race detector.
 func (b *bench) build(ctx context.Context) (string, error) {
 	if b.options.binary != "" {
@@ -245,9 +231,9 @@ func (b *bench) build(ctx context.Context) (string, error) {
 
 // goBuild builds a program of one of the repository's modules and returns its path.
 func (b *bench) goBuild(ctx context.Context, module, pkg string) (string, error) {
-	root, err := repository()
+	root, err := rig.Repository()
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("%w: run it from bench/, or give -binary", err)
 	}
 	b.progress("build %s …", pkg)
 	out := filepath.Join(b.dir, filepath.Base(pkg))
@@ -257,23 +243,6 @@ func (b *bench) goBuild(ctx context.Context, module, pkg string) (string, error)
 		return "", fmt.Errorf("go build %s in %s: %w\n%s", pkg, cmd.Dir, err, text)
 	}
 	return out, nil
-}
-
-// repository is the directory above this module's.
-func repository() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		if _, err := os.Stat(filepath.Join(dir, "cmd", "muster")); err == nil {
-			return dir, nil
-		}
-		if filepath.Dir(dir) == dir {
-			return "", errors.New("cmd/muster is nowhere above this directory: run it from bench/, or give -binary")
-		}
-		dir = filepath.Dir(dir)
-	}
 }
 
 // progress goes to stderr, so that stdout holds nothing but the result.

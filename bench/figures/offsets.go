@@ -79,7 +79,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	floor, err := b.startFloor(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (b *bench) startCommits(ctx context.Context, dir string, more ...string) (*
 		return nil, err
 	}
 	if err := d.createTopic(ctx, commitTopic, commitOf); err != nil {
-		d.kill()
+		d.Kill()
 		return nil, err
 	}
 	return d, nil

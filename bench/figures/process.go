@@ -1,11 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -23,16 +22,8 @@ const (
 	stopLimit = 15 * time.Second
 )
 
-// process is a child. It is ended by its pid, and never outlives this program:
-// the kernel kills it with us.
-type process struct {
-	name    string
-	cmd     *exec.Cmd
-	started time.Time
-	log     string // file with its stderr
-	exited  chan struct{}
-	err     error // of Wait, once exited is closed
-}
+// process is a child with its stderr in a file.
+type process struct{ *rig.Process }
 
 // spec says how a child is run. Without stdin or lines, it gets /dev/null.
 type spec struct {
@@ -47,129 +38,63 @@ var processNumber atomic.Int64
 
 // start runs a child; its stderr goes to a file of its own.
 func (b *bench) start(s spec) (*process, error) {
-	path := filepath.Join(b.dir, fmt.Sprintf("%03d-%s.log", processNumber.Add(1), s.name))
-	log, err := os.Create(path)
-	if err != nil {
-		return nil, err
-	}
-	defer log.Close()
 	cmd := exec.Command(s.args[0], s.args[1:]...)
 	cmd.Env = append(childEnv(), s.env...)
-	cmd.Stderr = log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if s.stdin != nil {
 		cmd.Stdin = s.stdin
 	}
-	var out io.ReadCloser
 	if s.lines != nil {
-		if out, err = cmd.StdoutPipe(); err != nil {
-			return nil, err
-		}
+		cmd.Stdout = &lineWriter{each: s.lines}
 	}
-	p := &process{name: s.name, cmd: cmd, log: path, exited: make(chan struct{}), started: time.Now()}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", s.name, err)
+	p, err := rig.Start(s.name, cmd, filepath.Join(b.dir, fmt.Sprintf("%03d-%s.log", processNumber.Add(1), s.name)))
+	if err != nil {
+		return nil, err
 	}
-	go func() {
-		if out != nil {
-			scanLines(out, s.lines)
-		}
-		p.err = cmd.Wait() // after the last line: Wait closes the pipe
-		close(p.exited)
-	}()
-	return p, nil
+	return &process{p}, nil
 }
 
-func scanLines(r io.Reader, f func(string, time.Time)) {
-	lines := bufio.NewReader(r)
+// lineWriter calls a function with each whole line that is written to it.
+type lineWriter struct {
+	each func(line string, at time.Time)
+	rest string // the beginning of the next line
+}
+
+func (w *lineWriter) Write(data []byte) (int, error) {
+	w.rest += string(data)
 	for {
-		line, err := lines.ReadString('\n')
-		if err != nil {
-			return
+		line, rest, whole := strings.Cut(w.rest, "\n")
+		if !whole {
+			return len(data), nil
 		}
-		f(strings.TrimSuffix(line, "\n"), time.Now())
+		w.rest = rest
+		w.each(line, time.Now())
 	}
 }
 
 // childEnv keeps settings of the caller's shell out of what is measured.
 func childEnv() []string {
-	env := []string{"ETCDCTL_API=3"}
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "MUSTER_") && !strings.HasPrefix(v, "ETCDCTL_") && !strings.HasPrefix(v, "KCAT_") {
-			env = append(env, v)
-		}
-	}
-	return env
-}
-
-func (p *process) pid() int { return p.cmd.Process.Pid }
-
-func (p *process) signal(s os.Signal) error {
-	if err := p.cmd.Process.Signal(s); err != nil {
-		return fmt.Errorf("%s (pid %d): %w", p.name, p.pid(), err)
-	}
-	return nil
+	return append(rig.EnvironmentWithout("MUSTER_", "ETCDCTL_", "KCAT_"), "ETCDCTL_API=3")
 }
 
 // wait returns when the child has ended: nil if in order.
 func (p *process) wait(ctx context.Context, limit time.Duration) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("still runs after %s", limit))
-	defer cancel()
-	select {
-	case <-p.exited:
-		return p.explain(p.err)
-	case <-ctx.Done():
-		return p.explain(context.Cause(ctx))
+	if err := p.AwaitEnd(ctx, limit); err != nil {
+		return err
 	}
+	return p.Explain(p.Err)
 }
 
 // stop ends the child in order, and by force if it does not.
 func (p *process) stop(ctx context.Context) error {
-	select {
-	case <-p.exited:
-		return p.explain(errors.Join(errors.New("it has ended before it was asked to"), p.err))
-	default:
+	if err := p.Alive(); err != nil {
+		return fmt.Errorf("before it was asked to stop: %w", err)
 	}
-	err := p.signal(syscall.SIGTERM)
+	err := p.Signal(syscall.SIGTERM)
 	if err == nil {
 		err = p.wait(ctx, stopLimit)
 	}
-	p.kill()
+	p.Kill()
 	return err
-}
-
-// kill ends the child by force, if it still runs, and waits for it.
-func (p *process) kill() {
-	select {
-	case <-p.exited:
-		return
-	default:
-	}
-	_ = p.cmd.Process.Kill() // the only error is that it has ended meanwhile
-	<-p.exited
-}
-
-// explain adds what the child said last.
-func (p *process) explain(err error) error {
-	if err == nil {
-		return nil
-	}
-	const most = 2000
-	text := readText(p.log)
-	if len(text) > most {
-		text = "…" + text[len(text)-most:]
-	}
-	return fmt.Errorf("%s: %w\n%s", p.name, err, text)
-}
-
-// alive is an error once the child has ended.
-func (p *process) alive() error {
-	select {
-	case <-p.exited:
-		return p.explain(errors.Join(errors.New("it has ended"), p.err))
-	default:
-		return nil
-	}
 }
 
 // call runs a child to its end.
@@ -178,7 +103,7 @@ func (b *bench) call(ctx context.Context, name string, args ...string) error {
 	if err != nil {
 		return err
 	}
-	defer p.kill()
+	defer p.Kill()
 	return p.wait(ctx, startLimit)
 }
 
@@ -192,7 +117,7 @@ func (b *bench) capture(ctx context.Context, limit time.Duration, name string, a
 	if err != nil {
 		return "", err
 	}
-	defer p.kill()
+	defer p.Kill()
 	if err := p.wait(ctx, limit); err != nil {
 		return "", err
 	}
@@ -219,23 +144,13 @@ func until(ctx context.Context, every, limit time.Duration, what string, f func(
 
 // memory is what /proc/PID/status says, in MiB, since the kernel counts in KiB.
 func (p *process) memory(field string) (float64, error) {
-	text := lineAfter(readText(fmt.Sprintf("/proc/%d/status", p.pid())), field, ":")
+	text := lineAfter(readText(fmt.Sprintf("/proc/%d/status", p.Pid())), field, ":")
 	kib, err := strconv.ParseFloat(strings.TrimSuffix(text, " kB"), 64)
 	if err != nil {
-		return 0, fmt.Errorf("%s (pid %d): no %s in its status: %w", p.name, p.pid(), field, err)
+		return 0, fmt.Errorf("%s (pid %d): no %s in its status: %w", p.Name, p.Pid(), field, err)
 	}
 	return kib / 1024, nil
 }
 
-// cpu is the time that the child has used, of user and system. The kernel counts it in
-// hundredths of a second.
-func (p *process) cpu() (time.Duration, error) {
-	_, rest, _ := strings.Cut(readText(fmt.Sprintf("/proc/%d/stat", p.pid())), ") ")
-	fields := strings.Fields(rest) // from the third on: the second is the name, in parentheses
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("%s (pid %d): no CPU time in its stat", p.name, p.pid())
-	}
-	user, err1 := strconv.ParseInt(fields[11], 10, 64)
-	system, err2 := strconv.ParseInt(fields[12], 10, 64)
-	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
-}
+// cpu is the time that the child has used, of user and system.
+func (p *process) cpu() (time.Duration, error) { return rig.CPUTime(p.Pid()) }

@@ -35,7 +35,7 @@ func (b *bench) measureReload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { d.kill() }()
+	defer func() { d.Kill() }()
 	if err := d.createTopic(ctx, commitTopic, commitOf); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (b *bench) measureReload(ctx context.Context) error {
 		if err := d.answered(ctx); err != nil {
 			return err
 		}
-		b.figure("reload", "a million offsets, from the start of the process", "s").target(targetReload).addTime(time.Since(d.started))
+		b.figure("reload", "a million offsets, from the start of the process", "s").target(targetReload).addTime(time.Since(d.Started))
 		b.figure("reload", "… from the ready line", "s").addTime(time.Since(ready))
 		full, err := d.holds(metrics)
 		if err != nil {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -29,7 +31,7 @@ var turns = []string{"first", "middle", "last"}
 // measureReplacement replaces the members of a group one by one, and takes the longest time that a
 // partition goes unread. All members are Kafka's console consumers with their default settings.
 func (b *bench) measureReplacement(ctx context.Context) error {
-	jars, err := b.jars(ctx, "kafka-4.4")
+	jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
 	if err != nil {
 		return err
 	}
@@ -41,7 +43,7 @@ func (b *bench) measureReplacement(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
 		return err
 	}
@@ -136,7 +138,7 @@ func (b *bench) withReplacement(ctx context.Context, broker, zookeeper string, m
 		cancel(nil)
 		producer.Wait()
 		for _, p := range l.members {
-			p.kill()
+			p.Kill()
 		}
 	}()
 	for range turns {
@@ -198,7 +200,7 @@ func (l *replacement) admit(ctx context.Context, argv []string) error {
 
 func (l *replacement) awaitSettled(ctx context.Context) error {
 	newest := l.members[len(l.members)-1]
-	return until(ctx, replacementTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), newest.alive() })
+	return until(ctx, replacementTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), newest.Alive() })
 }
 
 func (l *replacement) startMember(argv []string) error {
@@ -217,10 +219,10 @@ func (l *replacement) startMember(argv []string) error {
 
 func (l *replacement) stopOldest(ctx context.Context) error {
 	oldest := l.members[0]
-	if err := oldest.signal(syscall.SIGTERM); err != nil {
+	if err := oldest.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	if err := oldest.wait(ctx, stopLimit); oldest.alive() == nil { // a JVM's status is not 0 after a signal
+	if err := oldest.wait(ctx, stopLimit); oldest.Alive() == nil { // a JVM's status is not 0 after a signal
 		return err
 	}
 	l.members = l.members[1:]

@@ -37,7 +37,7 @@ func (c *cluster) restart(ctx context.Context, leadsEtcd bool) error {
 	if err != nil {
 		return err
 	}
-	defer consumer.kill()
+	defer consumer.Kill()
 	if err := sleep(ctx, 2*time.Second); err != nil {
 		return err
 	}

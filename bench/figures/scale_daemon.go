@@ -55,7 +55,7 @@ func (b *bench) startCompany(ctx context.Context, dir string, topics int) (*comp
 		return nil, err
 	}
 	if err := createMany(ctx, c.kafka, companyPartitions(topics)); err != nil {
-		c.kill()
+		c.Kill()
 		return nil, err
 	}
 	return c, nil
@@ -146,7 +146,7 @@ func (b *bench) weighGroup(ctx context.Context, topics int, pattern string) (byt
 	if err != nil {
 		return 0, err
 	}
-	defer c.kill()
+	defer c.Kill()
 	settled := func() (float64, error) {
 		if err := sleep(ctx, settleFor); err != nil {
 			return 0, err
@@ -179,11 +179,11 @@ func (b *bench) runUnderCap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer c.kill()
+	defer c.Kill()
 	return withOldGroups(ctx, c.zookeeper, "group", "static", companyGroups, func(time.Duration) error {
 		err := until(ctx, time.Second, companyLimit, "muster status finds all groups healthy", func() (bool, error) {
 			text, err := b.capture(ctx, companyLimit, "status", c.client("status")...)
-			return err == nil && strings.Contains(text, fmt.Sprint(companyGroups, " groups, none unhealthy")), c.alive()
+			return err == nil && strings.Contains(text, fmt.Sprint(companyGroups, " groups, none unhealthy")), c.Alive()
 		})
 		if err != nil {
 			return err

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -38,7 +40,7 @@ func (b *bench) buildCrowd(ctx context.Context, root string) (string, error) {
 	if root == "" {
 		return b.goBuild(ctx, ".", "./"+crowdPackage)
 	}
-	ours, err1 := repository()
+	ours, err1 := rig.Repository()
 	root, err2 := filepath.Abs(root)
 	main := filepath.Join(crowdPackage, "main.go")
 	replace, err3 := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, main): filepath.Join(ours, main)}})
@@ -69,7 +71,7 @@ func (d *daemon) startFleet(program string, groups, members int, flags ...string
 // await returns when each member owns a partition.
 func (f *fleet) await(ctx context.Context) error {
 	err := until(ctx, 100*time.Millisecond, crowdLimit, "all members own partitions", func() (bool, error) {
-		return f.counts.Load().Working == f.size, f.alive()
+		return f.counts.Load().Working == f.size, f.Alive()
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %+v", err, *f.counts.Load())
@@ -79,7 +81,7 @@ func (f *fleet) await(ctx context.Context) error {
 
 // received returns how many bytes each member has read on average, from etcd or anywhere else.
 func (f *fleet) received() float64 {
-	bytes, _ := strconv.ParseFloat(lineAfter(readText(fmt.Sprintf("/proc/%d/io", f.pid())), "rchar", ":"), 64) // 0 spoils the figure visibly
+	bytes, _ := strconv.ParseFloat(lineAfter(readText(fmt.Sprintf("/proc/%d/io", f.Pid())), "rchar", ":"), 64) // 0 spoils the figure visibly
 	return bytes / float64(f.size)
 }
 
@@ -95,7 +97,7 @@ func (b *bench) startWithTopic(ctx context.Context, partitions int) (*daemon, er
 		return nil, err
 	}
 	if err := b.call(ctx, "topics-create", d.client("topics", "create", "t", "--partitions", strconv.Itoa(partitions), "--no-log")...); err != nil {
-		d.kill()
+		d.Kill()
 		return nil, err
 	}
 	return d, nil
@@ -121,7 +123,7 @@ func (b *bench) weighStart(ctx context.Context, program string, topics int) (byt
 	if err != nil {
 		return 0, err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := createMany(ctx, d.kafka, companyPartitions(topics-1)); err != nil {
 		return 0, err
 	}
@@ -129,7 +131,7 @@ func (b *bench) weighStart(ctx context.Context, program string, topics int) (byt
 	if err != nil {
 		return 0, err
 	}
-	defer f.kill()
+	defer f.Kill()
 	if err := f.await(ctx); err != nil {
 		return 0, err
 	}
@@ -172,7 +174,7 @@ func (b *bench) timeLargeGroup(ctx context.Context, build, source string) (cpu t
 	if err != nil {
 		return 0, err
 	}
-	defer d.kill()
+	defer d.Kill()
 	before, err := d.cpu()
 	if err != nil {
 		return 0, err
@@ -182,12 +184,12 @@ func (b *bench) timeLargeGroup(ctx context.Context, build, source string) (cpu t
 	if err != nil {
 		return 0, err
 	}
-	defer f.kill()
+	defer f.Kill()
 	if err := f.await(ctx); err != nil {
 		return 0, err
 	}
 	after, err := d.cpu()
-	b.figure("scale", "500 members start, "+build+": until each owns its partition", "s").addTime(time.Since(f.started))
+	b.figure("scale", "500 members start, "+build+": until each owns its partition", "s").addTime(time.Since(f.Started))
 	b.figure("scale", "500 members start, "+build+": the daemon's CPU", "s").addTime(after - before)
 	return after - before, err
 }
@@ -203,12 +205,12 @@ func (b *bench) interruptDaemon(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { d.kill() }()
+	defer func() { d.Kill() }()
 	f, err := d.startFleet(program, 1000, 1, "-rate", "100")
 	if err != nil {
 		return err
 	}
-	defer f.kill()
+	defer f.Kill()
 	if err := f.await(ctx); err != nil {
 		return err
 	}
@@ -218,7 +220,7 @@ func (b *bench) interruptDaemon(ctx context.Context) error {
 	}{
 		{"no interruption", func() error { return sleep(ctx, away) }},
 		{"a pause of 2 s", func() error {
-			return errors.Join(d.signal(syscall.SIGSTOP), sleep(ctx, away), d.signal(syscall.SIGCONT))
+			return errors.Join(d.Signal(syscall.SIGSTOP), sleep(ctx, away), d.Signal(syscall.SIGCONT))
 		}},
 		{"a restart of 2 s", func() error {
 			back := time.Now().Add(away - d.toward) // it is ready again after 2 s
@@ -262,12 +264,12 @@ func (b *bench) startBesideRunning(ctx context.Context, name string, groups, rat
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	running, err := d.startFleet(program, 20, 1, "-prefix", "running")
 	if err != nil {
 		return err
 	}
-	defer running.kill()
+	defer running.Kill()
 	if err := running.await(ctx); err != nil {
 		return err
 	}
@@ -278,17 +280,17 @@ func (b *bench) startBesideRunning(ctx context.Context, name string, groups, rat
 	if err != nil {
 		return err
 	}
-	defer f.kill()
+	defer f.Kill()
 	if err := f.await(ctx); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	b.figure("scale", name+": until all run", "s").addTime(time.Since(f.started))
+	b.figure("scale", name+": until all run", "s").addTime(time.Since(f.Started))
 	before, err1 := d.cpu()
 	err2 := sleep(ctx, aftermath)
 	after, err3 := d.cpu()
 	b.figure("scale", name+": partitions lost", "partitions").target(0).add(float64(running.counts.Load().Lost + f.counts.Load().Lost))
 	b.figure("scale", name+": the daemon's CPU afterwards", "cores").add((after - before).Seconds() / aftermath.Seconds())
-	return errors.Join(err1, err2, err3, running.alive(), f.alive())
+	return errors.Join(err1, err2, err3, running.Alive(), f.Alive())
 }
 
 // throttle limits the child to a share of one core until end is called. Like a control group, it
@@ -309,9 +311,9 @@ func (p *process) throttle(ctx context.Context, cores float64) (end func()) {
 			if credit < 0 {
 				signal = syscall.SIGSTOP
 			}
-			_ = p.signal(signal)
+			_ = p.Signal(signal)
 		}
-		_ = p.signal(syscall.SIGCONT)
+		_ = p.Signal(syscall.SIGCONT)
 	})
 	return func() {
 		cancel()

@@ -189,7 +189,7 @@ func (b *bench) compareModes(ctx context.Context, run int, loads []*pairedLoad) 
 		if err != nil {
 			return err
 		}
-		defer d.kill()
+		defer d.Kill()
 		if mode == "enforce" {
 			if err := d.storeACLs(ctx); err != nil {
 				return fmt.Errorf("store ACLs: %w", err)

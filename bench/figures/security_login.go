@@ -46,7 +46,7 @@ func (b *bench) loginAmongSilent(ctx context.Context, cert *certificate, dir str
 	if err != nil {
 		return err
 	}
-	defer r.kill()
+	defer r.Kill()
 	defer func() {
 		for i := range r.silent {
 			r.hangUp(i)
@@ -109,7 +109,7 @@ func (r *silentRun) loginDuring(ctx context.Context, phase string, work func() e
 		err = until(ctx, time.Millisecond, startLimit, "log in", func() (bool, error) {
 			attempts++
 			last = r.login(ctx)
-			return last == nil, r.alive()
+			return last == nil, r.Alive()
 		})
 		if err != nil {
 			err = fmt.Errorf("%w (%w)", err, last)
@@ -118,7 +118,7 @@ func (r *silentRun) loginDuring(ctx context.Context, phase string, work func() e
 	}
 	workErr := <-done
 	peak, memoryErr := r.memory("VmHWM")
-	files, filesErr := os.ReadDir(fmt.Sprintf("/proc/%d/fd", r.pid()))
+	files, filesErr := os.ReadDir(fmt.Sprintf("/proc/%d/fd", r.Pid()))
 	if err := cmp.Or(err, workErr, memoryErr, filesErr); err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -31,7 +33,7 @@ func (b *bench) measureShare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	stores := []*store{{name: "Muster", address: d.kafka, server: d.process}}
 	if b.kafkas {
 		k, err := b.startKafka44(ctx, 1, false, "share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1",
@@ -179,7 +181,7 @@ func (b *bench) drainLoad(members, partitions int) shareLoad {
 // perfTestLoad runs kafka-share-consumer-perf-test, and takes the time that it reports.
 func (b *bench) perfTestLoad(threads int) shareLoad {
 	perfTest := func(g *shareGroup, ctx context.Context) (result [2]float64, err error) {
-		jars, err := b.jars(ctx, "kafka-4.4")
+		jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
 		if err != nil {
 			return result, err
 		}

@@ -313,6 +313,6 @@ func (b *bench) shareTakeover(g *shareGroup, ctx context.Context) (result [2]flo
 	}
 	time.Sleep(shareSettle)
 	killed := time.Now()
-	holder.kill()
+	holder.Kill()
 	return g.awaitRecord(ctx, killed)
 }

@@ -58,7 +58,7 @@ func (b *bench) measureRestart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { d.kill() }()
+	defer func() { d.Kill() }()
 	if err := d.fill(ctx, "orders", existingRecords); err != nil {
 		return err
 	}
@@ -72,10 +72,10 @@ func (b *bench) measureRestart(ctx context.Context) error {
 			stop.addTime(time.Since(asked))
 		} else {
 			into = crash
-			if err := d.signal(syscall.SIGKILL); err != nil {
+			if err := d.Signal(syscall.SIGKILL); err != nil {
 				return err
 			}
-			<-d.exited
+			<-d.Done
 		}
 		next, err := b.startDaemon(ctx, dir, p)
 		if err != nil {
@@ -98,7 +98,7 @@ func (b *bench) measureRestart(ctx context.Context) error {
 // step, and what is left: the start of the process, and the way of its ready line.
 func (d *daemon) addSteps(name string) error {
 	var line string
-	for text := range strings.Lines(readText(d.log)) {
+	for text := range strings.Lines(readText(d.Log)) {
 		if strings.Contains(text, " msg=ready ") {
 			line = text
 		}
@@ -116,7 +116,7 @@ func (d *daemon) addSteps(name string) error {
 		steps++
 	}
 	if steps == 0 {
-		return d.explain(errors.New("it does not log the steps of its start"))
+		return d.Explain(errors.New("it does not log the steps of its start"))
 	}
 	d.b.figure("start", name+"the process itself", "s").addTime(rest)
 	return nil
@@ -136,7 +136,7 @@ func (b *bench) measureMemory(ctx context.Context) error {
 	var list []*daemon
 	defer func() {
 		for _, d := range list {
-			d.kill()
+			d.Kill()
 		}
 	}()
 	for i := range b.runs {
@@ -151,7 +151,7 @@ func (b *bench) measureMemory(ctx context.Context) error {
 		list = append(list, d)
 	}
 	for _, d := range list {
-		if err := sleep(ctx, time.Until(d.started.Add(b.idle))); err != nil {
+		if err := sleep(ctx, time.Until(d.Started.Add(b.idle))); err != nil {
 			return err
 		}
 		for _, f := range fields {

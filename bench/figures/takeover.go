@@ -58,7 +58,7 @@ func (b *bench) timeTakeovers(ctx context.Context, dir string, notices ...bool) 
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	if err := d.createTopic(ctx, takeoverTopic, partitions); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (d *daemon) measureGroup(ctx context.Context, strategy string, noticed bool
 	if err != nil {
 		return err
 	}
-	defer w.kill()
+	defer w.Kill()
 	defer t.kill()
 	if noticed {
 		for i := range d.b.stops {
@@ -143,7 +143,7 @@ func (d *daemon) startTrickle(ctx context.Context) (stop func(), err error) {
 	})
 	return func() {
 		cancel()
-		p.kill()
+		p.Kill()
 		work.Wait()
 	}, nil
 }
@@ -182,7 +182,7 @@ type takeovers struct {
 
 func (t *takeovers) kill() {
 	for _, c := range t.running {
-		c.kill()
+		c.Kill()
 	}
 }
 
@@ -233,14 +233,14 @@ func (t *takeovers) join(ctx context.Context, name string) error {
 	figure := func(name string) *figure { return t.b.figure("takeover", t.strategy+", join: "+name, "s") }
 	figure("from its registration until all is shared").target(targetJoined).kafka(kafkaJoined).addTime(m.lastPut.Sub(m.registered))
 	figure("… first partition owned anew").addTime(m.firstPut.Sub(m.registered))
-	figure("from the start of the process until all is shared").addTime(m.lastPut.Sub(t.running[name].started))
+	figure("from the start of the process until all is shared").addTime(m.lastPut.Sub(t.running[name].Started))
 	return nil
 }
 
 func (t *takeovers) settle(ctx context.Context, names []string) error {
 	err := until(ctx, 5*time.Millisecond, settleLimit, "share the partitions among "+strings.Join(names, ", "), func() (bool, error) {
 		for _, name := range names {
-			if err := t.running[name].alive(); err != nil {
+			if err := t.running[name].Alive(); err != nil {
 				return false, err
 			}
 		}
@@ -273,10 +273,10 @@ func (t *takeovers) once(ctx context.Context, how syscall.Signal, run int) error
 	rest := slices.DeleteFunc(slices.Clone(members), func(name string) bool { return name == victim })
 	c := t.running[victim]
 	delete(t.running, victim)
-	defer c.kill()
+	defer c.Kill()
 	t.owners.begin(victim)
 	at := time.Now()
-	if err := c.signal(how); err != nil {
+	if err := c.Signal(how); err != nil {
 		return err
 	}
 	if err := t.settle(ctx, rest); err != nil {

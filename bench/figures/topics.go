@@ -46,7 +46,7 @@ func (b *bench) startStores(ctx context.Context, dir string, cert *certificate) 
 	// Else the files of a deleted topic stay for a minute, and what they have in the page cache is written out.
 	k, err := b.startKafka44(ctx, 1, false, append(settings, "log.segment.delete.delay.ms=100")...)
 	if err != nil {
-		d.kill()
+		d.Kill()
 		return nil, nil, err
 	}
 	stores = append(stores, &store{name: "Kafka 4.4", address: k.address, server: k.server, logs: k.logs, tls: theirs})
@@ -113,6 +113,6 @@ func (s *store) discard(ctx context.Context, topic string) error {
 	}
 	return errors.Join(s.remove(ctx, topic), until(ctx, 10*time.Millisecond, deleteLimit, "delete the files of "+topic, func() (bool, error) {
 		left, err := filepath.Glob(filepath.Join(s.logs, topic+"-*"))
-		return len(left) == 0, errors.Join(err, s.server.alive())
+		return len(left) == 0, errors.Join(err, s.server.Alive())
 	}))
 }

@@ -48,7 +48,7 @@ func (b *bench) measureTransactions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer muster.server.kill()
+	defer muster.server.Kill()
 	if err := warmTransactions(ctx, muster, b.runLength()); err != nil {
 		return err
 	}

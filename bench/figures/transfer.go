@@ -104,7 +104,7 @@ func (b *bench) wanted(name string) bool {
 // move runs the client once, for -seconds.
 func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, verb string, more ...string) (r transferred, err error) {
 	long := b.runLength()
-	args := []string{filepath.Join(b.dir, "transfer"), "-broker", s.address, "-pid", strconv.Itoa(s.server.pid()), "-topic", topic,
+	args := []string{filepath.Join(b.dir, "transfer"), "-broker", s.address, "-pid", strconv.Itoa(s.server.Pid()), "-topic", topic,
 		"-partitions", strconv.Itoa(t.partitions), "-size", strconv.Itoa(t.size), "-acks", cmp.Or(t.acks, "all"), "-long", long.String(), fmt.Sprintf("-prepared=%t", t.prepared)}
 	if s.tls != nil {
 		args = append(args, "-broker", s.tls.address, "-cacert", s.tls.file)
@@ -162,7 +162,7 @@ func (b *bench) withStores(ctx context.Context, dir string, cert *certificate, f
 		return err
 	}
 	for _, s := range stores {
-		defer s.server.kill()
+		defer s.server.Kill()
 	}
 	if err := b.warmStores(ctx, stores); err != nil {
 		return fmt.Errorf("warm up: %w", err)

@@ -58,7 +58,7 @@ func (b *bench) measureBehind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	first := b.front.brokers[0]
 	b.front.muster = &store{name: "Muster", address: d.kafka, server: d.process}
 	b.front.direct = &store{name: "Kafka 4.4", address: first.address, server: first.server, logs: first.logs}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
@@ -61,7 +63,7 @@ var zooKeeperParts = []part{
 }
 
 func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(context.Context, []*keeper) error) error {
-	root, err := repository()
+	root, err := rig.Repository()
 	if err != nil {
 		return err
 	}
@@ -69,7 +71,7 @@ func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(co
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	p, err := freePorts()
 	if err != nil {
 		return err
@@ -160,7 +162,7 @@ func (b *bench) compareWrites(ctx context.Context, servers []*keeper) error {
 	if err != nil {
 		return err
 	}
-	defer d.kill()
+	defer d.Kill()
 	servers = append(servers, &keeper{d.process, b, "baseline: ", address, d.kafka})
 	for run := -3; run < b.runs; run++ { // the first ones are for the JVM's compiler
 		var rates []float64

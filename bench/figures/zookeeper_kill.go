@@ -40,7 +40,7 @@ func (k *keeper) killOldConsumers(ctx context.Context) error {
 	running := map[string]*process{}
 	defer func() {
 		for _, p := range running {
-			p.kill()
+			p.Kill()
 		}
 	}()
 	for run := range b.kills {
@@ -62,7 +62,7 @@ func (k *keeper) killOldConsumers(ctx context.Context) error {
 			return err
 		}
 		victim, at := members[run%len(members)], time.Now()
-		running[victim].kill()
+		running[victim].Kill()
 		delete(running, victim)
 		if err := k.awaitShares(ctx, running); err != nil {
 			return err
@@ -99,7 +99,7 @@ func (k *keeper) awaitShares(ctx context.Context, running map[string]*process) e
 	}
 	return until(ctx, 20*time.Millisecond, settleLimit, "share the partitions", func() (bool, error) {
 		for _, p := range running {
-			if err := p.alive(); err != nil {
+			if err := p.Alive(); err != nil {
 				return false, err
 			}
 		}

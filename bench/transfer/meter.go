@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // result is what is printed.
@@ -41,9 +41,9 @@ type moment struct {
 func (m *meter) look() (now moment, err error) {
 	now.time, now.records = time.Now(), m.records.Load()
 	var err1, err2 error
-	now.client, err1 = cpu(os.Getpid())
+	now.client, err1 = rig.CPUTime(os.Getpid())
 	if m.pid > 0 {
-		now.server, err2 = cpu(m.pid)
+		now.server, err2 = rig.CPUTime(m.pid)
 	}
 	return now, errors.Join(err1, err2)
 }
@@ -94,23 +94,6 @@ func (m *meter) result() *result {
 		Records: records, Bytes: records * int64(m.size), Total: m.records.Load(), Seconds: to.time.Sub(from.time).Seconds(),
 		ServerCPU: (to.server - from.server).Seconds(), ClientCPU: (to.client - from.client).Seconds(),
 	}
-}
-
-// cpu is the time that a process has used, of user and system, all threads. The kernel counts it in hundredths of
-// a second.
-func cpu(pid int) (time.Duration, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, fmt.Errorf("CPU time: %w", err)
-	}
-	_, rest, _ := strings.Cut(string(b), ") ")
-	fields := strings.Fields(rest) // from the third on: the second is the name, in parentheses
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("CPU time of %d: no such fields in its stat", pid)
-	}
-	user, err1 := strconv.ParseInt(fields[11], 10, 64)
-	system, err2 := strconv.ParseInt(fields[12], 10, 64)
-	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
 }
 
 // percentile sorts, and returns milliseconds.

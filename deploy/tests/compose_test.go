@@ -143,7 +143,7 @@ func TestCompose(t *testing.T) {
 	work(t, host)
 
 	// One dies; the others go on, and it comes back to what it had.
-	all[1].kill()
+	all[1].Kill()
 	host.brokers(t, 1, 3)
 	run(t, toolLimit, host.tool("topics", "create", "meanwhile", "--partitions", "2")...)
 	all[1] = n.startContainer(containers[1])
@@ -151,7 +151,7 @@ func TestCompose(t *testing.T) {
 	host.brokers(t, 1, 2, 3)
 	again := &nodes{ids: []int{1, 2, 3}, tool: containers[2].tool}
 	again.brokers(t, 1, 2, 3)
-	stopAll(t, all)
+	stopAll(t, patience, all...)
 }
 
 // uidOf is the number in USER.

@@ -286,7 +286,7 @@ func TestContainer(t *testing.T) {
 	work(t, &nodes{tool: func(args ...string) []string {
 		return c.command(append([]string{path.Join("/", "usr/bin/muster")}, args...)...).Args
 	}, ids: []int{1}})
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ func TestGoPage(t *testing.T) {
 	}
 	says := func(p *process, text string) {
 		t.Helper()
-		until(t, patience, p.name+" says "+text, func() bool { return strings.Contains(p.stdout.String()+p.stderr.String(), text) })
+		until(t, patience, p.Name+" says "+text, func() bool { return strings.Contains(p.stdout.String()+p.stderr.String(), text) })
 	}
 
 	// Nothing listens in a network of its own, so these can wait for etcd meanwhile.
@@ -83,7 +83,7 @@ func TestGoPage(t *testing.T) {
 		until(t, patience, "the daemon watches both", func() bool {
 			return strings.Contains(run(t, toolLimit, "curl", "-s", "http://127.0.0.1:8080/metrics"), "\nmuster_vigil_sessions 2\n")
 		})
-		victim.kill()
+		victim.Kill()
 		until(t, patience, "the survivor has taken over", func() bool { return len(ownersOf(t, muster, c.group)) == 1 }, survivor)
 		// A limit on the time would fail on a machine that stalls. The cause says that nobody
 		// waited for the lease.

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // settle makes the host of the tests out of fresh namespaces.
@@ -234,7 +236,7 @@ func (n *network) boot(name, address, hosts, home string) *machine {
 func (m *machine) up() {
 	m.t.Helper()
 	until(m.t, patience, m.name+" is up", func() bool {
-		pid := m.p.cmd.Process.Pid
+		pid := m.p.Pid()
 		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 		if m.pid = strings.TrimSpace(string(children)); err != nil || m.pid == "" {
 			return false
@@ -243,7 +245,7 @@ func (m *machine) up() {
 	}, m.p)
 	m.t.Cleanup(func() {
 		journal, _ := m.command("journalctl", "--no-pager", "-u", "muster").Output() // the machine may be off
-		checkPanics(m.t, m.name, string(journal))
+		rig.CheckLog(m.t, m.name, string(journal))
 		if m.t.Failed() {
 			// The journal may lag behind a start that has just failed, and lacks the reason if that is systemd's.
 			out, err := m.command("sh", "-c", "journalctl --sync; systemctl status -n 0 muster; journalctl --no-pager -u muster -n 60").CombinedOutput()

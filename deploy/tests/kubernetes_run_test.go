@@ -124,14 +124,14 @@ func (p *pods) exercise() {
 	first := &nodes{ids: []int{0, 1, 2}, tool: p.containers[0].tool}
 	first.brokers(t, 0, 1, 2)
 	work(t, first)
-	p.all[0].kill()
+	p.all[0].Kill()
 	second := &nodes{ids: []int{0, 1, 2}, tool: p.containers[1].tool}
 	second.brokers(t, 1, 2)
 	run(t, toolLimit, second.tool("topics", "create", "meanwhile", "--partitions", "2")...)
 	p.all[0] = p.net.startContainer(p.containers[0])
 	p.ready(0)
 	second.brokers(t, 0, 1, 2)
-	stopAll(t, p.all)
+	stopAll(t, patience, p.all...)
 }
 
 // TestKubernetesEmbedded runs the three pods, with the certificates of the page.

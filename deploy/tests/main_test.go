@@ -37,7 +37,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -63,6 +62,14 @@ type prepared struct {
 }
 
 var in prepared
+
+// Nearly every file calls these functions of the rig.
+var (
+	soakOnly = rig.SoakOnly
+	need     = rig.Need
+	until    = rig.Until[*process]
+	tail     = rig.Tail
+)
 
 func TestMain(m *testing.M) {
 	if text := os.Getenv(insideVariable); text != "" {
@@ -133,13 +140,7 @@ var etcdctlPatience = []string{"ETCDCTL_DIAL_TIMEOUT=60s", "ETCDCTL_COMMAND_TIME
 
 // cleanEnvironment is this process's without settings of the programs under test.
 func cleanEnvironment() []string {
-	env := slices.Clone(etcdctlPatience)
-	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "MUSTER_") && !strings.HasPrefix(e, "ETCD") {
-			env = append(env, e)
-		}
-	}
-	return env
+	return append(rig.EnvironmentWithout("MUSTER_", "ETCD"), etcdctlPatience...)
 }
 
 func (p *prepared) build() (err error) {
@@ -160,7 +161,7 @@ func (p *prepared) build() (err error) {
 	if text, err := install.CombinedOutput(); err != nil {
 		return fmt.Errorf("go install: %w\n%s", err, text)
 	}
-	if !soaking() {
+	if !rig.Soaking() {
 		return nil // the image's build flags would compile every dependency again
 	}
 	for _, line := range image.build {
@@ -183,7 +184,7 @@ func (p *prepared) build() (err error) {
 // preparePackager downloads what make dist needs. It compiles nfpm in the background, with the
 // processor time that the first tests leave, because that takes a minute on an empty cache.
 func (p *prepared) preparePackager() (stop func(), err error) {
-	if !soaking() {
+	if !rig.Soaking() {
 		return func() {}, nil // the short run builds no package
 	}
 	const modfile = "-modfile=deploy/release/nfpm.mod"
@@ -200,14 +201,11 @@ func (p *prepared) preparePackager() (stop func(), err error) {
 	}
 	cmd := exec.Command("nice", "-n", "19", "go", "tool", modfile, "-n", "nfpm")
 	cmd.Dir, cmd.Env = p.Repo, append(os.Environ(), "GOGC=400", "TMPDIR="+p.Dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := cmd.Start(); err != nil {
+	compiler, err := rig.Start("the build of nfpm", cmd, "")
+	if err != nil {
 		return nil, err
 	}
-	return func() {
-		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		cmd.Wait() // make dist reports a failure
-	}, nil
+	return compiler.KillGroup, nil // make dist reports a failure
 }
 
 // buildEtcd builds the etcd of the very version that Muster has inside, with the
@@ -230,34 +228,4 @@ func (p *prepared) buildEtcd() error {
 		return fmt.Errorf("build etcd: %w\n%s", err, text)
 	}
 	return nil
-}
-
-// soaking reports whether this is the full run. It mirrors the product's
-// internal/testkit/soak, because this module does not depend on the product.
-func soaking() bool { return os.Getenv("SOAK") == "1" }
-
-// soakOnly skips the test in the short run. The reason says what makes it slow.
-func soakOnly(t *testing.T, reason string) {
-	t.Helper()
-	if !soaking() {
-		t.Skipf("runs in make soak (SOAK=1): %s", reason)
-	}
-}
-
-// need asks for a program of others. In CI a missing one is a failure: a check that
-// nobody runs protects nobody.
-func need(t testing.TB, tools ...string) {
-	t.Helper()
-	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client",
-		"make": "make", "prometheus": "prometheus", "dpkg": "dpkg", "systemd-sysusers": "systemd"}
-	for _, tool := range tools {
-		if _, err := exec.LookPath(tool); err == nil {
-			continue
-		}
-		text := fmt.Sprintf("%s is not installed: apt-get install %s", tool, packages[tool])
-		if os.Getenv("CI") == "true" {
-			t.Fatal(text)
-		}
-		t.Skip(text)
-	}
 }

@@ -95,7 +95,7 @@ func startScrapedNodes(t *testing.T, certificates string) (nodes []*process) {
 			"--etcd-initial-cluster", "muster-1=http://127.0.0.11:2380,muster-2=http://127.0.0.12:2380,muster-3=http://127.0.0.13:2380"))
 	}
 	awaitReady := func(node *process) {
-		until(t, patience, node.name+" is ready", func() bool { return strings.Contains(node.stdout.String(), "ready broker=") }, nodes...)
+		until(t, patience, node.Name+" is ready", func() bool { return strings.Contains(node.stdout.String(), "ready broker=") }, nodes...)
 	}
 	for _, node := range nodes {
 		awaitReady(node)

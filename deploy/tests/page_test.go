@@ -330,8 +330,8 @@ func (s *shell) do(b *block) {
 	case err := <-ended:
 		out := s.output(err == nil)
 		if err != nil {
-			<-s.p.done
-			s.t.Fatalf("%s line %d at %s failed with %s:\n%s--- it printed:\n%s%s", b.file, b.line, s.place, s.p.cmd.ProcessState, b.text, out, tail(s.p.stderr.String()))
+			<-s.p.Done
+			s.t.Fatalf("%s line %d at %s failed with %s:\n%s--- it printed:\n%s%s", b.file, b.line, s.place, s.p.Cmd.ProcessState, b.text, out, tail(s.p.stderr.String()))
 		}
 		if b.check && !matches(b.output, out) {
 			s.t.Fatalf("%s line %d at %s:\n%s--- printed:\n%s--- want:\n%s", b.file, b.line, s.place, b.text, out, b.output)
@@ -360,12 +360,8 @@ func (s *shell) output(ended bool) string {
 func (s *shell) end() {
 	s.t.Helper()
 	s.blocks.Close()
-	select {
-	case <-s.p.done:
-	case <-time.After(patience):
-		s.t.Fatalf("the shell at %s does not end", s.place)
-	}
-	group := -s.p.cmd.Process.Pid
+	until(s.t, patience, "the shell at "+s.place+" ends", s.p.ended)
+	group := -s.p.Pid()
 	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 		// What outlives its shell is a child of this process, the first of its host.
 		syscall.Wait4(group, nil, syscall.WNOHANG, nil)

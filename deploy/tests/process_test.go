@@ -13,15 +13,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // process is a program that runs, with its output in memory.
 type process struct {
+	*rig.Process
 	t              testing.TB
-	name           string
-	cmd            *exec.Cmd
 	stdout, stderr buffer
-	done           chan struct{} // closed when it has ended
 }
 
 // buffer is output that may be read while it grows.
@@ -45,7 +45,7 @@ func (b *buffer) String() string {
 // start runs a command in a process group of its own, which ends with the test.
 func start(t testing.TB, name string, cmd *exec.Cmd) *process {
 	t.Helper()
-	p := &process{t: t, name: name, cmd: cmd, done: make(chan struct{})}
+	p := &process{t: t}
 	if cmd.Stdout == nil {
 		cmd.Stdout = &p.stdout
 	}
@@ -54,42 +54,18 @@ func start(t testing.TB, name string, cmd *exec.Cmd) *process {
 	}
 	// A child that keeps the output open must not keep us.
 	cmd.WaitDelay = time.Second
-	if cmd.SysProcAttr == nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{}
+	var err error
+	if p.Process, err = rig.Start(name, cmd, ""); err != nil {
+		t.Fatal(err)
 	}
-	cmd.SysProcAttr.Setpgid = true
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("start %s: %v", name, err)
-	}
-	go func() {
-		cmd.Wait() // the status is in ProcessState
-		close(p.done)
-	}()
 	t.Cleanup(func() {
-		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		<-p.done
-		checkPanics(t, name, p.stdout.String()+p.stderr.String())
+		p.KillGroup()
+		rig.CheckLog(t, name, p.stdout.String()+p.stderr.String())
 		if t.Failed() {
 			t.Logf("--- %s (%s)\n%s%s", name, cmd.ProcessState, tail(p.stdout.String()), tail(p.stderr.String()))
 		}
 	})
 	return p
-}
-
-// checkPanics fails the test if a log tells of a panic that its process has survived.
-func checkPanics(t testing.TB, name, log string) {
-	t.Helper()
-	if i := strings.Index(log, "a monitoring component panicked and restarts"); i >= 0 {
-		t.Errorf("%s: %.6000s", name, log[i:])
-	}
-}
-
-func tail(text string) string {
-	const most = 3000
-	if len(text) > most {
-		return "…" + text[len(text)-most:]
-	}
-	return text
 }
 
 // run runs a command to its end and returns its output; it must succeed.
@@ -105,50 +81,28 @@ func run(t testing.TB, limit time.Duration, argv ...string) string {
 	return string(out)
 }
 
-func (p *process) ended() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// until polls a condition, and fails the test if it does not come true, or if one of
-// the processes ends first.
-func until(t testing.TB, limit time.Duration, what string, is func() bool, needed ...*process) {
-	t.Helper()
-	for end := time.Now().Add(limit); !is(); time.Sleep(20 * time.Millisecond) {
-		for _, p := range needed {
-			if p.ended() {
-				t.Fatalf("%s ended with %s before: %s", p.name, p.cmd.ProcessState, what)
-			}
-		}
-		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", limit, what)
-		}
-	}
-}
+func (p *process) ended() bool { return !p.Running() }
 
 // stop sends SIGTERM and requires a good end.
 func (p *process) stop(limit time.Duration) {
 	p.t.Helper()
-	if err := syscall.Kill(p.cmd.Process.Pid, syscall.SIGTERM); err != nil {
-		p.t.Fatalf("SIGTERM to %s: %v", p.name, err)
-	}
-	select {
-	case <-p.done:
-	case <-time.After(limit):
-		p.t.Fatalf("%s has not ended %s after SIGTERM", p.name, limit)
-	}
-	if status := p.cmd.ProcessState.ExitCode(); status != 0 {
-		p.t.Errorf("%s ended with status %d after SIGTERM, want 0", p.name, status)
-	}
+	stopAll(p.t, limit, p)
 }
 
-func (p *process) kill() {
-	syscall.Kill(p.cmd.Process.Pid, syscall.SIGKILL)
-	<-p.done
+// stopAll sends SIGTERM to all at once, as an engine does, and requires good ends.
+func stopAll(t testing.TB, limit time.Duration, all ...*process) {
+	t.Helper()
+	for _, p := range all {
+		if err := p.Signal(syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, p := range all {
+		until(t, limit, p.Name+" has ended after SIGTERM", p.ended)
+		if status := p.Cmd.ProcessState.ExitCode(); status != 0 {
+			t.Errorf("%s ended with status %d after SIGTERM, want 0", p.Name, status)
+		}
+	}
 }
 
 // patience is for what takes a moment on a machine that is not busy, and has to come

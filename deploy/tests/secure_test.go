@@ -65,7 +65,7 @@ func TestSecureCompose(t *testing.T) {
 	checkSecured(t, &nodes{ids: []int{1, 2, 3}, tool: up.containers[0].tool}, checkout+"/secrets/compose/ca.pem", "172.30.92.11",
 		"172.30.92.11", "172.30.92.12", "172.30.92.13")
 	checkNoFindings(t, up.containers[0])
-	stopAll(t, up.all)
+	stopAll(t, patience, up.all...)
 }
 
 func TestSecureKubernetes(t *testing.T) {
@@ -92,7 +92,7 @@ func TestSecureKubernetes(t *testing.T) {
 		run(t, toolLimit, in.Muster, "topics", "list", "--profile", dir+"/pods/"+name+".profile")
 	}
 	wantSaid(t, run(t, toolLimit, "curl", "-s", "--cacert", secret+"/ca.crt", "https://muster.muster.svc:8080/"), "needs the name and password")
-	stopAll(t, p.all)
+	stopAll(t, patience, p.all...)
 }
 
 // runChapter runs a chapter in a new directory, which it returns.

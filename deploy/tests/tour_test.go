@@ -94,12 +94,12 @@ func followTour(t *testing.T, bin, home string) {
 		t.Errorf("kcat printed %.200q, want only the five new records", got)
 	}
 
-	if err := daemon.cmd.Process.Signal(syscall.SIGINT); err != nil {
+	if err := daemon.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
 	until(t, patience, "Ctrl-C stops the daemon", daemon.ended)
-	if !daemon.cmd.ProcessState.Success() {
-		t.Errorf("the daemon ended with %s after Ctrl-C", daemon.cmd.ProcessState)
+	if !daemon.Cmd.ProcessState.Success() {
+		t.Errorf("the daemon ended with %s after Ctrl-C", daemon.Cmd.ProcessState)
 	}
 }
 

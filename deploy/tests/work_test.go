@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -96,20 +95,4 @@ func (n *nodes) brokers(t *testing.T, ids ...int) {
 		slices.Sort(got)
 		return slices.Equal(got, ids)
 	})
-}
-
-// stopAll sends SIGTERM to all at once, as an engine does, and requires good ends.
-func stopAll(t *testing.T, all []*process) {
-	t.Helper()
-	for _, p := range all {
-		if err := syscall.Kill(p.cmd.Process.Pid, syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, p := range all {
-		until(t, patience, p.name+" has ended after SIGTERM", p.ended)
-		if status := p.cmd.ProcessState.ExitCode(); status != 0 {
-			t.Errorf("%s ended with status %d after SIGTERM, want 0", p.name, status)
-		}
-	}
 }
