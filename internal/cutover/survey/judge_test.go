@@ -1,0 +1,376 @@
+package survey
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// A world has the facts about the group g, which reads the one partition of the topic t. The log
+// of that partition has the offsets 10 to 99. A daemon with --zookeeper-from runs.
+type world struct{ facts }
+
+// A fact changes a world.
+type fact func(*world)
+
+var partition = groupapi.Partition{Topic: "t"}
+
+// The zxids of a group's life in ZooKeeper.
+const zxidJoin, zxidCommit, zxidLeave, zxidLate = 1, 2, 3, 4
+
+func newWorld(given ...fact) *world {
+	w := &world{facts{
+		now:       time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC),
+		idleAfter: time.Hour,
+		estate:    cutover.In("").Parse(nil),
+		cluster:   "this",
+		old:       &oldTree{groups: map[string]*oldGroup{}, topics: map[string]bool{"t": true}},
+		muster:    map[string]*musterGroup{},
+		kafka: kafkaFacts{
+			asked:   true,
+			groups:  map[string]*kafkaGroup{"g": {described: true, hold: &groupapi.Hold{}}},
+			offsets: map[string]map[groupapi.Partition]int64{"g": nil},
+			topics:  map[string]kafkaTopic{"t": {partitions: 1}},
+			starts:  map[groupapi.Partition]int64{partition: 10},
+			ends:    map[groupapi.Partition]int64{partition: 100},
+		},
+	}}
+	w.estate.Sources[1], w.estate.Coordinated = "zk:2181", true
+	for _, change := range given {
+		change(w)
+	}
+	return w
+}
+
+func (w *world) inZooKeeper() *oldGroup {
+	if w.old.groups["g"] == nil {
+		w.old.groups["g"] = &oldGroup{name: "g", membersKnown: true, membersChanged: zxidLeave}
+	}
+	return w.old.groups["g"]
+}
+
+func (w *world) atMuster() *musterGroup {
+	if w.muster["g"] == nil {
+		description := &groups.Description{Partitions: []groups.Row{{Topic: "t"}}}
+		w.muster["g"] = &musterGroup{Facts: &groups.Facts{Group: "g", Kind: groups.KindRegistry, State: groups.StateEmpty, Description: description}}
+	}
+	return w.muster["g"]
+}
+
+func all(given ...fact) fact {
+	return func(w *world) {
+		for _, change := range given {
+			change(w)
+		}
+	}
+}
+
+// The facts of ZooKeeper.
+
+func oldOffset(offset int64) fact {
+	return func(w *world) {
+		g := w.inZooKeeper()
+		g.offsets = map[groupapi.Partition]int64{partition: offset}
+		g.written, g.writtenAt = zxidCommit, new(w.now.Add(-24*time.Hour))
+	}
+}
+
+// oldCommit is a commit that came after the last member and after the take.
+func oldCommit(offset int64, age time.Duration) fact {
+	return all(oldOffset(offset), func(w *world) {
+		w.inZooKeeper().written, w.inZooKeeper().writtenAt = zxidLate, new(w.now.Add(-age))
+	})
+}
+
+func oldConsumer(client, topic string) fact {
+	return func(w *world) {
+		g, subscription := w.inZooKeeper(), registry.ConsumerRecord{Pattern: registry.PatternStatic, Subscription: map[string]int32{topic: 1}}
+		g.members = append(g.members, oldMember{host: "old", client: client, registration: subscription, created: zxidJoin, createdAt: w.now.Add(-48 * time.Hour)})
+	}
+}
+
+func ownNode(w *world) {
+	w.inZooKeeper().extra.Nodes = []extra.Node{{Path: "/consumers/g/own", Value: []byte("7"), Stat: zk.Stat{Mtime: 1}}}
+}
+
+func deniedNode(w *world)      { w.inZooKeeper().denial = errors.New("/consumers/g/ids") }
+func unreadableNode(w *world)  { w.inZooKeeper().unreadable = []error{errors.New("bad node")} }
+func zooKeeperUnread(w *world) { w.old, w.estate.Counted = nil, true }
+
+func foreignBlocker(w *world) {
+	w.inZooKeeper().blocker, w.inZooKeeper().blockerName = true, cutover.BlockerName("other")
+}
+
+// The facts of Muster.
+
+func registryOffset(offset int64) fact {
+	return func(w *world) {
+		g := w.atMuster()
+		g.inRegistry, g.Lag = 1, new(100-offset)
+		g.Description.Partitions[0].InRegistry, g.Description.Partitions[0].Offset = &offset, &offset
+	}
+}
+
+func member(client string) fact {
+	return func(w *world) {
+		g := w.atMuster()
+		g.Members, g.State = g.Members+1, groups.StateStable
+		g.Description.Members = append(g.Description.Members, groups.Member{ID: "m", Host: "new", ZooKeeperClient: client, Subscription: map[string]int32{"t": 1}})
+	}
+}
+
+func phase(name string) fact { return func(w *world) { w.atMuster().Migration = name } }
+func waiting(w *world)       { w.atMuster().State = groups.StateWaiting }
+
+func reader(w *world) {
+	w.atMuster().unregistered = keys.Unregistered{LastCommit: w.now, Nodes: map[registry.Partition]keys.OffsetNode{}}
+}
+
+// The facts of the cut-over's keys.
+
+func recordedTake(w *world) {
+	w.estate.Records["g"] = cutover.Record{State: cutover.Here, Zxid: zxidCommit, Timestamp: fmt.Sprint(w.now.Add(-2 * time.Hour).UnixMilli())}
+	w.estate.Moves["g"] = []cutover.Handover{{Time: w.now, From: cutover.ZooKeeper, To: cutover.Muster}}
+	w.inZooKeeper().blocker, w.inZooKeeper().blockerName = true, cutover.BlockerName("this")
+}
+
+func copies(change func(*cutover.Copies)) fact {
+	return func(w *world) {
+		c := w.estate.Copies["g"]
+		c.Version, c.Inspected = 1, true
+		change(&c)
+		w.estate.Copies["g"] = c
+	}
+}
+
+func findings(cause cutover.Cause) (f cutover.Findings) {
+	f.Add(cutover.Range{Topic: "t", From: 50, To: 60, Cause: cause})
+	return f
+}
+
+func doubt(cause cutover.Cause) fact {
+	return copies(func(c *cutover.Copies) { c.Doubts = findings(cause) })
+}
+
+// movedToKafka is a recorded move, which is intact if there is no cause.
+func movedToKafka(cause cutover.Cause) fact {
+	return copies(func(c *cutover.Copies) {
+		move := cutover.Handover{Time: time.Unix(1, 0), Revision: 9, From: cutover.Muster, To: cutover.Kafka}
+		if cause != "" {
+			move.Findings = findings(cause)
+		}
+		c.AtKafka, c.Moves = true, append(c.Moves, move)
+	})
+}
+
+func report(r cutover.Report) fact { return func(w *world) { w.estate.Reports["g"] = r } }
+func pending(w *world)             { w.estate.Pending["g"] = true }
+func withoutFlag(w *world)         { clear(w.estate.Sources) }
+
+func ignored(w *world) {
+	pattern, _ := cutover.ParsePattern("g")
+	w.estate.Ignored = append(w.estate.Ignored, pattern)
+}
+
+// The facts of Kafka.
+
+func kafkaOffset(offset int64) fact {
+	return func(w *world) {
+		w.kafka.offsets["g"] = map[groupapi.Partition]int64{partition: offset}
+		if g := w.muster["g"]; g != nil {
+			g.Description.Partitions[0].InTopic = &offset
+		}
+	}
+}
+
+func kafkaClient(w *world) { w.kafka.groups["g"].addMember("/10.0.0.1") }
+func held(w *world)        { w.kafka.groups["g"].held, w.kafka.groups["g"].hold.Held = true, true }
+func deniedGroup(w *world) { w.kafka.groups["g"].denial = "no right on g" }
+func deniedTopic(w *world) { w.kafka.topics["t"] = kafkaTopic{partitions: 1, denial: "no right on t"} }
+
+// The stages of an ordinary cut-over.
+var (
+	resting     = oldOffset(50)
+	running     = all(resting, oldConsumer(keys.ClientJVM, "t"))
+	taken       = all(resting, recordedTake, registryOffset(50), copies(func(*cutover.Copies) {}))
+	runningHere = all(taken, member(keys.ClientJVM))
+	dual        = all(taken, phase(registry.StorageDual), kafkaOffset(50))
+	migrated    = all(taken, phase(registry.StorageTopic), kafkaOffset(50))
+)
+
+// A verdict is a case of the survey: facts in, and a group's row out.
+type verdict struct {
+	name  string
+	given fact
+	at    Place
+	kinds string // of the obstacles, the gravest first
+	next  string
+	says  string // a part of the first obstacle's What and Do
+	// needs is "zookeeper", or the beginning of the reason why the group needs Muster.
+	needs string
+	idle  bool
+	moves string // the results; a possible move has a question mark
+}
+
+const (
+	take, migrate, release, verify = "muster cutover take g", "muster offsets migrate g", "muster offsets release g", "muster cutover verify g"
+	zookeeper, consumers, lasting  = "zookeeper", "has consumers", "lacks lasting"
+)
+
+var ordinarySteps = []verdict{
+	{name: "resting in ZooKeeper", given: resting, at: AtZooKeeper, next: take, needs: zookeeper, idle: true},
+	{name: "running in ZooKeeper", given: running, at: AtZooKeeper, next: "roll to Muster", needs: zookeeper},
+	{name: "first roll", given: all(running, member(keys.ClientJVM), waiting), at: Split, next: "finish the roll to Muster", needs: zookeeper},
+	{name: "end of the first roll", given: all(resting, member(keys.ClientJVM), waiting), at: AtZooKeeper, next: "wait: it moves by itself", needs: zookeeper},
+	{name: "taken", given: taken, at: AtMuster, next: migrate, idle: true, moves: "intact"},
+	{name: "running at Muster", given: runningHere, at: AtMuster, next: migrate, needs: consumers, moves: "intact"},
+	{name: "stray in ZooKeeper", given: all(runningHere, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper", needs: zookeeper, moves: "intact"},
+	{name: "dual and running", given: all(dual, member(keys.ClientJVM), held), at: AtMuster, next: "roll to Kafka", needs: consumers, moves: "intact"},
+	{name: "dual and resting", given: dual, at: AtMuster, next: "start at Kafka", idle: true, moves: "intact"},
+	{name: "second roll", given: all(dual, member(keys.ClientJVM), held, kafkaClient), at: Split, next: "finish the roll to Kafka", needs: consumers, moves: "intact"},
+	{name: "roll back", given: all(dual, movedToKafka(""), member(keys.ClientJVM), kafkaClient), at: Split, next: "finish the roll back to Muster", needs: consumers, moves: "intact intact"},
+	{name: "running at Kafka", given: all(dual, movedToKafka(""), kafkaClient), at: AtKafka, moves: "intact intact"},
+	{name: "migrated", given: migrated, at: AtKafka, idle: true, moves: "intact"},
+	{name: "born at Kafka", given: all(kafkaOffset(50), kafkaClient), at: AtKafka},
+	{name: "born at Muster", given: registryOffset(50), at: AtMuster, next: migrate, needs: "has offsets only", idle: true},
+	{name: "born at Muster without the flag", given: all(registryOffset(50), withoutFlag), at: AtMuster, next: migrate, needs: "has offsets only", idle: true},
+	{name: "reader in phase registry", given: all(taken, reader), at: AtMuster, next: "stop all, then " + migrate, needs: consumers, moves: "intact"},
+	{name: "reader in phase dual", given: all(dual, reader, held), at: AtMuster, next: "stop all, then " + release, needs: consumers, moves: "intact"},
+	{name: "hold after a reader", given: all(dual, reader, held, func(w *world) { w.atMuster().unregistered.LastCommit = time.Time{} }),
+		at: AtMuster, next: release, idle: true, moves: "intact"},
+	{name: "no logs", given: all(taken, func(w *world) { w.atMuster().Description.Partitions[0].NoLog = true }), at: AtMuster, idle: true, moves: "intact"},
+	{name: "no Kafka", given: all(taken, func(w *world) { w.kafka.absent = true }), at: AtMuster, idle: true, moves: "intact"},
+	{name: "old brokers", given: all(running, func(w *world) { w.kafka.tooOld = "old" }), at: AtZooKeeper, next: "upgrade the brokers first", needs: zookeeper},
+	{name: "stranded", given: all(resting, pending, withoutFlag), at: AtZooKeeper, next: "restart the daemons with --zookeeper-from", needs: zookeeper, idle: true},
+	{name: "ZooKeeper not read", given: all(pending, zooKeeperUnread), at: AtZooKeeper, next: "restart the daemons with --zookeeper-from", needs: zookeeper, idle: true},
+	{name: "ignored", given: all(resting, ignored), at: AtZooKeeper, next: take, idle: true},
+	{name: "own layout at Muster", given: all(taken, func(w *world) { w.atMuster().ownLayout = true }), at: AtMuster, next: migrate, needs: "keeps its offsets", idle: true, moves: "intact"},
+}
+
+var eachObstacle = []verdict{
+	{name: "unreadable node", given: all(resting, unreadableNode), at: AtZooKeeper, kinds: Unreadable, says: "bad node", next: "repair the node", needs: zookeeper},
+	{name: "foreign blocker", given: all(resting, foreignBlocker), at: AtZooKeeper, kinds: ForeignBlocker, says: "at the other one, and run " + take,
+		next: "if it belongs here, " + take, needs: zookeeper},
+	{name: "denied node before the move", given: all(resting, deniedNode), at: AtZooKeeper, kinds: NodeDenied, says: "must write /consumers/g/ids",
+		next: "open the nodes' ACLs", needs: zookeeper, idle: true},
+	{name: "denied node after the move", given: all(taken, deniedNode), at: AtMuster, kinds: NodeDenied, says: "setAcl", next: migrate, idle: true, moves: "intact"},
+	{name: "refused move", given: all(resting, report(cutover.Report{Blocked: "too large"})), at: AtZooKeeper, kinds: Refused, says: "too large",
+		next: "remove the cause", needs: zookeeper, idle: true},
+	{name: "commits to a second address", given: all(runningHere, func(w *world) { w.atMuster().secondAddress = "m commits to Kafka" }),
+		at: AtMuster, kinds: SecondAddress, says: "m commits to Kafka", next: kafkagroup.BothAddresses, needs: consumers, moves: "intact"},
+	{name: "stalled under a hold", given: all(dual, member("pykafka"), held, func(w *world) { w.atMuster().Stalls = []groups.Stall{{Member: "m"}} }),
+		at: AtMuster, kinds: SecondAddress, says: "unless it hangs", next: kafkagroup.BothAddresses, needs: consumers, moves: "intact"},
+	{name: "old offset before the log", given: oldOffset(5), at: AtZooKeeper, kinds: OutsideLog, says: "its log starts at 10", next: "check auto.offset.reset", needs: zookeeper, idle: true},
+	{name: "old offset past the log", given: oldOffset(101), at: AtZooKeeper, kinds: OutsideLog, says: "its log ends at 100", next: "check auto.offset.reset", needs: zookeeper, idle: true},
+	{name: "late commit", given: all(taken, oldCommit(60, 2*time.Hour)), at: AtMuster, kinds: LateCommits, says: "stop it, run " + take,
+		next: "stop the reader, then " + take, needs: zookeeper, moves: "intact"},
+	{name: "late commit beside members", given: all(runningHere, oldCommit(60, time.Minute)), at: Split, kinds: LateCommits, says: "reads records twice",
+		next: "stop the reader in ZooKeeper", needs: zookeeper, moves: "intact"},
+	{name: "late commit of a migrating job", given: all(dual, oldCommit(60, 2*time.Hour)), at: AtMuster, kinds: LateCommits, says: "before its next run",
+		next: "start at Muster", needs: zookeeper, moves: "intact"},
+	{name: "denied topic", given: all(resting, deniedTopic), at: AtZooKeeper, kinds: HiddenTopic, says: "no right on t", next: "grant the rights on the topic", needs: zookeeper, idle: true},
+	{name: "denied topic at Muster", given: all(taken, deniedTopic), at: AtMuster, kinds: HiddenTopic, says: "Describe and Read", next: "grant the rights on the topic",
+		needs: "has offsets only", idle: true, moves: "intact"},
+	{name: "denied group", given: all(resting, deniedGroup), at: AtZooKeeper, kinds: GroupDenied, says: "no right on g", next: "grant the rights on the group", needs: zookeeper, idle: true},
+	{name: "straight to Kafka", given: all(resting, kafkaClient, kafkaOffset(70)), at: AtKafka, kinds: Bypassed,
+		says: "--topic t:0 --to-offset 50 --execute g, after " + take, next: verify, moves: "unknown"},
+	{name: "to Kafka without a copy", given: all(registryOffset(50), withoutFlag, kafkaClient), at: AtKafka, kinds: Bypassed,
+		says: "--execute g; if nothing is missing, run muster cutover ignore g", next: verify, moves: "unknown"},
+	{name: "Kafka ahead of ZooKeeper", given: all(resting, kafkaOffset(70)), at: AtZooKeeper, kinds: KafkaAhead, says: "20 records ahead",
+		next: "find who commits to Kafka", needs: zookeeper, idle: true, moves: "unknown?"},
+	{name: "Kafka ahead of the registry", given: all(taken, kafkaOffset(70)), at: AtMuster, kinds: KafkaAhead, says: migrate + " refuses",
+		next: "find who commits to Kafka", idle: true, moves: "intact"},
+	{name: "Kafka behind the registry", given: all(taken, kafkaOffset(30)), at: AtMuster, next: migrate, needs: "has another client's", idle: true, moves: "intact"},
+	{name: "two kinds of client", given: all(running, oldConsumer("pykafka", "t")), at: AtZooKeeper, kinds: CannotMix + " " + CannotRoll, says: "different rules",
+		next: "separate the clients", needs: zookeeper},
+	{name: "a client that cannot wait", given: all(resting, oldConsumer("pykafka", "t")), at: AtZooKeeper, kinds: CannotRoll, says: "this one has: pykafka",
+		next: "stop all, then start at Muster", needs: zookeeper},
+	{name: "own layout", given: all(resting, ownNode), at: AtZooKeeper, kinds: OwnLayout, says: "/consumers/g/own", next: take, needs: zookeeper, idle: true},
+	{name: "own layout in use", given: all(oldCommit(50, time.Minute), ownNode), at: AtZooKeeper, kinds: OwnLayout, says: "copies them unchanged",
+		next: "stop all, then " + take, needs: zookeeper},
+	{name: "reader in ZooKeeper", given: oldCommit(50, time.Minute), at: AtZooKeeper, kinds: NotRegistered, says: "without registering",
+		next: "stop all, then start at Muster", needs: zookeeper},
+	{name: "different subscriptions", given: all(running, oldConsumer(keys.ClientJVM, "u")), at: AtZooKeeper, kinds: DifferentTopics, says: "t; u", next: "roll to Muster", needs: zookeeper},
+	{name: "a topic that only waiting members want", given: all(running, report(cutover.Report{Unread: []string{"u"}})), at: AtZooKeeper, kinds: DifferentTopics,
+		says: "only one side reads", next: cutover.MoveTogether, needs: zookeeper},
+	{name: "no copier", given: all(taken, func(w *world) { clear(w.estate.Copies) }), at: AtMuster, kinds: NotCopied, says: "no daemon has copied them",
+		next: "remove the cause", needs: lasting, moves: "intact unknown?"},
+	{name: "failed copy", given: all(taken, failedCopy), at: AtMuster, kinds: NotCopied, says: "Kafka is down", next: "remove the cause", needs: lasting, moves: "intact unknown?"},
+	{name: "failed copy beside members", given: all(runningHere, failedCopy), at: AtMuster, kinds: NotCopied, says: "may skip", next: migrate, needs: consumers, moves: "intact unknown?"},
+	{name: "expired offsets", given: all(taken, phase(registry.StorageDual)), at: AtMuster, kinds: MissingAtKafka, says: "1 partition",
+		next: "muster cutover recommit g", needs: lasting, moves: "intact"},
+	{name: "expired offsets under a hold", given: all(runningHere, phase(registry.StorageDual), held), at: AtMuster, kinds: MissingAtKafka, says: "old: stop all, then",
+		next: "stop all, then muster cutover recommit g", needs: consumers, moves: "intact"},
+	{name: "hold without consumers", given: all(dual, held, kafkaClient), at: AtKafka, kinds: StillHeld, says: "and run " + release, next: release, moves: "intact"},
+	{name: "ordinary copies", given: all(taken, copies(func(c *cutover.Copies) { c.MayExpire = true })), at: AtMuster, kinds: MayExpire, says: "version 4",
+		next: migrate, needs: lasting, moves: "intact"},
+	{name: "gap in a move", given: all(dual, kafkaClient, movedToKafka(cutover.Larger)), at: AtKafka, kinds: Skipped, says: "--to-offset 50", moves: "intact gap"},
+	{name: "ignored gap", given: all(dual, kafkaClient, movedToKafka(cutover.Larger), ignored), at: AtKafka, moves: "intact gap"},
+	{name: "the gravest of several", given: all(oldOffset(5), deniedGroup, unreadableNode, deniedNode), at: AtZooKeeper,
+		kinds: strings.Join([]string{Unreadable, NodeDenied, GroupDenied, OutsideLog}, " "), next: "repair the node", needs: zookeeper},
+}
+
+var eachDoubt = []verdict{
+	{name: "larger offset", given: all(taken, doubt(cutover.Larger)), at: AtMuster, next: migrate, needs: "has another client's", idle: true, moves: "intact unknown?"},
+	{name: "outside the log", given: all(taken, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster cutover ignore g",
+		next: "muster offsets reset --shift-by 0 --clamp --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?"},
+	{name: "no copy", given: all(taken, doubt(cutover.NoCopy)), at: AtMuster, kinds: MissingAtKafka, says: "expired or deleted",
+		next: "muster cutover recommit g", needs: lasting, moves: "intact unknown?"},
+	{name: "no offset", given: all(taken, doubt(cutover.NoOffset)), at: AtMuster, next: migrate, idle: true, moves: "intact unknown?"},
+	{name: "unseen", given: all(taken, kafkaClient), at: AtKafka, moves: "intact unknown"},
+	{name: "no copy in a move", given: all(dual, kafkaClient, movedToKafka(cutover.NoCopy)), at: AtKafka, kinds: Skipped, says: "no-copy", moves: "intact unknown"},
+}
+
+var failedCopy = copies(func(c *cutover.Copies) { c.Problem = "Kafka is down" })
+
+func TestOrdinarySteps(t *testing.T) { checkVerdicts(t, ordinarySteps) }
+func TestEachObstacle(t *testing.T)  { checkVerdicts(t, eachObstacle) }
+func TestEachDoubt(t *testing.T)     { checkVerdicts(t, eachDoubt) }
+
+func checkVerdicts(t *testing.T, cases []verdict) {
+	for _, want := range cases {
+		t.Run(want.name, func(t *testing.T) {
+			g := newWorld(want.given).standingOf("g").judge()
+			var kinds, moves []string
+			for _, o := range g.BlockedBy {
+				kinds = append(kinds, o.Kind)
+			}
+			for _, m := range g.Moves {
+				if m.Possible {
+					m.Result += "?"
+				}
+				moves = append(moves, string(m.Result))
+			}
+			next, needs := "", g.needsMuster
+			if g.Next != nil {
+				next = *g.Next
+			}
+			if g.NeedsZooKeeper {
+				needs = zookeeper
+			}
+			if want.needs != "" && strings.HasPrefix(needs, want.needs) {
+				needs = want.needs
+			}
+			const format = "at %s, obstacles %q, next %q, needs %q, idle %v, moves %q"
+			got := fmt.Sprintf(format, g.At, strings.Join(kinds, " "), next, needs, g.Idle, strings.Join(moves, " "))
+			if wanted := fmt.Sprintf(format, want.at, want.kinds, want.next, want.needs, want.idle, want.moves); got != wanted {
+				t.Fatalf("\n got %s\nwant %s", got, wanted)
+			}
+			if len(kinds) > 0 && !strings.Contains(g.BlockedBy[0].What+"; "+g.BlockedBy[0].Do, want.says) {
+				t.Errorf("%+v does not say %q", g.BlockedBy[0], want.says)
+			}
+		})
+	}
+}
