@@ -2,7 +2,6 @@ package survey
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -10,16 +9,12 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/extra"
-	"github.com/muster-io/muster/internal/group/kafkagroup"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
 const (
-	stopAndStart = "stop all, then start at Muster"
 	// named is how many topics, partitions or nodes a sentence names.
 	named = 3
 
@@ -146,15 +141,22 @@ func (s standing) judge() Group {
 	}
 	s.addExtra(&g)
 	s.addMoves(&g)
-	s.addObstacles(&g)
+	judged := subject{s, &g}
+	judged.addObstacles()
 	uncopied := len(s.unseenExtra()) > 0 && g.At != AtZooKeeper
 	unsettled := uncopied || len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
 	g.NeedsZooKeeper = unsettled || g.ZooKeeper.inUse() || g.At == AtZooKeeper || s.inOld && !s.taken() && g.At == Split
 	inUse := g.At == Split || g.ZooKeeper.inUse() || g.Muster.inUse() || g.Kafka.inUse()
 	unknownHere := s.here != nil && s.here.State == groups.StateUnknown
 	g.Idle = !inUse && !unsettled && !unknownHere && !s.isRecent(g.LastCommit) && !(s.muster == nil && g.At == AtMuster)
-	s.addTransit(&g)
-	if next := s.nextStep(&g); next != "" {
+	g.Idle = g.Idle && !judged.endangered() && !g.Has(ForeignBlocker)
+	g.Fragile = s.kafka.hold != nil && s.kafka.hold.Fragile
+	if s.leftBehind(&g) {
+		g.NeedsZooKeeper = false
+	} else {
+		g.needsMuster = judged.choose(reasonsToStay)
+	}
+	if next := judged.choose(nextSteps); next != "" {
 		g.Next = &next
 	}
 	return g
@@ -309,210 +311,4 @@ func (s standing) command(words string) string {
 		words += " --"
 	}
 	return "muster " + words + " " + safetext.ShellWord(s.name)
-}
-
-// addObstacles adds the gravest first.
-func (s standing) addObstacles(g *Group) {
-	for _, find := range []func(*Group) Obstacle{s.unreadable, s.foreignBlocker, s.nodeDenied, s.refused, s.secondAddress,
-		s.leftLog, s.committedLate, s.hiddenTopic, s.groupDenied, s.bypassed, s.outsideLog, s.kafkaAhead,
-		s.cannotMix, s.cannotRoll, s.ownLayout, s.notRegistered, s.differentTopics, s.notCopied, s.missingAtKafka, s.stillHeld, s.mayExpire, s.skipped} {
-		if o := find(g); o.Kind != "" {
-			g.BlockedBy = append(g.BlockedBy, o)
-		}
-	}
-}
-
-func some(texts []string) string {
-	return safetext.More(strings.Join(texts[:min(len(texts), named)], "; "), len(texts)-named)
-}
-
-func (s standing) unreadable(*Group) Obstacle {
-	if len(s.old.unreadable) == 0 {
-		return Obstacle{}
-	}
-	texts := make([]string, len(s.old.unreadable))
-	for i, err := range s.old.unreadable {
-		texts[i] = err.Error()
-	}
-	return Obstacle{Unreadable, some(texts), "if its ACL keeps Muster out, open that; otherwise " + extra.Advice, "repair the node"}
-}
-
-func (s standing) refused(*Group) Obstacle {
-	why := s.estate.Reports[s.name].Blocked
-	if why == "" || strings.HasPrefix(why, cutover.ForeignText) {
-		return Obstacle{}
-	}
-	return Obstacle{Refused, why, "the group moves by itself when the cause is gone", "remove the cause"}
-}
-
-func (s standing) committedLate(*Group) Obstacle {
-	if !s.lateCommits() {
-		return Obstacle{}
-	}
-	const what = "a client has committed to ZooKeeper since the group moved to Muster"
-	if s.goesOnHere() && !s.isRecent(s.old.writtenAt) {
-		return Obstacle{LateCommits, what, "give it Muster's address before its next run, which repeats what it has read there", "start at Muster"}
-	}
-	if s.goesOnHere() {
-		return Obstacle{LateCommits, what, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"}
-	}
-	take := s.command("cutover take")
-	return Obstacle{LateCommits, what, "stop it, run " + take + ", which copies larger offsets and names the others, and start it at Muster", "stop the reader, then " + take}
-}
-
-func (s standing) hiddenTopic(g *Group) Obstacle {
-	var denials []string
-	for _, topic := range s.topics() {
-		if denial := s.denialOf(topic); denial != "" {
-			denials = append(denials, denial)
-		}
-	}
-	if len(denials) == 0 || g.At == AtKafka {
-		return Obstacle{}
-	}
-	return Obstacle{HiddenTopic, some(denials), "let the daemons serve the topic: they need Describe and Read on it", "grant the rights on the topic"}
-}
-
-func (s standing) groupDenied(g *Group) Obstacle {
-	if s.kafka.denial == "" || g.At == AtKafka {
-		return Obstacle{}
-	}
-	return Obstacle{GroupDenied, s.kafka.denial, "the daemons' user needs Describe and Read on the group", "grant the rights on the group"}
-}
-
-// leaving reports whether the group has yet to leave ZooKeeper.
-func (s standing) leaving(g *Group) bool { return s.inOld && !s.taken() && g.At != AtKafka }
-
-func (s standing) outsideLog(g *Group) Obstacle {
-	if !s.leaving(g) {
-		return Obstacle{}
-	}
-	var texts []string
-	positions := s.oldPositions()
-	for _, p := range slices.SortedFunc(maps.Keys(positions), groupapi.ComparePartitions) {
-		start, hasStart := s.facts.kafka.starts[p]
-		end, hasEnd := s.facts.kafka.ends[p]
-		if offset := positions[p]; hasStart && offset < start {
-			texts = append(texts, fmt.Sprintf("%s is at %d, and its log starts at %d", p, offset, start))
-		} else if hasEnd && offset > end {
-			texts = append(texts, fmt.Sprintf("%s is at %d, and its log ends at %d", p, offset, end))
-		}
-	}
-	if len(texts) == 0 {
-		return Obstacle{}
-	}
-	return Obstacle{OutsideLog, some(texts), "a move keeps the offset, so the next consumer starts as its auto.offset.reset says", "check auto.offset.reset"}
-}
-
-func (s standing) kafkaAhead(g *Group) Obstacle {
-	var records int64
-	switch {
-	case s.leaving(g) && !s.old.commitsElsewhere(s.now):
-		records = recordsAhead(s.old.offsets, s.inKafka())
-	case g.At == AtMuster && s.here != nil && s.kafka.hold != nil && s.phase() == registry.StorageRegistry:
-		d := *s.here.Description
-		d.Partitions = slices.Clone(d.Partitions)
-		d.SetHold(*s.kafka.hold) // which decides the store that counts
-		for _, r := range d.Partitions {
-			if r.InTopic != nil && r.Offset != nil {
-				records += max(*r.InTopic-*r.Offset, 0)
-			}
-		}
-	}
-	if records == 0 {
-		return Obstacle{}
-	}
-	return Obstacle{KafkaAhead, "Kafka's offsets are " + safetext.Count(records, "record") + " ahead, and may be another client's",
-		"that is right with offsets.storage=kafka; otherwise " + s.command("offsets migrate") + " refuses until you choose which offsets count", "find who commits to Kafka"}
-}
-
-// oldClients returns the clients of the members in ZooKeeper, sorted.
-func (s standing) oldClients() (clients []string) {
-	for _, m := range s.old.members {
-		clients = append(clients, m.client)
-	}
-	slices.Sort(clients)
-	return slices.Compact(clients)
-}
-
-// cannotMix finds consumers that would meet at Muster, and divide the partitions by different rules.
-func (s standing) cannotMix(*Group) Obstacle {
-	rules := s.oldClients()
-	for _, m := range s.membersHere() {
-		rules = append(rules, cmp.Or(m.ZooKeeperClient, keys.ClientJVM)) // whose rule all others follow
-	}
-	slices.Sort(rules)
-	if rules = slices.Compact(rules); len(rules) < 2 {
-		return Obstacle{}
-	}
-	return Obstacle{CannotMix, "its clients assign partitions by different rules: " + strings.Join(rules, ", "),
-		"give each kind of client its own group", "separate the clients"}
-}
-
-func (s standing) cannotRoll(*Group) Obstacle {
-	others := slices.DeleteFunc(s.oldClients(), func(client string) bool { return client == keys.ClientJVM })
-	if len(others) == 0 {
-		return Obstacle{}
-	}
-	return Obstacle{CannotRoll, "only the JVM consumer is known to wait while the other side has its group, and this one has: " + strings.Join(others, ", "),
-		"stop all its consumers, then start them at Muster; the offsets follow by themselves; for pykafka, kafka-pixy or poseidon, " + kafkagroup.BothAddresses, stopAndStart}
-}
-
-func (s standing) notRegistered(g *Group) Obstacle {
-	if !g.ZooKeeper.Unregistered || s.lateCommits() || g.Has(OwnLayout) {
-		return Obstacle{}
-	}
-	return Obstacle{NotRegistered, "a client commits to ZooKeeper without registering, as Flink and Spark do, so nothing can make it wait",
-		"stop it, then start it at Muster; the offsets follow by themselves", stopAndStart}
-}
-
-// nextStep returns "" if nothing is left to do.
-func (s standing) nextStep(g *Group) string {
-	switch first := slices.IndexFunc(g.BlockedBy, func(o Obstacle) bool { return o.next != "" }); {
-	case g.At == AtKafka && first < 0:
-		return ""
-	case s.tooOld() != "":
-		return upgradeFirst
-	case s.estate.Group(s.name).Stranded() && g.At != AtKafka, s.facts.old == nil && g.At == AtZooKeeper:
-		return restoreFlag
-	case first >= 0:
-		return g.BlockedBy[first].next
-	case g.At == Split && g.ZooKeeper.inUse() && (s.taken() || g.Kafka.inUse()):
-		return "stop the consumers in ZooKeeper"
-	case g.At == Split && g.ZooKeeper.inUse():
-		return "finish the roll to Muster"
-	case g.At == Split && !s.kafka.held && s.here != nil && s.phase() != registry.StorageRegistry:
-		return "finish the roll back to Muster"
-	case g.At == Split:
-		return "finish the roll to Kafka"
-	case g.At == AtZooKeeper && g.ZooKeeper.inUse():
-		return "roll to Muster"
-	case g.At == AtZooKeeper && s.here != nil && s.here.State == groups.StateWaiting:
-		return "wait: it moves by itself"
-	case g.At == AtZooKeeper:
-		return s.command("cutover take")
-	}
-	return s.nextAtMuster(g)
-}
-
-func (s standing) nextAtMuster(g *Group) string {
-	if s.here == nil || s.facts.kafka.absent || s.here.Kind == groups.KindShare {
-		return ""
-	}
-	hasLog := slices.ContainsFunc(s.here.Description.Partitions, func(r groups.Row) bool { return !r.NoLog })
-	switch {
-	case !hasLog:
-		return ""
-	case g.Muster.Unregistered && s.phase() == registry.StorageRegistry:
-		return "stop all, then " + s.command("offsets migrate")
-	case s.phase() == registry.StorageRegistry:
-		return s.command("offsets migrate")
-	case g.Muster.Unregistered:
-		return "stop all, then " + s.command("offsets release")
-	case s.kafka.held && s.here.unregistered.Nodes != nil: // the hold outlasts such a reader by minutes
-		return s.command("offsets release")
-	case g.Muster.inUse():
-		return "roll to Kafka"
-	}
-	return "start at Kafka"
 }

@@ -3,6 +3,8 @@ package survey
 import (
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -372,5 +374,37 @@ func checkVerdicts(t *testing.T, cases []verdict) {
 				t.Errorf("%+v does not say %q", g.BlockedBy[0], want.says)
 			}
 		})
+	}
+}
+
+// The tables are searched for their first row that applies, so each needs a last one that always does.
+func TestEachTableAnswersAndEachObstacleHasACase(t *testing.T) {
+	isOtherwise := func(c condition) bool { return reflect.ValueOf(c).Pointer() == reflect.ValueOf(otherwise).Pointer() }
+	for _, table := range [][]choice{nextSteps, reasonsToStay} {
+		if last := table[len(table)-1]; !isOtherwise(last.when) {
+			t.Errorf("the last row %q has a condition", last.text)
+		}
+	}
+	used := map[string]bool{}
+	for _, c := range slices.Concat(eachObstacle, eachDoubt) {
+		g := newWorld(c.given).standingOf("g").judge()
+		for _, o := range g.BlockedBy {
+			used[o.Kind] = true
+			if strings.Contains(o.Do+o.next, "{") {
+				t.Errorf("%s: a placeholder is left in %+v", c.name, o)
+			}
+		}
+	}
+	for _, rule := range obstacleRules {
+		if !isOtherwise(rule.cures[len(rule.cures)-1].when) || !used[rule.kind] {
+			t.Errorf("%s has no case, or its last cure has a condition", rule.kind)
+		}
+	}
+}
+
+func TestGroupNamesStayTextInCommands(t *testing.T) {
+	got := subject{standing: standing{name: "-{verify} x"}}.fill("run {take}, then {release}")
+	if want := "run muster cutover take -- '-{verify} x', then muster offsets release -- '-{verify} x'"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

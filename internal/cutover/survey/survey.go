@@ -2,7 +2,11 @@
 // Kafka. "muster cutover status" and the web page show its result. It only reads.
 //
 // It reads ZooKeeper first, then the groups and offsets of Muster and Kafka, and the ends of the
-// logs last, so that no offset seems to be past its end. judge.go has the rules, and does no I/O.
+// logs last, so that no offset seems to be past its end.
+//
+// Judging those facts needs no I/O. judge.go places a group, and transit.go judges its moves. rules.go
+// has three tables: the obstacles with their ranks and cures, the next steps, and the reasons why a
+// group still needs Muster. conditions.go has the conditions of their rows.
 package survey
 
 import (

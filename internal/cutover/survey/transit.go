@@ -4,18 +4,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // This file judges whether a group keeps its place wherever it starts next, and whether it has so far.
-
-const restoreFlag = "restart the daemons with --zookeeper-from"
 
 // A Move is a change of sides, with its verdict.
 type Move struct {
@@ -130,119 +126,6 @@ func (g *Group) Has(kinds ...string) bool {
 	return slices.ContainsFunc(g.BlockedBy, func(o Obstacle) bool { return slices.Contains(kinds, o.Kind) })
 }
 
-// addTransit follows addObstacles.
-func (s standing) addTransit(g *Group) {
-	g.Fragile = s.kafka.hold != nil && s.kafka.hold.Fragile
-	endangered := g.Has(NotCopied, MissingAtKafka, MayExpire)
-	g.Idle = g.Idle && !endangered && !g.Has(ForeignBlocker)
-	switch {
-	case s.leftBehind(g):
-		g.NeedsZooKeeper = false
-	case g.NeedsZooKeeper:
-		g.needsMuster = "has yet to leave ZooKeeper"
-	case g.Muster.inUse():
-		g.needsMuster = "has consumers at Muster"
-	case s.here != nil && s.here.ownLayout && g.At != AtKafka:
-		g.needsMuster = "keeps its offsets in a layout of its own; once its program has them elsewhere, use muster cutover ignore"
-	case g.Kafka.inUse() || s.here == nil || s.here.inRegistry == 0:
-	case endangered:
-		g.needsMuster = "lacks lasting offsets in Kafka"
-	case g.Has(OutsideLog):
-		g.needsMuster = "has offsets that have left the log"
-	case s.copies().Doubts.Causes[cutover.Larger] > 0,
-		// The log may drop those while it still has the group's next record.
-		s.phase() == registry.StorageRegistry && !s.copies().AtKafka && recordsAhead(s.inKafka(), s.inRegistry()) > 0:
-		g.needsMuster = "has another client's offsets in Kafka"
-	case g.Has(HiddenTopic) && s.phase() == registry.StorageRegistry,
-		!s.copies().Inspected && s.phase() == registry.StorageRegistry && len(s.inRegistry()) > 0:
-		g.needsMuster = "has offsets only in the registry"
-	}
-}
-
-func (s standing) foreignBlocker(g *Group) Obstacle {
-	if !s.old.blocker || !s.estate.Active() || g.At == AtKafka || !cutover.IsForeign(s.old.blockerName, s.cluster, s.record.State) {
-		return Obstacle{}
-	}
-	take := s.command("cutover take")
-	return Obstacle{ForeignBlocker, cutover.ForeignText, "if this cluster should have it, stop its consumers at the other one, and run " + take,
-		"if it belongs here, " + take}
-}
-
-// copyGrace is how long the first copy may take.
-const copyGrace = 30 * time.Second
-
-func (s standing) notCopied(g *Group) Obstacle {
-	c, takenAt := s.copies(), millis.Parse(s.record.Timestamp)
-	if overdue := takenAt != nil && s.now.Sub(*takenAt) > copyGrace; c.Version == 0 && overdue {
-		c.Problem = "no daemon has copied them; those of earlier releases do not"
-	}
-	arrived := g.At == AtKafka && g.Kafka.inUse() && len(c.Saved) == 0
-	if s.record.State != cutover.Here || s.here == nil || s.here.inRegistry == 0 || c.Problem == "" || arrived {
-		return Obstacle{}
-	}
-	o := Obstacle{NotCopied, "its offsets are not copied to Kafka: " + c.Problem, "until the cause is gone, a consumer that starts at Kafka may skip records", ""}
-	if !g.Muster.inUse() { // otherwise the ordinary steps are safe
-		o.next = "remove the cause"
-	}
-	return o
-}
-
-func (s standing) missingAtKafka(g *Group) Obstacle {
-	c := s.copies()
-	missing := c.Doubts.Causes[cutover.NoCopy]
-	if _, known := s.facts.kafka.offsets[s.name]; known && s.here != nil && s.here.Migration != "" && s.phase() != registry.StorageRegistry {
-		own := s.inRegistry()
-		maps.DeleteFunc(own, func(p groupapi.Partition, _ int64) bool { _, has := s.inKafka()[p]; return has })
-		missing = len(own)
-	} else if c.Problem != "" || c.Passing {
-		missing = 0
-	}
-	if arrived := g.Kafka.inUse() && !s.kafka.held; missing == 0 || arrived {
-		return Obstacle{}
-	}
-	recommit := s.command("cutover recommit")
-	if s.kafka.held {
-		recommit = "stop all, then " + recommit
-	}
-	return Obstacle{MissingAtKafka, "Kafka has expired or deleted the offsets of " + safetext.Count(missing, "partition") + ", so a consumer there may skip records",
-		"to go on at the registry's, which may be old: " + recommit + "; if the group is no longer used, delete it", recommit}
-}
-
-// leftLog is outsideLog for a stopped group that Muster has.
-func (s standing) leftLog(g *Group) Obstacle {
-	n := s.copies().Doubts.Causes[cutover.OutsideLog]
-	if n == 0 || g.Muster.inUse() || g.Kafka.inUse() {
-		return Obstacle{}
-	}
-	// A take may still bring later offsets.
-	if s.lateCommits() && !s.goesOnHere() {
-		return Obstacle{}
-	}
-	reset := s.command("offsets reset --shift-by 0 --clamp --execute")
-	return Obstacle{OutsideLog, "the offsets of " + safetext.Count(n, "partition") + " have left the log, so the next consumer starts as its auto.offset.reset says",
-		"to read what is left, run " + reset + "; if the group is no longer used, run " + s.ignoreCommand(), reset}
-}
-
-func (s standing) ignoreCommand() string {
-	return standing{name: cutover.PatternOf(s.name)}.command("cutover ignore")
-}
-
-func (s standing) stillHeld(g *Group) Obstacle {
-	if !s.kafka.held || !g.Kafka.inUse() || g.Muster.inUse() || g.Muster.Members == nil {
-		return Obstacle{}
-	}
-	release := s.command("offsets release")
-	return Obstacle{StillHeld, "its consumers at Kafka wait, because the daemons hold it for up to 10 minutes after a reader that is no member",
-		"stop that reader, and run " + release, release}
-}
-
-func (s standing) mayExpire(g *Group) Obstacle {
-	if !s.copies().MayExpire || g.Kafka.inUse() {
-		return Obstacle{}
-	}
-	return Obstacle{MayExpire, "Kafka lacks version 4 of OffsetCommit, so the copies expire after offsets.retention.minutes", "start the group at Kafka before then", ""}
-}
-
 // replay says how to read the first range of a move again.
 func (s standing) replay(m Move) string {
 	advice := "see " + s.command("cutover verify")
@@ -255,32 +138,6 @@ func (s standing) replay(m Move) string {
 // ReplayCommand returns the reset after which a group reads a range.
 func ReplayCommand(group string, r cutover.Range) string {
 	return standing{name: group}.command(fmt.Sprintf("offsets reset --store both --topic %s:%d --to-offset %d --execute", r.Topic, r.Partition, r.From))
-}
-
-func (s standing) bypassed(g *Group) Obstacle {
-	from, found := s.bypass(g)
-	if found.Result() == cutover.Intact || !g.Kafka.inUse() || s.kafka.held || s.ignored() {
-		return Obstacle{}
-	}
-	o := Obstacle{Bypassed, "it has gone to Kafka without its offsets, and may have skipped " + found.Text(named), s.replay(g.Moves[len(g.Moves)-1]),
-		s.command("cutover verify")}
-	if len(s.unseenExtra()) > 0 { // verify does not end its need of ZooKeeper
-		o.next = ""
-	}
-	if from == cutover.ZooKeeper {
-		o.Do += ", after " + s.command("cutover take") + "; to move a group straight to Kafka, stop it, take it, and then start it there"
-	}
-	o.Do += "; if nothing is missing, run " + s.ignoreCommand()
-	return o
-}
-
-func (s standing) skipped(g *Group) Obstacle {
-	for _, m := range slices.Backward(g.Moves) {
-		if suspect := m.Result == cutover.Gap || m.Causes[cutover.NoCopy] > 0; suspect && !m.Time.IsZero() && !s.ignored() {
-			return Obstacle{Skipped, "in its move " + m.Summary(), s.replay(m), ""}
-		}
-	}
-	return Obstacle{}
 }
 
 func (f *facts) warnings(r *Result) []string {

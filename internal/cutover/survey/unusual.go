@@ -99,33 +99,6 @@ func (s standing) addExtra(g *Group) {
 	}
 }
 
-func (s standing) ownLayout(g *Group) Obstacle {
-	nodes := slices.Concat(s.old.extra.Live, s.unseenExtra())
-	if len(nodes) == 0 {
-		return Obstacle{}
-	}
-	take := s.command("cutover take")
-	o := Obstacle{OwnLayout, "Muster lacks these nodes, which are outside Kafka's layout: " + extra.Paths(nodes),
-		"stop their program, run " + take + ", which copies them unchanged, and start it at Muster", take}
-	if g.ZooKeeper.inUse() {
-		o.next = "stop all, then " + take
-	}
-	return o
-}
-
-// nodeDenied stops only the way to Muster. A group that is there can go on to Kafka.
-func (s standing) nodeDenied(g *Group) Obstacle {
-	if s.old.denial == nil || g.At == AtKafka {
-		return Obstacle{}
-	}
-	o := Obstacle{NodeDenied, "a move, or the way back, must write " + s.old.denial.Error(),
-		"as its owner, run setAcl -R on the group's node with world:anyone:cdrwa in ZooKeeper's shell; when a consumer with SASL moves, " + zkport.RemoveSASL, ""}
-	if s.leaving(g) {
-		o.next = "open the nodes' ACLs"
-	}
-	return o
-}
-
 // readSecondAddresses reads the keys of the few groups that may have such a member.
 func (f *facts) readSecondAddresses(ctx context.Context, o Options) error {
 	sessions := sync.OnceValues(func() ([]registry.KV, error) {
@@ -147,58 +120,10 @@ func (f *facts) readSecondAddresses(ctx context.Context, o Options) error {
 	return nil
 }
 
-func (s standing) secondAddress(*Group) Obstacle {
-	if s.here == nil {
-		return Obstacle{}
-	}
-	if s.here.secondAddress != "" {
-		return Obstacle{SecondAddress, s.here.secondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses}
-	}
-	// Under a hold such commits leave no trace in Kafka, so the member only looks stalled.
-	var stalled []string
-	for _, m := range s.membersHere() {
-		if mayHaveBrokerList(m) && slices.ContainsFunc(s.here.Stalls, func(stall groups.Stall) bool { return stall.Member == m.ID }) {
-			stalled = append(stalled, m.ID)
-		}
-	}
-	if !s.kafka.held || len(stalled) == 0 {
-		return Obstacle{}
-	}
-	return Obstacle{SecondAddress, "member " + kafkagroup.Names(stalled) + " is stalled; if it sends its commits to Kafka itself, they are refused",
-		"unless it hangs, " + kafkagroup.BothAddresses, kafkagroup.BothAddresses}
-}
-
-// mayHaveBrokerList reports whether m is a ZooKeeper member that need not find its brokers there.
+// mayHaveBrokerList reports whether m may have its own list of brokers, and so bypass Muster. Only the
+// JVM consumer always finds its brokers in ZooKeeper.
 func mayHaveBrokerList(m groups.Member) bool {
 	return m.ZooKeeperClient != "" && m.ZooKeeperClient != keys.ClientJVM
-}
-
-// differentTopics finds groups in which the side that has the group would not read all topics.
-func (s standing) differentTopics(*Group) Obstacle {
-	kinds := map[string]bool{}
-	add := func(topics map[string]int32) { kinds[strings.Join(slices.Sorted(maps.Keys(topics)), ",")] = true }
-	for _, m := range s.old.members {
-		add(m.registration.Subscription)
-	}
-	for _, m := range s.membersHere() {
-		if m.Filter != nil {
-			kinds[*m.Filter] = true
-		} else {
-			add(m.Subscription)
-		}
-	}
-	delete(kinds, "") // some clients do not tell
-	o := Obstacle{DifferentTopics, "", cutover.MoveTogether + ", because only one side reads", ""}
-	switch unread := s.unread(); {
-	case len(unread) > 0:
-		o.What = cutover.UnreadText(unread)
-		o.next = cutover.MoveTogether
-	case len(kinds) > 1 && !s.facts.kafka.absent:
-		o.What = "its consumers subscribe to different topics: " + safetext.Abridge(some(slices.Sorted(maps.Keys(kinds))), maxCause)
-	default:
-		return Obstacle{}
-	}
-	return o
 }
 
 // unread returns the topics that only waiting consumers want.

@@ -1,0 +1,199 @@
+package survey
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/extra"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/zkport"
+)
+
+// A subject is a group while it is judged: its facts, and as much of its row as is known.
+type subject struct {
+	standing
+	row *Group
+}
+
+// A condition is one of the methods in conditions.go.
+type condition func(subject) bool
+
+func otherwise(subject) bool { return true }
+
+// An obstacleRule says when a group has an obstacle, and what the operator should do about it.
+type obstacleRule struct {
+	kind string
+	// find returns the obstacle's What, or "" if the group does not have the obstacle.
+	find func(subject) string
+	// cures has one cure for each situation. The first that applies counts.
+	cures []cure
+}
+
+// A cure has the Do and the next step of an Obstacle. Both may have placeholders; see subject.fill.
+type cure struct {
+	when condition
+	do   string
+	next string // empty if the group can take its ordinary next step
+}
+
+const (
+	stopAndStart = "stop all, then start at Muster"
+	openACLs     = "as its owner, run setAcl -R on the group's node with world:anyone:cdrwa in ZooKeeper's shell; when a consumer with SASL moves, " + zkport.RemoveSASL
+	copyOwnNodes = "stop their program, run {take}, which copies them unchanged, and start it at Muster"
+	oneSideReads = cutover.MoveTogether + ", because only one side reads"
+	awaitCopies  = "until the cause is gone, a consumer that starts at Kafka may skip records"
+	replayBypass = "{replay bypass}; if nothing is missing, run {ignore}"
+)
+
+// obstacleRules has the gravest obstacle first. A group's next step is that of its first obstacle that has one.
+var obstacleRules = []obstacleRule{
+	{Unreadable, subject.findUnreadableNodes, []cure{
+		{otherwise, "if its ACL keeps Muster out, open that; otherwise " + extra.Advice, "repair the node"}}},
+	{ForeignBlocker, subject.findForeignBlocker, []cure{
+		{otherwise, "if this cluster should have it, stop its consumers at the other one, and run {take}", "if it belongs here, {take}"}}},
+	// A denied node stops only the way to Muster. A group that is at Muster can go on to Kafka.
+	{NodeDenied, subject.findDeniedNode, []cure{
+		{subject.leaving, openACLs, "open the nodes' ACLs"},
+		{otherwise, openACLs, ""}}},
+	{Refused, subject.findRefusal, []cure{
+		{otherwise, "the group moves by itself when the cause is gone", "remove the cause"}}},
+	{SecondAddress, subject.findSecondAddress, []cure{
+		{subject.commitsToSecondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses},
+		{otherwise, "unless it hangs, " + kafkagroup.BothAddresses, kafkagroup.BothAddresses}}},
+	{OutsideLog, subject.findCopiesOutsideLog, []cure{
+		{otherwise, "to read what is left, run {clamp}; if the group is no longer used, run {ignore}", "{clamp}"}}},
+	{LateCommits, subject.findLateCommits, []cure{
+		{subject.readsOnBothSides, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"},
+		{subject.goesOnHere, "give it Muster's address before its next run, which repeats what it has read there", "start at Muster"},
+		{otherwise, "stop it, run {take}, which copies larger offsets and names the others, and start it at Muster", "stop the reader, then {take}"}}},
+	{HiddenTopic, subject.findHiddenTopics, []cure{
+		{otherwise, "let the daemons serve the topic: they need Describe and Read on it", "grant the rights on the topic"}}},
+	{GroupDenied, subject.findDeniedGroup, []cure{
+		{otherwise, "the daemons' user needs Describe and Read on the group", "grant the rights on the group"}}},
+	// The command verify does not end the group's need of ZooKeeper for nodes outside Kafka's layout.
+	{Bypassed, subject.findBypass, []cure{
+		{subject.hasUnseenExtra, replayBypass, ""},
+		{otherwise, replayBypass, "{verify}"}}},
+	{OutsideLog, subject.findOldOffsetsOutsideLog, []cure{
+		{otherwise, "a move keeps the offset, so the next consumer starts as its auto.offset.reset says", "check auto.offset.reset"}}},
+	{KafkaAhead, subject.findKafkaAhead, []cure{
+		{otherwise, "that is right with offsets.storage=kafka; otherwise {migrate} refuses until you choose which offsets count", "find who commits to Kafka"}}},
+	{CannotMix, subject.findDifferentRules, []cure{
+		{otherwise, "give each kind of client its own group", "separate the clients"}}},
+	{CannotRoll, subject.findClientsThatCannotWait, []cure{
+		{otherwise, "stop all its consumers, then start them at Muster; the offsets follow by themselves; for pykafka, kafka-pixy or poseidon, " + kafkagroup.BothAddresses, stopAndStart}}},
+	{OwnLayout, subject.findOwnLayout, []cure{
+		{subject.usedInZooKeeper, copyOwnNodes, "stop all, then {take}"},
+		{otherwise, copyOwnNodes, "{take}"}}},
+	{NotRegistered, subject.findUnregisteredReader, []cure{
+		{otherwise, "stop it, then start it at Muster; the offsets follow by themselves", stopAndStart}}},
+	{DifferentTopics, subject.findDifferentTopics, []cure{
+		{subject.hasUnreadTopics, oneSideReads, cutover.MoveTogether},
+		{otherwise, oneSideReads, ""}}},
+	// The ordinary steps of a group that runs at Muster need no copy.
+	{NotCopied, subject.findFailedCopy, []cure{
+		{subject.usedAtMuster, awaitCopies, ""},
+		{otherwise, awaitCopies, "remove the cause"}}},
+	{MissingAtKafka, subject.findMissingOffsets, []cure{
+		{subject.isHeld, "to go on at the registry's, which may be old: stop all, then {recommit}; if the group is no longer used, delete it", "stop all, then {recommit}"},
+		{otherwise, "to go on at the registry's, which may be old: {recommit}; if the group is no longer used, delete it", "{recommit}"}}},
+	{StillHeld, subject.findIdleHold, []cure{
+		{otherwise, "stop that reader, and run {release}", "{release}"}}},
+	{MayExpire, subject.findOrdinaryCopies, []cure{
+		{otherwise, "start the group at Kafka before then", ""}}},
+	{Skipped, subject.findSuspectMove, []cure{
+		{otherwise, "{replay move}", ""}}},
+}
+
+// A choice is a row of a table in which the first row that applies counts.
+type choice struct {
+	when condition
+	text string // see subject.fill
+}
+
+// nextSteps gives a group's Next. An empty text means that nothing is left to do.
+var nextSteps = []choice{
+	{subject.hasArrived, ""},
+	{subject.brokersTooOld, upgradeFirst},
+	{subject.waitsForFlag, "restart the daemons with --zookeeper-from"},
+	{subject.hasCure, "{cure}"},
+
+	{subject.hasStrays, "stop the consumers in ZooKeeper"},
+	{subject.rollsToMuster, "finish the roll to Muster"},
+	{subject.rollsBackToMuster, "finish the roll back to Muster"},
+	{subject.isSplit, "finish the roll to Kafka"},
+
+	{subject.usedInZooKeeper, "roll to Muster"},
+	{subject.awaitsItsTake, "wait: it moves by itself"},
+	{subject.isAtZooKeeper, "{take}"},
+
+	{subject.cannotGoToKafka, ""},
+	{subject.hasReaderInPhaseRegistry, "stop all, then {migrate}"},
+	{subject.inPhaseRegistry, "{migrate}"},
+	{subject.hasReader, "stop all, then {release}"},
+	{subject.heldAfterReader, "{release}"},
+	{subject.usedAtMuster, "roll to Kafka"},
+	{otherwise, "start at Kafka"},
+}
+
+// reasonsToStay says why Muster may not be switched off for a group. An empty text means that it may.
+var reasonsToStay = []choice{
+	{subject.needsZooKeeper, "has yet to leave ZooKeeper"},
+	{subject.usedAtMuster, "has consumers at Muster"},
+	{subject.keepsOwnLayoutHere, "keeps its offsets in a layout of its own; once its program has them elsewhere, use muster cutover ignore"},
+	{subject.usedAtKafka, ""},
+	{subject.lacksRegistryOffsets, ""},
+	{subject.endangered, "lacks lasting offsets in Kafka"},
+	{subject.hasOffsetsOutsideLog, "has offsets that have left the log"},
+	{subject.hasForeignOffsets, "has another client's offsets in Kafka"},
+	{subject.onlyInRegistry, "has offsets only in the registry"},
+	{otherwise, ""},
+}
+
+func (s subject) addObstacles() {
+	for _, rule := range obstacleRules {
+		what := rule.find(s)
+		if what == "" {
+			continue
+		}
+		c := rule.cures[slices.IndexFunc(rule.cures, func(c cure) bool { return c.when(s) })]
+		s.row.BlockedBy = append(s.row.BlockedBy, Obstacle{rule.kind, what, s.fill(c.do), s.fill(c.next)})
+	}
+}
+
+// choose returns the text of the first row that applies.
+func (s subject) choose(table []choice) string {
+	return s.fill(table[slices.IndexFunc(table, func(c choice) bool { return c.when(s) })].text)
+}
+
+// fill replaces the placeholders of a text, which stand in braces. It does not search what it has
+// inserted, because a group's name may have braces too.
+func (s subject) fill(text string) string {
+	before, rest, found := strings.Cut(text, "{")
+	if !found {
+		return text
+	}
+	name, after, _ := strings.Cut(rest, "}")
+	return before + s.expand(name) + s.fill(after)
+}
+
+func (s subject) expand(placeholder string) string {
+	switch placeholder {
+	case "take", "verify", "recommit":
+		return s.command("cutover " + placeholder)
+	case "migrate", "release":
+		return s.command("offsets " + placeholder)
+	case "clamp":
+		return s.command("offsets reset --shift-by 0 --clamp --execute")
+	case "ignore":
+		return standing{name: cutover.PatternOf(s.name)}.command("cutover ignore")
+	case "cure":
+		return s.firstCure()
+	case "replay bypass":
+		return s.replayBypass()
+	case "replay move":
+		return s.replay(*s.suspectMove())
+	}
+	return "{" + placeholder + "}"
+}
