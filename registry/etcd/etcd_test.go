@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
@@ -457,8 +458,8 @@ func TestOpenWaitsForTheSlow(t *testing.T) {
 	soak.Only(t, "waits 18 s for real timers")
 	t.Parallel()
 	const limit = 16 * time.Second
-	slow := slowEndpoint(t, strings.TrimPrefix(open(t).Client().Endpoints()[0], "http://"), limit*5/8)
-	st, err := Open(t.Context(), Options{Endpoints: []string{slow}, DialTimeout: limit})
+	slow := relay.Start(t, relay.Options{To: open(t).Client().Endpoints()[0], Delay: limit * 5 / 8})
+	st, err := Open(t.Context(), Options{Endpoints: []string{slow.Endpoint}, DialTimeout: limit})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -468,34 +469,6 @@ func TestOpenWaitsForTheSlow(t *testing.T) {
 	if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "refused") || took > limit*7/8 || took < limit/2 {
 		t.Errorf("after %s: %v", took, err)
 	}
-}
-
-// slowEndpoint forwards connections to an address, and delays what follows its greeting.
-func slowEndpoint(t *testing.T, to string, delay time.Duration) string {
-	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
-	forward := func(in net.Conn) {
-		defer in.Close()
-		out, err := net.Dial("tcp", to)
-		if err != nil {
-			return
-		}
-		go func() { io.Copy(out, in); out.Close() }()
-		buf := make([]byte, 1<<10)
-		n, _ := out.Read(buf)
-		in.Write(buf[:n])
-		time.Sleep(delay)
-		io.Copy(in, out)
-	}
-	go func() {
-		for in, err := l.Accept(); err == nil; in, err = l.Accept() {
-			go forward(in)
-		}
-	}()
-	return "http://" + l.Addr().String()
 }
 
 func deadEndpoint() string { return "http://" + freeport.Must() }

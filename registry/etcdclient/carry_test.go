@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,11 +17,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -217,60 +214,6 @@ func TestTokenRefusedForEver(t *testing.T) {
 	}
 }
 
-// breaker passes connections on to an address, and breaks them.
-type breaker struct {
-	endpoint string
-	mu       sync.Mutex
-	to       string
-	open     []net.Conn
-}
-
-func newBreaker(t *testing.T, to string) *breaker {
-	t.Helper()
-	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &breaker{endpoint: "http://" + l.Addr().String(), to: to}
-	t.Cleanup(func() { l.Close(); b.breakAll() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			b.mu.Lock()
-			to := b.to
-			b.mu.Unlock()
-			out, err := net.Dial("tcp", to)
-			if err != nil {
-				in.Close()
-				continue
-			}
-			b.mu.Lock()
-			b.open = append(b.open, in, out)
-			b.mu.Unlock()
-			for _, way := range [][2]net.Conn{{in, out}, {out, in}} {
-				go func() {
-					io.Copy(way[0], way[1])
-					way[0].Close()
-					way[1].Close()
-				}()
-			}
-		}
-	}()
-	return b
-}
-
-func (b *breaker) breakAll() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, c := range b.open {
-		c.Close()
-	}
-	b.open = nil
-}
-
 // Of 200 connections that break nothing is left behind. Writes fail seldom, and by
 // themselves: the next one waits for a connection that works.
 //
@@ -280,13 +223,13 @@ func TestConnectionsBreak(t *testing.T) {
 	if !isolate.Run(t, nil) {
 		return
 	}
-	address := strings.TrimPrefix(etcdtest.Start(t, nil), "http://")
-	ways := map[string]*breaker{}
+	member := etcdtest.Start(t, nil)
+	ways := map[string]*relay.Relay{}
 	var endpoints []string
 	for range 3 {
-		b := newBreaker(t, address)
-		ways[b.endpoint] = b
-		endpoints = append(endpoints, b.endpoint)
+		way := relay.Start(t, relay.Options{To: member})
+		ways[way.Endpoint] = way
+		endpoints = append(endpoints, way.Endpoint)
 	}
 	st, err := Open(t.Context(), Options{Endpoints: endpoints})
 	if err != nil {
@@ -304,7 +247,7 @@ func TestConnectionsBreak(t *testing.T) {
 		last := int64(0)
 		for range n {
 			before, _ := st.conns.use(t.Context())
-			ways[before.endpoint].breakAll()
+			ways[before.endpoint].Cut()
 			var first error
 			var failedAt time.Time
 			for failures := 0; ; failures++ {
@@ -337,7 +280,7 @@ func TestConnectionsBreak(t *testing.T) {
 		buf := make([]byte, 1<<23)
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 			// Those of a client, among them the ones that serve this Store alone.
-			if strings.Contains(g, "etcdclient.(*conns)") || strings.Contains(g, "etcdclient.(*breaker)") || strings.Contains(g, "transport.(*http2Client).reader") {
+			if strings.Contains(g, "etcdclient.(*conns)") || strings.Contains(g, "transport.(*http2Client).reader") {
 				n++
 			}
 		}

@@ -3,8 +3,6 @@ package etcdclient
 import (
 	"context"
 	"errors"
-	"io"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,36 +14,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
-
-// tunnel forwards connections to an etcd until it is closed.
-func tunnel(t *testing.T, endpoint string) (through string, stop func()) {
-	ctx, stop := context.WithCancel(t.Context())
-	l, err := forksafe.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	context.AfterFunc(ctx, func() { l.Close() })
-	go func() {
-		for {
-			near, err := l.Accept()
-			if err != nil {
-				return
-			}
-			context.AfterFunc(ctx, func() { near.Close() })
-			if far, err := net.Dial("tcp", strings.TrimPrefix(endpoint, "http://")); err == nil {
-				context.AfterFunc(ctx, func() { far.Close() })
-				go io.Copy(near, far)
-				go io.Copy(far, near)
-			}
-		}
-	}()
-	return "http://" + l.Addr().String(), stop
-}
 
 func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 	t.Parallel()
@@ -53,7 +26,7 @@ func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 		t.Run(says, func(t *testing.T) {
 			t.Parallel()
 			var broken atomic.Bool
-			endpoint, stop := tunnel(t, etcdtest.Start(t, func(c *embed.Config) {
+			member := etcdtest.Start(t, func(c *embed.Config) {
 				c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(
 					func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 						needsLeader := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
@@ -65,12 +38,13 @@ func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 						}
 						return handle(ctx, req)
 					})}
-			}))
+			})
+			way := relay.Start(t, relay.Options{To: member})
 			// With a second endpoint the Store doubts its member, which used to count as a lost quorum.
-			st := openAt(t, endpoint, silentEndpoint(t))
+			st := openAt(t, way.Endpoint, silentEndpoint(t))
 			broken.Store(true)
 			if cause == registry.ErrUnreachable {
-				stop()
+				way.Close()
 			}
 			told := func(err error) bool {
 				if cause != registry.ErrNoLeader && strings.Contains(err.Error(), "recover") {
@@ -80,7 +54,7 @@ func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 			}
 			opened := make(chan error, 1)
 			open := func() {
-				_, err := Open(t.Context(), Options{Endpoints: []string{endpoint}, DialTimeout: 3 * time.Second, FailFast: true})
+				_, err := Open(t.Context(), Options{Endpoints: []string{way.Endpoint}, DialTimeout: 3 * time.Second, FailFast: true})
 				opened <- err
 			}
 			go open()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -135,16 +135,16 @@ func TestCallsAndStreamsShareALogin(t *testing.T) {
 func TestTokenEndsWithItsConnection(t *testing.T) {
 	t.Parallel()
 	e := startWithUsers(t, false)
-	way := newBreaker(t, strings.TrimPrefix(e.endpoint, "http://"))
-	e.endpoint = way.endpoint
+	way := relay.Start(t, relay.Options{To: e.endpoint})
+	e.endpoint = way.Endpoint
 	st := e.open(t, "alice")
 	e.logins.Store(0)
-	way.breakAll()
+	way.Cut()
 	for ctx := within(t, longEnough); e.logins.Load() == 0; {
 		if _, err := st.Range(ctx, registry.RangeRequest{Key: "/a/x"}); err != nil {
 			t.Fatal(err)
 		}
-		way.breakAll()
+		way.Cut()
 	}
 }
 

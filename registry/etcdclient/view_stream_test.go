@@ -2,7 +2,6 @@ package etcdclient
 
 import (
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,23 +50,20 @@ func TestViewChecksTheStoreAfterALostConnection(t *testing.T) {
 		put(t, st, "/a/1", "x")
 		put(t, st, "/a/2", "x")
 	}
-	way := newBreaker(t, strings.TrimPrefix(first, "http://"))
-	st := openAt(t, way.endpoint)
+	way := relay.Start(t, relay.Options{To: first})
+	st := openAt(t, way.Endpoint)
 	var lists atomic.Int64
 	v := openView(t, st, registry.ViewOptions{Stall: time.Hour, Listener: func(registry.ViewEvent) { lists.Add(1) }}, "/a/")
 	<-v.Watching()
 
-	way.breakAll()
+	way.Cut()
 	if err := v.CatchUp(within(t, longEnough), put(t, original, "/a/3", "original")); err != nil || lists.Load() != 0 || v.Snapshot().Len(0) != 3 {
 		t.Fatalf("%d keys after %d lists: %v", v.Snapshot().Len(0), lists.Load(), err)
 	}
 
 	put(t, restored, "/a/3", "restored")
 	revision := put(t, restored, "/b", "x")
-	way.mu.Lock()
-	way.to = strings.TrimPrefix(second, "http://")
-	way.mu.Unlock()
-	way.breakAll()
+	way.Redirect(second)
 	err := v.CatchUp(within(t, longEnough), revision)
 	if kv, _ := v.Snapshot().Get(0, "/a/3"); err != nil || string(kv.Value) != "restored" || v.Snapshot().Restores != 1 {
 		t.Errorf("the view shows %q after %d restores: %v", kv.Value, v.Snapshot().Restores, err)

@@ -1,19 +1,15 @@
 package tests
 
 import (
-	"context"
-	"io"
 	"log/slog"
-	"net"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/relay"
 )
 
 // As in containers whose ports are mapped only outside.
@@ -56,7 +52,7 @@ func TestProxyRestartIsNoDeath(t *testing.T) {
 	log := &locked.Buffer{}
 	c := startTrio(t, func(cfg *broker.Config) {
 		cfg.Advertise, cfg.Logger = daemontest.Address(t), slog.New(slog.NewTextHandler(log, nil))
-		stops = append(stops, startRelay(t, cfg.Advertise, cfg.Listen))
+		stops = append(stops, relay.Start(t, relay.Options{Listen: cfg.Advertise, To: cfg.Listen}).Close)
 	})
 	c.migrateOld()
 	c.produce()
@@ -70,7 +66,7 @@ func TestProxyRestartIsNoDeath(t *testing.T) {
 	wantNoDeath(t, log)
 	c.forwardCommits(1)
 	for _, d := range c.daemons {
-		startRelay(t, d.Address(), d.Config.Listen)
+		relay.Start(t, relay.Options{Listen: d.Address(), To: d.Config.Listen})
 	}
 	c.awaitFindings(inspect.CodeGroupInBothStores)
 	if after, _ := c.metric(takeovers); before == 0 || after != before {
@@ -84,33 +80,4 @@ func wantNoDeath(t *testing.T, log *locked.Buffer) {
 	if n := strings.Count(log.String(), "daemon has ended"); n > 0 {
 		t.Fatalf("daemons were taken for dead %d times", n)
 	}
-}
-
-// startRelay runs a TCP proxy until stop or the end of the test.
-func startRelay(t *testing.T, from, to string) (stop func()) {
-	ln, err := forksafe.Listen("tcp", from)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var work sync.WaitGroup
-	pass := func(dst, src net.Conn) {
-		defer dst.Close()
-		defer context.AfterFunc(ctx, func() { src.Close() })()
-		_, _ = io.Copy(dst, src)
-	}
-	work.Go(func() {
-		for near, err := ln.Accept(); err == nil; near, err = ln.Accept() {
-			far, err := net.Dial("tcp", to)
-			if err != nil {
-				near.Close()
-				continue
-			}
-			work.Go(func() { pass(near, far) })
-			work.Go(func() { pass(far, near) })
-		}
-	})
-	stop = func() { ln.Close(); cancel(); work.Wait() }
-	t.Cleanup(stop)
-	return stop
 }
