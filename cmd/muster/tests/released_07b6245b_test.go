@@ -61,6 +61,7 @@ type archived struct {
 	ctx                             context.Context
 	binary, dir                     string
 	etcd, address, login, zookeeper string
+	kafka                           string // the address of the Kafka of --kafka
 	kill                            func()
 }
 
@@ -86,8 +87,9 @@ func startArchived(t *testing.T, binary, dir, kind string) *archived {
 
 // startKafka returns the address of a fake Kafka whose data is in the archive.
 func (a *archived) startKafka() string {
-	return upstreamtest.Kafka(a, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(a.dir, "kafka")),
+	a.kafka = upstreamtest.Kafka(a, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(a.dir, "kafka")),
 		kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"})).ListenAddrs()[0]
+	return a.kafka
 }
 
 // serve starts the daemon, and waits until it is ready.

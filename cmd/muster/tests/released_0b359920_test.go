@@ -20,16 +20,25 @@ import (
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
-// The archives stand for data that users have. Never write them with a newer binary.
-var writer0b359920 = flag.String("write-0b359920", "", "write the archives of that commit with this `binary` of it; needs GNU tar")
+var release0b359920 = newArchivedRelease("0b359920")
 
-// unpack0b359920 returns a directory with what that release's binary left after write and kill -9.
-func unpack0b359920(t *testing.T, name string, write func(*archived)) *archived {
-	archive := "testdata/data-0b359920-" + name + ".tar.gz"
-	if *writer0b359920 != "" {
+// An archivedRelease has archives that stand for data that users have. Never write them with a newer binary.
+type archivedRelease struct {
+	commit string
+	writer *string // the path of the release's binary, if the archives are to be written
+}
+
+func newArchivedRelease(commit string) archivedRelease {
+	return archivedRelease{commit, flag.String("write-"+commit, "", "write the archives of that commit with this `binary` of it; needs GNU tar")}
+}
+
+// unpack returns a directory with what the release's binary left after write and kill -9.
+func (r archivedRelease) unpack(t *testing.T, name string, write func(*archived)) *archived {
+	archive := "testdata/data-" + r.commit + "-" + name + ".tar.gz"
+	if *r.writer != "" {
 		dir := t.TempDir()
 		t.Run("write", func(t *testing.T) {
-			a := newArchived(t, *writer0b359920, dir)
+			a := newArchived(t, *r.writer, dir)
 			a.address = "127.0.0.1:9492" // no other test draws it
 			write(a)
 		})
@@ -64,7 +73,7 @@ func (a *archived) await(words, text string) {
 
 // TestReleasedCutover goes on with a cut-over that has groups in ZooKeeper, at Muster and at Kafka.
 func TestReleasedCutover(t *testing.T) {
-	a := unpack0b359920(t, "cutover", (*archived).writeCutover)
+	a := release0b359920.unpack(t, "cutover", (*archived).writeCutover)
 	old := a.serveCutover(daemontest.Address(t))
 	for _, row := range []string{"running zookeeper", "returned zookeeper", "taken muster", "dual muster", "finished kafka"} {
 		a.await("cutover status --all", row)
@@ -134,7 +143,7 @@ func (a *archived) writeCutover() {
 // TestReleasedClusterInit uses the folder, the profiles and a node's data from muster cluster init.
 // Their certificates last until December 2036, which is the longest that the release allows.
 func TestReleasedClusterInit(t *testing.T) {
-	a := unpack0b359920(t, "cluster", (*archived).writeCluster)
+	a := release0b359920.unpack(t, "cluster", (*archived).writeCluster)
 	a.serveNode()
 	for _, name := range []string{"admin", "viewer", "127.0.0.1/node"} {
 		for group, offset := range map[string]string{"registry": "1", "topic": "2"} {
