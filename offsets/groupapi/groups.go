@@ -112,7 +112,7 @@ func describeKafkaGroup(ctx context.Context, b *client.Broker, group string) (Gr
 		return Group{}, err
 	}
 	d := found[0]
-	if d.ErrorCode == 0 && d.State == StateDead && b.HasConsumerProtocol() { // only the list has share and streams groups
+	if d.ErrorCode == 0 && d.State == StateDead && b.HasConsumerProtocol() { // only the list has the groups of other types
 		all, err := groupsOf(ctx, b)
 		return Group{Name: group, State: cmp.Or(all[group].State, StateDead)}, err
 	}

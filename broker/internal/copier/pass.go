@@ -300,14 +300,19 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	if len(all) == 0 {
 		return errors.New("it has no offsets for Kafka; see: muster cutover status")
 	}
+	// This commit proves that Kafka takes all offsets, while nothing is lost and nothing is pending.
+	if err := t.opts.Holds.CommitDirectly(ctx, name, all); err != nil || !f.Joined {
+		return err
+	}
 	if err := cmp.Or(t.commit(ctx, registry.Put(t.paths.Recommitted(), nil, 0)), t.save(ctx, f, c, nil)); err != nil {
 		return err
 	}
-	if err := t.opts.Holds.Recreate(ctx, name, all, f.Joined); err != nil {
+	mayLack, err := t.opts.Holds.Recreate(ctx, name, all)
+	if mayLack { // The next pass commits what OffsetFetch shows to be missing, and nothing else.
 		return err
 	}
 	c.Saved = nil
-	return t.save(ctx, f, c, nil)
+	return cmp.Or(err, t.save(ctx, f, c, nil))
 }
 
 // restoreSaved commits what Kafka lacks after a recommit that has failed.
@@ -324,7 +329,7 @@ func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	}
 	f.last = nil
 	c := f.before
-	if err := t.opts.Holds.Recreate(ctx, f.name, missing, false); err != nil {
+	if err := t.opts.Holds.CommitDirectly(ctx, f.name, missing); err != nil {
 		c.AtKafka = false // the start of its clients is another move
 		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after muster cutover recommit; stop the group's consumers: %v", err))
 	}

@@ -36,7 +36,7 @@ func (t *term) withdrawOf(ctx context.Context, f *facts) error {
 	if err := t.save(ctx, f, c, nil); err != nil {
 		return err
 	}
-	if err := t.opts.Holds.Recreate(ctx, f.name, f.withdrawals(), false); err != nil {
+	if err := t.opts.Holds.CommitDirectly(ctx, f.name, f.withdrawals()); err != nil {
 		if ctx.Err() == nil && t.warnings.Allow() {
 			t.opts.Logger.Warn("cannot withdraw the copies of a group that has returned; lag monitors may show them", "group", f.name, "error", err)
 		}

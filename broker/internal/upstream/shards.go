@@ -80,6 +80,12 @@ func (c *Client) split(ctx context.Context, req kmsg.Request) []shard {
 			part.Groups = groups
 			return &part
 		})
+	case *kmsg.StreamsGroupDescribeRequest:
+		return c.splitByCoordinator(ctx, r.Groups, func(groups []string) kmsg.Request {
+			part := *r
+			part.Groups = groups
+			return &part
+		})
 	case *kmsg.DeleteGroupsRequest:
 		return c.splitByCoordinator(ctx, r.Groups, func(groups []string) kmsg.Request {
 			part := *r

@@ -30,6 +30,7 @@ type direct struct {
 	// coordinated means that the offsets topic may exist. Otherwise a question about a group would create it.
 	coordinated bool
 	fetchesAll  bool // an OffsetFetch need not name its partitions
+	manyTypes   bool // Kafka may have groups of a type that no request of Muster describes
 }
 
 func openDirect(ctx context.Context, o Options, k *kafkaFacts) (_ kafkaAsker, err error) {
@@ -85,6 +86,7 @@ func (d *direct) listTopics(ctx context.Context, b *client.Broker, k *kafkaFacts
 		return err
 	}
 	d.fetchesAll = b.Supports(kmsg.OffsetFetch, 2)
+	d.manyTypes = b.HasConsumerProtocol()
 	d.topics = make(map[string]kmsg.MetadataResponseTopic, len(res.Topics))
 	hasIDs := len(res.Topics) == 0
 	for _, t := range res.Topics {
@@ -173,8 +175,8 @@ func (d *direct) describeAt(ctx context.Context, node client.Node, names []strin
 }
 
 func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
-	// Before 0.10.1, a group that has only committed is dead.
-	g := &kafkaGroup{described: true, exists: in.State != groupapi.StateDead || !d.fetchesAll}
+	// Before 0.10.1, a group that has only committed is dead. So is one of an unknown type.
+	g := &kafkaGroup{described: true, exists: in.State != groupapi.StateDead || !d.fetchesAll || d.manyTypes}
 	for _, m := range in.Members {
 		if m.InstanceID != nil && strings.HasPrefix(*m.InstanceID, private.HolderPrefix) {
 			g.held = true

@@ -49,7 +49,7 @@ type kafkaFacts struct {
 
 type kafkaGroup struct {
 	described bool
-	exists    bool
+	exists    bool     // or may; if not, its offsets need not be fetched
 	held      bool     // by a daemon, which is not among hosts
 	hosts     []string // one for each member
 	denial    string

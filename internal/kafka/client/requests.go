@@ -167,8 +167,9 @@ func (b *Broker) HasConsumerProtocol() bool {
 	return b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0)
 }
 
-// DescribeGroups sends req, and adds the states and members of consumer-protocol groups (KIP-848), which
-// Kafka reports as dead. A group that does not exist is dead, without an error.
+// DescribeGroups sends req, and adds the states and members of consumer-protocol groups (KIP-848) and of
+// streams groups (KIP-1071), which Kafka reports as dead. A group of another type, or one that does not exist, is
+// dead, without an error.
 func DescribeGroups(ctx context.Context, b *Broker, req *kmsg.DescribeGroupsRequest) ([]kmsg.DescribeGroupsResponseGroup, error) {
 	res, err := req.RequestWith(ctx, b)
 	if err != nil || len(res.Groups) != len(req.Groups) {
@@ -194,9 +195,30 @@ func DescribeGroups(ctx context.Context, b *Broker, req *kmsg.DescribeGroupsRequ
 			for _, m := range in.Members {
 				g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost})
 			}
+			delete(dead, in.Group)
 		}
 	}
-	return res.Groups, nil
+	return res.Groups, describeStreamsGroups(ctx, b, dead)
+}
+
+// describeStreamsGroups fills in those of the dead groups that are streams groups.
+func describeStreamsGroups(ctx context.Context, b *Broker, dead map[string]*kmsg.DescribeGroupsResponseGroup) error {
+	if len(dead) == 0 || !b.Supports(kmsg.StreamsGroupDescribe, 0) {
+		return nil
+	}
+	res, err := (&kmsg.StreamsGroupDescribeRequest{Groups: slices.Collect(maps.Keys(dead))}).RequestWith(ctx, b)
+	if err != nil || len(res.Groups) != len(dead) {
+		return cmp.Or(err, ErrNoAnswer)
+	}
+	for _, in := range res.Groups {
+		if g := dead[in.Group]; g != nil && in.ErrorCode != kerr.GroupIDNotFound.Code && in.ErrorCode != kerr.UnsupportedVersion.Code {
+			g.ErrorCode, g.State = in.ErrorCode, in.State
+			for _, m := range in.Members {
+				g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{ClientID: m.ClientID, ClientHost: m.ClientHost})
+			}
+		}
+	}
+	return nil
 }
 
 // fetchTopics sends one OffsetFetch. Nil topics means all.

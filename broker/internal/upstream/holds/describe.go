@@ -58,14 +58,18 @@ func (h *Holds) describe(names []string, views []view, errs []error) []client.Ho
 			list[i].Holder = h.opts.BrokerID
 		}
 		if errs[i] != nil {
-			list[i].Problem = "describe the upstream group: " + errs[i].Error()
-			code, refused := errors.AsType[*kerr.Error](errs[i])
-			list[i].Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
+			h.noteProblem(&list[i], "describe", errs[i])
 		} else if g != nil && g.trouble(now) != nil {
 			list[i].Problem = g.trouble(now).Error()
 		}
 	}
 	return list
+}
+
+func (h *Holds) noteProblem(hold *client.Hold, attempt string, err error) {
+	hold.Problem = attempt + " the upstream group: " + err.Error()
+	code, refused := errors.AsType[*kerr.Error](err)
+	hold.Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
 }
 
 // look returns a view or an error for each name.
@@ -92,6 +96,10 @@ func (h *Holds) look(ctx context.Context, names []string) ([]view, []error) {
 	}
 	if len(unsure) > 0 {
 		h.lookAtNewer(ctx, unsure, found, failed)
+	}
+	untyped := slices.DeleteFunc(unsure, func(name string) bool { return !found[name].untyped })
+	if len(untyped) > 0 {
+		h.lookAtStreams(ctx, untyped, found, failed)
 	}
 	views, errs := make([]view, len(names)), make([]error, len(names))
 	for i, name := range names {
@@ -147,7 +155,9 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 		for _, g := range shard.Resp.(*kmsg.ConsumerGroupDescribeResponse).Groups {
 			answered[g.Group] = true
 			switch v, err := found[g.Group], kerr.ErrorForCode(g.ErrorCode); {
-			case v == nil || err == kerr.GroupIDNotFound || err == kerr.UnsupportedVersion:
+			case v == nil || err == kerr.UnsupportedVersion:
+			case err == kerr.GroupIDNotFound:
+				v.untyped = !v.known
 			case err != nil:
 				failed[g.Group] = err
 			default:
@@ -157,6 +167,39 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 		}
 	}
 	if cause != nil && h.lacksNewerProtocol(ctx) {
+		return
+	}
+	for _, name := range names {
+		if !answered[name] {
+			failed[name] = cmp.Or(cause, client.ErrNoAnswer)
+		}
+	}
+}
+
+// lookAtStreams finds the groups of Kafka Streams' own protocol (KIP-1071). The holder is never a member of one.
+func (h *Holds) lookAtStreams(ctx context.Context, names []string, found map[string]*view, failed map[string]error) {
+	answered := map[string]bool{}
+	var cause error
+	for _, shard := range h.asker.AskSharded(ctx, &kmsg.StreamsGroupDescribeRequest{Groups: names}) {
+		if shard.Err != nil {
+			cause = shard.Err
+			continue
+		}
+		for _, g := range shard.Resp.(*kmsg.StreamsGroupDescribeResponse).Groups {
+			answered[g.Group] = true
+			switch v, err := found[g.Group], kerr.ErrorForCode(g.ErrorCode); {
+			case v == nil || err == kerr.GroupIDNotFound || err == kerr.UnsupportedVersion:
+			case err != nil:
+				failed[g.Group] = err
+			default:
+				v.known, v.joined, v.untyped = true, true, false
+				for _, m := range g.Members {
+					h.addMember(v, nil, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost})
+				}
+			}
+		}
+	}
+	if cause != nil && h.lacks(ctx, kmsg.StreamsGroupDescribe, 0) {
 		return
 	}
 	for _, name := range names {
@@ -204,7 +247,9 @@ func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
 
 // lacks reports whether a broker says that it does not take a version of a request.
 func (h *Holds) lacks(ctx context.Context, key kmsg.Key, version int16) bool {
-	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, &kmsg.ApiVersionsRequest{ClientSoftwareName: "muster", ClientSoftwareVersion: "1"})
+	req := kmsg.NewPtrApiVersionsRequest() // Version 5 refuses the zero NodeID without a cluster id.
+	req.ClientSoftwareName, req.ClientSoftwareVersion = "muster", "1"
+	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, req)
 	return err == nil && resp.ErrorCode == 0 &&
 		!slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
 			return k.ApiKey == int16(key) && k.MinVersion <= version && version <= k.MaxVersion

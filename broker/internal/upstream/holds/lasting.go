@@ -107,25 +107,26 @@ func (h *Holds) Inspect(ctx context.Context, names []string) []Upstream {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
 	views, errs := h.look(ctx, names)
-	return h.inspect(ctx, names, views, errs)
+	// Only OffsetFetch can say that an offset is missing, because it serves groups of every type.
+	return h.inspect(ctx, names, views, errs, func(view) bool { return true })
 }
 
-// inspect adds the offsets to the views of known groups.
-func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs []error) []Upstream {
+// inspect adds the offsets to the views that are wanted.
+func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs []error, wanted func(view) bool) []Upstream {
 	list, at := make([]Upstream, len(names)), map[string]*Upstream{}
-	var known []kmsg.OffsetFetchRequestGroup
+	var asked []kmsg.OffsetFetchRequestGroup
 	for i, v := range views {
 		list[i] = Upstream{Err: errs[i], Held: v.own != "", Taken: v.own == "" && len(v.others) > 0, Joined: v.joined}
-		if v.known {
+		if errs[i] == nil && validName(names[i]) && wanted(v) {
 			at[names[i]], list[i].Err = &list[i], client.ErrNoAnswer
-			known = append(known, kmsg.OffsetFetchRequestGroup{Group: names[i], MemberEpoch: -1})
+			asked = append(asked, kmsg.OffsetFetchRequestGroup{Group: names[i], MemberEpoch: -1})
 		}
 	}
-	size := len(known)
+	size := len(asked)
 	if size < 2 || h.lacks(ctx, kmsg.OffsetFetch, fetchBatchVersion) {
 		size = 1
 	}
-	for part := range slices.Chunk(known, size) {
+	for part := range slices.Chunk(asked, size) {
 		for _, shard := range h.asker.AskSharded(ctx, &kmsg.OffsetFetchRequest{Groups: part}) {
 			if shard.Err != nil {
 				for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
@@ -143,41 +144,49 @@ func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs 
 	return list
 }
 
-// DescribeFully is Describe, and also finds the groups in which Kafka may drop an ordinary commit.
+// DescribeFully is Describe, but also reads offsets. By these it finds the groups of unknown types, and the
+// groups in which Kafka may drop an ordinary commit.
 func (h *Holds) DescribeFully(ctx context.Context, names []string) []client.Hold {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	views, errs := h.look(ctx, names)
 	list := h.describe(names, views, errs)
-	for i, v := range views {
-		views[i].known = v.joined && v.own == ""
-	}
-	for i, u := range h.inspect(ctx, names, views, errs) {
-		list[i].Fragile = slices.ContainsFunc(u.Offsets, func(o Offset) bool { return o.Lasting })
+	mayBeFragile := func(v view) bool { return v.joined && v.own == "" }
+	for i, u := range h.inspect(ctx, names, views, errs, func(v view) bool { return v.untyped || mayBeFragile(v) }) {
+		switch {
+		case !views[i].untyped:
+			list[i].Fragile = slices.ContainsFunc(u.Offsets, func(o Offset) bool { return o.Lasting })
+		case u.Err != nil:
+			h.noteProblem(&list[i], "fetch the offsets of", u.Err)
+		default:
+			list[i].Known = len(u.Offsets) > 0
+		}
 	}
 	return list
 }
 
-// Recreate commits to a group without members, bypassing its coordinator. With anew it first deletes the
-// group, so that Kafka forgets that it has had members. The caller must have saved all its offsets.
-func (h *Holds) Recreate(ctx context.Context, name string, list []Offset, anew bool) error {
+// CommitDirectly commits to a group without members, bypassing its coordinator.
+func (h *Holds) CommitDirectly(ctx context.Context, name string, list []Offset) error {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
-	commit := func() error {
-		for part := range slices.Chunk(list, maxMerged) {
-			errs, err := h.commit(ctx, &group{name: name, coordinator: -1}, action{offsets: part})
-			if err := cmp.Or(err, client.JoinErrors(slices.Collect(maps.Values(errs))...)); err != nil {
-				return fmt.Errorf("commit to the upstream group: %w", err)
-			}
+	for part := range slices.Chunk(list, maxMerged) {
+		errs, err := h.commit(ctx, &group{name: name, coordinator: -1}, action{offsets: part})
+		if err := cmp.Or(err, client.JoinErrors(slices.Collect(maps.Values(errs))...)); err != nil {
+			return fmt.Errorf("commit to the upstream group: %w", err)
 		}
-		return nil
 	}
-	// The first commit proves that Kafka takes all offsets, while nothing is lost yet.
-	if err := commit(); err != nil || !anew {
-		return err
+	return nil
+}
+
+// Recreate deletes a group without members, so that Kafka forgets that it has had any, and commits its
+// offsets again. The caller must have saved them. mayLack reports whether the group may now lack some.
+func (h *Holds) Recreate(ctx context.Context, name string, list []Offset) (mayLack bool, err error) {
+	limited, cancel := context.WithTimeout(ctx, actionTimeout)
+	defer cancel()
+	if err := h.deleteGroup(limited, name); err != nil && err != kerr.GroupIDNotFound {
+		// A deletion may be sent twice, so NON_EMPTY_GROUP can follow one that has succeeded.
+		return err != kerr.GroupAuthorizationFailed, fmt.Errorf("delete the upstream group: %w", err)
 	}
-	if err := h.deleteGroup(ctx, name); err != nil && err != kerr.GroupIDNotFound {
-		return fmt.Errorf("delete the upstream group: %w", err)
-	}
-	return commit()
+	err = h.CommitDirectly(ctx, name, list)
+	return err != nil, err
 }

@@ -65,6 +65,7 @@ type result struct {
 // A view says who is in a group in Kafka.
 type view struct {
 	known    bool
+	untyped  bool                 // no request describes it, but Kafka may have it with a type that is newer than these requests
 	joined   bool                 // it has had members
 	own      string               // the member id of this cluster's instance, if it is there
 	holder   int32                // the daemon that has joined as that instance
