@@ -64,6 +64,40 @@ func TestStreamsWordCount(t *testing.T) {
 	w.awaitCounts("a kill of the daemon", false)
 }
 
+// A migrated group goes on at Kafka as a streams group, which DescribeGroups does not know.
+func TestTransitToAStreamsGroup(t *testing.T) {
+	soakOnly(t, "starts Kafka 4.4, and downloads Kafka Streams with RocksDB")
+	t.Parallel()
+	k := startKafka(newSandbox(t), kafkaSetup{})
+	k.createTopic("text", 1)
+	k.createTopic("counts", 1)
+	e := &estate{cluster: newCluster(k.sandbox)}
+	e.startDaemon("--kafka", k.direct)
+	o := &outside{k.sandbox, k.direct}
+	w := &wordCount{outside: o, streams: newWordCountPeer(o), client: k.connect(kgo.ConsumeTopics("counts")), want: map[string]int{}, got: map[string]int{}}
+	w.streams.options = append(w.streams.options, "-DstreamsProtocol=true")
+
+	w.write()
+	e.awaitOutput("offsets reset wordcount --topic text --to-latest --store registry --execute", `offsets undo`)
+	e.tool("offsets", "migrate", "wordcount")
+	clear(w.want)
+	w.write()
+	instance := w.startInstance()
+	w.awaitCounts("the migration", true)
+	until(t, javaPatience, "the application has committed", func() bool { return k.committed("wordcount", "text")[0] == 4_000 })
+
+	e.awaitOutput("cutover status --all", `^wordcount +kafka .* 1\(.* - +-$`)
+	if out, status := e.try("cutover", "recommit", "wordcount"); status == 0 || !strings.Contains(out, "it has consumers at Kafka") {
+		t.Errorf("a recommit beside the application exits with %d:\n%s", status, out)
+	}
+	instance.signal(syscall.SIGTERM)
+	instance.exits(128+int(syscall.SIGTERM), javaPatience)
+	e.tool("cutover", "verify")
+	if got := k.committed("wordcount", "text")[0]; got != 4_000 {
+		t.Errorf("the stopped application is at %d, want 4000", got)
+	}
+}
+
 // startInstance starts the program with an empty state directory, and waits until it runs.
 func (w *wordCount) startInstance() *process {
 	w.t.Helper()

@@ -8,6 +8,7 @@ import org.apache.kafka.streams.kstream.Materialized;
 /**
  * Counts the words of the topic "text" into the topic "counts" with Kafka Streams, and prints each change of its state.
  * Arguments: ADDRESS STATE-DIRECTORY. -Dgroup sets the application id. -DexactlyOnce=true uses transactions, and writes every count.
+ * -DstreamsProtocol=true makes the group a streams group.
  */
 final class WordCount {
     private WordCount() {}
@@ -21,8 +22,12 @@ final class WordCount {
         settings.put("default.value.serde", Serdes.StringSerde.class);
         settings.put("commit.interval.ms", "200");
         settings.put("repartition.purge.interval.ms", "1000");
-        settings.put("session.timeout.ms", "10000");
-        settings.put("heartbeat.interval.ms", "500");
+        if (Boolean.getBoolean("streamsProtocol")) {
+            settings.put("group.protocol", "streams");
+        } else {
+            settings.put("session.timeout.ms", "10000");
+            settings.put("heartbeat.interval.ms", "500");
+        }
         if (Boolean.getBoolean("exactlyOnce")) {
             settings.put("processing.guarantee", "exactly_once_v2");
             settings.put("statestore.cache.max.bytes", "0");
