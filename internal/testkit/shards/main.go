@@ -18,7 +18,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/ast"
 	"go/build"
+	"go/parser"
+	"go/token"
 	"io"
 	"io/fs"
 	"maps"
@@ -119,7 +122,7 @@ func (t test) folder() string { return filepath.Join(t.module, t.pkg) }
 
 func everyTest(test) bool { return true }
 
-var testFunc = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)\w*)\(`)
+var testName = regexp.MustCompile(`^(Test|Example|Fuzz)`)
 
 // findTests reads the sources, because "go test -list" would link every package.
 func findTests() (tests []test, err error) {
@@ -143,14 +146,17 @@ func findTests() (tests []test, err error) {
 		if built, err := build.Default.MatchFile(dir, d.Name()); !built {
 			return err
 		}
-		source, err := os.ReadFile(path)
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
 		pkg, _ := filepath.Rel(modules[dir], dir) // both are relative to the root
-		for _, m := range testFunc.FindAllSubmatch(source, -1) {
-			if name := string(m[1]); name != "TestMain" {
-				tests = append(tests, test{modules[dir], pkg, name})
+		for _, decl := range file.Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && testName.MatchString(f.Name.Name) && f.Name.Name != "TestMain" {
+				tests = append(tests, test{modules[dir], pkg, f.Name.Name})
 			}
 		}
-		return err
+		return nil
 	})
 	return tests, err
 }

@@ -21,6 +21,10 @@ func TestEachTestRunsInOneShard(t *testing.T) {
 			t.Fatalf("%v is not found", known)
 		}
 	}
+	// The file since_test.go has this name in a string.
+	if quoted := (test{".", "internal/testkit/shards", "TestMutants"}); slices.Contains(tests, quoted) {
+		t.Errorf("%v is found, but is no test", quoted)
+	}
 	runs := map[test][]string{}
 	for _, r := range table.rules {
 		var plan strings.Builder
