@@ -1,0 +1,416 @@
+package copier
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
+)
+
+// A fact changes the facts of a group.
+type fact func(*facts)
+
+type given []fact
+
+var partition = client.Partition{Topic: "t"}
+
+// The revisions of a group's life in the registry.
+const revKey, revTake, revLater, revNow = 3, 5, 7, 9
+
+// facts returns those of a group that Muster has just taken, and that Kafka does not know. The group
+// rests at offset 50 of its only partition, whose log starts at 10 and ends at 100.
+func (g given) facts() facts {
+	f := facts{
+		name:     "g",
+		now:      time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC),
+		revision: revNow,
+		takenAt:  revTake,
+		phase:    registry.StorageRegistry,
+		rows: []row{{
+			Partition: partition,
+			key:       registry.KV{CreateRevision: revKey, ModRevision: revKey},
+			here:      50,
+			log:       bounds{10, 100},
+		}},
+	}
+	for _, change := range g {
+		change(&f)
+	}
+	for _, r := range f.rows {
+		if r.key.ModRevision != 0 {
+			f.keys = append(f.keys, r.key)
+		}
+		if r.inKafka != nil {
+			f.Offsets = append(f.Offsets, *r.inKafka)
+		}
+	}
+	return f
+}
+
+func (g given) plan() plan {
+	f := g.facts()
+	return f.decide(f.observe())
+}
+
+// Facts of the registry.
+
+func committedHere(offset int64) fact {
+	return func(f *facts) {
+		f.rows[0].here = offset
+		f.rows[0].key.ModRevision = revLater
+	}
+}
+
+func noKey(f *facts) {
+	f.rows[0].here = none
+	f.rows[0].key = registry.KV{}
+}
+
+func emptyKey(f *facts)     { f.rows[0].here = none }
+func members(f *facts)      { f.members = true }
+func kafkaMembers(f *facts) { f.members, f.kafkaGroup = true, true }
+func dual(f *facts)         { f.phase = registry.StorageDual }
+func topic(f *facts)        { f.phase = registry.StorageTopic }
+func unserved(f *facts)     { f.unserved = true }
+
+// Facts of Kafka.
+
+func inKafka(o holds.Offset) fact {
+	o.Partition = holds.Partition(partition)
+	return func(f *facts) { f.rows[0].inKafka = new(o) }
+}
+
+func copyOf(offset int64) fact {
+	return inKafka(holds.Offset{Offset: offset, Lasting: true, Copy: true})
+}
+func lasting(offset int64) fact  { return inKafka(holds.Offset{Offset: offset, Lasting: true}) }
+func ordinary(offset int64) fact { return inKafka(holds.Offset{Offset: offset, Metadata: "own"}) }
+func logOf(start, end int64) fact {
+	return func(f *facts) { f.rows[0].log = bounds{start, end} }
+}
+
+func noOffset(f *facts)   { f.rows[0].inKafka = nil }
+func unknownLog(f *facts) { f.rows[0].log = bounds{none, none} }
+func held(f *facts)       { f.Held = true }
+func taken(f *facts)      { f.Taken = true }
+func joined(f *facts)     { f.Joined = true }
+
+// Facts of earlier passes.
+
+// inspected says that an earlier pass has dealt with the key.
+func inspected(f *facts) {
+	f.before = cutover.Copies{Version: 1, Inspected: true, Revision: revKey, Seen: revKey, Keys: 1}
+}
+
+// seen says that this daemon's last pass saw the facts that precede it in the list.
+func seen(f *facts) { f.last = f.sightingOf(f.rows) }
+
+// copied says that this daemon's last pass has left a copy of the key.
+func copied(f *facts) {
+	inspected(f)
+	copyOf(50)(f)
+	seen(f)
+}
+
+func forgotten(f *facts)  { f.last = nil }
+func wasHeld(f *facts)    { f.last.held = true }
+func wasAhead(f *facts)   { f.before.Ahead = true }
+func failed(f *facts)     { f.before.Problem = "denied" }
+func overtaken(f *facts)  { f.before.Passing = true }
+func withdrawn(f *facts)  { f.before.Withdrawn = true }
+func stillDue(f *facts)   { f.before.Revision = 0 }
+func neverKeyed(f *facts) { f.before.Keys = 0 }
+
+func movedOnce(f *facts) {
+	f.before.Moves = []cutover.Handover{{From: cutover.Muster, To: cutover.Kafka}}
+}
+
+func wasAtKafka(f *facts) {
+	movedOnce(f)
+	f.before.AtKafka = true
+}
+
+func doubted(cause cutover.Cause) fact {
+	return func(f *facts) { f.before.Doubts.Add(f.rows[0].span(50, none, cause)) }
+}
+
+func outdated(f *facts) { f.before.Outdated = revLater }
+
+// describeWrites words the writes of a plan. "Over" names the offset that a commit expects.
+func describeWrites(p plan) string {
+	var list []string
+	for _, o := range p.commits {
+		kind := "commit"
+		if o.Copy {
+			kind = "copy"
+		}
+		if !o.Lasting {
+			kind = "expiring " + kind
+		}
+		list = append(list, strings.TrimSpace(fmt.Sprintf("%s %d over %d %s", kind, o.Offset, o.Expected, o.Metadata)))
+	}
+	for range p.deletes {
+		list = append(list, "delete the copy")
+	}
+	for _, r := range p.rescues {
+		list = append(list, fmt.Sprintf("set the key to %d", r.there()))
+	}
+	return strings.Join(list, "; ")
+}
+
+func TestWrites(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"a taken group gets a copy", nil, "copy 50 over -1"},
+		{"a copy that is gone stays away while the group rests", given{inspected}, ""},
+		{"a copy that is gone comes back with a member", given{inspected, members}, "copy 50 over -1"},
+		{"a copy that is gone comes back with a commit", given{inspected, committedHere(60)}, "copy 60 over -1"},
+		{"an equal copy stays", given{copied}, ""},
+		{"a copy rises with its key", given{copied, committedHere(60)}, "copy 60 over -1"},
+		{"a copy falls with its key", given{copied, committedHere(20)}, "copy 20 over -1"},
+		{"a copy follows its key in phase dual", given{copied, dual, committedHere(60)}, "copy 60 over -1"},
+		{"nothing is written beside Kafka's clients", given{taken}, ""},
+		{"nothing is written for Kafka clients at Muster", given{kafkaMembers}, ""},
+
+		{"a hold in phase dual fills a missing offset", given{dual, held}, "commit 50 over -1"},
+		{"phase dual alone fills none", given{dual}, ""},
+		{"a hold in phase topic fills none", given{topic, held}, ""},
+
+		{"a larger offset is never lowered", given{ordinary(70)}, ""},
+		{"a larger offset is not lowered after a commit", given{inspected, lasting(70), committedHere(60)}, ""},
+		{"a smaller offset rises after a commit", given{inspected, ordinary(30), committedHere(60)}, "commit 60 over 30"},
+		{"a smaller offset rises if the log has dropped it", given{ordinary(5)}, "commit 50 over 5"},
+		{"a smaller offset does not rise to a key from before the take", given{ordinary(30)}, "commit 30 over 30 own"},
+		{"a smaller offset does not rise to a key that Kafka's clients have outdated", given{inspected, outdated, lasting(30), committedHere(60)}, ""},
+		{"a smaller offset does not rise in phase dual", given{dual, ordinary(30), committedHere(60)}, ""},
+
+		{"an equal offset is made to last", given{ordinary(50)}, "commit 50 over 50 own"},
+		{"an equal offset that lasts stays", given{lasting(50)}, ""},
+		{"an equal offset stays if its key is not due", given{inspected, ordinary(50)}, ""},
+		{"an equal offset stays while the group is at Kafka", given{inspected, stillDue, wasAtKafka, ordinary(50)}, ""},
+		{"an equal offset from a held client stays", given{inspected, held, committedHere(60), ordinary(60)}, ""},
+		{"an equal offset from a client in phase dual stays", given{inspected, dual, committedHere(60), ordinary(60)}, ""},
+		{"an equal offset in phase dual is made to last at the first pass", given{dual, ordinary(50)}, "commit 50 over 50 own"},
+
+		{"an offset without a key is made to last at the first pass", given{noKey, ordinary(30)}, "commit 30 over 30 own"},
+		{"an offset without a key is made to last after a return", given{inspected, withdrawn, emptyKey, ordinary(30)}, "commit 30 over 30 own"},
+		{"an offset without a key is made to last after a failure", given{inspected, failed, emptyKey, ordinary(30)}, "commit 30 over 30 own"},
+		{"an offset without a key is made to last after a race", given{inspected, overtaken, emptyKey, ordinary(30)}, "commit 30 over 30 own"},
+		{"an offset without a key stays at later passes", given{inspected, emptyKey, ordinary(30)}, ""},
+		{"an offset without a key stays if members have committed it", given{noKey, joined, ordinary(30)}, ""},
+		{"an offset without a key stays if it lasts", given{noKey, lasting(30)}, ""},
+		{"a partition without any offset gets none", given{noKey}, ""},
+
+		{"a deleted key takes its copy along", given{copied, noKey}, "delete the copy"},
+		{"a deleted key leaves its copy beside Kafka's clients", given{copied, noKey, taken}, ""},
+		{"an empty key keeps its copy", given{copied, emptyKey}, ""},
+		{"a key that a restore has lost comes from its copy", given{copied, neverKeyed, noKey}, "set the key to 50"},
+		{"a key outside the log comes from its copy", given{copied, copyOf(70), logOf(60, 100)}, "set the key to 70"},
+		{"a key outside the log comes from Kafka's clients", given{copied, taken, ordinary(70), logOf(60, 100)}, "set the key to 70"},
+		{"a key outside the log comes from Kafka's clients on the way back", given{copied, wasAtKafka, members, ordinary(70), logOf(60, 100)}, "set the key to 70"},
+		{"a key outside the log does not come from a namesake", given{ordinary(70), logOf(60, 100)}, ""},
+		{"a key outside the log stays in phase dual", given{copied, dual, taken, ordinary(70), logOf(60, 100)}, ""},
+		{"a key outside the log stays if Kafka's offset is outside too", given{copied, taken, ordinary(55), logOf(60, 100)}, ""},
+	} {
+		if got := describeWrites(c.given.plan()); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAdvancesWait(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		given given
+		want  bool
+	}{
+		{"nothing has changed", given{copied}, true},
+		{"the key has advanced", given{copied, committedHere(60)}, true},
+		{"the key was set back", given{copied, committedHere(20)}, false},
+		{"the copy is missing", given{inspected, committedHere(60)}, false},
+		{"the log has dropped the copy", given{copied, members, committedHere(70), logOf(60, 100)}, false},
+		{"Kafka's offset would expire", given{inspected, ordinary(50), committedHere(60)}, false},
+		{"the key was deleted", given{copied, noKey}, false},
+		{"the key has left the log", given{copied, copyOf(70), logOf(60, 100)}, false},
+		{"the group has moved", given{copied, taken}, false},
+		{"a failure has ended", given{copied, failed}, false},
+	} {
+		if got := c.given.plan().routine; got != c.want {
+			t.Errorf("%s: routine is %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestMoves(t *testing.T) {
+	const (
+		toKafka  = "from muster to kafka, "
+		toMuster = "from kafka to muster, "
+	)
+	for _, c := range []struct {
+		name    string
+		given   given
+		atKafka bool
+		want    string
+	}{
+		// Whether the group has moved.
+		{"a group rests", given{copied}, false, ""},
+		{"a group runs at Muster", given{copied, members, committedHere(60)}, false, ""},
+		{"members come at Kafka", given{copied, taken}, true, toKafka + "intact"},
+		{"members come at Kafka beside those at Muster", given{copied, members, taken}, true, toKafka + "intact"},
+		{"a job has run at Kafka between two passes", given{copied, ordinary(70)}, true, toKafka + "intact"},
+		{"a job has run at Kafka since a hold in phase dual", given{copied, wasHeld, dual, ordinary(70)}, true, toKafka + "intact"},
+		{"a larger offset follows a hold in phase registry", given{copied, wasHeld, ordinary(70)}, false, ""},
+		{"a larger offset follows a hold in phase topic", given{copied, wasHeld, topic, ordinary(70)}, false, ""},
+		{"a larger offset comes under a hold", given{copied, held, ordinary(70)}, false, ""},
+		{"a larger offset is Muster's own", given{copied, lasting(70)}, false, ""},
+		{"a larger offset is not new", given{copied, wasAhead, ordinary(70)}, false, ""},
+		{"a namesake precedes the first pass", given{ordinary(70)}, false, ""},
+		{"a migrated group has left before the first pass", given{dual, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"a migrated group is held at the first pass", given{dual, held, ordinary(70)}, false, ""},
+		{"a group without offsets hands nothing over", given{noKey, taken}, true, ""},
+		{"a group rests at Kafka", given{copied, wasAtKafka, ordinary(70)}, true, ""},
+		{"members at Muster wait for those at Kafka", given{copied, wasAtKafka, taken, members}, true, ""},
+		{"members come back", given{copied, wasAtKafka, members}, false, toMuster + "intact"},
+		{"a hold brings the group back", given{copied, wasAtKafka, held}, false, toMuster + "intact"},
+		{"a commit brings the group back", given{copied, wasAtKafka, committedHere(60)}, false, toMuster + "intact"},
+		{"a commit behind Kafka's offset does not", given{copied, wasAtKafka, ordinary(70), committedHere(60)}, true, ""},
+		{"a group rests outside the log", given{copied, doubted(cutover.OutsideLog)}, false, ""},
+		{"a group starts outside the log", given{copied, doubted(cutover.OutsideLog), members}, false, "from muster to muster, gap: t/0 from offset 50 (outside-log)"},
+		{"a key outside the log is written", given{copied, doubted(cutover.OutsideLog), committedHere(20)}, false, "from muster to muster, gap: t/0 from offset 50 (outside-log)"},
+
+		// What Kafka's clients may have skipped, if they have not committed yet.
+		{"arrival without a copy", given{taken}, true, toKafka + "unknown: t/0 from offset 50 (no-copy)"},
+		{"arrival without a copy at the log's end", given{taken, logOf(10, 50)}, true, toKafka + "intact"},
+		{"arrival without any offset", given{inspected, noKey, taken}, true, toKafka + "unknown: t/0 from offset 10 (no-offset)"},
+		{"arrival without any offset at an empty log", given{inspected, noKey, taken, logOf(10, 10)}, true, toKafka + "intact"},
+		{"arrival at an unknown log", given{copied, taken, unknownLog}, true, toKafka + "unknown: t/0 from offset 50 (unseen)"},
+		{"arrival outside the log", given{copied, taken, logOf(60, 100)}, true, toKafka + "gap: t/0 offsets 50 to 59 (outside-log)"},
+		{"arrival at a smaller offset", given{copied, taken, committedHere(60)}, true, toKafka + "intact"},
+		{"arrival at a larger copy", given{copied, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
+		{"second arrival at a larger copy", given{copied, movedOnce, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
+		{"second arrival at the offset of the first stay", given{inspected, movedOnce, ordinary(70), seen, taken}, true, toKafka + "intact"},
+		{"arrival at a larger offset in phase topic", given{inspected, topic, lasting(70), taken}, true, toKafka + "intact"},
+		{"arrival at an offset that only Kafka has", given{inspected, noKey, lasting(70), taken}, true, toKafka + "intact"},
+		{"arrival at a larger offset after a hold", given{inspected, lasting(70), seen, wasHeld, taken}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"arrival at a namesake's offset", given{inspected, ordinary(70), seen, taken}, true, toKafka + "gap: t/0 offsets 50 to 69 (larger-offset)"},
+
+		// What they may have skipped, if they have committed since.
+		{"commits follow a copy that another daemon saw", given{copied, forgotten, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"commits follow a failure", given{inspected, failed, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a failure in phase dual", given{inspected, dual, failed, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"commits follow a doubt", given{inspected, doubted(cutover.NoCopy), ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a missing copy", given{inspected, seen, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a copy that has left the log", given{copied, ordinary(70), logOf(60, 100)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"commits follow an offset that may have expired", given{inspected, ordinary(40), seen, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 40 to 69 (unseen)"},
+		{"commits follow an offset that was held", given{inspected, dual, ordinary(50), seen, wasHeld, ordinary(70)}, true, toKafka + "intact"},
+		{"commits follow a namesake's offset", given{inspected, doubted(cutover.Larger), ordinary(60), seen, taken, ordinary(70)}, true, toKafka + "gap: t/0 offsets 50 to 59 (larger-offset)"},
+
+		// What consumers at Muster may have skipped.
+		{"return that no daemon saw", given{copied, wasAtKafka, forgotten, members}, false, toMuster + "unknown: t/0 from offset 0 (unseen)"},
+		{"return outside the log", given{inspected, wasAtKafka, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "unknown: t/0 from offset 70 (unseen)"},
+		{"return at Kafka's offset in phase dual", given{inspected, wasAtKafka, dual, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "intact"},
+		{"return at the key in phase dual", given{inspected, wasAtKafka, dual, seen, members}, false, toMuster + "intact"},
+		{"return without any offset", given{inspected, wasAtKafka, noKey, seen, members}, false, toMuster + "unknown: t/0 from offset 10 (no-offset)"},
+		{"return without any offset at an empty log", given{inspected, wasAtKafka, noKey, seen, members, logOf(10, 10)}, false, toMuster + "intact"},
+	} {
+		after := c.given.plan().after
+		var moves []string
+		for _, h := range after.Moves[len(c.given.facts().before.Moves):] {
+			moves = append(moves, h.Summary())
+		}
+		if got := strings.Join(moves, "; "); got != c.want || after.AtKafka != c.atKafka {
+			t.Errorf("%s: got %q and AtKafka %v, want %q and %v", c.name, got, after.AtKafka, c.want, c.atKafka)
+		}
+	}
+}
+
+func TestDoubts(t *testing.T) {
+	const (
+		missing = "t/0 from offset 50 (no-copy)"
+		larger  = "t/0 offsets 50 to 69 (larger-offset)"
+		outside = "t/0 from offset 50 (outside-log)"
+	)
+	for _, c := range []struct {
+		name  string
+		given given
+		// The copier stores the first if its writes fail, and the second if they succeed.
+		unwritten, written string
+	}{
+		{"a copy is there", given{copied}, "", ""},
+		{"a copy is due", nil, missing, ""},
+		{"a copy is gone", given{copied, noOffset}, missing, missing},
+		{"neither side has an offset", given{noKey}, "", ""},
+		{"Kafka's clients have come already", given{taken}, "", ""},
+		{"a namesake is ahead", given{ordinary(70)}, larger, larger},
+		{"a copy is ahead", given{copied, committedHere(20)}, "", ""},
+		{"a migrated group is ahead", given{dual, lasting(70)}, "", ""},
+		{"a held group is ahead", given{held, ordinary(70)}, "", ""},
+		{"a group is ahead since its stay at Kafka", given{inspected, movedOnce, wasAhead, ordinary(70)}, "", ""},
+		{"the log has overtaken a resting group", given{copied, logOf(60, 100)}, outside, outside},
+		{"the log has overtaken the copy of a reset group", given{copied, committedHere(70), logOf(60, 100)}, outside, ""},
+		{"the log has overtaken a running group", given{copied, members, logOf(60, 100)}, "", ""},
+		{"the log has overtaken a held group", given{copied, held, logOf(60, 100)}, "", ""},
+		{"the log has overtaken a group at Kafka", given{copied, wasAtKafka, logOf(60, 100)}, "", ""},
+	} {
+		unwritten, written := c.given.facts().observe().Doubts.Text(1), c.given.plan().after.Doubts.Text(1)
+		if unwritten != c.unwritten || written != c.written {
+			t.Errorf("%s: got %q and then %q, want %q and then %q", c.name, unwritten, written, c.unwritten, c.written)
+		}
+	}
+}
+
+func TestStoredState(t *testing.T) {
+	type state = cutover.Copies
+	for _, c := range []struct {
+		name  string
+		given given
+		want  state
+	}{
+		{"the first copy", nil, state{Revision: revKey, Seen: revKey, Keys: 1}},
+		{"a later copy", given{copied, committedHere(60)}, state{Revision: revLater, Seen: revLater, Keys: 1}},
+		{"a copy ends a failure and a withdrawal", given{inspected, stillDue, failed, overtaken, withdrawn}, state{Revision: revKey, Seen: revKey, Keys: 1}},
+		{"a key stays due while its topic is not served", given{unserved}, state{Seen: revKey, Keys: 1}},
+		{"a key stays due behind a namesake", given{ordinary(70)}, state{Seen: revKey, Keys: 1, Ahead: true}},
+		{"a key is not due behind a migrated group", given{dual, lasting(70)}, state{Revision: revKey, Seen: revKey, Keys: 1}},
+		{"a key is not due behind a group at Kafka", given{copied, stillDue, ordinary(70)}, state{Revision: revKey, Seen: revKey, Keys: 1, Ahead: true, AtKafka: true}},
+		{"Kafka's clients outdate the keys", given{copied, taken, committedHere(60)}, state{Revision: revKey, Seen: revLater, Keys: 1, Outdated: revLater, AtKafka: true}},
+		{"a return makes all keys due", given{copied, wasAtKafka, kafkaMembers}, state{Seen: revKey, Keys: 1}},
+		{"a deletion is carried out", given{copied, noKey}, state{Revision: revKey, Seen: revKey}},
+		{"a deletion is remembered", given{copied, noKey, kafkaMembers}, state{Revision: revKey, Seen: revKey, Deleted: true}},
+	} {
+		got := c.given.plan().after
+		got.Moves, got.Doubts = nil, cutover.Findings{} // they have their own tables
+		c.want.Version, c.want.Inspected = 1, true
+		if !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s:\n got %+v\nwant %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestWithdrawals(t *testing.T) {
+	clientsOffset := func(f *facts) { f.Offsets = append(f.Offsets, holds.Offset{Offset: 1}) }
+	for _, c := range []struct {
+		name  string
+		given given
+		want  []holds.Offset
+	}{
+		{"a copy is withdrawn", given{copied}, []holds.Offset{{Partition: holds.Partition(partition), Offset: none, Epoch: -1}}},
+		{"Kafka has nothing", given{inspected}, nil},
+		{"a client has committed to another partition", given{copied, clientsOffset}, nil},
+		{"Kafka's clients have the group", given{copied, taken}, nil},
+		{"Kafka's clients had the group last", given{copied, wasAtKafka}, nil},
+	} {
+		if got := c.given.facts().withdrawals(); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
