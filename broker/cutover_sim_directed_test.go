@@ -533,14 +533,14 @@ func (a *app) fetchAsOld() int64 {
 
 var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"offsets expire", "internal/upstream/holds/lasting.go", "if !lasting {", "if !lasting || req != nil {", "TestCutoverByAnOperator"},
-	{"no copies", "internal/copier/plan.go", "true, due || f.members", "true, false", "TestCutoverByAnOperator"},
-	{"copies only rise", "internal/copier/plan.go", "wanted = r.there() != r.here", "wanted = r.there() < r.here", "TestCutoverCases"},
+	{"no copies", "internal/copier/plan.go", "inUse := due || f.members", "inUse := false", "TestCutoverByAnOperator"},
+	{"copies only rise", "internal/copier/plan.go", "if r.there() != r.here {", "if r.there() < r.here {", "TestCutoverCases"},
 	{"the flag ends all waiting", "internal/zookeeper/cutover.go", ` && t.nodes[t.cutoverPending+"/"+group] == nil`, "", "TestCutoverByAnOperator"},
 	{"the way back hangs", "internal/zookeeper/cutover_kafka.go", "if !taken {", "if !taken || z != nil {", "TestCutoverCases"},
-	{"the way back skips", "internal/copier/plan.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
+	{"the way back skips", "internal/copier/facts.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
 	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
 	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
-	{"every move is intact", "internal/copier/plan.go", `span.Cause != ""`, `span.Cause == "x"`, "TestCutoverCases"},
+	{"every move is intact", "internal/copier/moves.go", `span.Cause != ""`, `span.Cause == "x"`, "TestCutoverCases"},
 }
 
 func TestCutoverMutants(t *testing.T) { mutate.Run(t, cutoverMutants, "violation: .*", "SEEDS=20") }

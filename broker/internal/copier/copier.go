@@ -1,20 +1,3 @@
-// Package copier copies the offsets of groups that have moved to Muster into Kafka, so that a consumer which
-// starts there without a migration repeats records instead of skipping them. One elected daemon does
-// this for all groups, with or without --zookeeper-from. It also records each move to and from Kafka.
-//
-//	plan.go      what to write and to record; it does no I/O
-//	pass.go      how the facts are gathered, and a plan is carried out
-//	logs.go      the bounds of the logs, and offsets that have left them
-//	withdraw.go  the end of the copies, after a return
-//	copier.go    the election, and when a pass is due
-//
-// A copy does not expire, and has a mark by which the holder reports it as no offset. So it changes
-// neither where a consumer at Muster starts nor what a migration does. A copy follows its key in both
-// directions. Any other offset in Kafka is never lowered, and is raised only after a new commit at
-// Muster, because the group may have offsets.storage=kafka.
-//
-// Kafka has no conditional commit. It refuses a copy beside members, but a client without membership
-// can be set back between the holder's read and its write, and then repeats records.
 package copier
 
 import (
@@ -131,6 +114,7 @@ type term struct {
 	coordinators *client.Cluster
 	tool         *groupapi.Client
 	sightings    map[string]*sighting
+	copiedAll    time.Time // when a sweep has last made all writes
 
 	woken chan struct{}
 	mu    sync.Mutex
@@ -160,36 +144,56 @@ func (c *Copier) runTerm(ctx context.Context, own *registry.Ownership) (err erro
 func (t *term) run(ctx context.Context) error {
 	sweep := time.NewTimer(minSweep)
 	defer sweep.Stop()
-	for copied := time.Now(); pause.Sleep(ctx, gatherPause); {
+	t.copiedAll = time.Now()
+	for pause.Sleep(ctx, gatherPause) {
 		var err error
 		select {
 		case <-ctx.Done():
 		case <-t.woken:
-			t.mu.Lock()
-			due := slices.Sorted(maps.Keys(t.due))
-			clear(t.due)
-			t.mu.Unlock()
-			err = cmp.Or(t.pass(ctx, t.groupsHere(due), true), t.withdraw(ctx, due))
+			err = t.copyChangedGroups(ctx)
 		case <-sweep.C:
-			names, all := t.groupsHere(t.recorded()), time.Since(copied) >= copyEvery
-			if all {
-				copied = time.Now()
-				maps.DeleteFunc(t.sightings, func(_ string, s *sighting) bool { return s == nil || time.Since(s.at) > 2*copyEvery })
+			var next time.Duration
+			next, err = t.sweepAllGroups(ctx)
+			if errors.Is(err, errResign) {
+				return err
 			}
-			err = t.pass(ctx, names, all)
-			if all {
-				if down := t.opts.Kafka.Up(); down != nil {
-					return down
-				}
-				err = cmp.Or(err, t.withdraw(ctx, t.recorded()))
-			}
-			sweep.Reset(min(max(time.Duration(len(names))*sweepCost, minSweep), copyEvery))
+			sweep.Reset(next)
 		}
-		if err := cmp.Or(err, t.answerRequests(ctx)); err != nil && ctx.Err() == nil {
+		err = cmp.Or(err, t.answerRequests(ctx))
+		if err != nil && ctx.Err() == nil {
 			t.opts.Logger.Debug("cannot compare offsets with Kafka's, trying again", "error", err)
 		}
 	}
 	return nil
+}
+
+// copyChangedGroups brings the groups up to date that noteChanges has made due.
+func (t *term) copyChangedGroups(ctx context.Context) error {
+	t.mu.Lock()
+	due := slices.Sorted(maps.Keys(t.due))
+	clear(t.due)
+	t.mu.Unlock()
+	return cmp.Or(t.pass(ctx, t.groupsHere(due), allWrites), t.withdraw(ctx, due))
+}
+
+// errResign ends a term, so that a daemon which reaches Kafka can be elected.
+var errResign = errors.New("this daemon does not reach Kafka")
+
+// sweepAllGroups compares all groups with Kafka, because no event tells what Kafka's clients do.
+// It returns the pause before the next sweep.
+func (t *term) sweepAllGroups(ctx context.Context) (next time.Duration, err error) {
+	names := t.groupsHere(t.recorded())
+	next = min(max(time.Duration(len(names))*sweepCost, minSweep), copyEvery)
+	if time.Since(t.copiedAll) < copyEvery {
+		return next, t.pass(ctx, names, urgentWrites)
+	}
+	t.copiedAll = time.Now()
+	maps.DeleteFunc(t.sightings, func(_ string, s *sighting) bool { return s == nil || time.Since(s.at) > 2*copyEvery })
+	err = t.pass(ctx, names, allWrites)
+	if down := t.opts.Kafka.Up(); down != nil {
+		return next, fmt.Errorf("%w: %w", errResign, down)
+	}
+	return next, cmp.Or(err, t.withdraw(ctx, t.recorded()))
 }
 
 // noteChanges makes a group due after its take, a change of its phase, the departure of its last member,
@@ -285,13 +289,13 @@ func (t *term) carryOut(ctx context.Context, r cutover.Request) error {
 		r.Groups = t.recorded()
 	}
 	names := t.groupsHere(r.Groups)
-	switch err := t.pass(ctx, names, true); {
+	switch err := t.pass(ctx, names, allWrites); {
 	case err != nil || r.Action == cutover.ActionCopy:
 		return err
 	case r.Action != cutover.ActionRecommit && r.Action != cutover.ActionExpire, len(r.Groups) != 1:
 		return fmt.Errorf("unknown action %.40q", r.Action)
 	}
-	return cmp.Or(t.recommit(ctx, r.Groups[0], r.Action == cutover.ActionRecommit), t.pass(ctx, names, true))
+	return cmp.Or(t.recommit(ctx, r.Groups[0], r.Action == cutover.ActionRecommit), t.pass(ctx, names, allWrites))
 }
 
 // commit applies an operation, on condition that this daemon is still the copier.

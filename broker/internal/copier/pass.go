@@ -146,9 +146,17 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 	return list, nil
 }
 
-// pass compares the offsets of some groups with Kafka's, and writes what is due. Offsets that have only
-// advanced wait, unless all is set. The error is about groups whose Copies do not tell of it.
-func (t *term) pass(ctx context.Context, names []string, all bool) (failure error) {
+// A scope says which of the planned writes a pass makes.
+type scope int
+
+const (
+	urgentWrites scope = iota // offsets that have only advanced wait for a later pass
+	allWrites
+)
+
+// pass compares the offsets of some groups with Kafka's, and writes what is due. It returns only
+// those failures that it has not stored in a group's Copies.
+func (t *term) pass(ctx context.Context, names []string, writes scope) (failure error) {
 	refusal := t.checkReleases()
 	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
 	for part := range slices.Chunk(names, passBatch) {
@@ -157,7 +165,7 @@ func (t *term) pass(ctx context.Context, names []string, all bool) (failure erro
 			return err
 		}
 		errs := make([]error, len(list))
-		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], all, refusal != nil, mayExpire) })
+		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, refusal != nil, mayExpire) })
 		for _, f := range list {
 			t.sightings[f.name] = f.last
 		}
@@ -167,13 +175,15 @@ func (t *term) pass(ctx context.Context, names []string, all bool) (failure erro
 }
 
 // update brings a group's copies up to date, and renews f.last.
-func (t *term) update(ctx context.Context, f *facts, all, refused bool, mayExpire func() bool) error {
+func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool, mayExpire func() bool) error {
 	if f.Err != nil {
 		c := f.countKeys()
 		if c.Revision >= c.Seen && !c.Deleted {
 			return fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), f.Err)
 		}
-		if waits := !all && f.before.Problem != ""; refused || waits { // Seen would start a write-back
+		// A new Seen would start a write-back to the old ZooKeeper.
+		waits := writes == urgentWrites && f.before.Problem != ""
+		if refused || waits {
 			c = f.before
 		}
 		return t.save(ctx, f, c, f.Err)
@@ -184,7 +194,7 @@ func (t *term) update(ctx context.Context, f *facts, all, refused bool, mayExpir
 	observed := f.observe()
 	p := f.decide(observed)
 	f.last = f.sightingOf(f.rows)
-	if p.routine && !all {
+	if p.routine && writes == urgentWrites {
 		return nil
 	}
 	if len(p.commits) > 0 {
@@ -321,15 +331,15 @@ func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	for _, o := range f.Offsets {
 		present[o.Partition] = true
 	}
-	var missing []holds.Offset
+	var lacking []holds.Offset
 	for _, o := range f.before.Saved {
 		if p := (holds.Partition{Topic: o.Topic, Number: o.Partition}); !present[p] && t.opts.Kafka.Routes().Topics[o.Topic] != nil {
-			missing = append(missing, holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true})
+			lacking = append(lacking, holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true})
 		}
 	}
 	f.last = nil
 	c := f.before
-	if err := t.opts.Holds.CommitDirectly(ctx, f.name, missing); err != nil {
+	if err := t.opts.Holds.CommitDirectly(ctx, f.name, lacking); err != nil {
 		c.AtKafka = false // the start of its clients is another move
 		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after muster cutover recommit; stop the group's consumers: %v", err))
 	}
