@@ -32,7 +32,7 @@ func (d *Daemon) assembleCutover() {
 	}
 	d.oldZooKeeper = cutovercoord.NewReader(dial)
 	d.copier = copier.New(copier.Options{
-		BrokerID: d.cfg.ID, ClusterID: d.dir.ClusterID, Kafka: d.kafka, Holds: d.holds, Gate: d.gate,
+		BrokerID: d.cfg.ID, Kafka: d.kafka, Holds: d.holds, Gate: d.gate,
 		Address: d.Address(), Dialer: d.Dialer(), Session: d.registration.Session,
 		Store: d.store, ViewStore: &d.copierStore, Root: d.cfg.Root, Logger: d.log,
 	})

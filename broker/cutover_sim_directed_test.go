@@ -3,7 +3,9 @@ package broker
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -417,6 +419,66 @@ var cutoverCases = map[string]func(*estate, *app){
 		e.must(daemons.Forget(e.ctx, e.store, "", 3))
 		e.want("finished", e.finish().Finished, true)
 	},
+	"marks are Base64": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		time.Sleep(10 * time.Second)
+		a.wantMarks("copies", isBase64)
+		a.migrate(migrate.Migrate, nil)
+		a.wantMarks("migrated offsets", isBase64)
+	},
+	"plain marks are replaced after an upgrade": func(e *estate, a *app) {
+		e.addDaemonWithPlainMarks()
+		migrated, running := e.newApp("migrated", false), e.newApp("running", false)
+		migrated.stop()
+		running.deploy(cutover.Muster)
+		running.migrate(migrate.Migrate, nil)
+		a.request(cutover.ActionTake)
+		migrated.request(cutover.ActionTake)
+		migrated.migrate(migrate.Migrate, nil)
+		time.Sleep(2 * time.Minute)
+		a.wantMarks("copies", func(m string) bool { return strings.HasPrefix(m, "muster-copy:") })
+		for _, b := range []*app{migrated, running} {
+			b.wantMarks("migrated offsets", func(m string) bool { return strings.HasPrefix(m, "muster:") })
+		}
+		copies, offsets := a.lastingOffsets(), migrated.lastingOffsets()
+
+		e.must(daemons.Forget(e.ctx, e.store, "", 3))
+		time.Sleep(2 * time.Minute)
+		for _, b := range []*app{a, migrated, running} {
+			b.wantMarks("offsets after the upgrade", isBase64)
+			b.wantObstacles()
+			b.wantMoves(cutover.Intact)
+		}
+		e.want("the copies stay and last", len(copies) == len(estateLogs) && maps.Equal(a.lastingOffsets(), copies), true)
+		e.want("the offsets stay and last", len(offsets) == len(estateLogs) && maps.Equal(migrated.lastingOffsets(), offsets), true)
+		e.withTool(func(tool *groupapi.Client) {
+			found, err := tool.Fetch(e.ctx, a.group, migrated.group)
+			e.must(err)
+			e.want("the copies that count as commits", len(found[a.group]), 0)
+			e.want("the migrated offsets that count", len(found[migrated.group]), len(estateLogs))
+			e.want("the metadata that clients at Muster see", found[migrated.group][estateLogs[0]].Metadata, "")
+		})
+		e.finishByNext()
+	},
+	"a commit overtakes the replacement of its mark": func(e *estate, a *app) {
+		e.addDaemonWithPlainMarks()
+		a.request(cutover.ActionTake)
+		a.migrate(migrate.Migrate, nil)
+		time.Sleep(time.Minute)
+		offset := a.lastingOffsets()[estateLogs[0]]
+		e.must(daemons.Forget(e.ctx, e.store, "", 3))
+		time.Sleep(2 * time.Second)
+		// The copier asks for the logs' bounds after it has read the marks, and before it writes.
+		e.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
+			e.kafka.DropControl()
+			e.kafka.SleepControl(func() { a.commitAtKafka(offset) })
+			return nil, nil, false
+		})
+		e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
+		commits := e.kafka.GroupInfo(a.group).Commits
+		e.want("the client's metadata", commits["busy"][0].Metadata, byClient)
+		e.want("the other mark is replaced", isBase64(commits["busy"][1].Metadata), true)
+	},
 	"denied group": func(e *estate, a *app) {
 		denial := e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.GroupAuthorizationFailed, Count: -1})
 		a.deploy(cutover.Muster)
@@ -504,6 +566,45 @@ func (a *app) commitAtKafka(offset int64) {
 	a.e.must(err)
 }
 
+// addDaemonWithPlainMarks makes the cluster one in a rolling upgrade. Daemon 3 is down, and its release
+// knows only the marks that are not Base64.
+func (e *estate) addDaemonWithPlainMarks() {
+	enrollment := registry.Put(daemons.Prefix("")+"3", []byte(`{"version":1,"knows_copies":true}`), 0)
+	_, err := e.store.Txn(e.ctx, registry.Txn{Then: []registry.Op{enrollment}})
+	e.must(err)
+	e.restartAll()
+}
+
+// isBase64 reports whether Kafka Streams up to 3.1 can decode the metadata of an offset.
+func isBase64(metadata string) bool {
+	decoded, err := base64.StdEncoding.Strict().DecodeString(metadata)
+	return err == nil && len(decoded) > 0
+}
+
+// wantMarks checks the metadata of all the group's offsets in Kafka.
+func (a *app) wantMarks(what string, good func(metadata string) bool) {
+	a.e.t.Helper()
+	commits := a.e.kafka.GroupInfo(a.group).Commits
+	for _, p := range estateLogs {
+		if m := commits[p.Topic][p.Number].Metadata; !good(m) {
+			a.e.t.Fatalf("violation: the %s of %s: %v has the metadata %q", what, a.group, p, m)
+		}
+	}
+}
+
+// lastingOffsets returns those of the group's offsets that Kafka does not expire.
+func (a *app) lastingOffsets() map[groupapi.Partition]int64 {
+	commits, found := a.e.kafka.GroupInfo(a.group).Commits, map[groupapi.Partition]int64{}
+	a.e.mu.Lock()
+	defer a.e.mu.Unlock()
+	for _, p := range estateLogs {
+		if c := commits[p.Topic][p.Number]; a.e.lasting[committed{a.group, p, c.Offset, c.Metadata}] {
+			found[p] = c.Offset
+		}
+	}
+	return found
+}
+
 // askAsOld sends a request to Muster in the version of Kafka 0.8.2.
 func (e *estate) askAsOld(req kmsg.Request) kmsg.Response { return e.askAt("127.0.0.1:1", req) }
 
@@ -540,6 +641,8 @@ var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"the way back skips", "internal/copier/facts.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
 	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
 	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
+	{"marks do not wait for an upgrade", "internal/upstream/holds/marks.go", "if len(earlier) > 0 {", "if len(earlier) < 0 {", "TestCutoverCases"},
+	{"a new mark overwrites a commit", "internal/upstream/holds/batch.go", "inBatch || !m.offsets[o.Partition].marked", "inBatch", "TestCutoverCases"},
 	{"every move is intact", "internal/copier/moves.go", `span.Cause != ""`, `span.Cause == "x"`, "TestCutoverCases"},
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/oldzk"
 )
 
@@ -55,6 +56,9 @@ func (d *Daemon) assembleHolds() {
 			return slices.ContainsFunc(d.state.Snapshot().Brokers, func(b api.Broker) bool { return b.ID == id })
 		},
 		Confirm: func(ctx context.Context, p int32) error { return d.coordinator.ConfirmLead(ctx, p) },
+		WithoutEncodedMarks: func(ctx context.Context) ([]int32, error) {
+			return daemons.WithoutEncodedMarks(ctx, d.store, d.cfg.Root)
+		},
 	})
 }
 
@@ -93,6 +97,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	}
 	d.work.Go(func() { d.kafka.Run(d.ctx) })
 	d.work.Go(func() { d.windows.Run(d.ctx) })
+	d.holds.ChooseMarks(ctx)
 	d.work.Go(func() { d.holds.Run(d.ctx) })
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"encoding/base64"
 	"maps"
 	"reflect"
 	"slices"
@@ -199,10 +200,11 @@ func TestTransitAfterAnUpgrade(t *testing.T) {
 		}
 	}, "finish the roll to Muster")
 	r.awaitOutput("cutover verify", `^taken +- +zookeeper +muster +unknown`, `^billing .* zookeeper +muster +intact`)
-	for group, mark := range map[string]string{"taken": "muster-copy:", "migrated": "muster:"} {
+	for group, mark := range map[string]string{"taken": "l\x00\x00muster-copy:", "migrated": "l\x00\x00muster:"} {
 		until(t, patience, "the offsets of "+group+" last", func() bool {
 			fetched, _ := r.behind.admin.FetchOffsets(t.Context(), group)
-			return strings.HasPrefix(fetched["ordinals"][2].Metadata, mark)
+			decoded, err := base64.StdEncoding.DecodeString(fetched["ordinals"][2].Metadata)
+			return err == nil && strings.HasPrefix(string(decoded), mark)
 		})
 	}
 	billing.stopWithBacklog()

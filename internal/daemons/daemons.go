@@ -35,11 +35,13 @@ type Enrollment struct {
 	Port    int32  `json:"port"`
 	// KnowsCopies means that the daemon can tell a copy of an offset from a commit; see package copier.
 	KnowsCopies bool `json:"knows_copies,omitempty"`
+	// KnowsEncodedMarks means that the daemon can read the marks of private.EncodeMark.
+	KnowsEncodedMarks bool `json:"knows_encoded_marks,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
 func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32) error {
-	value, err := registry.Encode(Enrollment{1, host, port, true})
+	value, err := registry.Encode(Enrollment{Version: 1, Host: host, Port: port, KnowsCopies: true, KnowsEncodedMarks: true})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
 	}
@@ -94,6 +96,21 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, err
 	return Parse(root, all, nil), nil
 }
 
+// WithoutEncodedMarks returns the sorted ids of the daemons that would misread an encoded mark. It includes
+// the daemons that are down, because they may start again with their release.
+func WithoutEncodedMarks(ctx context.Context, st registry.Store, root registry.Root) ([]int32, error) {
+	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{
+		{Kind: registry.OpGet, Key: root.Brokers(), Prefix: true},
+		{Kind: registry.OpGet, Key: Prefix(root), Prefix: true},
+	}})
+	if err != nil {
+		return nil, fmt.Errorf("list the daemons: %w", err)
+	}
+	expected := Parse(root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected
+	maps.DeleteFunc(expected, func(_ int32, d Daemon) bool { return d.KnowsEncodedMarks })
+	return slices.Sorted(maps.Keys(expected)), nil
+}
+
 // Parse returns the Map of the keys, and skips those that it cannot read. It reuses the
 // topics of old, which may be nil.
 func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
@@ -122,7 +139,10 @@ func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
 	m.addPartitions(states, withGroups)
 	for id, rec := range m.Registered {
 		d := m.Expected[id]
-		d.Enrollment = Enrollment{1, rec.Host, rec.Port, d.KnowsCopies && rec.MusterVersion != ""}
+		if rec.MusterVersion == "" { // a later release has left the enrollment, before a downgrade
+			d.Enrollment = Enrollment{}
+		}
+		d.Version, d.Host, d.Port = 1, rec.Host, rec.Port
 		m.Expected[id] = d
 	}
 	for id, d := range m.Expected {

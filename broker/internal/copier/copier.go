@@ -60,11 +60,10 @@ func Keep(root registry.Root) func(key string) bool {
 
 // Options configure a Copier. All fields are required.
 type Options struct {
-	BrokerID  int32
-	ClusterID func() string // of Muster's cluster
-	Kafka     *upstream.Cluster
-	Holds     *holds.Holds
-	Gate      *cutover.Gate
+	BrokerID int32
+	Kafka    *upstream.Cluster
+	Holds    *holds.Holds
+	Gate     *cutover.Gate
 	// Address is that of this daemon, and Dialer reaches all daemons.
 	Address string
 	Dialer  client.Dialer

@@ -13,7 +13,8 @@
 // The first three files do no I/O.
 //
 // A copy does not expire, and has a mark by which the holder reports it as no offset. So a copy changes
-// neither where a consumer at Muster starts nor what a migration does.
+// neither where a consumer at Muster starts nor what a migration does. When all daemons read encoded marks,
+// the copier replaces the plain marks of earlier releases, on copies and on other lasting offsets.
 //
 // Kafka has no conditional commit. It refuses a copy while the group has members. But a client without
 // membership may commit between the holder's read and the holder's write, and then repeats records.

@@ -18,7 +18,6 @@ import (
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -204,6 +203,10 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 		return t.save(ctx, f, observed, err)
 	}
 	f.last = f.sightingOf(p.rows)
+	// A Kafka that takes no lasting commits any more would give the renewed offsets its ordinary retention.
+	if len(p.renewals) > 0 && t.opts.Holds.EncodesMarks() && !mayExpire() {
+		t.renewMarks(ctx, f.name, p.renewals)
+	}
 	return t.save(ctx, f, p.after, nil)
 }
 
@@ -211,8 +214,17 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 func (t *term) write(ctx context.Context, group string, p plan) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
-	errs := []error{t.raiseKeys(ctx, group, p.rescues...)}
-	for part := range slices.Chunk(p.commits, client.CommitBatch) {
+	failure := cmp.Or(t.raiseKeys(ctx, group, p.rescues...), t.commitOffsets(ctx, group, p.commits))
+	deletes := make([]groupapi.Partition, len(p.deletes))
+	for i, partition := range p.deletes {
+		deletes[i] = groupapi.Partition(partition)
+	}
+	return cmp.Or(failure, t.tool.DeleteOffsets(ctx, group, deletes))
+}
+
+// commitOffsets sends all commits, and returns the first error.
+func (t *term) commitOffsets(ctx context.Context, group string, commits []holds.Offset) (failure error) {
+	for part := range slices.Chunk(commits, client.CommitBatch) {
 		req := client.CommitRequest{Group: group}
 		req.Tags.Set(offsets.TagEcho, nil)
 		for _, c := range part {
@@ -221,21 +233,33 @@ func (t *term) write(ctx context.Context, group string, p plan) error {
 			offsets.SetExpected(&o.Tags, c.Expected)
 			req.Offsets = append(req.Offsets, o)
 		}
-		errs = append(errs, t.coordinators.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
+		failure = cmp.Or(failure, t.coordinators.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
 			errs, err := client.Commit(ctx, b, req)
 			return cmp.Or(err, cmp.Or(errs...))
 		}))
 	}
-	deletes := make([]groupapi.Partition, len(p.deletes))
-	for i, partition := range p.deletes {
-		deletes[i] = groupapi.Partition(partition)
+	return failure
+}
+
+// renewMarks replaces plain marks. Its failure is not stored as the group's Problem, because Kafka still
+// has the right offsets. A later pass tries again.
+func (t *term) renewMarks(ctx context.Context, group string, renewals []holds.Offset) {
+	limited, cancel := context.WithTimeout(ctx, writeLimit)
+	defer cancel()
+	err := t.commitOffsets(limited, group, renewals)
+	if err != nil && !lostRace(err) && ctx.Err() == nil && t.warnings.Allow() {
+		t.opts.Logger.Warn("cannot replace the plain marks of offsets in Kafka; Kafka Streams up to 3.1 fails on them", "group", group, "error", err)
 	}
-	return cmp.Or(cmp.Or(errs...), t.tool.DeleteOffsets(ctx, group, deletes))
+}
+
+// lostRace reports whether a write has failed because another commit or a member came first.
+func lostRace(err error) bool {
+	return errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
 }
 
 func (t *term) metadataOf(o holds.Offset) string {
 	if o.Copy {
-		return private.CopyMark(t.opts.ClusterID(), o.Offset)
+		return t.opts.Holds.CopyMark(o.Offset)
 	}
 	return o.Metadata
 }
@@ -243,8 +267,7 @@ func (t *term) metadataOf(o holds.Offset) string {
 // save stores the state of a group, with the failure of its copy, unless nothing has changed.
 func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure error) error {
 	c.Version = 1
-	// Another commit or a member has come first. The next pass sees that.
-	if errors.Is(failure, kerr.IllegalGeneration) || errors.Is(failure, kerr.UnknownMemberID) {
+	if lostRace(failure) { // the next pass sees the winner
 		failure, c.Passing = nil, true
 		if f.before.Passing {
 			c.Problem = "other clients keep using the group in Kafka"

@@ -15,7 +15,9 @@ type plan struct {
 	commits []holds.Offset
 	deletes []client.Partition // the partitions whose copies are deleted
 	rescues []row              // the partitions whose keys get Kafka's offset
-	after   cutover.Copies
+	// renewals replace the plain marks that the other writes leave in Kafka.
+	renewals []holds.Offset
+	after    cutover.Copies
 	// routine means that offsets have only advanced, which can wait for a minute.
 	routine bool
 	rows    []row // as they are after the writes
@@ -155,9 +157,29 @@ func (f facts) decide(c cutover.Copies) plan {
 			r.inKafka = &o
 		}
 	}
+	p.renewals = f.renewals(p.rows)
 	p.after = f.stateAfter(c, p.rows)
 	p.routine = !urgent && f.differsOnlyInRevisions(p.after)
 	return p
+}
+
+// renewals returns the commits that replace the plain marks in rows. They wait while a client without
+// membership may be committing, because Kafka would let them overwrite such a commit. A hold keeps that client out.
+func (f facts) renewals(rows []row) (list []holds.Offset) {
+	changed := func(r row) bool {
+		last, seen := f.lastSeen(r)
+		return !seen || last.there != r.there() || last.lasting != r.lasts()
+	}
+	undisturbed := f.Held || !slices.ContainsFunc(f.rows, changed)
+	if !f.writable() || !undisturbed {
+		return nil
+	}
+	for _, r := range rows {
+		if r.inKafka != nil && r.inKafka.PlainMark {
+			list = append(list, holds.Renewal(*r.inKafka))
+		}
+	}
+	return list
 }
 
 // stateAfter returns what becomes of the state c when the writes have succeeded, and have led to rows.

@@ -227,6 +227,38 @@ func TestWrites(t *testing.T) {
 	}
 }
 
+func TestRenewalsOfPlainMarks(t *testing.T) {
+	plain := func(f *facts) { f.rows[0].inKafka.PlainMark = true }
+	busyNeighbour := func(f *facts) {
+		p := client.Partition{Topic: "t", Number: 1}
+		f.rows = append(f.rows, row{Partition: p, here: none, inKafka: &holds.Offset{Offset: 20}})
+		f.last.rows[p] = sighted{here: none, there: 19}
+	}
+	const ofCopy, ofLasting = "copy 50 over -1", "commit 50 over 50 bAAAbXVzdGVyOjUw"
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"a copy stays a copy", given{copied, plain}, ofCopy},
+		{"a lasting offset stays one", given{inspected, lasting(50), seen, plain}, ofLasting},
+		{"a lasting offset does not follow its key", given{inspected, topic, lasting(50), seen, plain, committedHere(60)}, ofLasting},
+		{"a group rests at Kafka", given{copied, wasAtKafka, plain}, ofCopy},
+		{"an encoded mark stays", given{copied}, ""},
+		{"a new copy has its own mark", given{copied, plain, committedHere(60)}, ""},
+		{"a deleted copy does not come back", given{copied, plain, noKey}, ""},
+		{"Kafka's clients are members", given{copied, plain, taken}, ""},
+		{"Kafka clients are members at Muster", given{copied, plain, kafkaMembers}, ""},
+		{"a client without membership commits", given{copied, plain, busyNeighbour}, ""},
+		{"the daemon cannot tell whether one commits", given{copied, plain, forgotten}, ""},
+		{"all commits go through the holder", given{copied, plain, busyNeighbour, held}, ofCopy},
+	} {
+		if got := describeWrites(plan{commits: c.given.plan().renewals}); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
 func TestOnlyAdvancesWait(t *testing.T) {
 	for _, c := range []struct {
 		name  string

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"encoding/base64"
 	"strconv"
 	"strings"
 )
@@ -11,17 +12,48 @@ const HolderPrefix = "muster-"
 
 // Muster marks the offsets that it stores in Kafka by their metadata. A mark repeats its offset,
 // because a client may echo the metadata with its next commit.
+//
+// A mark has two forms. CopyMark and LastingMark return the plain one, which is the only one that
+// earlier releases know. EncodeMark returns the one that other clients can bear.
 
 const copyPrefix = "muster-copy:"
+
+// markHeader precedes a mark in its encoded form. Two libraries decode all metadata as Base64, and
+// take the first byte for the name of a format:
+//
+//   - Kafka Streams up to 3.1 stops if the metadata is not Base64. All versions read the formats 1 and 2
+//     as a time, and only warn of any other.
+//   - Confluent's Parallel Consumer stops at a format that it does not know. For it, these bytes are
+//     a set of 0 unfinished records, which means the same as no metadata.
+const markHeader = "l\x00\x00"
+
+// encodedHeader starts each encoded mark, because three bytes are a whole unit of Base64.
+var encodedHeader = base64.StdEncoding.EncodeToString([]byte(markHeader))
+
+// EncodeMark returns the encoded form of a plain mark.
+func EncodeMark(plain string) string {
+	return base64.StdEncoding.EncodeToString([]byte(markHeader + plain))
+}
+
+// DecodeMark is the inverse of EncodeMark. It returns any other metadata unchanged.
+func DecodeMark(metadata string) string {
+	if rest, ok := strings.CutPrefix(metadata, encodedHeader); ok {
+		if plain, err := base64.StdEncoding.DecodeString(rest); err == nil {
+			return string(plain)
+		}
+	}
+	return metadata
+}
 
 // CopyMark returns the metadata of a copy of an offset that counts in the registry of a cluster.
 func CopyMark(cluster string, offset int64) string {
 	return copyPrefix + cluster + ":" + strconv.FormatInt(offset, 10)
 }
 
-// IsCopy reports whether metadata is the CopyMark of any cluster.
+// IsCopy reports whether metadata is the CopyMark of any cluster, in either form.
 func IsCopy(metadata string, offset int64) bool {
-	return strings.HasPrefix(metadata, copyPrefix) && strings.HasSuffix(metadata, ":"+strconv.FormatInt(offset, 10))
+	plain := DecodeMark(metadata)
+	return strings.HasPrefix(plain, copyPrefix) && strings.HasSuffix(plain, ":"+strconv.FormatInt(offset, 10))
 }
 
 // LastingMark returns the metadata of any other offset that does not expire.

@@ -16,13 +16,20 @@ type stored struct {
 	offset, time int64
 	topicID      uuid.UUID
 	lasting      bool
+	marked       bool // its metadata is private.LastingMark
 }
 
 func storedOf(o Offset) stored {
 	if o.Copy {
 		o.Offset = -1
 	}
-	return stored{o.Offset, o.Time, o.TopicID, o.Lasting}
+	return stored{
+		offset:  o.Offset,
+		time:    o.Time,
+		topicID: o.TopicID,
+		lasting: o.Lasting,
+		marked:  o.Lasting && o.Metadata == "",
+	}
 }
 
 // commitUnheld sends a tool's commit without joining. Kafka refuses it if the group has members.
@@ -67,12 +74,16 @@ func (m *machine) batch(now time.Time) action {
 		if kind == Commit && !r.unsure && !decide(r, current) {
 			continue
 		}
+		m.refuseLateRenewals(r, at)
 		m.sent = append(m.sent, r)
 		for _, o := range r.Offsets {
 			if kind != Commit || o.Err != nil {
 				continue
 			}
 			o.Time, o.Lasting = now.UnixMilli(), r.Lasting
+			if o.renewsLastingMark() {
+				o.Time = m.offsets[o.Partition].time // tools must not take it for a new commit
+			}
 			if i, ok := at[o.Partition]; ok {
 				list[i] = o
 			} else {
@@ -84,6 +95,18 @@ func (m *machine) batch(now time.Time) action {
 		return action{step: heartbeat}
 	}
 	return action{step: commit, offsets: list}
+}
+
+// refuseLateRenewals keeps a Renewal from overwriting a client's commit. The expected offset does not
+// suffice, because the client may have committed the same offset with its own metadata and retention.
+func (m *machine) refuseLateRenewals(r *Request, batched map[Partition]int) {
+	for i := range r.Offsets {
+		o := &r.Offsets[i]
+		_, inBatch := batched[o.Partition]
+		if o.renewsLastingMark() && (inBatch || !m.offsets[o.Partition].marked) {
+			o.Err = ErrChanged
+		}
+	}
 }
 
 // decide compares a commit with the offsets that it would replace. It reports false if it has

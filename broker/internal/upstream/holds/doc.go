@@ -15,6 +15,7 @@
 //	member.go    the requests of a member to Kafka
 //	session.go   the search for a session timeout that Kafka allows
 //	lasting.go   offsets that do not expire
+//	marks.go     the metadata by which Muster knows those offsets
 //	describe.go  the questions that need no membership
 //
 // # States

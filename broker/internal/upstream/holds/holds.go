@@ -40,6 +40,9 @@ type Options struct {
 	ClusterID func() string
 	// Confirm returns nil if this daemon has coordinated a shard at some time after the call began.
 	Confirm func(ctx context.Context, shard int32) error
+	// WithoutEncodedMarks returns the daemons that would misread an encoded mark.
+	WithoutEncodedMarks func(context.Context) ([]int32, error)
+
 	Timeout time.Duration // of a request
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
@@ -53,6 +56,9 @@ type Holds struct {
 	joins   chan struct{} // has a token for each join under way
 	rejoins chan struct{} // likewise; they may wait long, and must not delay the joins
 	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
+
+	encodes     atomic.Bool // see EncodesMarks
+	plainNotice sync.Once   // logs why marks are not encoded yet
 
 	ctx     context.Context // of the actions
 	cancel  context.CancelFunc
@@ -115,6 +121,7 @@ func (h *Holds) count(is func(*group) bool) (n int) {
 // Run drives the groups until ctx ends. It releases none, so that the next coordinator can take
 // them over. If there is none, Kafka ends their sessions.
 func (h *Holds) Run(ctx context.Context) {
+	h.actions.Go(func() { h.awaitUpgrade(ctx) })
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {

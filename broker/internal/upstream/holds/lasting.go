@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // ZooKeeper and the registry never forget an offset, but Kafka does after offsets.retention.minutes.
@@ -37,19 +36,6 @@ type lastingCommit struct{ *kmsg.OffsetCommitRequest }
 
 func (lastingCommit) MaxVersion() int16 { return lastingVersion }
 
-func (h *Holds) isCopy(o Offset) bool {
-	return private.IsCopy(o.Metadata, o.Offset) && o.Metadata == private.CopyMark(h.opts.ClusterID(), o.Offset)
-}
-
-// readMark turns the mark of an offset from Kafka into its fields.
-func (h *Holds) readMark(o Offset) Offset {
-	o.Copy, o.Lasting = h.isCopy(o), private.IsCopy(o.Metadata, o.Offset)
-	if o.Metadata == private.LastingMark(o.Offset) {
-		o.Lasting, o.Metadata = true, ""
-	}
-	return o
-}
-
 func (h *Holds) sendCommit(ctx context.Context, g *group, req *kmsg.OffsetCommitRequest, lasting bool) (*kmsg.OffsetCommitResponse, error) {
 	commit := func(req kmsg.Request) (*kmsg.OffsetCommitResponse, error) {
 		return send[*kmsg.OffsetCommitResponse](ctx, h, h.sender(g.name), g, req)
@@ -58,7 +44,7 @@ func (h *Holds) sendCommit(ctx context.Context, g *group, req *kmsg.OffsetCommit
 		return commit(req)
 	}
 	req.RetentionTimeMillis = lastingRetention.Milliseconds()
-	resp, err := commit(lastingCommit{withMarks(*req)})
+	resp, err := commit(lastingCommit{h.withMarks(*req)})
 	if _, network := errors.AsType[net.Error](err); err != nil && !network && !kerr.IsRetriable(err) && h.MayExpire(ctx) {
 		return commit(req)
 	}
@@ -73,19 +59,6 @@ func (h *Holds) sendCommit(ctx context.Context, g *group, req *kmsg.OffsetCommit
 		}
 	}
 	return resp, nil
-}
-
-// withMarks returns a copy of a request in which each offset has metadata.
-func withMarks(req kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRequest {
-	req.Topics = slices.Clone(req.Topics)
-	for i := range req.Topics {
-		partitions := slices.Clone(req.Topics[i].Partitions)
-		for j, p := range partitions {
-			partitions[j].Metadata = new(cmp.Or(*p.Metadata, private.LastingMark(p.Offset)))
-		}
-		req.Topics[i].Partitions = partitions
-	}
-	return &req
 }
 
 // MayExpire reports whether Kafka says that it takes no lasting commits.

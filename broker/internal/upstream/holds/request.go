@@ -78,6 +78,8 @@ type Offset struct {
 	Lasting bool
 	// Copy means that the offset has this cluster's private.CopyMark, and counts as none. The holder sets it.
 	Copy bool
+	// PlainMark means that Kafka has the offset with a mark in the plain form; see Renewal. The holder sets it.
+	PlainMark bool
 
 	Expects  bool // the commit is to replace exactly the offset Expected, -1 for none
 	Expected int64

@@ -1,0 +1,119 @@
+package holds
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/kafka/private"
+)
+
+// A daemon reads both forms of a mark; see package private. It writes the plain form while the cluster has
+// a daemon that would take an encoded copy for a commit. Once it has begun to encode marks it does not go
+// back, because Kafka has such marks by then.
+
+// upgradePause is how often a daemon that writes plain marks looks whether the others have been upgraded.
+const upgradePause = time.Second
+
+// EncodesMarks reports whether all daemons are known to read encoded marks, so that this one writes them.
+func (h *Holds) EncodesMarks() bool { return h.encodes.Load() }
+
+// ChooseMarks looks whether this daemon may encode marks. Call it after the daemon has enrolled, and before
+// it serves clients. If the answer is no, Run keeps looking.
+func (h *Holds) ChooseMarks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
+	defer cancel()
+	earlier, err := h.opts.WithoutEncodedMarks(ctx)
+	if err != nil {
+		h.opts.Logger.Debug("cannot tell whether all daemons read encoded marks, trying again", "error", err)
+		return
+	}
+	if len(earlier) > 0 {
+		h.plainNotice.Do(func() {
+			h.opts.Logger.Info("offsets in Kafka get plain marks until these daemons are upgraded or forgotten; Kafka Streams up to 3.1 fails on such marks",
+				"daemons", safetext.Ranges(earlier))
+		})
+		return
+	}
+	h.encodes.Store(true)
+}
+
+func (h *Holds) awaitUpgrade(ctx context.Context) {
+	for !h.EncodesMarks() && pause.Sleep(ctx, upgradePause) {
+		h.ChooseMarks(ctx)
+	}
+}
+
+// inCurrentForm returns a plain mark in the form that this daemon writes.
+func (h *Holds) inCurrentForm(plain string) string {
+	if h.EncodesMarks() {
+		return private.EncodeMark(plain)
+	}
+	return plain
+}
+
+// CopyMark returns the metadata of a copy of an offset.
+func (h *Holds) CopyMark(offset int64) string {
+	return h.inCurrentForm(private.CopyMark(h.opts.ClusterID(), offset))
+}
+
+// withMarks returns a copy of a request in which each offset has metadata.
+func (h *Holds) withMarks(req kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRequest {
+	req.Topics = slices.Clone(req.Topics)
+	for i := range req.Topics {
+		partitions := slices.Clone(req.Topics[i].Partitions)
+		for j, p := range partitions {
+			// An import from Kafka brings the plain mark along as metadata.
+			if mark := private.LastingMark(p.Offset); *p.Metadata == "" || *p.Metadata == mark {
+				partitions[j].Metadata = new(h.inCurrentForm(mark))
+			}
+		}
+		req.Topics[i].Partitions = partitions
+	}
+	return &req
+}
+
+func (h *Holds) isCopy(o Offset) bool {
+	return private.IsCopy(o.Metadata, o.Offset) && private.DecodeMark(o.Metadata) == private.CopyMark(h.opts.ClusterID(), o.Offset)
+}
+
+// readMark turns the mark of an offset from Kafka into its fields.
+func (h *Holds) readMark(o Offset) Offset {
+	plain := private.DecodeMark(o.Metadata)
+	lastingMark := plain == private.LastingMark(o.Offset)
+	o.Copy = h.isCopy(o)
+	o.Lasting = lastingMark || private.IsCopy(plain, o.Offset)
+	// The mark of another cluster's copy stays as it is, because that cluster may have an earlier release.
+	o.PlainMark = (o.Copy || lastingMark) && plain == o.Metadata
+	if lastingMark {
+		o.Metadata = ""
+	}
+	return o
+}
+
+// Renewal returns the commit that replaces the plain mark of o, and changes nothing else. The holder refuses
+// that commit with ErrChanged if a client has committed since o was read, even the same offset.
+func Renewal(o Offset) Offset {
+	renewal := Offset{
+		Partition: o.Partition,
+		Offset:    o.Offset,
+		Lasting:   true,
+		Copy:      o.Copy,
+		Expects:   true,
+		Expected:  storedOf(o).offset,
+	}
+	if !o.Copy {
+		renewal.Metadata = private.EncodeMark(private.LastingMark(o.Offset))
+	}
+	return renewal
+}
+
+// renewsLastingMark reports whether o is the Renewal of an offset that is no copy. Any other commit
+// leaves it to the holder to add that mark.
+func (o Offset) renewsLastingMark() bool {
+	return o.Expects && o.Expected == o.Offset && o.Metadata == private.EncodeMark(private.LastingMark(o.Offset))
+}
