@@ -177,11 +177,11 @@ func (a *Announcement) Close(ctx context.Context) error {
 			return fmt.Errorf("delete registration %s: %w", a.o.Key, err)
 		}
 	}
-	a.closed.Do(func() { a.tell(AnnounceEvent{Kind: AnnounceClosed}) })
+	a.closed.Do(func() { a.notifyListener(AnnounceEvent{Kind: AnnounceClosed}) })
 	return nil
 }
 
-func (a *Announcement) tell(e AnnounceEvent) {
+func (a *Announcement) notifyListener(e AnnounceEvent) {
 	switch e.Kind {
 	case AnnounceRegistered:
 		a.o.Logger.Info("registered", "key", e.Registration.Key, "rev", e.Registration.Revision, "lease", LeaseText(e.Lease), "ttl", e.TTL)
@@ -208,7 +208,7 @@ func (a *Announcement) set(s *Session, reg Registration) {
 
 func (a *Announcement) registered(s *Session, reg Registration) {
 	a.set(s, reg)
-	a.tell(AnnounceEvent{Kind: AnnounceRegistered, Registration: reg, Lease: s.Lease(), TTL: s.TTL()})
+	a.notifyListener(AnnounceEvent{Kind: AnnounceRegistered, Registration: reg, Lease: s.Lease(), TTL: s.TTL()})
 }
 
 func (a *Announcement) revokeFormer(ctx context.Context) error {
@@ -263,15 +263,15 @@ func (a *Announcement) attempt(ctx context.Context, s *Session) (*Session, Regis
 func (a *Announcement) run(s *Session, reg Registration) {
 	defer close(a.stopped)
 	for {
-		err := a.hold(s, reg)
+		err := a.awaitLoss(s, reg)
 		if a.ctx.Err() != nil {
 			a.last = s
 			return
 		}
 		a.set(nil, Registration{})
-		a.tell(AnnounceEvent{Kind: AnnounceLost, Registration: reg, Lease: s.Lease(), TTL: s.TTL(), Err: err})
+		a.notifyListener(AnnounceEvent{Kind: AnnounceLost, Registration: reg, Lease: s.Lease(), TTL: s.TTL(), Err: err})
 		var ok bool
-		if s, reg, ok = a.again(s); !ok {
+		if s, reg, ok = a.registerAgain(s); !ok {
 			a.last = s
 			return
 		}
@@ -279,8 +279,8 @@ func (a *Announcement) run(s *Session, reg Registration) {
 	}
 }
 
-// hold waits until the registration is over, and returns why.
-func (a *Announcement) hold(s *Session, reg Registration) error {
+// awaitLoss waits until the registration is over, and returns why.
+func (a *Announcement) awaitLoss(s *Session, reg Registration) error {
 	ctx, cancel := s.Context(a.ctx)
 	defer cancel()
 	err := watchHeld(ctx, a.store, reg.Key, reg.Revision, s.Lease())
@@ -296,9 +296,9 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 	return err
 }
 
-// again retries the registration until it succeeds, or returns false after Close. In both
+// registerAgain retries the registration until it succeeds, or returns false after Close. In both
 // cases it returns the session that is still open, if any.
-func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
+func (a *Announcement) registerAgain(s *Session) (*Session, Registration, bool) {
 	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause, Jitter: true}
 	for {
 		ctx, cancel := context.WithTimeout(a.ctx, announceCallLimit)
@@ -313,11 +313,11 @@ func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
 		case err == nil:
 			return s, reg, true
 		case isHeld:
-			a.tell(AnnounceEvent{Kind: AnnounceHeld, Held: held})
+			a.notifyListener(AnnounceEvent{Kind: AnnounceHeld, Held: held})
 			a.waitHeld(s, held)
 		default:
 			delay := backoff.Next()
-			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: delay})
+			a.notifyListener(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: delay})
 			pause.Sleep(a.ctx, delay)
 		}
 	}

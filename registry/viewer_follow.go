@@ -210,7 +210,7 @@ func (f *follower) ask(ctx context.Context) {
 	if len(f.silent) > 0 {
 		least = firstProgressRetry
 	}
-	// Once the pause would be longer, the View's ticks repeat the request.
+	// Repeat the request after a growing pause. From Stall/4 on, the View's own tick repeats it.
 	if wait := max(least, f.store.Now()-f.askedAt); wait < f.o.Stall/4 && (f.asked != 0 || len(f.silent) > 0) {
 		f.retry.Reset(wait)
 	}

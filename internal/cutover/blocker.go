@@ -3,7 +3,7 @@ package cutover
 import "strings"
 
 // BlockerID returns the registration in the old ZooKeeper that keeps a group's consumers there
-// without partitions. It sorts before their ids, which begin with the group and "_".
+// without partitions. The id sorts before the consumers' ids, which begin with the group and "_".
 func BlockerID(group string) string { return group + "!muster" }
 
 // BlockerThread returns the value of the owner nodes that belong to the blocker.
@@ -13,8 +13,8 @@ func BlockerThread(group string) string { return BlockerID(group) + "-0" }
 // releases leave that value alone, and no consumer reads it.
 func BlockerName(cluster string) string { return "muster:" + cluster }
 
-// IsForeign reports whether a blocker belongs to another cluster, given the value of "ids". One without
-// a name is from an earlier release, and belongs to the cluster that has a record of the take.
+// IsForeign reports whether a blocker belongs to another cluster, given the value of "ids". A blocker
+// without a name is from an earlier release, and belongs to the cluster that has a record of the take.
 func IsForeign(name, cluster string, state State) bool {
 	if strings.HasPrefix(name, BlockerName("")) {
 		return name != BlockerName(cluster)

@@ -25,38 +25,39 @@ const (
 	maxNamed = 100
 )
 
-// Copies is what the copier knows of a group's offsets in Kafka; see package copier. It has its own
-// key, because commits compare the revision of the Record, and earlier releases drop unknown fields.
+// Copies is what the copier knows of a group's offsets in Kafka; see package copier. It is no part of
+// the Record, because each write to the Record fails the commits that compare its revision, and
+// because earlier releases drop the fields that they do not know.
 type Copies struct {
 	Version int32 `json:"version"`
-	// Revision is the one up to which the offset keys have been copied.
+	// Revision is the registry's revision up to which the offset keys have been copied.
 	Revision int64 `json:"revision,omitempty,string"`
-	// Seen is the revision of the last write to any of them, at which there were Keys. When it
-	// changes, the offsets are written back to the old ZooKeeper.
+	// Seen is the revision of the last write to any offset key, and Keys is the number of those keys.
+	// When Seen changes, the cut-over's coordinator writes the offsets back to the old ZooKeeper.
 	Seen int64 `json:"seen,omitempty,string"`
 	Keys int   `json:"keys,omitempty"`
-	// Deleted means that keys were deleted whose copies may remain.
+	// Deleted means that offset keys were deleted, and that Kafka may still have their copies.
 	Deleted bool `json:"deleted,omitempty"`
 	// Withdrawn means that the copies were removed after a return.
 	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Outdated is the revision up to which the keys are older than the commits of Kafka's clients.
 	Outdated int64 `json:"outdated,omitempty,string"`
 
-	// Problem says why offsets are not copied. Passing means that it may end within seconds.
+	// Problem says why offsets are not copied. Passing means that the problem may end within seconds.
 	Problem string `json:"problem,omitempty"`
 	Passing bool   `json:"passing,omitempty"`
 	// MayExpire means that Kafka has taken the copies only as ordinary commits.
 	MayExpire bool `json:"may_expire,omitempty"`
 
-	// Inspected means that the copier has seen the group in Kafka. The other fields are of the last time.
+	// Inspected means that the copier has seen the group in Kafka. The fields below are from the last time that it did.
 	Inspected bool `json:"inspected,omitempty"`
-	AtKafka   bool `json:"at_kafka,omitempty"` // its last consumers were Kafka's own clients
-	Ahead     bool `json:"ahead,omitempty"`    // such clients have committed larger offsets than the registry has
+	AtKafka   bool `json:"at_kafka,omitempty"` // the group's last consumers were Kafka's own clients
+	Ahead     bool `json:"ahead,omitempty"`    // Kafka's own clients have committed larger offsets than the registry has
 	// Doubts has what a consumer that started at Kafka now might skip.
 	Doubts Findings   `json:"doubts,omitzero"`
 	Moves  []Handover `json:"moves,omitempty"`
 
-	// Saved has the group's offsets in Kafka while that group is created anew.
+	// Saved keeps the group's offsets from Kafka while a recommit deletes the group in Kafka and creates it again.
 	Saved []SavedOffset `json:"saved,omitempty"`
 }
 
@@ -68,7 +69,8 @@ type SavedOffset struct {
 	Metadata  string `json:"m,omitempty"`
 }
 
-// ParseCopies reads a key below DirCopies. For a missing or unreadable one, everything is due.
+// ParseCopies reads a key below DirCopies. A missing or unreadable key gives the zero Copies, so that all
+// offsets are copied again.
 func ParseCopies(kv registry.KV) (c Copies) {
 	if json.Unmarshal(kv.Value, &c) != nil {
 		return Copies{}
@@ -79,7 +81,7 @@ func ParseCopies(kv registry.KV) (c Copies) {
 	return c
 }
 
-// AskCopier returns when the copier has carried out an action for some groups, or for all if there are none.
+// AskCopier returns when the copier has carried out an action for the named groups, or for all groups if none is named.
 func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit time.Duration, action string, groups ...string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, errors.New("the daemons have not answered; those of earlier releases copy nothing"))
 	defer cancel()
@@ -92,8 +94,9 @@ func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit
 	})
 }
 
-// ReadToStart is ReadGroup for a consumer that is about to read its offsets. If the group last ran at Kafka, it
-// has the copier replace the keys that the log has dropped since. A failure of that delays no consumer for long.
+// ReadToStart is ReadGroup for a consumer that is about to read its offsets. If the group last ran at Kafka,
+// retention may have passed the group's offsets in the registry. ReadToStart then asks the copier to
+// replace them with Kafka's, and waits at most rescueWait.
 func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	side, begun, err := readGroup(ctx, st, root, group)
 	if !begun || side.Facts(group).InZooKeeper {
@@ -101,14 +104,14 @@ func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, gro
 	}
 	if kv, _, _ := registry.GetKey(ctx, st, In(root).Copies(group)); kv != nil && ParseCopies(*kv).AtKafka {
 		if err := AskCopier(ctx, st, root, rescueWait, ActionCopy, group); errors.Is(err, registry.ErrPermission) {
-			pause.Sleep(ctx, rescueWait) // its registration has woken the copier
+			pause.Sleep(ctx, rescueWait) // the consumer may not ask, but its registration has woken the copier
 		}
 	}
 	return side, nil
 }
 
-// Recopy has the offsets of those groups copied now that have moved to Muster, or of all if there are none.
-// It returns their Copies. With an error, these may be out of date.
+// Recopy asks the copier to copy the offsets of the named groups now, or of all groups if none is named. It
+// returns the Copies of those that have moved to Muster. With an error, the Copies may be out of date.
 func Recopy(ctx context.Context, st registry.Store, root registry.Root, groups ...string) (map[string]Copies, error) {
 	copies, err := readCopies(ctx, st, root, groups)
 	if err != nil || len(copies) == 0 {
@@ -150,7 +153,8 @@ func readCopies(ctx context.Context, st registry.Store, root registry.Root, grou
 	return copies, err
 }
 
-// AwaitCopies follows a change of some groups' offsets. The error is a warning for the operator.
+// AwaitCopies waits until Kafka has copies of the offsets that a command has just changed. The change itself
+// has succeeded, so the error is only a warning for the operator.
 func AwaitCopies(ctx context.Context, st registry.Store, root registry.Root, groups ...string) error {
 	if len(groups) == 0 {
 		return nil

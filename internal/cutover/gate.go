@@ -18,10 +18,11 @@ const (
 	WantedFor = 15 * time.Second
 	// gateWait is how long a request waits for its group. Its client then tries again.
 	gateWait = 3 * time.Second
-	// answerWait is how long the coordinator's answer counts. After WantedFor it deletes the key unanswered.
+	// answerWait is how long the deletion of a key "wanted" counts as the coordinator's answer. It is
+	// shorter than WantedFor, after which the coordinator deletes the key without having taken the group.
 	answerWait = WantedFor * 2 / 3
-	// refreshEvery is how often a daemon has the offsets of a group that is here copied again for a
-	// reader that does not register.
+	// refreshEvery is how often a reader that does not register makes the coordinator copy its group's
+	// offsets from the old ZooKeeper again, after the take.
 	refreshEvery = 10 * time.Second
 	// maxWaiting bounds the groups for which requests wait at one daemon.
 	maxWaiting = 10_000
@@ -30,8 +31,9 @@ const (
 // ErrWaits means that the old ZooKeeper has a group.
 var ErrWaits = errors.New("the group has not moved from ZooKeeper to Muster yet; see muster cutover status")
 
-// A Gate makes the clients of one daemon wait that have no key below a group's ids, and asks the
-// coordinator for their groups. A nil Gate lets all of them pass.
+// A Gate serves those clients of one daemon that do not register below a group's ids. It makes such a client
+// wait until Muster has the client's group, and asks the coordinator to take that group. A nil Gate lets
+// all clients pass.
 type Gate struct {
 	store registry.Store
 	paths Paths
@@ -47,7 +49,7 @@ type Gate struct {
 type question struct {
 	until    time.Time
 	sent     bool
-	revision int64 // of the write, once it is known
+	revision int64 // the revision of that write, or zero until it is known
 	answered chan struct{}
 }
 
@@ -96,11 +98,11 @@ func (g *Gate) HasMoved(group string) bool {
 	if !exists {
 		return false
 	}
-	rec, _ := ParseRecord(kv) // the coordinator reports an unreadable one
+	rec, _ := ParseRecord(kv) // the coordinator reports an unreadable record
 	return rec.State == Here
 }
 
-// Check returns the conditions under which the cut-over allows op, or ErrWaits. It asks for nothing.
+// Check returns the conditions under which the cut-over allows op, or ErrWaits. It does not ask for a take.
 func (g *Gate) Check(group string, op authority.Op) ([]registry.Cond, error) {
 	side := g.Side(group)
 	if side != nil && !side.Facts(group).Allows(op) {
@@ -109,8 +111,8 @@ func (g *Gate) Check(group string, op authority.Op) ([]registry.Cond, error) {
 	return side.Unchanged(), nil
 }
 
-// Ask asks the coordinator for a group. The channel is closed when it has answered, which may never
-// happen. Callers that ask meanwhile share one question.
+// Ask asks the coordinator to take a group. The channel is closed when the coordinator has answered, which
+// may never happen. Callers that ask meanwhile share one question.
 func (g *Gate) Ask(group string) <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -126,8 +128,9 @@ func (g *Gate) Ask(group string) <-chan struct{} {
 	return q.answered
 }
 
-// Admit precedes a commit without membership, and returns its conditions. It has an idle group taken
-// from the old ZooKeeper. The error is an *authority.Objection, or ErrWaits if the client should try again.
+// Admit returns the conditions for a commit without membership. If the old ZooKeeper has the group, Admit
+// asks the coordinator to take it, which succeeds if the group is idle.
+// The error is an *authority.Objection, or ErrWaits if the client should try again.
 func (g *Gate) Admit(ctx context.Context, group string) ([]registry.Cond, error) {
 	if conds, err := g.Check(group, authority.Commit); err == nil {
 		return conds, nil
@@ -169,8 +172,8 @@ func (g *Gate) AwaitOffsets(ctx context.Context, group string) error {
 	return nil
 }
 
-// hasOffsets reports whether a group is here, with all that can be had of its commits in the old
-// ZooKeeper. A group that is here must not depend on that ZooKeeper, so a reader does not wait for a
+// hasOffsets reports whether Muster has a group, and has lately copied the group's commits from the old
+// ZooKeeper. A group at Muster must not depend on that ZooKeeper, so a reader does not wait for a
 // coordinator that is missing or has reported a failure.
 func (g *Gate) hasOffsets(group string) bool {
 	side := g.Side(group)
@@ -203,7 +206,7 @@ func (g *Gate) run(ctx context.Context) {
 	}
 }
 
-// review ends the questions that are answered or too old, and returns those to send.
+// review ends the questions that are answered or too old, and returns the questions that are not sent yet.
 func (g *Gate) review() (unsent map[string]*question, waiting bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

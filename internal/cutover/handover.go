@@ -20,7 +20,7 @@ import (
 const (
 	// maxRanges bounds the ranges that Findings name.
 	maxRanges = 20
-	// maxHandovers bounds those that one key keeps.
+	// maxHandovers bounds the Handovers that one key keeps.
 	maxHandovers = 10
 )
 
@@ -42,10 +42,10 @@ const (
 type Cause string
 
 const (
-	Larger     Cause = "larger-offset" // on the new side
+	Larger     Cause = "larger-offset" // the new side had a larger offset
 	OutsideLog Cause = "outside-log"
 	NoCopy     Cause = "no-copy"   // the new side lacked the offset
-	NoOffset   Cause = "no-offset" // so did the old side
+	NoOffset   Cause = "no-offset" // both sides lacked an offset
 	Unseen     Cause = "unseen"    // no daemon saw the offsets before the first consumer came
 )
 
@@ -67,8 +67,8 @@ func (r Range) String() string {
 
 // Findings are the partitions that are not intact.
 type Findings struct {
-	Causes map[Cause]int `json:"causes,omitempty"` // counts all of them
-	Ranges []Range       `json:"ranges,omitempty"` // has the first
+	Causes map[Cause]int `json:"causes,omitempty"` // counts all such partitions
+	Ranges []Range       `json:"ranges,omitempty"` // has the first maxRanges of them
 }
 
 // Add adds a range.
@@ -93,7 +93,7 @@ func (f Findings) Result() Result {
 	return Intact
 }
 
-// Text names up to most of the ranges.
+// Text names the first ranges, no more than most, and counts the others.
 func (f Findings) Text(most int) string {
 	var texts []string
 	for _, r := range f.Ranges[:min(most, len(f.Ranges))] {
@@ -112,7 +112,7 @@ func (f Findings) Text(most int) string {
 // A Handover is a group's change of sides. From equals To if the group has stayed while its offsets left the log.
 type Handover struct {
 	Time       time.Time `json:"time,omitzero"`
-	Revision   int64     `json:"revision"` // of the registry, just before
+	Revision   int64     `json:"revision"` // the registry's revision just before the move
 	From       string    `json:"from"`
 	To         string    `json:"to"`
 	Partitions int       `json:"partitions"`
@@ -129,7 +129,8 @@ func (h Handover) Summary() string {
 	return strings.TrimSuffix(fmt.Sprintf("from %s to %s, %s: %s", h.From, h.To, h.Result(), h.Text(3)), ": ")
 }
 
-// AppendHandover adds h to a copy of list. To make room, it drops the oldest of those that say least, but never the first.
+// AppendHandover adds h to a copy of list. To make room, it drops the oldest intact Handover, or else the
+// oldest unknown one, or else the oldest gap. The first Handover always stays.
 func AppendHandover(list []Handover, h Handover) []Handover {
 	list = slices.Clone(list)
 	for _, result := range []Result{Intact, Unknown, Gap} {
@@ -142,7 +143,7 @@ func AppendHandover(list []Handover, h Handover) []Handover {
 	return append(list, h)
 }
 
-// ParseMoves reads a key below DirMoves. An unreadable one has none.
+// ParseMoves reads a key below DirMoves. An unreadable key has no Handovers.
 func ParseMoves(kv registry.KV) (list []Handover) {
 	if json.Unmarshal(kv.Value, &list) != nil {
 		return nil
@@ -150,7 +151,7 @@ func ParseMoves(kv registry.KV) (list []Handover) {
 	return list
 }
 
-// Handovers returns those of a group, oldest first.
+// Handovers returns a group's moves, oldest first. It adds the takes that no daemon has recorded.
 func (e Estate) Handovers(group string) []Handover {
 	list, rec := slices.Clone(e.Moves[group]), e.Records[group]
 	switch wasHere := rec.State == Here || rec.Returned; {

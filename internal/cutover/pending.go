@@ -55,7 +55,7 @@ func PatternOf(group string) string {
 	return regexp.QuoteMeta(group)
 }
 
-// Patterns are those of the groups that the operator leaves behind.
+// Patterns match the groups that the operator leaves behind.
 type Patterns []Pattern
 
 // Match reports whether any pattern matches the name.
@@ -114,7 +114,8 @@ func (p Paths) waive(group, why string) registry.Op {
 	return registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(p.Pending(group))}, Else: p.SetWaived(group, why)})
 }
 
-// Imported ends the wait of those groups that no daemon can take, because they have got their offsets by hand.
+// Imported is called after an import has given groups their offsets. It ends the wait of the stranded
+// groups among them, which no daemon could take.
 func Imported(ctx context.Context, st registry.Store, root registry.Root, groups []string) error {
 	e, err := ReadVisible(ctx, st, root)
 	var ops []registry.Op

@@ -82,7 +82,8 @@ func (p Paths) Copies(group string) string  { return p.ofGroup(DirCopies, group)
 
 func (p Paths) Aside(topic, group string) string { return p.ofGroup(DirAside, topic+":"+group) }
 
-// IsDetail reports whether a key is one of the large ones that do not decide which side has a group.
+// IsDetail reports whether a key is below DirCopies, DirMoves or DirAside. Those keys are large, and do not
+// decide which side has a group.
 func (p Paths) IsDetail(key string) bool {
 	rest, ok := strings.CutPrefix(key, p.base)
 	return ok && (strings.HasPrefix(rest, DirCopies+"/") || strings.HasPrefix(rest, DirMoves+"/") || strings.HasPrefix(rest, DirAside+"/"))
@@ -152,13 +153,13 @@ type Record struct {
 	// larger mzxid was written behind Muster's back.
 	Zxid int64 `json:"zxid,omitempty,string"`
 
-	// Kept describes the offsets of the old ZooKeeper that the last copy has left there. Unseen means
-	// that they were written after the take, and no operator has been told yet.
+	// Kept describes the offsets in the old ZooKeeper that the last take has not copied to the registry.
+	// Unseen means that those offsets were written after the take, and that no operator has been told yet.
 	Kept     string `json:"kept,omitempty"`
 	Unseen   bool   `json:"unseen,omitempty"`
-	SeenZxid int64  `json:"seen_zxid,omitempty,string"` // what Zxid was before them
+	SeenZxid int64  `json:"seen_zxid,omitempty,string"` // what Zxid was before those writes
 
-	revision int64 // of the key
+	revision int64 // the revision of the record's key
 }
 
 // ParseRecord reads a Record. A missing key, with revision 0, means There. An unreadable record
@@ -218,9 +219,9 @@ const (
 type Request struct {
 	Version       int32    `json:"version"`
 	Action        string   `json:"action"`
-	IgnoreReaders bool     `json:"ignore_readers,omitempty"` // those that never register
+	IgnoreReaders bool     `json:"ignore_readers,omitempty"` // do not wait for readers that never register
 	Refused       string   `json:"refused,omitempty"`        // the reason, and what to do
-	Groups        []string `json:"groups,omitempty"`         // for the copier; none means all
+	Groups        []string `json:"groups,omitempty"`         // the groups of a request to the copier; empty means all groups
 }
 
 // An Estate is all keys of a cut-over at one revision.
@@ -235,7 +236,7 @@ type Estate struct {
 	Reports map[string]Report
 	// Counted means that Pending has all groups that needed the old ZooKeeper when a daemon last read it.
 	Counted bool
-	Pending map[string]bool // false for a group without offsets there, which need not wait
+	Pending map[string]bool // false for a group without offsets in ZooKeeper, which need not wait
 	Wanted  map[string]bool
 	Aside   []registry.KV
 	Extra   []string // the groups whose nodes outside Kafka's layout have been copied
@@ -276,7 +277,7 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 		case kv.Key == p.Outage():
 			e.Outage = string(kv.Value)
 		case dir == DirRecords:
-			e.Records[group], _ = ParseRecord(kv) // the coordinator reports an unreadable one
+			e.Records[group], _ = ParseRecord(kv) // the coordinator reports an unreadable record
 		case kv.Key == p.Census():
 			e.Counted = true
 		case dir == DirAside:

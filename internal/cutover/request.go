@@ -140,7 +140,7 @@ func admit(ctx context.Context, st registry.Store, group string, read func() (*G
 		case objection == nil:
 			return side.Unchanged(), nil
 		case !objection.Wait:
-			if asked { // the key would pass for a reader that waits, until it expires
+			if asked { // otherwise the key "wanted" would pass for a waiting reader until it expires
 				_, _ = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(side.paths.Wanted(group))}})
 			}
 			return nil, objection
@@ -164,7 +164,7 @@ type Move struct {
 }
 
 // Send makes the request for the group of each Move, fills in the results, and counts them in done. It
-// gives up when none has come for the time of patience.
+// gives up when no result has come for the duration patience.
 func (r Request) Send(ctx context.Context, st registry.Store, root registry.Root, moves []Move, patience time.Duration, done *atomic.Int64) error {
 	err := withSession(ctx, st, func(session *registry.Session) error {
 		ctx, stop := context.WithCancelCause(ctx)

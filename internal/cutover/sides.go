@@ -50,7 +50,8 @@ type Group struct {
 	paths Paths
 	// stranded means that the group waits although no daemon has --zookeeper-from.
 	stranded bool
-	// Inquire sets these.
+	// absent means that Inquire has found no trace of the group in the old ZooKeeper. doubt says why
+	// Inquire got no answer.
 	absent bool
 	doubt  string
 }
@@ -128,7 +129,7 @@ func (p Paths) GroupIn(s registry.Snapshot, prefix int, group string) *Group {
 	return p.Parse(kvs).Group(group)
 }
 
-// Facts returns those that the cut-over contributes. g may be nil.
+// Facts returns the facts about a group's users that the cut-over contributes. g may be nil.
 func (g *Group) Facts(name string) authority.Facts {
 	if g == nil {
 		return authority.Facts{Group: name}
@@ -146,7 +147,7 @@ func (g *Group) Absence() string {
 
 // OffsetsThere reports whether a read of offsets must go to the old ZooKeeper. g may be nil.
 func (g *Group) OffsetsThere() bool {
-	leaving := g != nil && g.Record.State == Returning && !g.Record.Undo // they are not written there yet
+	leaving := g != nil && g.Record.State == Returning && !g.Record.Undo // the return has not written the offsets to ZooKeeper yet
 	return !leaving && !g.Facts("").Allows(authority.Read)
 }
 
@@ -164,7 +165,7 @@ func (g *Group) Here() bool { return g.Record.State == Here }
 // Stranded reports whether the group waits for a flag that no daemon has. g may be nil.
 func (g *Group) Stranded() bool { return g != nil && g.stranded }
 
-// WithMembers returns g for a group that has members at Muster. No coordinator reports on a stranded one.
+// WithMembers returns g for a group that has members at Muster. No coordinator reports on a stranded group.
 func (g *Group) WithMembers() *Group {
 	if !g.Stranded() {
 		return g
@@ -193,7 +194,7 @@ type Problem struct {
 	Since, Due time.Time
 }
 
-// Problems returns those of the group, the gravest first. g may be nil.
+// Problems returns the group's problems, the gravest first. g may be nil.
 func (g *Group) Problems() (list []Problem) {
 	if g == nil {
 		return nil
@@ -232,7 +233,7 @@ func UnreadText(topics []string) string {
 	return "only consumers that wait for the group subscribe to topic " + safetext.List(topics, 3)
 }
 
-// Hosts returns those of the consumers in ZooKeeper that the report names.
+// Hosts returns the hosts of the consumers in ZooKeeper that the report names.
 func (g *Group) Hosts() []string {
 	hosts := make([]string, len(g.Report.IDs))
 	for i, id := range g.Report.IDs {

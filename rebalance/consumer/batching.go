@@ -153,7 +153,8 @@ func (g *gatherer) closeBatch(bytes int64) bool {
 		g.counted = len(g.list)
 		g.charged += bytes
 		total, limit := g.memory.Add(bytes), int64(g.o.d.c.cfg.MaxTotalBytes)
-		// Without the share, idle partitions could force a busy one to deliver single records.
+		// Flush only a batch that uses its equal part of the limit. Otherwise the open batches of idle
+		// partitions would make a busy partition flush after each record.
 		if total > limit && g.charged >= limit/g.batches.Load() {
 			return g.flush()
 		}

@@ -31,7 +31,7 @@ import (
 const (
 	// copyEvery is how often offsets that have advanced are copied.
 	copyEvery = time.Minute
-	// All groups are compared more often if they are few: after sweepCost for each, but no sooner than minSweep.
+	// The pause between two sweeps is sweepCost for each group, at least minSweep, and at most copyEvery.
 	minSweep, sweepCost = 5 * time.Second, 30 * time.Millisecond
 	// gatherPause lets a burst of changes share a pass.
 	gatherPause = 50 * time.Millisecond
@@ -64,7 +64,7 @@ type Options struct {
 	Kafka    *upstream.Cluster
 	Holds    *holds.Holds
 	Gate     *cutover.Gate
-	// Address is that of this daemon, and Dialer reaches all daemons.
+	// Address is this daemon's address, and Dialer reaches all daemons.
 	Address string
 	Dialer  client.Dialer
 	// Session returns the daemon's newest session.
@@ -92,7 +92,7 @@ func New(o Options) *Copier {
 		logs: logs{kafka: o.Kafka, client: o.Kafka.NewClient(), asking: make(chan struct{}, 1), topics: map[string]topicLogs{}}}
 }
 
-// Run takes part in the election until ctx ends, once a cut-over has begun.
+// Run takes part in the election of the copier until ctx ends. It waits until a cut-over has begun.
 func (c *Copier) Run(ctx context.Context) {
 	defer c.logs.client.Close()
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
@@ -195,8 +195,8 @@ func (t *term) sweepAllGroups(ctx context.Context) (next time.Duration, err erro
 	return next, cmp.Or(err, t.withdraw(ctx, t.recorded()))
 }
 
-// noteChanges makes a group due after its take, a change of its phase, the departure of its last member,
-// and the arrival of one that comes back from Kafka.
+// noteChanges makes a group due when it is taken, when its phase changes, when its last member leaves,
+// and when a member registers after the group has run at Kafka.
 func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 	for _, e := range events {
 		switch dir, name, _ := t.paths.Locate(e.Key); dir {
@@ -222,6 +222,7 @@ func (t *term) wake(group string) {
 	pause.Signal(t.woken)
 }
 
+// recorded returns the groups that have a Record or Copies. A name may occur twice.
 func (t *term) recorded() (names []string) {
 	for _, kv := range t.view.Snapshot().WithPrefix(t.paths.Dir(cutover.DirCopies), t.paths.Records()) {
 		if _, name, ok := t.paths.Locate(kv.Key); ok {
@@ -231,12 +232,12 @@ func (t *term) recorded() (names []string) {
 	return names
 }
 
-// groupsHere returns those of the names that Muster has taken, or whose recommit has not finished.
+// groupsHere keeps the names of the groups that Muster has taken, or whose recommit has not finished.
 func (t *term) groupsHere(names []string) []string {
 	s := t.view.Snapshot()
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(names))), func(name string) bool {
 		kv, _ := s.Get(viewCutover, t.paths.Record(name))
-		rec, _ := cutover.ParseRecord(kv) // the coordinator reports an unreadable one
+		rec, _ := cutover.ParseRecord(kv) // the cut-over's coordinator reports an unreadable record
 		kv, _ = s.Get(viewCutover, t.paths.Copies(name))
 		return rec.State != cutover.Here && len(cutover.ParseCopies(kv).Saved) == 0
 	})
@@ -265,6 +266,8 @@ func (t *term) checkReleases() error {
 	return fmt.Errorf("daemon %s has an earlier release; upgrade it, or remove it with muster brokers forget", safetext.Ranges(old))
 }
 
+// answerRequests carries out the open requests. It deletes the key of a request that has succeeded, and
+// writes the reason into the key of a request that has failed.
 func (t *term) answerRequests(ctx context.Context) error {
 	for _, kv := range t.view.Snapshot().WithPrefix(t.paths.Dir(cutover.DirRecopy)) {
 		var r cutover.Request

@@ -15,24 +15,25 @@ import (
 )
 
 const (
-	// logsLimit bounds a question about logs. A consumer waits no longer than consumerLimit.
+	// logsLimit bounds a request for the logs' bounds. A consumer waits in Rescue for at most consumerLimit.
 	logsLimit, consumerLimit = 5 * time.Second, 2 * time.Second
-	// logsLast is how long an answer serves consumers, and silenceLasts how long the lack of one does.
+	// logsLast is how long Rescue and Audit reuse the bounds of a log. After Kafka has not answered
+	// in time, Rescue does not ask again for silenceLasts.
 	logsLast, silenceLasts = time.Second, 10 * time.Second
 )
 
-// bounds are the start and the end of a log, or none.
+// bounds are the start and the end of a log. Both are none if Kafka has not told them.
 type bounds struct{ start, end int64 }
 
 func (b bounds) known() bool               { return b.start != none }
 func (b bounds) has(offset int64) bool     { return b.known() && b.start <= offset && offset <= b.end }
 func (b bounds) dropped(offset int64) bool { return offset < b.start }
 
-// logs knows the bounds of Kafka's logs. Callers share questions, so thousands of groups cost few.
+// logs knows the bounds of Kafka's logs. Callers share the answers, so thousands of groups need only a few requests.
 type logs struct {
 	kafka  *upstream.Cluster
 	client *upstream.Client
-	asking chan struct{} // has a token during a question
+	asking chan struct{} // has a token while a request is under way
 
 	mu     sync.Mutex
 	topics map[string]topicLogs
@@ -43,7 +44,7 @@ type topicLogs struct {
 	partitions []bounds
 }
 
-// read returns the bounds of each partition of the served topics, as of since or later.
+// read returns the bounds of each partition of the served topics. It asks Kafka again for bounds that are older than since.
 func (l *logs) read(ctx context.Context, topics []string, since time.Time) map[string][]bounds {
 	found, stale := l.lookUp(topics, since)
 	if len(stale) == 0 || l.kafka.Up() != nil {
@@ -76,7 +77,7 @@ func (l *logs) read(ctx context.Context, topics []string, since time.Time) map[s
 	return found
 }
 
-// lookUp gives the stale topics unknown bounds.
+// lookUp returns the bounds that were read after since. The other topics are stale, and get unknown bounds.
 func (l *logs) lookUp(topics []string, since time.Time) (found map[string][]bounds, stale []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,8 +94,9 @@ func (l *logs) lookUp(topics []string, since time.Time) (found map[string][]boun
 	return found, stale
 }
 
-// Rescue precedes a consumer's start at an offset from the registry. If the log has dropped that offset
-// while the group ran at Kafka, it does what Audit does, and reports true. A failure delays no consumer for long.
+// Rescue is called before a consumer starts at an offset from the registry. Retention may have passed that
+// offset while the group ran at Kafka. Rescue then calls Audit, and reports true, so that the caller
+// reads the key again. It waits for at most consumerLimit.
 func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition, offset int64) bool {
 	if silent := c.silent.Load(); silent != nil && time.Since(*silent) < silenceLasts {
 		return false
@@ -112,8 +114,9 @@ func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition,
 	return dropped
 }
 
-// Audit compares a group's offset keys with the logs, before consumers go on at them. It raises those that
-// the log has dropped to Kafka's larger offsets. It returns the partitions that are not known to be intact.
+// Audit compares a group's offset keys with the logs, before consumers start at those keys. If the log has
+// dropped a key's offset and still has Kafka's, the key gets Kafka's offset. Audit returns the partitions
+// that are not known to be intact.
 func (c *Copier) Audit(ctx context.Context, group string) (found cutover.Findings) {
 	f := &facts{name: group}
 	err := c.readKeys(ctx, []*facts{f})
@@ -141,7 +144,7 @@ func (c *Copier) Audit(ctx context.Context, group string) (found cutover.Finding
 	return found
 }
 
-// raiseKeys gives partitions the offsets that Kafka has, unless their keys have changed.
+// raiseKeys writes Kafka's offsets into the keys of rows. It leaves out a key that has changed since it was read.
 func (c *Copier) raiseKeys(ctx context.Context, group string, rows ...row) error {
 	var ops []registry.Op
 	for _, r := range rows {

@@ -34,7 +34,7 @@ const (
 	maxProblem = 500
 )
 
-// readKeys adds what the registry has of the groups.
+// readKeys adds the offset keys of each group to its facts, with a row for each key.
 func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 	const opsEach = 2
 	root := c.opts.Root
@@ -67,7 +67,8 @@ func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 	return nil
 }
 
-// addRows completes the rows of the groups, for all partitions of their topics. The bounds are from after since.
+// addRows gives each group a row for every partition of its topics, with Kafka's offset and the log's
+// bounds. It uses no bounds that were read before since.
 func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 	topics := make([][]string, len(list))
 	for i, f := range list {
@@ -75,7 +76,8 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 			topics[i] = append(topics[i], r.Topic)
 		}
 		for _, o := range f.Offsets {
-			if o.Lasting || len(f.keys) == 0 { // the others are of topics that only Kafka's clients have read
+			// If the group has keys, an ordinary offset in another topic is from Kafka's clients alone.
+			if o.Lasting || len(f.keys) == 0 {
 				topics[i] = append(topics[i], o.Topic)
 			}
 		}
@@ -107,8 +109,9 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 	}
 }
 
-// gather returns the facts of groups. It reads Kafka first and the logs last, so that a commit in
-// between makes no offset seem too large.
+// gather returns the facts of groups. It reads Kafka's offsets, then the keys, and then the logs' bounds.
+// In another order, a commit between two reads could make Kafka's offset seem larger than the key,
+// or the key larger than the log's end. With a refusal, gather does not ask Kafka.
 func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*facts, error) {
 	list, upstreams := make([]*facts, len(names)), slices.Repeat([]holds.Upstream{{Err: refusal}}, len(names))
 	if refusal == nil {
@@ -210,7 +213,8 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 	return t.save(ctx, f, p.after, nil)
 }
 
-// write goes through the group's coordinator, which orders these commits among all others.
+// write carries out a plan. The commits go through the group's coordinator, which orders them among
+// the commits of the group's consumers.
 func (t *term) write(ctx context.Context, group string, p plan) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
@@ -264,7 +268,7 @@ func (t *term) metadataOf(o holds.Offset) string {
 	return o.Metadata
 }
 
-// save stores the state of a group, with the failure of its copy, unless nothing has changed.
+// save stores c as the state of a group, with failure as its Problem. It writes nothing if the state is unchanged.
 func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure error) error {
 	c.Version = 1
 	if lostRace(failure) { // the next pass sees the winner
@@ -283,7 +287,7 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 		t.opts.Logger.Warn("offsets are not copied to Kafka; a consumer that starts there may skip records", "group", f.name, "error", c.Problem)
 	}
 	op := cutover.Put(t.paths.Copies(f.name), c, 0)
-	if f.takenAt == 0 && len(c.Saved) == 0 { // it had the key only for a recommit
+	if f.takenAt == 0 && len(c.Saved) == 0 { // a group that was never taken has the key only during a recommit
 		op = registry.Delete(op.Key)
 	}
 	if err := t.commit(ctx, op); err != nil {
@@ -293,7 +297,8 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 	return nil
 }
 
-// recommit creates a stopped group anew in Kafka, with its offsets there and those that only the registry has.
+// recommit deletes a stopped group in Kafka, and creates it again. The new group gets the offsets that Kafka
+// had, and those that only the registry has. They are saved in the registry meanwhile, in case of a crash.
 func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	if hold := t.opts.Holds.Describe(ctx, []string{name})[0]; hold.Held && len(hold.Others) == 0 {
 		users, err := keys.ReadAuthority(ctx, t.opts.Store, t.opts.Root, name, 0)
@@ -348,7 +353,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	return cmp.Or(err, t.save(ctx, f, c, nil))
 }
 
-// restoreSaved commits what Kafka lacks after a recommit that has failed.
+// restoreSaved commits the saved offsets that Kafka lacks after a failed recommit.
 func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	present := map[holds.Partition]bool{}
 	for _, o := range f.Offsets {
@@ -363,7 +368,7 @@ func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	f.last = nil
 	c := f.before
 	if err := t.opts.Holds.CommitDirectly(ctx, f.name, lacking); err != nil {
-		c.AtKafka = false // the start of its clients is another move
+		c.AtKafka = false // Kafka's clients may now start without offsets, so their start is judged as a new move
 		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after muster cutover recommit; stop the group's consumers: %v", err))
 	}
 	c.Saved = nil

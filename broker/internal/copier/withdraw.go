@@ -8,8 +8,8 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 )
 
-// withdraw removes the copies of those groups that have returned to the old ZooKeeper. Nothing renews
-// them there, and the old offset checker would prefer them to ZooKeeper's offsets.
+// withdraw removes the copies of the groups that have returned to the old ZooKeeper. Nothing keeps those
+// copies up to date, and the old offset checker would show them instead of ZooKeeper's offsets.
 func (t *term) withdraw(ctx context.Context, names []string) (failure error) {
 	s := t.view.Snapshot()
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
@@ -32,7 +32,7 @@ func (t *term) withdrawOf(ctx context.Context, f *facts) error {
 	}
 	delete(t.sightings, f.name)
 	c := f.before
-	c.Revision = 0 // first, so that the next take copies all offsets even after a crash
+	c.Revision = 0 // saved before the withdrawal, so that the next take copies all offsets even after a crash
 	if err := t.save(ctx, f, c, nil); err != nil {
 		return err
 	}

@@ -84,12 +84,12 @@ func (r *Reader) Read(ctx context.Context, f func(oldzk.Reader) error) error {
 			if s.err != nil {
 				return s.err
 			}
-			// Its calls take no context, and end only with the session.
+			// The session's calls take no context, so only closing the session ends a call that hangs.
 			defer time.AfterFunc(readLimit, func() {
 				s.Close()
 				select {
 				case r.broken <- s.ZooKeeper:
-				default: // another read has said so
+				default: // Another read has already reported the broken connection.
 				}
 			}).Stop()
 			return f(s.ZooKeeper)
