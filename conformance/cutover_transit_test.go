@@ -200,18 +200,61 @@ func TestTransitAfterAnUpgrade(t *testing.T) {
 		}
 	}, "finish the roll to Muster")
 	r.awaitOutput("cutover verify", `^taken +- +zookeeper +muster +unknown`, `^billing .* zookeeper +muster +intact`)
-	for group, mark := range map[string]string{"taken": "l\x00\x00muster-copy:", "migrated": "l\x00\x00muster:"} {
-		until(t, patience, "the offsets of "+group+" last", func() bool {
-			fetched, _ := r.behind.admin.FetchOffsets(t.Context(), group)
-			decoded, err := base64.StdEncoding.DecodeString(fetched["ordinals"][2].Metadata)
-			return err == nil && strings.HasPrefix(string(decoded), mark)
-		})
-	}
+	r.awaitEncodedMarks()
 	billing.stopWithBacklog()
 	taken.startJava(r.behind.direct)
 	taken.wantExact("at Kafka, without a migration")
 	taken.stopAll()
 	r.topicLosesItsID(billing)
+}
+
+// markOf returns the metadata of one of a group's offsets in Kafka.
+func (r *rollout) markOf(group string) string {
+	fetched, _ := r.behind.admin.FetchOffsets(r.t.Context(), group)
+	return fetched["ordinals"][2].Metadata
+}
+
+func (r *rollout) awaitEncodedMarks() {
+	r.t.Helper()
+	for group, mark := range map[string]string{"taken": "l\x00\x00muster-copy:", "migrated": "l\x00\x00muster:"} {
+		until(r.t, patience, "the offsets of "+group+" have marks in Base64", func() bool {
+			decoded, err := base64.StdEncoding.DecodeString(r.markOf(group))
+			return err == nil && strings.HasPrefix(string(decoded), mark)
+		})
+	}
+}
+
+const plainMarksCommit = "ba9f04ac33265d52c04c96ba479fc6ddc1338be3"
+
+// The copies and marks of an earlier release count after a rolling upgrade. Its daemons never meet the new marks.
+func TestTransitReplacesPlainMarks(t *testing.T) {
+	soakOnly(t, "builds an earlier release")
+	t.Parallel()
+	r := newRollout(t)
+	r.daemons.use(releasedBinary(t, plainMarksCommit))
+	taken, migrated := r.runAtZooKeeper("taken"), r.runAtZooKeeper("migrated")
+	taken.stopWithBacklog()
+	migrated.stopWithBacklog()
+	r.daemons.startAll()
+	r.daemons.tool("cutover", "take", "taken", "migrated")
+	r.daemons.tool("offsets", "migrate", "migrated")
+	r.daemons.use(r.muster)
+	for _, n := range r.daemons.nodes {
+		// The command verify makes the copier compare all groups with Kafka.
+		r.awaitOutput("cutover verify", `^taken .* zookeeper +muster +intact`)
+		if copied, lasting := r.markOf("taken"), r.markOf("migrated"); !strings.HasPrefix(copied, "muster-copy:") || !strings.HasPrefix(lasting, "muster:") {
+			t.Fatalf("the marks are %q and %q while a daemon of the earlier release runs", copied, lasting)
+		}
+		n.terminate()
+		r.daemons.restart(n)
+	}
+	r.awaitEncodedMarks()
+	for _, d := range []*deployment{taken, migrated} {
+		d.startJava(r.behind.direct)
+		d.wantExact("at Kafka, after the upgrade")
+		d.stopAll()
+	}
+	r.tool("cutover", "verify")
 }
 
 // The topic tool of 0.8.2 drops a topic's id, and the next controller gives it another.

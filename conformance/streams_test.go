@@ -23,9 +23,9 @@ type wordCount struct {
 	want, got map[string]int
 }
 
-func newWordCountPeer(o *outside) *peer {
+func newWordCountPeer(o *outside, mavenOptions ...string) *peer {
 	o.t.Helper()
-	p := newPeer(o.sandbox, "members")
+	p := newPeer(o.sandbox, "members", mavenOptions...)
 	p.compile(o.source("members", "WordCount.java"))
 	p.options = []string{"-Djava.io.tmpdir=" + o.dir} // a killed JVM leaves RocksDB's library there
 	return p
@@ -64,18 +64,29 @@ func TestStreamsWordCount(t *testing.T) {
 	w.awaitCounts("a kill of the daemon", false)
 }
 
-// A migrated group goes on at Kafka as a streams group, which DescribeGroups does not know.
-func TestTransitToAStreamsGroup(t *testing.T) {
-	soakOnly(t, "starts Kafka 4.4, and downloads Kafka Streams with RocksDB")
+// A migrated group goes on at Kafka with Kafka Streams. Version 3.1 dies of metadata that is not
+// Base64, and 4.4 forms a streams group, which DescribeGroups does not know.
+func TestTransitToKafkaStreams(t *testing.T) {
+	soakOnly(t, "starts Kafka 4.4, and downloads two versions of Kafka Streams with RocksDB")
 	t.Parallel()
-	k := startKafka(newSandbox(t), kafkaSetup{})
+	for version, streamsProtocol := range map[string]bool{"3.1.2": false, "4.4.0": true} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			k := startKafka(newSandbox(t), kafkaSetup{})
+			o := &outside{k.sandbox, k.direct}
+			w := &wordCount{outside: o, streams: newWordCountPeer(o, "-Dstreams.version="+version), want: map[string]int{}, got: map[string]int{}}
+			w.streams.options = append(w.streams.options, fmt.Sprint("-DstreamsProtocol=", streamsProtocol))
+			w.replaceMigratedGroup(k)
+		})
+	}
+}
+
+func (w *wordCount) replaceMigratedGroup(k *realKafka) {
 	k.createTopic("text", 1)
 	k.createTopic("counts", 1)
+	w.client = k.connect(kgo.ConsumeTopics("counts"))
 	e := &estate{cluster: newCluster(k.sandbox)}
 	e.startDaemon("--kafka", k.direct)
-	o := &outside{k.sandbox, k.direct}
-	w := &wordCount{outside: o, streams: newWordCountPeer(o), client: k.connect(kgo.ConsumeTopics("counts")), want: map[string]int{}, got: map[string]int{}}
-	w.streams.options = append(w.streams.options, "-DstreamsProtocol=true")
 
 	w.write()
 	e.awaitOutput("offsets reset wordcount --topic text --to-latest --store registry --execute", `offsets undo`)
@@ -84,17 +95,17 @@ func TestTransitToAStreamsGroup(t *testing.T) {
 	w.write()
 	instance := w.startInstance()
 	w.awaitCounts("the migration", true)
-	until(t, javaPatience, "the application has committed", func() bool { return k.committed("wordcount", "text")[0] == 4_000 })
+	until(w.t, javaPatience, "the application has committed", func() bool { return k.committed("wordcount", "text")[0] == 4_000 })
 
 	e.awaitOutput("cutover status --all", `^wordcount +kafka .* 1\(.* - +-$`)
 	if out, status := e.try("cutover", "recommit", "wordcount"); status == 0 || !strings.Contains(out, "it has consumers at Kafka") {
-		t.Errorf("a recommit beside the application exits with %d:\n%s", status, out)
+		w.t.Errorf("a recommit beside the application exits with %d:\n%s", status, out)
 	}
 	instance.signal(syscall.SIGTERM)
 	instance.exits(128+int(syscall.SIGTERM), javaPatience)
 	e.tool("cutover", "verify")
 	if got := k.committed("wordcount", "text")[0]; got != 4_000 {
-		t.Errorf("the stopped application is at %d, want 4000", got)
+		w.t.Errorf("the stopped application is at %d, want 4000", got)
 	}
 }
 

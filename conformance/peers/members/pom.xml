@@ -6,11 +6,14 @@
   <artifactId>members</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
+  <properties>
+    <streams.version>4.4.0</streams.version>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>
-      <version>4.4.0</version>
+      <version>${streams.version}</version>
     </dependency>
     <!-- Kafka's jars come without a logger. This one writes to standard error and needs no configuration file. -->
     <dependency>
