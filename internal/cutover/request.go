@@ -94,7 +94,7 @@ func (r Request) send(ctx context.Context, st registry.Store, session *registry.
 // Inquire asks the coordinator whether the old ZooKeeper knows the group, if op depends on that. Without a
 // record, each name counts as ZooKeeper's, even that of a new group or of one at Kafka. g may be nil.
 func (g *Group) Inquire(ctx context.Context, st registry.Store, op authority.Op) {
-	if g.Facts("").Allows(op) || g.Record.State != There || g.Reported() {
+	if !g.Facts("").ObjectsBy(authority.ByCutover, op) || g.Record.State != There || g.Reported() {
 		return
 	}
 	err := errors.New(g.Outage)

@@ -169,12 +169,16 @@ func none() Value { return Value{Offset: offsets.None} }
 func (f Facts) users() authority.Facts {
 	u := cmp.Or(f.keys, &keys.Group{}).Authority(f.Group, f.side, f.unregistered)
 	u.Migrating = f.Phase() != registry.StorageRegistry
-	u.Members, u.KafkaGroup, u.KafkaMembers = f.oldMemberIDs(), f.coordinated(), f.kafkaMemberIDs()
-	if f.undescribed && len(u.KafkaMembers) == 0 {
-		u.KafkaMembers = []string{"their names are unknown"}
+	u.Members, u.KafkaGroup = f.oldMemberIDs(), f.coordinated()
+	clients := f.kafkaMemberIDs()
+	if f.undescribed && len(clients) == 0 {
+		clients = []string{"their names are unknown"}
 	}
+	u.KafkaMembers = authority.Answered(clients)
+	// Without a hold, there is no Kafka to ask. If Kafka has not answered, TopicErr refuses each step.
+	u.Upstream = authority.Answered("")
 	if f.hold != nil && len(f.hold.Others) > 0 {
-		u.Upstream, u.Held = f.hold.Clients(), f.hold.Held
+		u.Upstream, u.Held = authority.Answered(f.hold.Clients()), f.hold.Held
 	}
 	return u
 }

@@ -69,8 +69,8 @@ func permitDeletion(ctx context.Context, st registry.Store, root registry.Root, 
 	if err := root.Check(ctx, st, nil); err != nil {
 		return nil, err
 	}
-	f, err := keys.ReadAuthority(ctx, st, root, group, authority.Delete)
-	switch conds, objection := f.Decide(authority.Delete, authority.ByProtocol); {
+	f, err := keys.ReadAuthority(ctx, st, root, group, authority.DeleteGroup)
+	switch conds, objection := f.Decide(authority.DeleteGroup); {
 	case objection == nil:
 		return conds, err
 	case objection.Cause == authority.ByMembers:

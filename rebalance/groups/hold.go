@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -78,7 +79,7 @@ func (d *Description) SetHold(h groupapi.Hold) {
 	d.InKafka = k
 	if d.users != nil {
 		users := *d.users
-		users.Held, users.Upstream = h.Held, kafkagroup.Clients(h)
+		users.Held, users.Upstream = h.Held, authority.Answered(kafkagroup.Clients(h))
 		d.Authority = users.Summary()
 		if h.Problem != "" && !h.Known {
 			d.Authority += "; its clients at Kafka are unknown"

@@ -302,7 +302,7 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	if hold := t.opts.Holds.Describe(ctx, []string{name})[0]; hold.Held && len(hold.Others) == 0 {
 		users, err := keys.ReadAuthority(ctx, t.opts.Store, t.opts.Root, name, 0)
-		if err == nil && users.Allows(authority.Release) {
+		if err == nil && users.Allows(authority.EndHold) {
 			_, _ = t.tool.Release(ctx, name) // a hold that remains is refused below
 		}
 	}

@@ -96,7 +96,7 @@ func (c *conn) permitDeletion(o operation) error {
 	}
 	return c.call(func(ctx context.Context) error {
 		f, err := keys.ReadAuthority(ctx, r.opts.Store, t.root, group, 0)
-		if _, objection := f.Decide(authority.Discard, authority.ByMembers, authority.ByProtocol); objection != nil {
+		if _, objection := f.Decide(authority.DeleteNode); objection != nil {
 			return errNoAuth.because("%v", objection)
 		}
 		return err

@@ -16,7 +16,9 @@ import (
 func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) authority.Facts {
 	f, migration := side.Facts(name), g.Migration.Valid()
 	f.Migrating = g.Migration.Key != "" && (migration == nil || migration.Phase != registry.StorageRegistry)
-	f.KafkaGroup = g.Protocol.Key != "" || g.Mixed.Key != ""
+	f.Dual = migration != nil && migration.Phase == registry.StorageDual
+	f.Mixed = g.Mixed.Key != ""
+	f.KafkaGroup = g.Protocol.Key != "" || f.Mixed
 	f.Owned = len(g.Owners) > 0
 	for _, kv := range g.IDs {
 		id, _ := g.Paths.ParseID(kv.Key)

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
@@ -170,10 +171,9 @@ func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Con
 			return nil, kerr.CoordinatorLoadInProgress
 		}
 	}
-	// Beside registered members, only phase dual admits a join. A hold would outlast the refusal, and make Kafka
-	// refuse the members that commit there. If they leave just now, the client's fetch of its offsets takes the hold.
-	paths := b.opts.Root.Group(name)
-	if len(b.opts.Roster.Peek(paths.IDs())) > 0 && len(b.opts.Roster.Peek(paths.Mixed())) == 0 && !b.router.InDual(name) {
+	// The join goes on without a hold, and the registry refuses it. If the members there leave just now, the
+	// client's fetch of its offsets takes the hold.
+	if !b.peekUsers(name).Allows(authority.HoldForJoin) {
 		return nil
 	}
 	who := fmt.Sprintf("%.256s on %s", clientID, strings.TrimPrefix(host, "/"))
@@ -184,6 +184,16 @@ func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Con
 		}
 		return nil, kerr.CoordinatorLoadInProgress
 	}
+}
+
+// peekUsers returns the members and the phase of a group as this daemon last saw them. It does not block.
+func (b upstreamBackend) peekUsers(name string) authority.Facts {
+	paths := b.opts.Root.Group(name)
+	users := authority.Facts{Group: name, Mixed: len(b.opts.Roster.Peek(paths.Mixed())) > 0, Dual: b.router.InDual(name)}
+	for _, kv := range b.opts.Roster.Peek(paths.IDs()) {
+		users.Members = append(users.Members, strings.TrimPrefix(kv.Key, paths.IDs()))
+	}
+	return users
 }
 
 // taken reports whether clients of Kafka have a group. Its members here must then stop reading.

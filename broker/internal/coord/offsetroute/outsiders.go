@@ -144,14 +144,11 @@ func (r *Router) permitDeletion(ctx context.Context, caller api.Caller, group st
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*registration.CallTimeout)
 	defer cancel()
-	f, err := keys.ReadAuthority(ctx, r.opts.Store, r.opts.Root, group, authority.Delete)
+	f, err := keys.ReadAuthority(ctx, r.opts.Store, r.opts.Root, group, authority.DeleteByRequest)
 	if err != nil {
 		return nil, keysError(err)
 	}
-	if len(f.Members) > 0 && !f.InZooKeeper {
-		return nil, nil
-	}
-	conds, objection := f.Decide(authority.Delete, authority.ByProtocol, authority.ByMembers)
+	conds, objection := f.Decide(authority.DeleteByRequest)
 	if objection != nil {
 		r.opts.Logger.Warn("deletion refused", "group", group, "error", objection)
 		return nil, fmt.Errorf("%w: %w", kerr.NonEmptyGroup, objection)
