@@ -25,6 +25,7 @@ import (
 // NOT_COORDINATOR, never "none"; librdkafka needs more, see askAgain.
 //
 // From version 2, the registry supplies the offsets that the topic lacks; but see readsRegistry.
+// Unless the client may be an old consumer, it also replaces outdated ones; see position.Observer.
 // Version 1 stays as in 0.8.2, whose consumers read each store themselves, except after a cut-over.
 //
 // A partition that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION in versions

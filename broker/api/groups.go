@@ -154,7 +154,8 @@ type OffsetFetchRequest struct {
 	Member      *string
 	MemberEpoch int32
 
-	// Fallback asks that the registry supply the offsets that the topic lacks.
+	// Fallback asks that the registry supply the offsets that the topic lacks. With All, or without
+	// OldConsumer, it asks for the offsets at which the group would resume.
 	Fallback bool
 	// Peek says that no consumer will read from these offsets and commit to the topic. A daemon in
 	// front of Kafka then does not hold the group.

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -105,5 +106,64 @@ func (s *socket) deleteOffsets(group, topic string, number int32, want int16) {
 		{Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: number}}}}}).(*kmsg.OffsetDeleteResponse)
 	if resp.ErrorCode != 0 || resp.Topics[0].Partitions[0].ErrorCode != want {
 		s.t.Errorf("delete %s/%d of group %s: %+v, want error %d", topic, number, group, resp, want)
+	}
+}
+
+// MirrorMaker 2 overwrites an offset that it finds behind. It must not find the topic's old one.
+func TestKafkaToolsReadWhereTheGroupResumes(t *testing.T) {
+	t.Parallel()
+	cfg := few(t, func(c *broker.Config) { c.OffsetsTopicPartitions = 1 })
+	d, st, s := coordinating(t, cfg, map[string]int32{"a": 3})
+	groups := []string{"bill", "pay"}
+	partitions := []at{{topic: "a"}, {topic: "a", number: 1}, {topic: "a", number: 2}}
+	for _, group := range groups {
+		for _, p := range partitions {
+			p.offset, p.metadata = 10, new("reset")
+			s.commit(8, group, p)
+		}
+		// A consumer of the registry reads on in one partition, and steps back in another.
+		s.commit(0, group, at{topic: "a", offset: 100}, at{topic: "a", number: 1, offset: 4})
+	}
+	old := value{offset: 10, metadata: "reset"}
+	inTopic := map[string]value{"a-0": old, "a-1": old, "a-2": old}
+	resumed := map[string]value{"a-0": {offset: 100}, "a-1": {offset: 4}, "a-2": old}
+
+	for version := int16(2); version < 10; version++ {
+		got, _ := s.fetch(version, "bill")
+		same(t, fmt.Sprint("all partitions in version ", version), got, resumed)
+	}
+	for version := int16(1); version < 10; version++ {
+		want := resumed
+		if version <= 2 { // it may be an old consumer, which reads both stores itself
+			want = inTopic
+		}
+		got, _ := s.fetch(version, "bill", partitions...)
+		same(t, fmt.Sprint("named partitions in version ", version), got, want)
+	}
+	s.describe(0, "bill")
+	got, _ := s.fetch(2, "bill", partitions...)
+	same(t, "a tool of version 2", got, resumed)
+
+	both := &kmsg.OffsetFetchRequest{Version: 8, RequireStable: true, Groups: []kmsg.OffsetFetchRequestGroup{
+		{Group: "bill"}, {Group: "pay", Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "a", Partitions: []int32{0, 1, 2}}}}}}
+	answers := s.ask(both).(*kmsg.OffsetFetchResponse).Groups
+	for i, group := range groups {
+		got := map[string]value{}
+		for _, topic := range answers[i].Topics {
+			for _, p := range topic.Partitions {
+				got[fmt.Sprint(topic.Topic, "-", p.Partition)] = value{offset: p.Offset, metadata: text(p.Metadata), code: p.ErrorCode}
+			}
+		}
+		same(t, "stable offsets of "+group+", as one of two", got, resumed)
+	}
+
+	found, err := migrator(t, d, st).Topic.Fetch(t.Context(), "bill")
+	if err != nil || len(found) != len(partitions) {
+		t.Fatalf("a migration reads %v, %v", found, err)
+	}
+	for p, offset := range found {
+		if offset != old.offset {
+			t.Errorf("a migration reads %d for %v", offset, p)
+		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -17,7 +16,7 @@ import (
 // TimedTopic is a Topic that knows when its offsets were committed.
 type TimedTopic interface {
 	Topic
-	// CommittedAt returns the time of an offset of the last Fetch, in ms since 1970.
+	// CommittedAt returns the time of an offset of the last Fetch, in ms since 1970, or -1 if it is unknown.
 	CommittedAt(TopicPartition) int64
 }
 
@@ -40,7 +39,7 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 		return fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
 	f.superseded = keys.Parse(m.Root, group, kvs).SupersededOffsets()
-	writes, err := f.settlement(m.outdatedInTopic(f))
+	writes, err := f.settlement(m.committedAt)
 	if err != nil {
 		return err
 	}
@@ -67,17 +66,12 @@ func firstError(list []error, err error) error {
 	return err
 }
 
-// outdatedInTopic returns a test for offsets that were committed before the group last
-// stopped using the topic: by a rollback, or because its classic members left.
-func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
-	var left int64
-	if f.Record != nil && f.Record.Phase != registry.StorageDual {
-		left, _ = strconv.ParseInt(f.Record.Time, 10, 64) // 0 if it is unknown
+// committedAt returns the time of a row's offset in the topic, or -1 if it is unknown.
+func (m *Migrator) committedAt(r Row) int64 {
+	if topic, timed := m.Topic.(TimedTopic); timed {
+		return topic.CommittedAt(TopicPartition{r.Topic, r.Number})
 	}
-	topic, timed := m.Topic.(TimedTopic)
-	return func(r Row) bool {
-		return timed && left > 0 && topic.CommittedAt(TopicPartition{r.Topic, r.Number}) <= left
-	}
+	return -1
 }
 
 func (r Row) keyRevision() int64 {
@@ -85,20 +79,21 @@ func (r Row) keyRevision() int64 {
 }
 
 // positionFacts returns the facts by which the offset of a row is chosen.
-func (f Facts) positionFacts(r Row, outdatedInTopic bool) position.Facts {
-	written := r.keyRevision()
-	old, superseded := f.superseded[r.Partition]
-	overridden := written > f.classicAt || f.Phase() == registry.StorageDual && f.recordedUnderKey()
-	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || overridden || superseded && old == r.InRegistry.Offset,
-		TopicStale: outdatedInTopic || superseded && old == r.InTopic.Offset}
-	if f.Record != nil {
-		facts.Phase, facts.Automatic = f.Record.Phase, f.Record.Automatic
+func (f Facts) positionFacts(r Row, committedAt int64) position.Facts {
+	h := position.History{
+		Record:       f.Record,
+		RecordAt:     f.RecordAt,
+		ClaimedAt:    f.classicAt,
+		TopicCreated: r.made,
+		KeyWritten:   r.keyRevision(),
+		CommittedAt:  committedAt,
 	}
-	return facts
+	h.Superseded, h.HasSuperseded = f.superseded[r.Partition]
+	return h.Facts(r.InRegistry.Offset, r.InTopic.Offset)
 }
 
 // settlement returns the offsets that the topic lacks. A pending reset counts first.
-func (f Facts) settlement(outdatedInTopic func(Row) bool) ([]Write, error) {
+func (f Facts) settlement(committedAt func(Row) int64) ([]Write, error) {
 	var writes []Write
 	var problems []string
 	for _, r := range f.Rows {
@@ -106,7 +101,7 @@ func (f Facts) settlement(outdatedInTopic func(Row) bool) ([]Write, error) {
 		if r.InRegistry.Problem != nil {
 			inRegistry = math.MaxInt64 // it is in the way if any offset in its place would count
 		}
-		offset, store := position.Choose(position.FirstJoin, f.positionFacts(r, outdatedInTopic(r)), inRegistry, r.InTopic.Offset)
+		offset, store := position.Choose(position.FirstJoin, f.positionFacts(r, committedAt(r)), inRegistry, r.InTopic.Offset)
 		switch reset := f.resets[r.Partition]; {
 		case r.Gone:
 			continue

@@ -112,3 +112,18 @@ func TestHoldsKeepKafkasSessionBounds(t *testing.T) {
 		})
 	}
 }
+
+// Kafka has the offset of a reset, and a consumer of the registry has read on from there.
+func TestToolsInFrontOfKafkaReadWhereTheGroupResumes(t *testing.T) {
+	t.Parallel()
+	r := startHoldsRig(t)
+	r.commitAtKafka(holdsMember{generation: -1}, 10)
+	r.want("the commit to the registry", r.commit(0, holdsMember{generation: -1}, "t", 100), int16(0))
+	r.want("a tool's offset", r.fetch(7, "t"), int64(100))
+	r.want("an old consumer's offset", r.fetch(1, "t"), int64(10))
+	all := r.once(7, &kmsg.OffsetFetchRequest{Group: r.group, RequireStable: true}).(*kmsg.OffsetFetchResponse)
+	r.want("the topics with offsets", len(all.Topics), 1)
+	r.want("a tool's offset among all", all.Topics[0].Partitions[0].Offset, int64(100))
+	r.want("Kafka's offset", r.inKafka("t").Offset, int64(10))
+	r.want("the hold", r.hold().Held, false)
+}

@@ -2,13 +2,17 @@
 // goes to. The daemon, the consumer and the tools gather the facts and ask here. It does no I/O.
 package position
 
-import "github.com/muster-io/muster/registry"
+import (
+	"strconv"
+
+	"github.com/muster-io/muster/registry"
+)
 
 // None stands for the offset of a store that has none.
 const None = -1
 
 // A Reader is a set of those who ask for an offset.
-type Reader uint8
+type Reader uint16
 
 const (
 	// Member is Muster's consumer. It keeps its offsets in [Facts].Own.
@@ -17,10 +21,13 @@ const (
 	ZooKeeper
 	// FirstJoin is the coordinator, which fills the topic for the members of a Kafka group.
 	FirstJoin
-	// Version0, Version1 and Version2 are clients of OffsetFetch. Version2 includes later versions.
+	// Version0, Version1 and Version2 are clients of OffsetFetch that may be old consumers.
 	Version0
 	Version1
 	Version2
+	// Observer is any other Kafka client of OffsetFetch from version 2 on, such as one of Kafka's tools.
+	// Unless the topic alone counts, it gets the offset that FirstJoin would choose.
+	Observer
 	// Tool shows or shifts the position of a group. It follows the members, if there are any.
 	Tool
 )
@@ -62,6 +69,45 @@ func KeyRevision(written, topicCreated int64, mirrored bool) int64 {
 	return written
 }
 
+// History has what the registry and the coordinator know about the order of a partition's two offsets.
+// The revision of an absent key is 0.
+type History struct {
+	Record       *registry.MigrationRecord // nil if it is absent or unreadable
+	RecordAt     int64                     // the revision of that record
+	ClaimedAt    int64                     // the revision that created the protocol key
+	TopicCreated int64                     // the revision that created the topic's record
+	KeyWritten   int64                     // see KeyRevision
+
+	// Superseded is the offset in the topic that the key is known to be newer than, if HasSuperseded is set.
+	Superseded    int64
+	HasSuperseded bool
+	// CommittedAt is the time of the topic's offset in ms since 1970, or -1 if it is unknown. The offset
+	// then counts as new, because clients of Kafka may have committed it.
+	CommittedAt int64
+}
+
+// Facts returns those that FirstJoin and Observer need to choose between two offsets.
+func (h History) Facts(inRegistry, inTopic int64) Facts {
+	f := Facts{KeyAfterSwitch: h.KeyWritten > h.RecordAt}
+	var left int64 // when the group last stopped using the topic: by a rollback, or because its Kafka members left
+	if h.Record != nil {
+		f.Phase, f.Automatic = h.Record.Phase, h.Record.Automatic
+		if !f.in(inBoth) {
+			left, _ = strconv.ParseInt(h.Record.Time, 10, 64) // 0 if it is unknown
+		}
+	}
+	// Whoever writes the record under the protocol key has made sure that the topic has all offsets that count.
+	recordedUnderKey := f.in(inBoth) && h.RecordAt > h.ClaimedAt
+	overridden := h.ClaimedAt != 0 && (h.KeyWritten > h.ClaimedAt || recordedUnderKey)
+	copied := h.HasSuperseded && h.Superseded == inRegistry
+	f.KeyStale = h.KeyWritten < h.TopicCreated || overridden || copied
+
+	outdated := left > 0 && h.CommittedAt != -1 && h.CommittedAt <= left
+	superseded := h.HasSuperseded && h.Superseded == inTopic
+	f.TopicStale = outdated || superseded
+	return f
+}
+
 // A Rule says how the two offsets of a partition give one.
 type Rule uint8
 
@@ -90,7 +136,7 @@ const inRegistry, inBoth, inTopic = registry.StorageRegistry, registry.StorageDu
 // rows is the whole rule. The first row that applies decides. "make docs" copies it to the manual.
 var rows = []row{
 	{Version1, "always", always, TopicOnly},
-	{Version2 | Tool, "the group is a Kafka group", func(f Facts) bool { return f.KafkaGroup }, TopicOnly},
+	{Version2 | Observer | Tool, "the group is a Kafka group", func(f Facts) bool { return f.KafkaGroup }, TopicOnly},
 
 	{Member | Tool, "the member commits to both stores", func(f Facts) bool { return f.Own == inBoth }, Larger},
 	{Member | Tool, "it commits to the registry, in phase `registry`", func(f Facts) bool { return f.Own == inRegistry && f.in(inRegistry) }, RegistryOnly},
@@ -98,12 +144,12 @@ var rows = []row{
 	{Member | Tool, "it commits to the topic, in phase `topic`", func(f Facts) bool { return f.Own == inTopic && f.in(inTopic) }, TopicOnly},
 	{Member | Tool, "it commits to the topic", func(f Facts) bool { return f.Own == inTopic }, TopicFirst},
 
-	{Version0 | Version2, "the phase is `topic`", func(f Facts) bool { return f.in(inTopic) }, TopicOnly},
+	{Version0 | Version2 | Observer, "the phase is `topic`", func(f Facts) bool { return f.in(inTopic) }, TopicOnly},
 	{FirstJoin | Tool, "the phase is `topic`, unless Kafka members set it and the key was written since",
 		func(f Facts) bool { return f.in(inTopic) && !(f.Automatic && f.KeyAfterSwitch) }, TopicOnly},
-	{FirstJoin, "the key is a copy of the topic's, was written beside Kafka members, or was kept from a deleted topic",
+	{FirstJoin | Observer, "the key is a copy of the topic's, was written beside Kafka members, or was kept from a deleted topic",
 		func(f Facts) bool { return f.KeyStale }, TopicFirst},
-	{ZooKeeper | FirstJoin | Version0 | Tool, "the phase is `dual`", func(f Facts) bool { return f.in(inBoth) }, Larger},
+	{ZooKeeper | FirstJoin | Version0 | Observer | Tool, "the phase is `dual`", func(f Facts) bool { return f.in(inBoth) }, Larger},
 
 	// The migration record is written only when the first members leave.
 	{ZooKeeper | Version0, "Kafka members are there before phase `topic`", func(f Facts) bool { return f.KafkaGroup && !f.in(inTopic) }, Larger},
@@ -115,8 +161,8 @@ var rows = []row{
 	{ZooKeeper | Version2, "otherwise", always, TopicFirst},
 
 	{Tool, "the phase is `registry`", func(f Facts) bool { return f.in(inRegistry) }, RegistryOnly},
-	{FirstJoin | Tool, "the topic's offset is [known to be older](#which-commit-is-the-last) than the key", func(f Facts) bool { return f.TopicStale }, RegistryFirst},
-	{Member | FirstJoin | Tool, "otherwise", always, Larger},
+	{FirstJoin | Observer | Tool, "the topic's offset is [known to be older](#which-commit-is-the-last) than the key", func(f Facts) bool { return f.TopicStale }, RegistryFirst},
+	{Member | FirstJoin | Observer | Tool, "otherwise", always, Larger},
 }
 
 // For returns the rule for a reader. It tells the caller which stores it must read.

@@ -17,7 +17,7 @@ func TestWhichOffsetCounts(t *testing.T) {
 		topicFirst    = [4]int64{high, low, low, low}
 		larger        = [4]int64{high, high, low, low}
 	)
-	const everybody = Member | ZooKeeper | FirstJoin | Version0 | Version1 | Version2 | Tool
+	const everybody = Member | ZooKeeper | FirstJoin | Version0 | Version1 | Version2 | Observer | Tool
 	used := make([]Reader, len(rows))
 	for _, c := range []struct {
 		name    string
@@ -28,24 +28,24 @@ func TestWhichOffsetCounts(t *testing.T) {
 		{"no migration", ZooKeeper | Version0, Facts{}, registryOnly},
 		{"no migration", Version1, Facts{}, topicOnly},
 		{"no migration", Version2, Facts{}, topicFirst},
-		{"no migration", Member | FirstJoin | Tool, Facts{}, larger},
-		{"the key is the later commit", FirstJoin | Tool, Facts{TopicStale: true}, registryFirst},
-		{"a key beside Kafka members", FirstJoin, Facts{KeyStale: true, TopicStale: true}, topicFirst},
+		{"no migration", Member | FirstJoin | Observer | Tool, Facts{}, larger},
+		{"the key is the later commit", FirstJoin | Observer | Tool, Facts{TopicStale: true}, registryFirst},
+		{"a key beside Kafka members", FirstJoin | Observer, Facts{KeyStale: true, TopicStale: true}, topicFirst},
 
 		{"rolled back", ZooKeeper | Version0 | Tool, Facts{Phase: inRegistry}, registryOnly},
 		{"rolled back", Version2, Facts{Phase: inRegistry}, topicFirst},
-		{"rolled back", FirstJoin, Facts{Phase: inRegistry, TopicStale: true}, registryFirst},
-		{"rolled back, and committed to the topic since", FirstJoin, Facts{Phase: inRegistry}, larger},
-		{"dual", ZooKeeper | FirstJoin | Version0 | Tool, Facts{Phase: inBoth, TopicStale: true}, larger},
+		{"rolled back", FirstJoin | Observer, Facts{Phase: inRegistry, TopicStale: true}, registryFirst},
+		{"rolled back, and committed to the topic since", FirstJoin | Observer, Facts{Phase: inRegistry}, larger},
+		{"dual", ZooKeeper | FirstJoin | Version0 | Observer | Tool, Facts{Phase: inBoth, TopicStale: true}, larger},
 		{"dual", Version2, Facts{Phase: inBoth}, topicFirst},
 		{"migrated", everybody &^ (Member | ZooKeeper), Facts{Phase: inTopic, KeyAfterSwitch: true}, topicOnly},
 		{"migrated", ZooKeeper, Facts{Phase: inTopic, KeyAfterSwitch: true}, topicFirst},
 		{"migrated, and the owner has committed", ZooKeeper, Facts{Phase: inTopic, KeyAfterSwitch: true, KeyByOwner: true}, larger},
 
-		{"first Kafka members", Version1 | Version2 | Tool, Facts{KafkaGroup: true}, topicOnly},
+		{"first Kafka members", Version1 | Version2 | Observer | Tool, Facts{KafkaGroup: true}, topicOnly},
 		{"first Kafka members", ZooKeeper | Version0, Facts{KafkaGroup: true}, larger},
 		{"later Kafka members", ZooKeeper, Facts{Phase: inTopic, Automatic: true, KafkaGroup: true, KeyAfterSwitch: true}, topicFirst},
-		{"after Kafka members", FirstJoin | Version0 | Version2 | Tool, Facts{Phase: inTopic, Automatic: true}, topicOnly},
+		{"after Kafka members", FirstJoin | Version0 | Version2 | Observer | Tool, Facts{Phase: inTopic, Automatic: true}, topicOnly},
 		{"after Kafka members", ZooKeeper, Facts{Phase: inTopic, Automatic: true}, topicFirst},
 		{"the key has moved since", ZooKeeper | FirstJoin | Tool, Facts{Phase: inTopic, Automatic: true, KeyAfterSwitch: true}, larger},
 		{"only the key has moved since", FirstJoin, Facts{Phase: inTopic, Automatic: true, KeyAfterSwitch: true, TopicStale: true}, registryFirst},
@@ -94,8 +94,24 @@ func TestEveryReaderHasARule(t *testing.T) {
 	}
 }
 
+func TestObserverReadsWhatAFirstJoinChooses(t *testing.T) {
+	for _, phase := range []string{"", inRegistry, inBoth, inTopic} {
+		for n := range 1 << 5 {
+			bit := func(i int) bool { return n>>i&1 == 1 }
+			f := Facts{Phase: phase, Automatic: bit(0), KafkaGroup: bit(1), KeyAfterSwitch: bit(2), KeyStale: bit(3), TopicStale: bit(4)}
+			want := For(FirstJoin, f)
+			if f.KafkaGroup || phase == inTopic {
+				want = TopicOnly
+			}
+			if got := For(Observer, f); got != want {
+				t.Errorf("with %+v, an observer has rule %d, want %d", f, got, want)
+			}
+		}
+	}
+}
+
 var readerNames = map[Reader]string{Member: "member", ZooKeeper: "ZooKeeper", FirstJoin: "first join",
-	Version0: "version 0", Version1: "version 1", Version2: "version 2", Tool: "tool"}
+	Version0: "version 0", Version1: "version 1", Version2: "version 2", Observer: "observer", Tool: "tool"}
 
 func TestWhereACommitGoes(t *testing.T) {
 	registry, topic, both := Stores{Registry: true}, Stores{Topic: true}, Stores{Registry: true, Topic: true}

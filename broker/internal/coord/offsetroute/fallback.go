@@ -16,9 +16,13 @@ import (
 )
 
 // Fetch implements api.Offsets. With req.Fallback, the registry supplies the offsets that the
-// topic lacks, so that a Kafka client continues where Muster's consumer stopped. The registry is
-// read only if an offset is missing, or all are requested.
+// topic lacks, so that a Kafka client continues where Muster's consumer stopped. For an observer,
+// it also replaces those that are outdated; see resume.go.
 func (r *Router) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
+	var observed *observation
+	if isObserver(req) {
+		observed = r.observe(req)
+	}
 	wait := r.fetchFromTopic(req)
 	// At Kafka such a consumer would find the copies, which the holder hides.
 	missesCopies := req.OldConsumer && r.opts.Gate.HasMoved(req.Group)
@@ -28,6 +32,11 @@ func (r *Router) Fetch(req *api.OffsetFetchRequest) func(context.Context) error 
 	return func(ctx context.Context) error {
 		if err := wait(ctx); err != nil {
 			return err
+		}
+		if observed != nil {
+			if err := observed.correctOffsets(ctx); err != nil {
+				return fmt.Errorf("%w: look for newer offsets in the registry: %w", kerr.CoordinatorLoadInProgress, err)
+			}
 		}
 		fill := r.fillNamed
 		if req.All {
@@ -159,18 +168,19 @@ func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error
 		}
 	}
 	// The topic's offsets come first, so they survive the compaction.
-	order := func(a, b api.OffsetFetch) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	}
-	slices.SortStableFunc(req.List, order)
+	slices.SortStableFunc(req.List, compareFetches)
 	for i := 1; i < len(req.List); i++ {
 		// Only a partition with an offset is listed as unstable.
-		if f := &req.List[i-1]; f.Err == kerr.UnstableOffsetCommit && order(*f, req.List[i]) == 0 {
+		if f := &req.List[i-1]; f.Err == kerr.UnstableOffsetCommit && compareFetches(*f, req.List[i]) == 0 {
 			f.Offset = req.List[i].Offset
 		}
 	}
-	req.List = slices.CompactFunc(req.List, func(a, b api.OffsetFetch) bool { return order(a, b) == 0 })
+	req.List = slices.CompactFunc(req.List, func(a, b api.OffsetFetch) bool { return compareFetches(a, b) == 0 })
 	return nil
+}
+
+func compareFetches(a, b api.OffsetFetch) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // HasRegistryOffsets reports whether a fetch would find offsets of a group in the registry.

@@ -114,7 +114,7 @@ func TestWhichOffsetAReaderGets(t *testing.T) {
 		{"", stores{10, 20}, readers{10, 20, 20, 10}},
 		{"", stores{10, none}, readers{10, none, 10, 10}},
 		{phaseDual, stores{10, 20}, readers{20, 20, 20, 20}},
-		{phaseDual, stores{30, 20}, readers{30, 20, 20, 30}},
+		{phaseDual, stores{30, 20}, readers{30, 20, 30, 30}},
 		{phaseTopic, stores{30, 20}, readers{20, 20, 20, 20}},
 		{phaseTopic, stores{30, none}, readers{none, none, none, 30}},
 	} {

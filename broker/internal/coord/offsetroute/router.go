@@ -3,6 +3,7 @@ package offsetroute
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -87,6 +88,8 @@ type Router struct {
 	dual   *dualMetrics
 
 	outsiders outsiders
+	// settles counts the calls of Settle that have ended. A fetch that spans one may have read the topic too early.
+	settles atomic.Uint64
 }
 
 // New returns a Router. The caller must Run and Close it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,6 +16,7 @@ import (
 // Settle makes both stores agree when a Kafka group gains its first member or
 // loses its last. The caller holds the protocol key.
 func (r *Router) Settle(ctx context.Context, group string, releasing bool) error {
+	defer r.settles.Add(1)
 	log := r.opts.Logger.With("group", group)
 	migrator := migrate.Migrator{Store: r.opts.Store, Root: r.opts.Root, Topic: &localTopic{r: r}, Logger: log,
 		Progress: func(string) { log.Info("offsets copied from the registry to the topic for Kafka clients") }}
@@ -41,13 +41,8 @@ type localTopic struct {
 
 var _ migrate.TimedTopic = (*localTopic)(nil)
 
-// CommittedAt counts an offset as new if its time is unknown. Clients of Kafka may have committed it.
-func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 {
-	if t.times[p] == -1 {
-		return math.MaxInt64
-	}
-	return t.times[p]
-}
+// CommittedAt returns -1 if the time is unknown.
+func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.times[p] }
 
 func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]int64, error) {
 	req := &api.OffsetFetchRequest{Group: group, All: true, Peek: true}
