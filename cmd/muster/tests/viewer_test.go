@@ -134,6 +134,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	}
 	for _, line := range []string{"topics list", "topics describe orders", "consume orders --from-beginning -e",
 		"groups history shop", "offsets export --group moved --store topic", "offsets reset moved --to-latest", "cluster members",
+		"offsets reset --match mov* --to-latest",
 		"profiles list", "users list", "users describe alice", "acls list", "acls check --user alice --operation read --topic orders",
 		"registry ls /", "registry get /coordination/access/key", "registry tree /coordination/access"} {
 		if got, want := try(0, line), mustCall(t, 0, line+n.admin); got != want {
@@ -145,6 +146,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 		"offsets migrate status moved": "topic", "brokers list": "yes", "brokers describe 1": "orders", "brokers clients": ""} {
 		try(0, line, says)
 	}
+	try(0, "offsets migrate status --match mov*", "group moved, phase topic")
 	try(0, "groups verify shop", "no members")
 	try(1, "groups plan shop --add 1", "no members")
 
@@ -173,6 +175,8 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 		"registry repair /config/groups/bad --delete --settle 1ms", "registry backup " + n.dir + "/stolen",
 		"profiles create eve --super --dir " + n.dir, "profiles renew other --dir " + n.dir, "profiles revoke ann", "cluster rotate-ca --dir " + n.dir,
 		"registry compact", "registry rotate-key",
+		"offsets reset --match sho* --to-earliest --execute", "offsets migrate --match sho*", "offsets migrate advance --match dua*",
+		"offsets migrate rollback --match dua*", "cutover recommit --match sho*",
 		"offsets release shop", "cutover take shop", "cutover return shop", "cutover ignore shop", "cutover recommit shop", "cutover finish", "cutover copy-spout /storm/clicks"} {
 		try(1, line, "a viewer may only read")
 		mustCall(t, 1, n.as("ann")+" "+line, "a viewer may only read")

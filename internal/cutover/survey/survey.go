@@ -53,6 +53,8 @@ type Options struct {
 	Before010 bool
 
 	Groups []string // empty means all
+	// Match narrows a survey of all groups to those that match. Ignored groups stay left out.
+	Match cutover.Patterns
 	// IdleAfter is how long a group must have been without a commit to be idle.
 	IdleAfter time.Duration
 	Progress  *Progress // may be nil
@@ -104,7 +106,7 @@ type Result struct {
 	// Warnings name dangers that stop no move, each with its remedy.
 	Warnings []string `json:"warnings"`
 	Ignored  int      `json:"ignored"` // counts the groups that muster cutover ignore leaves out
-	// Spouts and Others are empty if the Options name groups.
+	// Spouts and Others are empty if the Options name or match groups.
 	Spouts []Spout  `json:"spouts"`           // by path
 	Others []string `json:"zookeeper_others"` // see spout.Found
 
@@ -282,6 +284,9 @@ func (f *facts) read(ctx context.Context, o Options, conn *oldzk.Conn, upstream 
 		if f.old, err = readOldTree(conn, o, f.kafka.clusterID, f.estate); err != nil {
 			return fmt.Errorf("read ZooKeeper %s: %w", o.ZooKeeper, err)
 		}
+		if len(o.Match) > 0 { // the search has only served to tell spouts from groups
+			f.old.besides = spout.Found{}
+		}
 	}
 	if o.Store != nil {
 		o.Progress.begin("reading the groups at Muster", 0)
@@ -314,6 +319,9 @@ func (f *facts) names(o Options) []string {
 		names = slices.AppendSeq(names, maps.Keys(f.old.groups))
 	} else {
 		names = slices.AppendSeq(names, maps.Keys(f.estate.Pending))
+	}
+	if len(o.Match) > 0 {
+		names = slices.DeleteFunc(names, func(name string) bool { return !o.Match.Match(name) })
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -367,7 +375,7 @@ func (f *facts) result(o Options) (*Result, error) {
 		r.Unknown = append(r.Unknown, "ZooKeeper was not read, so its groups are those that a daemon last saw there, and its consumers and spouts are unknown")
 	}
 	r.Warnings, r.gaps = f.warnings(r), f.unknown
-	r.Verdict = r.verdict(len(o.Groups) > 0)
+	r.Verdict = r.verdict(len(o.Groups) > 0 || len(o.Match) > 0)
 	return r, nil
 }
 

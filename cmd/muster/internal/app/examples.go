@@ -121,7 +121,9 @@ muster groups watch shop --offsets`,
 # Preview a reset to two hours ago
 muster offsets reset shop --to-time 2h
 # Skip one record of partition 3
-muster offsets reset shop --topic orders:3 --shift-by 1 --execute`,
+muster offsets reset shop --topic orders:3 --shift-by 1 --execute
+# Preview a reset of all groups whose names begin with job-
+muster offsets reset --match 'job-*' --to-latest`,
 
 	"muster offsets undo": `muster offsets undo shop --execute`,
 
@@ -145,9 +147,15 @@ muster offsets migrate shop --dry-run
 # Copy the offsets to the topic; a running group starts dual commit
 muster offsets migrate shop
 # Several groups; one that fails does not stop the others
-muster offsets migrate shop billing audit`,
+muster offsets migrate shop billing audit
+# All groups whose names begin with job-
+muster offsets migrate --match 'job-*'`,
 
-	"muster offsets migrate status": `muster offsets migrate status shop`,
+	"muster offsets migrate status": `
+# One group
+muster offsets migrate status shop
+# All groups whose names begin with job-
+muster offsets migrate status --match 'job-*'`,
 
 	"muster offsets migrate advance": `
 # In phase dual: commit only to the topic from now on
@@ -167,7 +175,9 @@ muster cutover status --zookeeper zk1:2181/kafka --kafka kafka1:9092
 # Later: how far has it come?
 muster cutover status
 # One group, with all its hosts
-muster cutover status shop`,
+muster cutover status shop
+# All groups whose names begin with job-
+muster cutover status --match 'job-*'`,
 
 	"muster cutover take": `
 # Move a group although a forgotten consumer is left in ZooKeeper
@@ -187,7 +197,9 @@ muster cutover verify shop`,
 
 	"muster cutover recommit": `
 # After its consumers have stopped
-muster cutover recommit shop`,
+muster cutover recommit shop
+# All groups whose names begin with job-
+muster cutover recommit --match 'job-*'`,
 
 	"muster cutover finish": `
 # If a producer writes only once an hour

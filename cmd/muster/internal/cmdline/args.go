@@ -57,7 +57,9 @@ func (l *Line) findCommand(words []string, named bool) (rest []string) {
 		case sub != nil && !(named && l.Command == root && shortcuts[word].named != ""):
 			l.Command = sub
 		case isFlag(word):
-			if f, _, _, attached := splitFlag(l.Command, word); TakesValue(f) && !attached {
+			f, _, _, attached := splitFlag(l.Command, word)
+			wantsNextWord := TakesValue(f) && !attached
+			if wantsNextWord && !isSwitchBelow(l.Command, f.Names()[0], words[1:]) {
 				used = min(2, len(words))
 			}
 			rest = append(rest, words[:used]...)
@@ -72,6 +74,26 @@ func (l *Line) findCommand(words []string, named bool) (rest []string) {
 		words = words[used:]
 	}
 	return append(rest, words...)
+}
+
+// isSwitchBelow reports whether words begin with a command below c in which the flag takes no value.
+// Commands may differ in that: --match has a pattern in offsets reset, but none in acls list.
+func isSwitchBelow(c *cli.Command, name string, words []string) bool {
+	if !IsMenu(c) || !hasSwitch(c, name) {
+		return false
+	}
+	below := &Line{Command: c}
+	below.findCommand(words, false)
+	return !IsMenu(below.Command) && hasSwitch(below.Command, name)
+}
+
+// hasSwitch reports whether c or a command below it has the flag without a value.
+func hasSwitch(c *cli.Command, name string) bool {
+	if IsMenu(c) {
+		return slices.ContainsFunc(c.Subcommands, func(sub *cli.Command) bool { return hasSwitch(sub, name) })
+	}
+	f := FindFlag(c, name)
+	return f != nil && !TakesValue(f)
 }
 
 // readRest reads the flags and arguments of l.command.

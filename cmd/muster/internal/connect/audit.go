@@ -17,7 +17,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
 )
 
 // AuditedCommands delete something, set offsets, or change who may do what.
@@ -46,13 +45,20 @@ func isAudited(c *cli.Context, outcome error) bool {
 	return exportsToKafka || slices.Contains(AuditedCommands, name)
 }
 
+// RecordGroup audits the command for one group that a pattern has chosen. The record of the whole
+// command has only the pattern, which does not tell later which groups it matched.
+func (cl *Client) RecordGroup(c *cli.Context, group string, outcome error) {
+	cl.recordCommand(c, []string{group}, outcome)
+}
+
 // recordCommand tells the daemons who has run an audited command. It never fails the command, which
 // may be the one that makes room in a full etcd.
-func (cl *Client) recordCommand(c *cli.Context, login etcd.Options, outcome error) {
+func (cl *Client) recordCommand(c *cli.Context, arguments []string, outcome error) {
 	if !cl.Repaired && !isAudited(c, outcome) {
 		return
 	}
-	record := audit.Command{Action: auditedLine(c), Principal: login.User, By: Operator()}
+	login := cl.login
+	record := audit.Command{Action: auditedLine(c, arguments), Principal: login.User, By: Operator()}
 	if login.User == "" && login.Cert != "" {
 		if pair, err := pemfile.Pair("--etcd", login.Cert, login.Key); err == nil {
 			record.Principal = pair.Leaf.Subject.CommonName
@@ -71,9 +77,9 @@ func (cl *Client) recordCommand(c *cli.Context, login etcd.Options, outcome erro
 }
 
 // auditedLine returns the command line, with the flags that came from the environment.
-func auditedLine(c *cli.Context) string {
+func auditedLine(c *cli.Context, arguments []string) string {
 	words := []string{c.Command.HelpName}
-	for _, argument := range c.Args().Slice() {
+	for _, argument := range arguments {
 		words = append(words, safetext.ShellWord(argument))
 	}
 	for _, f := range c.Command.Flags {

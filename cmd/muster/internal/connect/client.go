@@ -55,6 +55,8 @@ type Client struct {
 	Log    *slog.Logger
 
 	Repaired bool // the doctor has changed a key
+
+	login etcd.Options // names the principal in audit records
 }
 
 // CallLimit bounds one call of a tool to the registry.
@@ -116,12 +118,12 @@ func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) er
 		return err
 	}
 	defer store.Close()
-	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root)}
+	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root), login: o}
 	if err := cl.refuseEarly(c); err != nil {
 		return err
 	}
 	err = cl.explainViewer(c.Context, f(c.Context, cl))
-	cl.recordCommand(c, o, err)
+	cl.recordCommand(c, c.Args().Slice(), err)
 	// What the command has printed may only call that daemon's part unknown.
 	if other := kafkaclient.OtherCluster(cl.Dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {
 		err = errors.Join(err, other)

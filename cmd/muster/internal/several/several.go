@@ -1,4 +1,4 @@
-// Package several runs a command for each of several groups, and prints the results together.
+// Package several chooses the groups of a command, runs it for each of them, and prints the results together.
 package several
 
 import (
@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
 )
@@ -34,6 +36,7 @@ type Outcome[T any] struct {
 }
 
 // Run does the work and shows the results. One group that fails does not stop the others.
+// With --match the result is a list even for one group, so that a script can rely on its form.
 func (work Work[T]) Run(ctx context.Context, c *cli.Context, names []string) error {
 	if c.Args().Len() == 1 {
 		result, err := work.Do(ctx, names[0])
@@ -46,14 +49,33 @@ func (work Work[T]) Run(ctx context.Context, c *cli.Context, names []string) err
 	var errs []error
 	var failed []string
 	for _, o := range outcomes {
-		if o.err != nil {
-			errs, failed = append(errs, o.err), append(failed, safetext.Name(o.Group))
+		if o.err == nil {
+			continue
 		}
+		err := o.err
+		if c.IsSet("match") {
+			err = nameFailure(o.Group, err)
+		}
+		errs = append(errs, err)
+		failed = append(failed, safetext.Name(o.Group))
 	}
 	if len(failed) > 0 {
 		errs = append(errs, fmt.Errorf("%d of %s failed: %s", len(failed), safetext.Count(len(names), "group"), safetext.List(failed, output.ShownTroubles)))
 	}
 	return errors.Join(append(errs, output.Show(c, outcomes, func(w io.Writer) { work.printAll(w, outcomes) }))...)
+}
+
+// nameFailure returns the error of a group that a pattern has chosen, beginning with the group's name.
+func nameFailure(group string, err error) error {
+	// Other groups may have changed, so the command must not end as a wrong use, which does nothing.
+	if _, wrongUse := errors.AsType[*cmdline.UsageError](err); wrongUse {
+		err = errors.New(err.Error())
+	}
+	prefix := "group " + safetext.Name(group) + ": "
+	if strings.HasPrefix(err.Error(), prefix) {
+		return err
+	}
+	return fmt.Errorf("%s%w", prefix, err)
 }
 
 func (work Work[T]) printAll(w io.Writer, outcomes []Outcome[T]) {

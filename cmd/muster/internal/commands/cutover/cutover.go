@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/cutover/survey"
@@ -53,6 +54,7 @@ func cutoverStatusCommand() *cli.Command {
 		settings.KafkaFlag("with --zookeeper: ask the Kafka at `HOST:PORT,…`, of any version, and no registry"),
 		&cli.BoolFlag{Name: "all", Usage: "also list the idle groups"},
 		idleAfterFlag(),
+		several.MatchFlag(),
 	}
 	return &cli.Command{
 		Name: "status", ArgsUsage: "[GROUP…]",
@@ -97,10 +99,15 @@ func showCutover(c *cli.Context) error {
 	if err := output.Check(c, output.CSV); err != nil {
 		return err
 	}
+	choice, err := several.Choose(c, cmdline.GroupArguments)
+	if err != nil {
+		return err
+	}
 	o, err := surveyOptions(c)
 	if err != nil {
 		return err
 	}
+	o.Match = choice.Patterns
 	var r *survey.Result
 	if len(o.Kafka) > 0 || o.ZooKeeper != "" && !c.IsSet("etcd-endpoints") {
 		r, err = runSurvey(c.Context, c, o)
@@ -110,7 +117,13 @@ func showCutover(c *cli.Context) error {
 			return err
 		})
 	}
+	if errors.Is(err, survey.ErrNoGroup) {
+		return errors.Join(err, choice.Hint(func(name string) bool { return strings.Contains(err.Error(), name) }))
+	}
 	if err != nil {
+		return err
+	}
+	if err := checkMatches(choice, r); err != nil {
 		return err
 	}
 	commands := profile.Commands(c)
@@ -132,13 +145,34 @@ func showCutover(c *cli.Context) error {
 			}
 			printEstateNotes(c.App.ErrWriter, r)
 		} else {
-			printEstate(w, r, estateStyle{all: c.Bool("all") || len(o.Groups) > 0, wide: c.String("output") == output.Wide || len(o.Groups) > 0})
+			named := len(o.Groups) > 0
+			printEstate(w, r, estateStyle{all: c.Bool("all") || named || choice.ByPattern(), wide: c.String("output") == output.Wide || named})
 		}
 	})
 	if !r.Released() {
 		err = errors.Join(err, errors.New(r.Verdict))
 	}
 	return err
+}
+
+// checkMatches fails if a pattern matches no group of the survey.
+func checkMatches(choice several.Choice, r *survey.Result) error {
+	names := make([]string, len(r.Groups))
+	for i, g := range r.Groups {
+		names[i] = g.Name
+	}
+	unmatched := choice.Unmatched(names)
+	if unmatched == "" {
+		return nil
+	}
+	text := "no group matches " + unmatched
+	if len(r.Unknown) > 0 {
+		text = "found no group that matches " + unmatched + ", but the survey is incomplete: " + strings.Join(r.Unknown, "; ")
+	}
+	if r.Ignored > 0 {
+		text += "; not counted: " + safetext.Count(r.Ignored, "ignored group") + "; muster cutover ignore lists the patterns"
+	}
+	return errors.New(text)
 }
 
 func surveyCluster(ctx context.Context, c *cli.Context, cl *connect.Client, o survey.Options) (*survey.Result, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
@@ -63,39 +64,43 @@ func finishCutover(c *cli.Context) error {
 
 func recommitCommand() *cli.Command {
 	return &cli.Command{
-		Name: "recommit", ArgsUsage: "GROUP…", Usage: "create stopped groups anew in Kafka, with offsets that do not expire",
+		Name: "recommit", ArgsUsage: "[GROUP…]", Usage: "create stopped groups anew in Kafka, with offsets that do not expire",
 		Description: `Kafka then keeps commits without membership again, until the group next has members. Offsets that Kafka lacks come from
 the registry. Start no consumer meanwhile. The daemons' user needs Delete on the group, and must see all its topics.`,
-		Flags:  connect.Flags(&cli.BoolFlag{Name: "expire", Usage: "let the offsets expire as usual, which ends that danger for good"}),
+		Flags:  connect.Flags(&cli.BoolFlag{Name: "expire", Usage: "let the offsets expire as usual, which ends that danger for good"}, several.MatchFlag()),
 		Action: recommitGroups,
 	}
 }
 
 func recommitGroups(c *cli.Context) error {
-	names, err := cmdline.SomeGroups(c)
+	choice, err := several.Choose(c, cmdline.SomeGroups)
 	if err != nil {
 		return err
-	}
-	action, how := cutover.ActionRecommit, "do not expire"
-	if c.Bool("expire") {
-		action, how = cutover.ActionExpire, "expire after offsets.retention.minutes"
 	}
 	return connect.WithLimit(c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
 		if !cl.InKafka(ctx) {
 			return groupapi.ErrNoKafka
 		}
-		done, errs := []string{}, []error(nil)
-		for _, name := range names {
-			if err := cutover.AskCopier(ctx, cl.Store, cl.Root, time.Minute, action, name); err != nil {
-				errs = append(errs, fmt.Errorf("recommit group %s: %w", safetext.Name(name), err))
-			} else {
-				done = append(done, name)
-			}
-		}
-		return errors.Join(append(errs, output.Show(c, done, func(w io.Writer) {
-			for _, name := range done {
-				output.Say(w, "group %s is new in Kafka, with offsets that %s", safetext.Name(name), how)
-			}
-		}))...)
+		return choice.WithGroups(ctx, c, cl, func(names []string) error { return recommitEach(ctx, c, cl, names) })
 	})
+}
+
+func recommitEach(ctx context.Context, c *cli.Context, cl *connect.Client, names []string) error {
+	action, how := cutover.ActionRecommit, "do not expire"
+	if c.Bool("expire") {
+		action, how = cutover.ActionExpire, "expire after offsets.retention.minutes"
+	}
+	done, errs := []string{}, []error(nil)
+	for _, name := range names {
+		if err := cutover.AskCopier(ctx, cl.Store, cl.Root, time.Minute, action, name); err != nil {
+			errs = append(errs, fmt.Errorf("recommit group %s: %w", safetext.Name(name), err))
+		} else {
+			done = append(done, name)
+		}
+	}
+	return errors.Join(append(errs, output.Show(c, done, func(w io.Writer) {
+		for _, name := range done {
+			output.Say(w, "group %s is new in Kafka, with offsets that %s", safetext.Name(name), how)
+		}
+	}))...)
 }

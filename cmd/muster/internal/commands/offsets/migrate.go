@@ -28,14 +28,14 @@ const migrateTimeout = time.Minute
 
 func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "GROUP…",
+		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "[GROUP…]",
 		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to the topic, under the name of another `GROUP`"})...),
 		Subcommands: []*cli.Command{
-			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "GROUP…",
-				Flags: connect.Flags(), Action: migrateStatus},
-			{Name: "advance", Usage: "advance one phase toward the topic", ArgsUsage: "GROUP…",
+			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "[GROUP…]",
+				Flags: connect.Flags(several.MatchFlag()), Action: migrateStatus},
+			{Name: "advance", Usage: "advance one phase toward the topic", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(migrateFlags()...), Action: migrateStep(migrate.Advance)},
-			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "GROUP…",
+			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(migrateFlags()...), Action: migrateStep(migrate.Rollback)},
 		},
 		Action: migrateStep(migrate.Migrate),
@@ -43,7 +43,7 @@ func offsetsMigrateCommand() *cli.Command {
 }
 
 func migrateFlags() []cli.Flag {
-	return stepFlags(migrate.Forceable(), "how long to wait for members and for both stores to agree")
+	return append(stepFlags(migrate.Forceable(), "how long to wait for members and for both stores to agree"), several.MatchFlag())
 }
 
 // stepFlags are those that stepOptions reads.
@@ -73,7 +73,7 @@ func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		names, err := someGroups(c)
+		choice, err := several.Choose(c, someGroups)
 		if err != nil {
 			return err
 		}
@@ -83,27 +83,43 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 		}
 		to := c.String("to")
 		if to != "" {
-			if c.Args().Len() > 1 {
+			if c.Args().Len() != 1 {
 				return cmdline.WrongUse("--to goes with one group")
 			}
-			if err := registry.ValidateGroupName(to); err != nil || to == names[0] {
+			if err := registry.ValidateGroupName(to); err != nil || to == choice.Names[0] {
 				return cmdline.WrongUse("--to %q: want the name of another group", to)
 			}
 		}
-		return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-			step := func(ctx context.Context, group string) (*migrate.Result, error) {
-				if to != "" {
-					return m.Copy(ctx, group, to, o)
-				}
-				return m.Run(ctx, group, command, o)
+		step := func(ctx context.Context, m *migrate.Migrator, group string) (*migrate.Result, error) {
+			if to != "" {
+				return m.Copy(ctx, group, to, o)
 			}
-			return several.Work[migrate.Result]{Do: step, Print: printMigration}.Run(ctx, c, names)
-		})
+			return m.Run(ctx, group, command, o)
+		}
+		return migrateEach(c, choice, step, printMigration)
 	}
 }
 
+// migrateEach calls do for each of the chosen groups, and shows the results.
+func migrateEach[T any](c *cli.Context, choice several.Choice, do func(context.Context, *migrate.Migrator, string) (*T, error), show func(io.Writer, *T)) error {
+	return withMigrator(c, func(ctx context.Context, cl *connect.Client, m *migrate.Migrator) error {
+		doOne := func(ctx context.Context, group string) (*T, error) {
+			// A share group among the arguments refuses the whole command. One that only matches fails alone.
+			if choice.ByPattern() {
+				if err := cl.RefuseShare(ctx, c, connect.ShareNoMove, group); err != nil {
+					return nil, err
+				}
+			}
+			return do(ctx, m, group)
+		}
+		return choice.WithGroups(ctx, c, cl, func(names []string) error {
+			return several.Work[T]{Do: doOne, Print: show}.Run(ctx, c, names)
+		})
+	})
+}
+
 // withMigrator gives f what moves groups. Progress goes to stderr.
-func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrator) error) error {
+func withMigrator(c *cli.Context, f func(context.Context, *connect.Client, *migrate.Migrator) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
@@ -128,7 +144,7 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 			m.Holder = noHolder{}
 		}
 		if len(seeds) == 0 {
-			return f(ctx, m)
+			return f(ctx, cl, m)
 		}
 		topic, err := migrate.NewCoordinatorWith(cl.Dialer, seeds...)
 		if err != nil {
@@ -144,7 +160,7 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 			defer holder.Close()
 			m.Holder = holder
 		}
-		return cl.ExplainKafka(c, f(ctx, m))
+		return cl.ExplainKafka(c, f(ctx, cl, m))
 	})
 }
 
@@ -198,16 +214,11 @@ func phaseName(phase string, to *string) string {
 }
 
 func migrateStatus(c *cli.Context) error {
-	names, err := someGroups(c)
+	choice, err := several.Choose(c, someGroups)
 	if err != nil {
 		return err
 	}
-	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-		read := func(ctx context.Context, group string) (*migrationStatus, error) {
-			return readMigrationStatus(ctx, m, group)
-		}
-		return several.Work[migrationStatus]{Do: read, Print: printMigrationStatus}.Run(ctx, c, names)
-	})
+	return migrateEach(c, choice, readMigrationStatus, printMigrationStatus)
 }
 
 type migrationStatus struct {

@@ -49,6 +49,9 @@ func interruptible(action cli.ActionFunc) cli.ActionFunc {
 		text := "interrupted; the finished changes remain, and the command can be run again"
 		if c.IsSet("shift-by") {
 			text = "interrupted; the finished changes remain: run it again with --topic for only the other partitions"
+			if c.IsSet("match") {
+				text = "interrupted; the finished changes remain: run it again for only the other groups and partitions"
+			}
 		}
 		return fmt.Errorf("%s (%w)", text, err)
 	}

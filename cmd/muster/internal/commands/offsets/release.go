@@ -36,7 +36,7 @@ func releaseGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
+	return withMigrator(c, func(ctx context.Context, _ *connect.Client, m *migrate.Migrator) error {
 		release := func(ctx context.Context, group string) (*migrate.Released, error) { return m.Release(ctx, group, o) }
 		err := several.Work[migrate.Released]{Do: release, Print: printRelease}.Run(ctx, c, names)
 		if errors.Is(err, groupapi.ErrNoKafka) {

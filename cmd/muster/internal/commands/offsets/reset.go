@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
 )
@@ -46,9 +48,10 @@ func offsetsResetCommand() *cli.Command {
 		&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"},
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
 		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
+		several.MatchFlag(),
 	}
 	return &cli.Command{
-		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "GROUP",
+		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "[GROUP]",
 		Flags: connect.Flags(append(flags, waitFlags()...)...), Action: resetOffsets,
 	}
 }
@@ -61,29 +64,108 @@ func offsetsUndoCommand() *cli.Command {
 }
 
 func resetOffsets(c *cli.Context) error {
-	r, err := resetOf(c)
+	choice, err := several.Choose(c, func(c *cli.Context) ([]string, error) {
+		group, err := cmdline.GroupArgument(c)
+		return []string{group}, err
+	})
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, max(0, c.Duration("wait"))+connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
-		want := r.Store
-		if want == (transfer.Which{}) {
-			want = transfer.Which{Registry: true, Topic: true}
-		}
-		return cl.OpenStores(ctx, want, r.Store.Topic && c.Bool("execute"), func(s connect.Stores) error {
-			plan, bad, err := planReset(ctx, c, s, r)
-			cl.Warn(bad)
-			if err != nil {
-				return err
-			}
-			if plan.NewGroup && want.Topic {
-				output.Notice(c, "no such group yet: %s; this reset creates it", safetext.Name(r.Group))
-			} else if plan.NewGroup {
-				output.Notice(c, "no such group yet in the registry: %s; this reset creates it", safetext.Name(r.Group))
-			}
-			return carryOut(ctx, c, s, plan)
+	if choice.ByPattern() {
+		return resetMatching(c, choice)
+	}
+	r, err := resetOf(c, choice.Names[0])
+	if err != nil {
+		return err
+	}
+	return connect.WithLimit(c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
+		return choice.WithGroups(ctx, c, cl, func([]string) error {
+			return openResetStores(ctx, c, cl, r, func(s connect.Stores) error {
+				plan, err := prepareReset(ctx, c, s, r)
+				if err != nil {
+					return err
+				}
+				return carryOut(ctx, c, s, plan)
+			})
 		})
 	})
+}
+
+// resetLimit bounds the reset of one group.
+func resetLimit(c *cli.Context) time.Duration { return max(0, c.Duration("wait")) + connect.LongLimit }
+
+func openResetStores(ctx context.Context, c *cli.Context, cl *connect.Client, r transfer.Reset, f func(connect.Stores) error) error {
+	want := r.Store
+	if want == (transfer.Which{}) {
+		want = transfer.Which{Registry: true, Topic: true}
+	}
+	return cl.OpenStores(ctx, want, r.Store.Topic && c.Bool("execute"), f)
+}
+
+// prepareReset plans a reset, and prints its warnings.
+func prepareReset(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset) (*transfer.Plan, error) {
+	plan, bad, err := planReset(ctx, c, s, r)
+	s.Client.Warn(bad)
+	if err != nil {
+		return nil, err
+	}
+	onlyRegistry := r.Store == transfer.Which{Registry: true}
+	if plan.NewGroup && onlyRegistry {
+		output.Notice(c, "no such group yet in the registry: %s; this reset creates it", safetext.Name(r.Group))
+	} else if plan.NewGroup {
+		output.Notice(c, "no such group yet: %s; this reset creates it", safetext.Name(r.Group))
+	}
+	return plan, nil
+}
+
+// resetMatching resets each group that --match chooses, as if it had been named alone.
+func resetMatching(c *cli.Context, choice several.Choice) error {
+	if c.Bool("share") {
+		return cmdline.WrongUse("--share creates one group, so it does not go with --match")
+	}
+	if c.IsSet("from-file") {
+		return cmdline.WrongUse("--from-file goes with one group; muster offsets import reads a file of several")
+	}
+	r, err := resetOf(c, "")
+	if err != nil {
+		return err
+	}
+	if err := output.Check(c); err != nil {
+		return err
+	}
+	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+		return cl.ExplainKafka(c, choice.WithGroups(ctx, c, cl, func(names []string) error {
+			return openResetStores(ctx, c, cl, r, func(s connect.Stores) error { return resetEach(ctx, c, s, r, names) })
+		}))
+	})
+}
+
+// resetEach applies r to each of the groups, and shows the plans.
+func resetEach(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset, names []string) error {
+	var mu sync.Mutex
+	var changed []string
+	reset := func(ctx context.Context, group string) (*transfer.Plan, error) {
+		ctx, cancel := context.WithTimeout(ctx, resetLimit(c))
+		defer cancel()
+		own := r
+		own.Group = group
+		plan, err := prepareReset(ctx, c, s, own)
+		if err != nil {
+			return nil, err
+		}
+		err = executePlan(ctx, c, s, plan, func(int) {}) // the progress counts groups instead
+		if plan.Executed {
+			s.Client.RecordGroup(c, group, err)
+			mu.Lock()
+			defer mu.Unlock()
+			changed = append(changed, group)
+		}
+		return plan, err
+	}
+	show := func(w io.Writer, plan *transfer.Plan) { printReset(w, plan, c.Bool("execute")) }
+	err := several.Work[transfer.Plan]{Do: reset, Print: show}.Run(ctx, c, names)
+	s.Client.AwaitCopies(ctx, c, changed...) // once, because each call makes the daemons copy
+	return rangeHint(err)
 }
 
 func undoReset(c *cli.Context) error {
@@ -95,7 +177,7 @@ func undoReset(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, max(0, c.Duration("wait"))+connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoUndo, group); err != nil {
 			return err
 		}
@@ -122,19 +204,23 @@ func timeText(ms string) string {
 
 // carryOut shows a plan, and if that is wanted does it first.
 func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *transfer.Plan) error {
-	if c.IsSet("force") {
-		plan.IgnoreReaders()
-	}
-	failed := plan.Err()
-	if c.Bool("execute") {
-		tell := output.EverySecond(c, "partitions that wait for their owners: %d")
-		failed = s.Execute(ctx, plan, transfer.Execution{By: connect.Operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: tell})
-		if plan.Executed {
-			s.Client.AwaitCopies(ctx, c, plan.Group)
-		}
+	failed := executePlan(ctx, c, s, plan, output.EverySecond(c, "partitions that wait for their owners: %d"))
+	if plan.Executed {
+		s.Client.AwaitCopies(ctx, c, plan.Group)
 	}
 	err := output.Show(c, plan, func(w io.Writer) { printReset(w, plan, c.Bool("execute")) })
 	return errors.Join(rangeHint(failed), err)
+}
+
+// executePlan does a plan if --execute is given. Otherwise it only returns why the plan would be refused.
+func executePlan(ctx context.Context, c *cli.Context, s connect.Stores, plan *transfer.Plan, progress func(waiting int)) error {
+	if c.IsSet("force") {
+		plan.IgnoreReaders()
+	}
+	if !c.Bool("execute") {
+		return plan.Err()
+	}
+	return s.Execute(ctx, plan, transfer.Execution{By: connect.Operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: progress})
 }
 
 func printReset(w io.Writer, plan *transfer.Plan, execute bool) {
@@ -184,10 +270,8 @@ func becomes(ch transfer.Change) string {
 }
 
 // resetOf reads what a reset is to do.
-func resetOf(c *cli.Context) (r transfer.Reset, err error) {
-	if r.Group, err = cmdline.GroupArgument(c); err != nil {
-		return r, err
-	}
+func resetOf(c *cli.Context, group string) (r transfer.Reset, err error) {
+	r.Group = group
 	if r.Store, err = which(c); err != nil {
 		return r, err
 	}
