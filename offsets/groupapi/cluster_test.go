@@ -163,6 +163,8 @@ func (k kafka) respond(req kmsg.Request) kmsg.Response {
 		if res.Version >= 6 {
 			res.Groups[0].ErrorCode = kerr.GroupIDNotFound.Code
 		}
+	case *kmsg.StreamsGroupDescribeResponse: // only the list has the group "streams", as it would have one of a newer type
+		res.Groups = []kmsg.StreamsGroupDescribeResponseGroup{{ErrorCode: kerr.GroupIDNotFound.Code}}
 	case *kmsg.ConsumerGroupDescribeResponse:
 		res.Groups = []kmsg.ConsumerGroupDescribeResponseGroup{{ErrorCode: kerr.GroupIDNotFound.Code}}
 		if req.(*kmsg.ConsumerGroupDescribeRequest).Groups[0] == "kip848" {

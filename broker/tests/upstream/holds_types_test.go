@@ -27,7 +27,8 @@ type otherType struct {
 // startOtherType starts a daemon that has taken the group, and has migrated it at offset 40. With
 // streams, Kafka answers StreamsGroupDescribe.
 func startOtherType(t *testing.T, streams bool) *otherType {
-	g, kafka := &otherType{}, upstreamtest.Kafka(t, kfake.SeedTopics(2, "t", "u", client.OffsetsTopic))
+	// Groups are listed by the leaders of the offsets topic, which are the coordinators only if there is one broker.
+	g, kafka := &otherType{}, upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "t", "u", client.OffsetsTopic))
 	answer := func(key kmsg.Key, respond func(kmsg.Request) kmsg.Response) {
 		kafka.ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			kafka.KeepControl()

@@ -31,6 +31,8 @@ type direct struct {
 	coordinated bool
 	fetchesAll  bool // an OffsetFetch need not name its partitions
 	manyTypes   bool // Kafka may have groups of a type that no request of Muster describes
+	// listed has the groups of all types that may have offsets. It is nil until Kafka has listed them all.
+	listed map[string]bool
 }
 
 func openDirect(ctx context.Context, o Options, k *kafkaFacts) (_ kafkaAsker, err error) {
@@ -121,9 +123,14 @@ func (d *direct) listGroups(ctx context.Context) (names []string, err error) {
 	if !d.coordinated {
 		return nil, nil
 	}
-	listed, err := d.Groups(ctx)
-	for _, g := range listed {
+	groups, err := d.Groups(ctx)
+	listed := make(map[string]bool, len(groups))
+	for _, g := range groups {
 		names = append(names, g.Name)
+		listed[g.Name] = g.ProtocolType != "share"
+	}
+	if err == nil {
+		d.listed = listed
 	}
 	return names, err
 }
@@ -135,6 +142,9 @@ func (d *direct) describeGroups(ctx context.Context, names []string) (map[string
 			found[name] = &kafkaGroup{described: true}
 		}
 		return found, nil
+	}
+	if d.manyTypes && d.listed == nil {
+		_, _ = d.listGroups(ctx) // Without the list, the offsets of every group are fetched.
 	}
 	err := client.Retry(ctx, client.Moving, func() error {
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name] != nil })
@@ -176,7 +186,8 @@ func (d *direct) describeAt(ctx context.Context, node client.Node, names []strin
 
 func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
 	// Before 0.10.1, a group that has only committed is dead. So is one of an unknown type.
-	g := &kafkaGroup{described: true, exists: in.State != groupapi.StateDead || !d.fetchesAll || d.manyTypes}
+	mayHaveOtherType := d.manyTypes && (d.listed == nil || d.listed[in.Group])
+	g := &kafkaGroup{described: true, exists: in.State != groupapi.StateDead || !d.fetchesAll || mayHaveOtherType}
 	for _, m := range in.Members {
 		if m.InstanceID != nil && strings.HasPrefix(*m.InstanceID, private.HolderPrefix) {
 			g.held = true
