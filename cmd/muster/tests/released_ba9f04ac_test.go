@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -59,6 +60,7 @@ func TestReleasedCopiesAndMoves(t *testing.T) {
 		"migrated: zookeeper to muster, intact []",
 		"returned: zookeeper to muster, intact []",
 		"returned: muster to zookeeper, intact []")
+	mustCall(t, 1, "cutover verify"+etcd) // The copier replaces the marks that two passes have found unchanged.
 	for group, want := range map[string]string{
 		"copied":   "5 muster-copy:CLUSTER:5",
 		"ahead":    "8",
@@ -125,9 +127,13 @@ func (a *archived) kafkaClient() *kgo.Client {
 }
 
 // awaitOffset waits for a group's offset and its metadata. CLUSTER stands for the id that the release gave the cluster.
+// A mark is given in the plain form that the release wrote, and must come to be encoded.
 func (a *archived) awaitOffset(client *kgo.Client, group, want string) {
 	a.Helper()
 	want = strings.ReplaceAll(want, "CLUSTER", strings.TrimSpace(a.readFile("cluster-id")))
+	if offset, mark, marked := strings.Cut(want, " "); marked {
+		want = offset + " " + private.EncodeMark(mark)
+	}
 	wait.For(a, func() string {
 		res, err := (&kmsg.OffsetFetchRequest{Group: group,
 			Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}).RequestWith(a.ctx, client)
