@@ -78,7 +78,7 @@ func run(args []string, in io.Reader, out, warnings io.Writer) error {
 	case words[0] == "record" && len(args) >= 2:
 		return printRecord(out, args[1], args[2:])
 	default:
-		return errors.New("usage: shards [--since COMMIT] names [MODULE] | plan SHARD | virtual | changes | fuzz | skips | record FILE SHARD...")
+		return errors.New("usage: shards [--since COMMIT] names [MODULE] | plan SHARD | virtual | changes | record FILE SHARD... | fuzz | skips")
 	}
 	return nil
 }
