@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,6 +19,13 @@ const Patience = 5 * time.Second
 type Fallible interface {
 	// Failure returns that error for the group's history, or nil if there is none.
 	Failure() []history.Cause
+}
+
+// Retrier is a Work that keeps a partition after an error of the application, and tries again.
+type Retrier interface {
+	// Failing returns the Board on which the Work lists the partitions that keep failing, or nil
+	// if it does not retry. It is called once, before the member registers.
+	Failing() *retry.Board
 }
 
 // Reader is a Work that reads records. Any goroutine may call its methods.
