@@ -22,6 +22,8 @@ type MemberInfo struct {
 	// regular expression; Subscription then holds the topics that the filter selects. Filter is
 	// empty if the member names its topics.
 	Filter string
+	// Drained is set if Subscription is empty because an operator has drained the member.
+	Drained bool
 }
 
 // Thread returns the id of the member's n-th stream.

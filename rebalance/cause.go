@@ -22,7 +22,9 @@ func Changes(before, after Snapshot) []registry.HistoryCause {
 		strategy = history.About(history.StrategyChanged, is)
 	}
 	gone, joined, resubscribed := memberChanges(before.Members, after.Members)
+	drained, undrained, resubscribed := drainChanges(before.Members, after.Members, resubscribed)
 	list := slices.Concat(strategy, history.OfAll(gone, history.Gone), history.OfAll(joined, history.Joined),
+		history.OfAll(drained, history.Drained), history.OfAll(undrained, history.Undrained),
 		history.AboutAll(history.SubscriptionChanged, resubscribed), topicChanges(before, after))
 	if len(list) == 0 && before.record() != after.record() && is == StrategySticky {
 		return history.About(history.TargetChanged)
@@ -58,6 +60,22 @@ func memberChanges(before, after []MemberInfo) (gone, joined, resubscribed []str
 		}
 	}
 	return gone, joined, resubscribed
+}
+
+// drainChanges sorts the ids of members with a changed subscription by the reason for the change.
+func drainChanges(before, after []MemberInfo, ids []string) (drained, undrained, others []string) {
+	for _, id := range ids {
+		isDrained := func(m MemberInfo) bool { return m.Drained && m.ID == id }
+		switch was, is := slices.ContainsFunc(before, isDrained), slices.ContainsFunc(after, isDrained); {
+		case is && !was:
+			drained = append(drained, id)
+		case was && !is:
+			undrained = append(undrained, id)
+		default:
+			others = append(others, id)
+		}
+	}
+	return drained, undrained, others
 }
 
 func topicChanges(before, after Snapshot) []history.Cause {

@@ -36,7 +36,7 @@ func kindOf(changes []history.Cause) CauseKind {
 		return CauseLeft
 	case history.Joined:
 		return CauseJoined
-	case history.SubscriptionChanged:
+	case history.SubscriptionChanged, history.Drained, history.Undrained:
 		return CauseSubscription
 	case history.TargetChanged:
 		return CauseTarget

@@ -32,6 +32,11 @@ type Snapshot struct {
 	// TargetRecord is the mod-revision of the key that stores Target, even if its value is
 	// unreadable, or 0 if the key does not exist.
 	TargetRecord int64
+	// Paused has the partitions that an operator has paused. They keep their place in the assignment,
+	// but their member does not take them. [Reader.ReadPauses] sets it.
+	Paused map[registry.Partition]bool
+	// PausedRecord is the mod-revision of the key that Paused was read from, or 0 if it does not exist.
+	PausedRecord int64
 }
 
 // ClaimAnswered reports the result of the [Claim] with the same Number. Outcomes has one
@@ -125,6 +130,7 @@ type Action interface{ action() }
 //   - the member's registration;
 //   - the create revision of a claimed partition's topic;
 //   - the stored sticky assignment, if Target is not 0;
+//   - the key of the pauses, if the driver reads them into its snapshots;
 //   - the group's registrations since the revision Snapshot, if Target is 0.
 //
 // For the last check etcd reads every registration. If Confirm is set, the driver may leave it
@@ -139,6 +145,8 @@ type Claim struct {
 	// Target is the mod-revision that the key with the group's sticky assignment must still have,
 	// or 0 if the group uses another strategy.
 	Target int64
+	// Paused is the mod-revision that the key of the pauses must still have, or 0 if it must not exist.
+	Paused int64
 	// Confirm is set in a large group that does not use the sticky strategy.
 	Confirm bool
 	Reason  string                  // Causes in words

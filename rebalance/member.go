@@ -13,8 +13,8 @@ import (
 )
 
 // Member is the state machine of one member of a registry group. From the newest snapshot it
-// computes its share, the partitions assigned to it, and it claims and releases partitions
-// until it owns exactly those. It does no I/O: a driver passes events and the time to Step,
+// computes its share, the partitions that are assigned to it and not paused. It claims and releases
+// partitions until it owns exactly those. It does no I/O: a driver passes events and the time to Step,
 // carries out the actions, and reports their results as events. Package membership has such a
 // driver. A Member is not safe for concurrent use.
 //
@@ -36,7 +36,8 @@ import (
 type Member struct {
 	id           string
 	registration *registry.Registration
-	share        map[registry.Partition]int32
+	assigned     map[registry.Partition]int32 // by the strategy
+	share        map[registry.Partition]int32 // assigned, without the paused partitions
 	parts        map[registry.Partition]*part
 	off          guards.Off
 	leaving      bool
@@ -280,6 +281,7 @@ func (m *Member) lose() []Action {
 	clear(m.wanting)
 	clear(m.giving)
 	m.registration, m.claim, m.release, m.share, m.asked = nil, nil, nil, nil, false
+	m.assigned = nil
 	m.considered, m.shared, m.frozen = nil, nil, false
 	m.assignment, m.lookUntil = nil, 0
 	m.releaseBy, m.claimBy = 0, 0

@@ -2,6 +2,7 @@ package rebalance
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,7 +27,49 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	if before == nil {
 		return m.divide(now)
 	}
-	target, rest := before.differs(&s)
+	return append(m.followPauses(before.Paused), m.followGroup(now, before)...)
+}
+
+// followPauses applies changed pauses to the member's share. It does not wait for a rebalance,
+// because a pause must hold even while the group is changing or cannot be divided.
+func (m *Member) followPauses(before map[registry.Partition]bool) []Action {
+	paused := m.snapshot.Paused
+	if sameMap(before, paused) || m.off.Pause {
+		return nil
+	}
+	share, changed := withoutPaused(m.assigned, paused), ""
+	for p := range m.assigned {
+		if before[p] == paused[p] {
+			continue
+		}
+		changed = history.Paused
+		if before[p] {
+			changed = history.Resumed
+		}
+		m.parts[p] = cmp.Or(m.parts[p], &part{})
+		m.changed(p, history.About(changed))
+	}
+	m.share = share
+	if changed == "" {
+		return nil
+	}
+	return []Action{Rebalanced{Revision: m.snapshot.Revision, Strategy: m.assignment.Strategy, Members: len(m.snapshot.Members),
+		Share: len(share), Reason: "the pauses have changed", Kind: CauseTarget}}
+}
+
+func withoutPaused(assigned map[registry.Partition]int32, paused map[registry.Partition]bool) map[registry.Partition]int32 {
+	if len(paused) == 0 {
+		return assigned
+	}
+	share := maps.Clone(assigned)
+	maps.DeleteFunc(share, func(p registry.Partition, _ int32) bool { return paused[p] })
+	return share
+}
+
+// followGroup rebalances, now or later, if the members or topics have changed since before.
+func (m *Member) followGroup(now time.Duration, before *Snapshot) []Action {
+	s := m.snapshot
+	target, rest := before.differs(s)
 	if !target && !rest && m.considered == before {
 		m.considered = m.snapshot
 		if m.refused == "" {
@@ -41,7 +84,7 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	switch {
 	case !rest && m.storm.divideAt != 0:
 		return out // a rebalance is already scheduled, and will see any new sticky assignment
-	case rest && m.inLargeGroup() && onlyJoins(before, &s) && m.awaitJoins(now):
+	case rest && m.inLargeGroup() && onlyJoins(before, s) && m.awaitJoins(now):
 		return out
 	case !rest || m.registration == nil || m.storm.change(now, len(s.Members)):
 		return append(out, m.divide(now)...)
@@ -229,7 +272,12 @@ func (m *Member) refuse(reason string) []Action {
 
 // setShare replaces the set of partitions assigned to the member, and records why as the cause
 // for each partition that is added, removed or moved to another stream.
-func (m *Member) setShare(share map[registry.Partition]int32, why []history.Cause) {
+func (m *Member) setShare(assigned map[registry.Partition]int32, why []history.Cause) {
+	share := assigned
+	if len(assigned) > 0 {
+		share = withoutPaused(assigned, m.snapshot.Paused)
+	}
+	m.assigned = assigned
 	for p := range m.share {
 		if _, still := share[p]; !still {
 			m.changed(p, why)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -31,6 +32,7 @@ type Reader struct {
 	dirty    map[string]bool                  // topics whose record or subscribers have changed since listTopics
 	target   *Target
 	targeted int64 // mod-revision of the key that target was read from
+	pauses   pauses
 
 	members      []MemberInfo
 	topology     Topology
@@ -62,6 +64,7 @@ type staticSubscription struct {
 type topicEntry struct {
 	kv         registry.KV
 	name       string
+	id         string
 	read       bool
 	partitions []registry.Partition // nil: the record cannot be read, or the topic is gone
 }
@@ -123,6 +126,41 @@ func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registr
 	}
 	s.Target, s.TargetRecord = r.target, r.targeted
 	return s, errs
+}
+
+// pauses is the parsed key of the pauses, with the partitions that it stops in topology.
+type pauses struct {
+	modified int64
+	record   placement.Record
+	topology Topology
+	paused   map[registry.Partition]bool
+}
+
+// ReadPauses adds the paused partitions to s, the latest result of Read. kv is the key
+// [registry.GroupPaths.Paused] at the same revision, or nil if it does not exist. A record that cannot
+// be parsed pauses nothing; ReadPauses returns its error once.
+func (r *Reader) ReadPauses(s *Snapshot, kv *registry.KV) (err error) {
+	if kv == nil {
+		r.pauses = pauses{}
+		return nil
+	}
+	c := &r.pauses
+	if kv.ModRevision != c.modified {
+		*c = pauses{modified: kv.ModRevision}
+		c.record, err = placement.Parse(kv)
+	}
+	if len(c.record.Pauses) > 0 && !sameMap(c.topology, r.topology) {
+		c.topology, c.paused = r.topology, map[registry.Partition]bool{}
+		for topic, partitions := range r.topology {
+			for _, p := range partitions {
+				if c.record.PauseOf(p, r.byTopic[topic].id) != nil {
+					c.paused[p] = true
+				}
+			}
+		}
+	}
+	s.Paused, s.PausedRecord = c.paused, c.modified
+	return err
 }
 
 // readIDs updates the cached registrations from their keys. It returns the mod-revision of the
@@ -187,7 +225,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 		return reg, err
 	}
 	reg.usable = true
-	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy}
+	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy, Drained: rec.Drained != nil}
 	if rec.Pattern != registry.PatternWhiteList && rec.Pattern != registry.PatternBlackList {
 		// A pattern other than white list or black list means that the subscription names its
 		// topics, as in Kafka 0.8.2.
@@ -481,7 +519,7 @@ func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	case err != nil:
 		*errs = append(*errs, err)
 	case ok && rec.Gone == "":
-		e.partitions = rec.List(name)
+		e.partitions, e.id = rec.List(name), rec.TopicID
 	}
 	e.kv.Value = nil // free the memory
 	return e.partitions != nil

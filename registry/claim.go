@@ -9,8 +9,8 @@ import (
 )
 
 // ErrStale means that a write was refused because the group has changed since the caller read
-// it: the caller's registration, the group's target assignment or a topic was replaced, or
-// another member has registered.
+// it: the caller's registration, the group's target assignment, its pauses or a topic was
+// replaced, or another member has registered.
 var ErrStale = errors.New("claim was computed from a stale snapshot")
 
 // A Guard describes the state of the group from which a member computed the partitions to
@@ -27,6 +27,11 @@ type Guard struct {
 	// exist. An empty Target skips the check.
 	Target         string
 	TargetRevision int64
+	// Paused is the key [GroupPaths.Paused]. Its last write must have been at PausedRevision; 0 means
+	// that it must not exist. Otherwise a claim that is under way could start a partition after its
+	// pause. An empty Paused skips the check.
+	Paused         string
+	PausedRevision int64
 }
 
 func (g Guard) conds() []Cond {
@@ -36,6 +41,9 @@ func (g Guard) conds() []Cond {
 	}
 	if g.Target != "" {
 		conds = append(conds, ModifiedAt(g.Target, g.TargetRevision))
+	}
+	if g.Paused != "" {
+		conds = append(conds, ModifiedAt(g.Paused, g.PausedRevision))
 	}
 	return conds
 }

@@ -4,7 +4,7 @@ package registry
 func (g GroupPaths) Failing(consumer string) string { return g.base + "/failing/" + element(consumer) }
 
 // FailingRecord is the value of /consumers/<group>/failing/<consumer>. A member keeps it under
-// its lease while the processes that it runs for some partitions keep failing. For example
+// its lease while its work on some partitions keeps failing. For example
 //
 //	{"version":1,"partitions":["shards/0","shards/1"],"more":4,"failure":"exit status 1"}
 type FailingRecord struct {

@@ -55,7 +55,8 @@ type HistoryRecord struct {
 
 	// Departure is set if Member's session ends with this entry, which then needs no
 	// Partitions. Its value is "left", "lost its session" if the member's process goes on, or
-	// "died" followed by the evidence of the death in parentheses.
+	// "died" followed by the evidence of the death in parentheses. "reserved" means that the member
+	// has left and keeps its place. With "drained" and "undrained" only the registration ends.
 	Departure string `json:"departure,omitempty"`
 
 	// ZooKeeper marks an entry that a daemon wrote for a member that joined through the
@@ -73,6 +74,8 @@ type HistoryRecord struct {
 //   - "topic_created", "topic_deleted", "topic_recreated", "topic_resized", "topic_moved" or
 //     "topic_changed", with the topics in Names.
 //   - "target_changed": a sticky group's target assignment was rewritten.
+//   - "paused" or "resumed": an operator has paused or resumed the partitions.
+//   - "drained" or "undrained", of Member: an operator has drained it, or has undone that.
 //   - "key_deleted" or "fenced": an owner key was deleted, or a commit was fenced.
 //   - "unreadable": a member's registration cannot be read.
 //   - "client_chose": a ZooKeeper client released a partition of its own accord.

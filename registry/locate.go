@@ -36,6 +36,7 @@ const (
 	KindMixed
 	KindJoining
 	KindFailing
+	KindPaused
 )
 
 // A Location holds what the path of a key says about it. Only the fields that apply to its
@@ -166,6 +167,8 @@ func (p *Location) ofGroup(parts []string) {
 		p.Partition = Partition{Topic: p.Topic, Home: home, Number: number}
 	case parts[0] == "target" && len(parts) == 1:
 		p.Kind = KindTarget
+	case parts[0] == "target" && len(parts) == 2 && parts[1] == "paused":
+		p.Kind = KindPaused
 	case parts[0] == "history" && len(parts) == 2:
 		p.Kind = KindHistory
 	case parts[0] == "migration" && len(parts) == 1:

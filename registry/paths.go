@@ -167,6 +167,10 @@ func (g GroupPaths) TopicOffsets(topic string) string { return g.Offsets() + ele
 // sticky strategy moves towards.
 func (g GroupPaths) Target() string { return g.base + "/target" }
 
+// Paused returns the key that lists the group's paused partitions and drained members. It begins
+// with the key of the target record, so one watch has both.
+func (g GroupPaths) Paused() string { return g.Target() + "/paused" }
+
 // History returns the prefix of the group's history entries.
 func (g GroupPaths) History() string { return g.base + "/history/" }
 

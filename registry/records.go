@@ -258,6 +258,15 @@ type ConsumerRecord struct {
 	Host                  string           `json:"host,omitempty"` // the member's host, if its id does not include that
 	// StandIn is set if the group's coordinator has written the record for a Kafka client.
 	StandIn *StandIn `json:"stand_in,omitempty"`
+	// Address tells callers where they reach the member. Readers replace {partition} in it.
+	Address string `json:"address,omitempty"`
+	// Obeys is set if the member follows the pauses and drains at [GroupPaths.Paused].
+	Obeys bool `json:"obeys,omitempty"`
+	// Reserved is the time in milliseconds at which the member stopped, if the registration only
+	// keeps its place for a successor. Nobody renews the lease of such a registration.
+	Reserved string `json:"reserved,omitempty"`
+	// Drained has the former subscription of a drained member, whose own Subscription is empty.
+	Drained *ConsumerRecord `json:"drained,omitempty"`
 }
 
 // ExcludesInternal reports whether a subscription by regular expression (white_list or

@@ -21,7 +21,7 @@ import (
 // Cause is one thing that has moved partitions. Its Event is one of the constants below.
 type Cause = registry.HistoryCause
 
-// Events that begin or end the session of a Cause's Member. Left, LostSession and the deaths
+// Events that begin or end the session of a Cause's Member. All but Joined, Gone and Rejoined
 // are also the values of an entry's Departure.
 const (
 	Joined = "joined"
@@ -36,6 +36,11 @@ const (
 	DiedWatched = "died (seen by the daemon on its host)"
 
 	DiedDisconnected = "died (its connection closed)" // of a Kafka client
+
+	Reserved = "reserved" // it left, and its registration waits for a successor
+	// The member replaces its registration, and its session goes on.
+	Drained   = "drained"
+	Undrained = "undrained"
 )
 
 // Other events that entries record. The table phrases says what each means.
@@ -43,6 +48,8 @@ const (
 	StrategyChanged     = "strategy_changed"
 	SubscriptionChanged = "subscription_changed"
 	TargetChanged       = "target_changed"
+	Paused              = "paused"
+	Resumed             = "resumed"
 	TopicCreated        = "topic_created"
 	TopicDeleted        = "topic_deleted"
 	TopicRecreated      = "topic_recreated"

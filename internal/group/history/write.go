@@ -28,7 +28,7 @@ func Put(group registry.GroupPaths, rec registry.HistoryRecord, ms int64, number
 }
 
 // Departure returns the write of the entry which says that a member's session is over. how
-// is Left, LostSession, or one of the deaths.
+// is one of the events that end a session or a registration.
 func Departure(group registry.GroupPaths, member, how string, at time.Time) registry.Op {
 	// Older readers know no other action, and skip an entry without partitions.
 	return Put(group, registry.HistoryRecord{Member: member, Action: registry.ActionReleased,

@@ -27,6 +27,8 @@ type Off struct {
 	// Confirm: in a large group, a partition is delivered only if a snapshot from after its claim
 	// assigns it to the member.
 	Confirm bool
+	// Pause: a pause applies at once, and not with the next rebalance.
+	Pause bool
 	// Small is no check: without it every group counts as large, so that small simulations reach
 	// that code.
 	Small bool
