@@ -33,6 +33,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 			Topic: m.cfg.Root.Topic(w.Partition.Topic), Incarnation: a.Incarnations[w.Partition.Topic]}
 	}
 	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot}
+	guard.Paused, guard.PausedRevision = m.group.Paused(), a.Paused
 	if a.Target != 0 {
 		// The target record defines the share, even if other members have registered since.
 		// Checking the registrations too would make etcd read them all for every claim.

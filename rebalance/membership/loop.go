@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -153,8 +155,28 @@ func (m *Membership) takeSnapshot() {
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
 	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
+	if len(snapshot.Paused) != len(m.snapshot.Paused) {
+		m.log.Info("the group's pauses have changed", "paused", len(snapshot.Paused))
+	}
+	resized := !maps.EqualFunc(snapshot.Topology, m.snapshot.Topology, func(a, b []registry.Partition) bool { return len(a) == len(b) })
+	m.keys, m.snapshot = keys, snapshot
+	if resized {
+		for _, o := range m.owned {
+			m.countPartitions(o)
+		}
+	}
 	m.callBack(func() { m.work.Snapshot(snapshot, keys) })
 	m.step(snapshot)
+	m.followDrain()
+	pause.Signal(m.snapshotTaken)
+}
+
+// countPartitions updates the result of o.Partitions. A snapshot lacks a topic that has no
+// subscriber any more, and the last number then stays.
+func (m *Membership) countPartitions(o *Ownership) {
+	if n := len(m.snapshot.Topology[o.Partition.Topic]); n > 0 {
+		o.partitions.Store(int32(n))
+	}
 }
 
 // errRestored ends a session after a restore, which may have removed its keys or replaced
@@ -171,7 +193,7 @@ func (m *Membership) startOver() {
 		m.session.Abandon(errRestored)
 		m.sessionLost()
 	}
-	m.member = rebalance.NewMember(m.cfg.ID)
+	m.member, m.withdrawn = rebalance.NewMember(m.cfg.ID), 0
 }
 
 // maxReported bounds how many bad records are remembered.
@@ -243,7 +265,9 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		delete(m.watches, a.Partition)
 	case rebalance.Reregister:
 		s, lost := m.session, m.registeredAt
-		m.log.Warn("registration was deleted by somebody; registering again")
+		if lost != m.withdrawn {
+			m.log.Warn("registration was deleted by somebody; registering again")
+		}
 		m.tasks.Go(func() { m.register(s, lost) })
 	case rebalance.Rebalanced:
 		m.strategy, m.revision = a.Strategy, a.Revision
@@ -262,14 +286,30 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 			m.callBack(func() { f(a.Reason) })
 		}
 	case rebalance.Left:
-		s, departure := m.session, m.departure(history.Left)
-		m.tasks.Go(func() {
-			err := m.unregister(s, departure)
-			m.prune()
-			m.post(func() { m.finish(err) })
-		})
+		m.depart()
 	}
 	return nil
+}
+
+// depart ends the registration and the session of a member that has released all its partitions.
+func (m *Membership) depart() {
+	s, reserves := m.session, m.mayReserve()
+	left := m.departure(history.Left)
+	var reserved []registry.Op
+	if reserves {
+		reserved = m.departure(history.Reserved)
+	}
+	m.tasks.Go(func() {
+		m.watchNoMore(s)
+		var err error
+		if reserves && m.reserve(s, reserved) {
+			err = m.drop(s)
+		} else {
+			err = m.unregister(s, left)
+		}
+		m.prune()
+		m.post(func() { m.finish(err) })
+	})
 }
 
 func (m *Membership) own(a rebalance.Deliver) *Ownership {
@@ -280,6 +320,7 @@ func (m *Membership) own(a rebalance.Deliver) *Ownership {
 			m.tasks.Go(func() { m.retireToken(o) })
 		})
 	}
+	m.countPartitions(o)
 	m.owned[o.Partition] = o
 	return o
 }

@@ -11,11 +11,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
 )
@@ -55,9 +57,23 @@ type Config struct {
 	// SessionTimeout; see package vigil. Set it unless the work can outlive the process, as a
 	// child process can.
 	Watched bool
+	// Retry makes [Run] call the work function again after an error, instead of leaving the group.
+	// The member keeps the partition and its token. The delay begins at 1 s, and doubles up to 30 s.
+	// After three failures in a row, muster status names the partition and the error.
+	Retry bool
+	// RestartWindow keeps the member's place for that long after a clean stop. A process with the
+	// same ID then gets the same partitions, and no other partition moves. Nobody works on them in
+	// between. If that process starts first, it waits for this one to stop. RestartWindow needs an
+	// ID, and may be up to 60 s; etcd rounds it up to whole seconds, and to at least 2 s.
+	RestartWindow time.Duration
+	// Address tells callers where they reach this member; see [OpenOwners]. It is any text of up to
+	// 1,024 bytes, such as host:port or a URL. Muster does not connect to it.
+	Address string
 	// Prepare, if not nil, is called before each registration with the lease that the
 	// registration will have. Use it to write keys that others must find together with the
-	// registration. If it returns an error, the attempt fails and is retried.
+	// registration. If another process has had the id just before, Prepare is called again after
+	// the registration, and before the first claim. If it returns an error, the attempt fails and
+	// is retried.
 	Prepare func(ctx context.Context, lease registry.LeaseID) error
 
 	Logger *slog.Logger // nil discards the log, including warnings about missing topics
@@ -131,6 +147,9 @@ const (
 	DefaultComplaintPause = time.Minute
 )
 
+// maxAddress bounds Config.Address, which every member of the group reads.
+const maxAddress = 1024
+
 // A Membership is one member of a group. Create it with [New], and call its Run method once.
 type Membership struct {
 	// The loop owns all fields unless a comment says otherwise. Calls that block run on
@@ -164,6 +183,19 @@ type Membership struct {
 	restores int
 	// registeredAt is the revision of the newest registration.
 	registeredAt int64
+	// withdrawn is the revision of the last registration that the member has deleted for a drain.
+	withdrawn int64
+	// The latest state of the view, as keys and parsed.
+	keys     registry.Snapshot
+	snapshot rebalance.Snapshot
+	// snapshotTaken gets a token after each snapshot, for the goroutine that registers.
+	snapshotTaken chan struct{}
+	// succession is set while the member waits for another process to give up its id.
+	succession *succession
+	// failing lists the partitions whose work keeps failing; safe for concurrent use. reporting is
+	// the session under which that list is written to the registry.
+	failing   *retry.Board
+	reporting *registry.Session
 	// hadTopics is set once the group has had partitions to divide.
 	hadTopics bool
 	// history; safe for concurrent use
@@ -215,6 +247,7 @@ func New(cfg Config) (*Membership, error) {
 		reported: map[string]bool{}, waits: map[registry.Partition]*wait{}, pruneFrom: pruneStart(cfg.ID),
 		meter: meter{metrics: cfg.Metrics, group: strings.ToValidUTF8(cfg.Group, "\uFFFD")}} // a label must be UTF-8
 	m.warnings = reporting.NewWarnings(m.log)
+	m.snapshotTaken = make(chan struct{}, 1)
 	return m, nil
 }
 
@@ -245,6 +278,15 @@ func (c *Config) complete() error {
 	}
 	if c.ReleaseTimeout < 0 {
 		return fmt.Errorf("release timeout %s: want 0 or more", c.ReleaseTimeout)
+	}
+	if c.RestartWindow < 0 || c.RestartWindow > registry.MaxTTL {
+		return fmt.Errorf("restart window %s: want 0 to %.0fs", c.RestartWindow, registry.MaxTTL.Seconds())
+	}
+	if c.RestartWindow > 0 && c.ID == "" {
+		return errors.New("a restart window needs a fixed id, by which the next process finds the member's place")
+	}
+	if len(c.Address) > maxAddress || !utf8.ValidString(c.Address) {
+		return fmt.Errorf("address %.40q: want up to %d bytes of UTF-8", c.Address, maxAddress)
 	}
 	setDefault(&c.SessionTimeout, registry.DefaultTTL)
 	setDefault(&c.LeaveTimeout, DefaultLeaveTimeout)
@@ -310,6 +352,11 @@ type Standing struct {
 	Registered bool          // registered under a live session
 	Left       time.Duration // until the session ends, unless it is renewed
 	Owned      int           // the number of owned partitions
+	Failing    int           // how many of those keep failing
+	// Waiting is set while a member with a restart window waits for another process to give up its
+	// id. Such a member should count as ready, or a deploy that starts the new process first would
+	// never stop the old one.
+	Waiting bool
 }
 
 // Standing returns the member's status. It may be called from any goroutine. Before Run
@@ -340,16 +387,24 @@ func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 type state struct {
 	session    *registry.Session
 	registered bool
+	waiting    bool
 	owned      int
+	failing    *retry.Board
 }
 
-func (m *Membership) state() state { return state{m.session, m.registered, len(m.owned)} }
+func (m *Membership) state() state {
+	return state{m.session, m.registered, m.succession != nil, len(m.owned), m.failing}
+}
 
 func (s state) standing() Standing {
 	if s.session == nil || !s.session.Alive() {
 		return Standing{Owned: s.owned}
 	}
-	return Standing{Registered: s.registered, Left: s.session.Left(), Owned: s.owned}
+	standing := Standing{Registered: s.registered, Left: s.session.Left(), Owned: s.owned, Waiting: s.waiting}
+	if s.failing != nil {
+		standing.Failing = min(s.failing.Len(), s.owned)
+	}
+	return standing
 }
 
 // callback is a call of the Listener or the Work, during which the loop cannot answer.
@@ -391,6 +446,9 @@ func (m *Membership) Run(ctx context.Context, w Work) error {
 	}
 	defer func() { m.started.Store(m.finished) }() // an error before the join leaves it unused
 	m.work = w
+	if r, retries := w.(reporting.Retrier); retries {
+		m.failing = r.Failing()
+	}
 	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	m.timer = time.NewTimer(time.Hour)
 	m.meter.opened(w)

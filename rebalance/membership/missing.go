@@ -22,8 +22,8 @@ func (m *Membership) reportTopics(s rebalance.Snapshot) {
 		return
 	}
 	self := slices.IndexFunc(s.Members, func(x rebalance.MemberInfo) bool { return x.ID == m.cfg.ID })
-	if self < 0 {
-		return // a snapshot has only the topics of registered members
+	if self < 0 || s.Members[self].Drained {
+		return // a snapshot has only the topics that a registered member subscribes to
 	}
 	now := presence{incarnations: s.Incarnations, found: map[string]bool{}}
 	for _, topic := range slices.Sorted(maps.Keys(s.Members[self].Subscription)) {

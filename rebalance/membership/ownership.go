@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/rebalance"
@@ -24,6 +25,8 @@ type Ownership struct {
 	revoked chan struct{}
 	revokes sync.Once
 	fenced  func()
+
+	partitions atomic.Int32
 }
 
 // NewOwnership returns an ownership that depends on s, for tests of a [Work]. revoke closes
@@ -57,6 +60,12 @@ func (o *Ownership) Left() time.Duration {
 	}
 	return o.session.Left()
 }
+
+// Partitions returns the number of partitions that the topic has now, for work that is divided by
+// hash. The number can grow during an ownership, and the owners do not learn that at the same
+// moment. To grow without an overlap, pause the topic, add the partitions, and resume it. An
+// ownership from [NewOwnership] has 0.
+func (o *Ownership) Partitions() int { return int(o.partitions.Load()) }
 
 // Revoked returns a channel that is closed when the member wants to release the partition.
 func (o *Ownership) Revoked() <-chan struct{} { return o.revoked }

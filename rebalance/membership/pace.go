@@ -71,7 +71,11 @@ const (
 
 // awaitBatch waits for the next batch of joins, if the group grows fast.
 func (m *Membership) awaitBatch() {
-	if wait := untilBatch(time.Now(), m.seat.view.Snapshot().Under(ViewIDs)); wait > 0 {
+	keys := m.seat.view.Snapshot()
+	if _, succeeds := keys.Get(ViewIDs, m.group.ID(m.cfg.ID)); succeeds && m.cfg.RestartWindow > 0 {
+		return // taking a predecessor's place moves no other partition
+	}
+	if wait := untilBatch(time.Now(), keys.Under(ViewIDs)); wait > 0 {
 		m.log.Info("many members are joining; waiting to join with the next of them", "wait", wait.Round(time.Millisecond))
 		pause.Sleep(m.ctx, wait)
 	}

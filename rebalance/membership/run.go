@@ -7,10 +7,13 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,7 +27,8 @@ import (
 //     and another member may own it already. [Ownership.Token] can fence late writes.
 //
 // If work returns nil earlier, the partition stays owned and idle; its next owner calls work
-// again. If work returns an error, Run leaves the group and returns the first one. Once work's
+// again. If work returns an error, Run leaves the group and returns the first one. With
+// [Config.Retry], Run instead calls work again after a delay, with the same Ownership. Once work's
 // context has ended, an error is only logged, because many libraries report a cancellation with
 // an error of their own.
 //
@@ -38,7 +42,10 @@ func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Owne
 	}
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
-	w := &workers{ctx: ctx, leave: leave, work: work, log: m.log}
+	w := &workers{ctx: ctx, leave: leave, work: work, log: m.log, warnings: m.warnings}
+	if cfg.Retry {
+		w.failing = retry.NewBoard()
+	}
 	err = m.Run(ctx, w)
 	w.running.Wait()
 	f := w.failure.Load()
@@ -55,6 +62,9 @@ type workers struct {
 	work  func(context.Context, *Ownership) error
 	log   *slog.Logger
 
+	warnings *reporting.Warnings
+	failing  *retry.Board // nil without Config.Retry
+
 	running sync.WaitGroup
 	latest  sync.Map                // registry.Partition -> *worker, until it is done
 	failure atomic.Pointer[failure] // the first
@@ -65,7 +75,12 @@ type failure struct {
 	err       error
 }
 
-var _ reporting.Fallible = (*workers)(nil)
+var (
+	_ reporting.Fallible = (*workers)(nil)
+	_ reporting.Retrier  = (*workers)(nil)
+)
+
+func (w *workers) Failing() *retry.Board { return w.failing }
 
 func (w *workers) Failure() []history.Cause {
 	if f := w.failure.Load(); f != nil {
@@ -93,14 +108,39 @@ func (w *workers) Begin(list []*Ownership) {
 			if busy {
 				<-previous.(*worker).done
 			}
-			w.callWork(ctx, o)
+			if w.failing != nil {
+				w.retryWork(ctx, o)
+			} else if err := w.callWork(ctx, o); err != nil {
+				w.failure.CompareAndSwap(nil, &failure{o.Partition, err})
+				w.leave()
+			}
 		})
 	}
 }
 
-func (w *workers) callWork(ctx context.Context, o *Ownership) {
+// retryWork calls the work function until it returns nil or ctx ends.
+func (w *workers) retryWork(ctx context.Context, o *Ownership) {
+	defer w.failing.Set(o.Partition, "")
+	var streak retry.Streak
+	for {
+		began := time.Now()
+		err := w.failing.Attempt(o.Partition, &streak, func() error { return w.callWork(ctx, o) })
+		if err == nil {
+			return
+		}
+		delay := streak.NextDelay(time.Since(began))
+		w.warnings.Happened("work failed, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "in", delay, "error", err)
+		if !pause.Sleep(ctx, delay) {
+			return
+		}
+	}
+}
+
+// callWork calls the work function once. It returns the function's error, unless the function had
+// been told to stop.
+func (w *workers) callWork(ctx context.Context, o *Ownership) error {
 	if ctx.Err() != nil || !o.Alive() {
-		return
+		return nil
 	}
 	switch err := w.work(ctx, o); {
 	case err == nil, ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))):
@@ -109,9 +149,9 @@ func (w *workers) callWork(ctx context.Context, o *Ownership) {
 	case ctx.Err() != nil:
 		w.log.Warn("work returned an error after it was canceled", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
 	default:
-		w.failure.CompareAndSwap(nil, &failure{o.Partition, err})
-		w.leave()
+		return err
 	}
+	return nil
 }
 
 func (w *workers) Drain(o *Ownership) bool {

@@ -129,8 +129,8 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 
 // register creates the member's registration (step 1 of Kafka's consumer registration). lost
 // is the revision of a registration that has vanished from the view, or 0. If a live process
-// has the same id and this member has never been registered, the member leaves with an error
-// instead of waiting forever.
+// has the same id, a member with a restart window waits for it to stop. Any other member that has
+// never been registered leaves with an error.
 func (m *Membership) register(s *registry.Session, lost int64) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
@@ -159,10 +159,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 			}
 			m.post(func() {
 				if m.session == s {
-					m.registered, m.registeredAt = true, reg.Revision
-					m.watchMe(s, reg, secret)
-					// Force a first rebalance (step 5 of Kafka's consumer registration).
-					m.step(rebalance.Registered{Registration: reg})
+					m.enter(reg, secret)
 				}
 			})
 			return
@@ -185,6 +182,10 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 				m.post(func() { m.displaced(s, err) })
 				return
 			}
+			if m.cfg.RestartWindow > 0 && held.KV.Lease != 0 {
+				m.awaitPredecessor(s, held.KV)
+				continue
+			}
 			if !m.wasRegistered.Load() && other.alive(m.store.Now(), held) {
 				m.post(func() { m.leave(err) })
 				return
@@ -194,6 +195,20 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		m.doubt(s, err)
 		backoff.Wait(m.ctx)
 	}
+}
+
+// enter starts the member's part in the group under a new registration.
+func (m *Membership) enter(reg registry.Registration, secret vigil.Secret) {
+	s := m.session
+	m.registered, m.registeredAt, m.succession = true, reg.Revision, nil
+	m.watchMe(s, reg, secret)
+	if m.failing != nil && m.reporting != s {
+		m.reporting = s
+		m.tasks.Go(func() { m.reportFailing(s) })
+	}
+	// Force a first rebalance (step 5 of Kafka's consumer registration).
+	m.step(rebalance.Registered{Registration: reg})
+	m.followDrain()
 }
 
 // awaitCutover waits while the old ZooKeeper has the group. The member's registration asks for it.
@@ -222,20 +237,40 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 }
 
 func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, value []byte) (reg registry.Registration, err error) {
-	if f := m.cfg.Prepare; f != nil {
-		if err := f(ctx, s.Lease()); err != nil {
-			return reg, fmt.Errorf("register: %w", err)
-		}
+	key := m.group.ID(m.cfg.ID)
+	known, exists := m.seat.view.Snapshot().Get(ViewIDs, key)
+	contested := exists && known.Lease != s.Lease()
+	if err := m.prepare(ctx, s); err != nil {
+		return reg, err
 	}
 	for {
-		reg, err = registry.Register(ctx, m.store, s, m.group.ID(m.cfg.ID), value)
-		if !errors.Is(err, registry.ErrGroupProtocol) {
+		reg, err = registry.Register(ctx, m.store, s, key, value)
+		switch reservation, rec, reserved := reservationIn(err); {
+		case reserved:
+			contested = true
+			err = m.replaceReservation(ctx, s, reservation, rec, value)
+		case errors.Is(err, registry.ErrGroupProtocol):
+			err = admission.Ask(ctx, m.store, m.cfg.Root, m.cfg.Group, m.cfg.ID, s.Lease())
+		case err == nil && contested:
+			// Prepare must not touch the keys of another process with this id, so its first call may
+			// have written nothing.
+			return reg, m.prepare(ctx, s)
+		default:
 			return reg, err
 		}
-		if err := admission.Ask(ctx, m.store, m.cfg.Root, m.cfg.Group, m.cfg.ID, s.Lease()); err != nil {
+		if err != nil {
 			return reg, err
 		}
 	}
+}
+
+func (m *Membership) prepare(ctx context.Context, s *registry.Session) error {
+	if f := m.cfg.Prepare; f != nil {
+		if err := f(ctx, s.Lease()); err != nil {
+			return fmt.Errorf("register: %w", err)
+		}
+	}
+	return nil
 }
 
 // barred stops a member because the group is a Kafka group that refuses it. This applies to
@@ -267,7 +302,13 @@ func (m *Membership) displaced(s *registry.Session, err error) {
 func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
 	rec := m.cfg.Subscription.record()
 	rec.Timestamp = strconv.FormatInt(time.Now().UnixMilli(), 10)
+	if m.drainIn(m.seat.view.Snapshot()) != nil {
+		former := rec
+		rec = Subscription{Topics: map[string]int32{}}.record()
+		rec.Timestamp, rec.Drained = former.Timestamp, &former
+	}
 	rec.Strategy, rec.Host = m.cfg.Strategies, m.host
+	rec.Address, rec.Obeys = m.cfg.Address, true
 	if m.vigil != nil {
 		rec.Notice = secret.Notice()
 	}
@@ -299,7 +340,7 @@ func (m *Membership) sessionLost() {
 	case !m.leaving && m.wasRegistered.Load():
 		departure = m.departure(history.LostSession)
 	}
-	m.session, m.registered = nil, false
+	m.session, m.registered, m.succession = nil, false, nil
 	clear(m.waits)
 	m.step(rebalance.SessionLost{})
 	if m.leaving {
@@ -315,7 +356,6 @@ func (m *Membership) sessionLost() {
 // unregister deletes the registration, which notifies the group, and closes the session. The
 // member has no owner keys left at this point.
 func (m *Membership) unregister(s *registry.Session, departure []registry.Op) error {
-	m.watchNoMore(s)
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
 	key := m.group.ID(m.cfg.ID)

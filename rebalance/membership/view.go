@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -20,7 +21,7 @@ const (
 	ViewIDs     = iota // the group's registrations
 	ViewBrokers        // the live brokers
 	ViewTopics         // the records of the topics that are needed; see [View]
-	ViewTarget         // the group's target record
+	ViewTarget         // the group's target record, and its pauses and drains
 )
 
 // A View follows the keys that a group's members need: registrations, brokers, their topics and
@@ -44,6 +45,10 @@ type View struct {
 	// restores is Snapshot.Restores of the keys that reader has seen. A restore invalidates
 	// the reader, which caches by revision.
 	restores int
+
+	// parsed is the record of the pauses and drains that was written at parsedAt.
+	parsed   placement.Record
+	parsedAt int64
 
 	notices notices
 
@@ -215,6 +220,7 @@ func (s *seat) read() (registry.Snapshot, rebalance.Snapshot, []error) {
 	defer s.mu.Unlock()
 	if keys.Restores != s.restores {
 		s.restores, s.reader, s.last = keys.Restores, rebalance.NewReader(s.root, s.group, ""), rebalance.Snapshot{}
+		s.parsed, s.parsedAt = placement.Record{}, 0
 	}
 	if keys.Revision != s.last.Revision {
 		s.last, s.bad = read(s.reader, s.group, keys, keys.Under(ViewIDs))
@@ -226,11 +232,34 @@ func (s *seat) read() (registry.Snapshot, rebalance.Snapshot, []error) {
 }
 
 func read(r *rebalance.Reader, group registry.GroupPaths, keys registry.Snapshot, ids []registry.KV) (rebalance.Snapshot, []error) {
-	var target *registry.KV
-	if kv, ok := keys.Get(ViewTarget, group.Target()); ok {
-		target = &kv
+	s, bad := r.Read(keys.Revision, ids, keys.Under(ViewTopics), targetKey(keys, group.Target()))
+	if err := r.ReadPauses(&s, targetKey(keys, group.Paused())); err != nil {
+		bad = append(bad, err)
 	}
-	return r.Read(keys.Revision, ids, keys.Under(ViewTopics), target)
+	return s, bad
+}
+
+// targetKey returns a key of the prefix ViewTarget, or nil if it does not exist.
+func targetKey(keys registry.Snapshot, key string) *registry.KV {
+	if kv, ok := keys.Get(ViewTarget, key); ok {
+		return &kv
+	}
+	return nil
+}
+
+// orders returns the group's pauses and drains in keys.
+func (v *View) orders(keys registry.Snapshot) placement.Record {
+	kv := targetKey(keys, v.group.Paused())
+	if kv == nil {
+		return placement.Record{}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if kv.ModRevision != v.parsedAt {
+		v.parsed, _ = placement.Parse(kv) // the reader reports a bad record
+		v.parsedAt = kv.ModRevision
+	}
+	return v.parsed
 }
 
 // with returns the snapshot that there would be if the member were registered.
