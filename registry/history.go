@@ -65,6 +65,18 @@ type HistoryRecord struct {
 	// StandIn marks a claim or release that the coordinator of a mixed group wrote for a Kafka
 	// client. What the client holds when the group becomes mixed, or ceases to be, has no entry.
 	StandIn bool `json:"stand_in,omitempty"`
+
+	// Order is set in an entry that records an operator's order. Such an entry has no Partitions, and
+	// its Member is a placeholder.
+	Order *HistoryOrder `json:"order,omitempty"`
+}
+
+// HistoryOrder says who has begun or ended a pause or a drain, and why.
+type HistoryOrder struct {
+	Event   string `json:"event"`   // "paused", "resumed", "drained" or "undrained"
+	Subject string `json:"subject"` // such as "orders:7", "all topics", "member a" or "host node-b"
+	By      string `json:"by"`
+	Reason  string `json:"reason,omitempty"`
 }
 
 // HistoryCause is one reason why partitions of a registry group moved. Its Event is one of:

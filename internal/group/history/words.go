@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/registry"
 )
 
 // A phrase words an event, for one name and for several. The names replace its @.
@@ -68,6 +69,16 @@ func Format(list []Cause) string {
 		}
 	}
 	return safetext.Escape(word(unique, "", inFull))
+}
+
+// FormatOrder words an operator's order, such as "orders:7 paused by ops@node-a: bad record". Its
+// result is safe to print.
+func FormatOrder(o registry.HistoryOrder) string {
+	text := fmt.Sprintf("%s %s by %s", o.Subject, o.Event, cmp.Or(o.By, "an operator"))
+	if o.Reason != "" {
+		text += ": " + o.Reason
+	}
+	return safetext.Escape(text)
 }
 
 // Reason words causes as the reason of an entry that author writes. It shortens long names.

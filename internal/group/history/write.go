@@ -2,10 +2,12 @@ package history
 
 import (
 	"context"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -33,6 +35,24 @@ func Departure(group registry.GroupPaths, member, how string, at time.Time) regi
 	// Older readers know no other action, and skip an entry without partitions.
 	return Put(group, registry.HistoryRecord{Member: member, Action: registry.ActionReleased,
 		Reason: Reason("", Of(member, how)), Departure: how}, at.UnixMilli(), 0)
+}
+
+// operator is the Member of an order's entry. Older readers need one, and must not take it for a
+// member that they know.
+const operator = "(operator)"
+
+// maxInOrder bounds each text of an order's entry, in bytes.
+const maxInOrder = 1024
+
+// Order returns the write of the entry which says who has begun or ended a pause or a drain. event is
+// Paused, Resumed, Drained or Undrained, and subject is a text such as "orders:7" or "host node-b".
+func Order(group registry.GroupPaths, event string, subject, by, reason string, at time.Time) registry.Op {
+	bound := func(text string) string { return safetext.Abridge(Valid(text), maxInOrder) }
+	order := registry.HistoryOrder{Event: event, Subject: bound(subject), By: bound(by), Reason: bound(reason)}
+	// Older readers know no other action, and skip an entry without partitions.
+	rec := registry.HistoryRecord{Member: operator, Action: registry.ActionReleased, Reason: FormatOrder(order), Order: &order}
+	// The number keeps the keys of different orders in one millisecond apart.
+	return Put(group, rec, at.UnixMilli(), uint64(crc32.ChecksumIEEE([]byte(rec.Reason))))
 }
 
 // Prune deletes a group's oldest entries, so that it has room for that many new ones.
