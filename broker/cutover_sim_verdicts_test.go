@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
@@ -95,16 +97,48 @@ var verdictCases = map[string]func(*estate, *app){
 		a.deploy(cutover.Kafka)
 		a.stop()
 		a.rewindAtKafka()
-		ctx, cancel := context.WithCancel(e.ctx)
-		defer cancel()
-		found := make(chan string, 2)
-		cfg := membership.Config{Store: e.store, Group: a.group, Subscription: membership.Subscription{Topics: map[string]int32{"busy": 1}}, Logger: e.log}
-		e.must(membership.Run(ctx, cfg, func(context.Context, *membership.Ownership) error {
-			found <- a.key()
+		e.want("its offset", a.keyAtStartOfGoMember(e.store), "0")
+	},
+	"rewind at Kafka while the copier's state is unreadable": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		e.faults.readsOfCopies.Store(true)
+		a.rewindAtKafka()
+		a.wantNoOffsetButTheRewound()
+		e.faults.readsOfCopies.Store(false)
+		a.deploy(cutover.Muster)
+	},
+	"rewind at Kafka while no key can be lowered": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		e.faults.writesOfOffsets.Store(true)
+		a.rewindAtKafka()
+		a.wantNoOffsetButTheRewound()
+		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
+		e.want("the offset of a Go member", a.keyAtStartOfGoMember(e.store), "0")
+	},
+	"rewind at Kafka while the logs are unknown": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		until := time.Now().Add(20 * time.Second)
+		e.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			e.kafka.KeepControl()
+			return req.ResponseKind(), nil, time.Now().Before(until)
+		})
+		a.rewindAtKafka()
+		a.wantNoOffsetButTheRewound()
+		e.want("the offset of a Go member", a.keyAtStartOfGoMember(e.store), "0")
+	},
+	"rewind at Kafka before a worker": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		for _, flag := range []bool{true, false} { // a reader that does not register leaves the group at Kafka
+			e.setFlag(flag)
+			ctx, cancel := context.WithTimeout(e.ctx, time.Minute)
+			_, err := cutover.Admit(ctx, workerStore{e.store}, "", a.group)
 			cancel()
-			return nil
-		}))
-		e.want("its offset", <-found, "0")
+			e.must(err)
+		}
+		e.faults.writesOfOffsets.Store(true)
+		a.rewindAtKafka()
+		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
+		e.want("its offset", a.keyAtStartOfGoMember(workerStore{e.store}), "0")
 	},
 	"rewind at Kafka before a return": func(e *estate, a *app) {
 		a.deploy(cutover.Muster)
@@ -422,4 +456,48 @@ func (a *app) skipPartitionAt(at string) {
 	a.wantObstacles(survey.Skipped)
 	a.e.wantFinish(false, "may have skipped")
 	a.e.finishByNext()
+}
+
+// runAtKafkaAndStop leaves the group stopped in phase registry, with Kafka's own clients as its last consumers.
+func (a *app) runAtKafkaAndStop() {
+	a.deploy(cutover.Muster)
+	a.deploy(cutover.Kafka)
+	a.stop()
+}
+
+// wantNoOffsetButTheRewound fetches an offset from the registry as a consumer of 0.8 does. The fetch may fail.
+func (a *app) wantNoOffsetButTheRewound() {
+	c := a.e.oldClient("127.0.0.1:1", kversion.V0_8_1())
+	defer c.Close()
+	req := &kmsg.OffsetFetchRequest{Group: a.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "busy", Partitions: []int32{0}}}}
+	resp, err := c.SeedBrokers()[0].Request(a.e.ctx, req)
+	a.e.must(err)
+	if p := resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0]; p.ErrorCode == 0 {
+		a.e.want("the offset of an old consumer", p.Offset, int64(0))
+	}
+}
+
+// keyAtStartOfGoMember returns the registry's offset of the first partition at the time when a member gets its partitions.
+func (a *app) keyAtStartOfGoMember(st registry.Store) string {
+	ctx, cancel := context.WithTimeout(a.e.ctx, 2*time.Minute)
+	defer cancel()
+	found := make(chan string, 3)
+	cfg := membership.Config{Store: st, Group: a.group, Subscription: membership.Subscription{Topics: map[string]int32{"busy": 1}}, Logger: a.e.log}
+	a.e.must(membership.Run(ctx, cfg, func(context.Context, *membership.Ownership) error {
+		found <- a.key()
+		cancel()
+		return nil
+	}))
+	found <- "none, because the member got no partition"
+	return <-found
+}
+
+// A workerStore refuses requests to the copier, as etcd does for a worker's profile.
+type workerStore struct{ registry.Store }
+
+func (s workerStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if len(t.Then) > 0 && strings.HasPrefix(t.Then[0].Key, cutover.In("").Dir(cutover.DirRecopy)) {
+		return registry.TxnResult{}, registry.ErrPermission
+	}
+	return s.Store.Txn(ctx, t)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/scratch"
@@ -65,6 +66,7 @@ type estate struct {
 	dirs    [2]string
 	daemons [2]atomic.Pointer[estateDaemon]
 	backup  []registry.Event
+	faults  registryFaults
 
 	longRetention, hidesRetention atomic.Bool
 	acceptsRetention              bool // the operator accepts it before each finish
@@ -78,6 +80,12 @@ type estate struct {
 	rests   []rest
 	// afterMuster means that Kafka must keep each offset that it would keep for a group that never met Muster.
 	afterMuster bool
+}
+
+// registryFaults make some of the daemons' requests to the registry fail.
+type registryFaults struct {
+	readsOfCopies   atomic.Bool
+	writesOfOffsets atomic.Bool // only the conditional writes of the copier
 }
 
 // A rest is a time that has passed in one instant, for Kafka's offsets alone.
@@ -296,6 +304,7 @@ type estateDaemon struct {
 	ln     *pipeListener
 	power  context.Context
 	cut    context.CancelFunc
+	faults *registryFaults
 
 	mu           sync.Mutex
 	toldAt       time.Time // when all its watches last got a response of progress; zero if one has begun since
@@ -330,10 +339,29 @@ func (d *estateDaemon) powered(conn net.Conn, err error) (net.Conn, error) {
 }
 
 func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if d.power.Err() != nil {
+	readsCopies := func(op registry.Op) bool { return op.Kind == registry.OpGet && isCopiesKey(op.Key) }
+	writesOffset := func(op registry.Op) bool {
+		return op.Txn != nil && len(op.Txn.Then) == 1 && registry.Root("").Locate(op.Txn.Then[0].Key).Kind == registry.KindOffset
+	}
+	switch {
+	case d.power.Err() != nil,
+		d.faults.readsOfCopies.Load() && slices.ContainsFunc(t.Then, readsCopies),
+		d.faults.writesOfOffsets.Load() && len(t.If) == 0 && slices.ContainsFunc(t.Then, writesOffset):
 		return registry.TxnResult{}, errInjected
 	}
 	return d.Store.Txn(ctx, t)
+}
+
+func (d *estateDaemon) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	if d.faults.readsOfCopies.Load() && isCopiesKey(r.Key) {
+		return registry.RangeResult{}, errInjected
+	}
+	return d.Store.Range(ctx, r)
+}
+
+func isCopiesKey(key string) bool {
+	dir, _, _ := cutover.In("").Locate(key)
+	return dir == cutover.DirCopies
 }
 
 func (d *estateDaemon) Revoke(ctx context.Context, id registry.LeaseID) error {
@@ -344,7 +372,7 @@ func (d *estateDaemon) Revoke(ctx context.Context, id registry.LeaseID) error {
 }
 
 func (e *estate) start(n int) {
-	d := &estateDaemon{Store: e.store, ln: newPipeListener()}
+	d := &estateDaemon{Store: e.store, ln: newPipeListener(), faults: &e.faults}
 	d.power, d.cut = context.WithCancel(e.ctx)
 	d.ln.port, d.ln.zooKeeper = n+1, newPipeListener()
 	d.ln.dialPeer = func(ctx context.Context, address string) (net.Conn, error) { return d.powered(e.dial(ctx, address)) }

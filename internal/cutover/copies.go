@@ -19,7 +19,7 @@ import (
 const (
 	// A command waits for copyWait until offsets have been copied to Kafka, plus copyWaitEach for each group.
 	copyWait, copyWaitEach = 15 * time.Second, 20 * time.Millisecond
-	// rescueWait is how long a starting consumer waits for the daemons to compare its group's offsets with Kafka's.
+	// rescueWait is how long one call of ReadToStart waits for the daemons to compare a group's offsets with Kafka's.
 	rescueWait = 2 * time.Second
 	// maxNamed is the largest number of groups that a request to copy offsets lists. With more groups, the request asks for all groups.
 	maxNamed = 100
@@ -53,6 +53,9 @@ type Copies struct {
 	Inspected bool `json:"inspected,omitempty"`
 	AtKafka   bool `json:"at_kafka,omitempty"` // the group's last consumers were Kafka's own clients
 	Ahead     bool `json:"ahead,omitempty"`    // Kafka's own clients have committed larger offsets than the registry has
+	// Answered is the etcd revision of the group's newest key in wanted/ after which the copier has compared the group's offsets with
+	// Kafka's. It is zero unless AtKafka is set. A consumer that may not write a Request waits for Answered; see ReadToStart.
+	Answered int64 `json:"answered,omitempty,string"`
 	// Doubts lists the partitions in which a consumer that started at Kafka now might skip records.
 	Doubts Findings   `json:"doubts,omitzero"`
 	Moves  []Handover `json:"moves,omitempty"`
@@ -146,6 +149,9 @@ func ParseCopies(kv registry.KV) (c Copies) {
 	if c.Seen > kv.ModRevision { // etcd was restored from a backup, so the stored revisions are no longer valid
 		c.Revision, c.Seen, c.Keys, c.Outdated = 0, 0, 0, 0
 	}
+	if c.Answered > kv.ModRevision { // for the same reason
+		c.Answered = 0
+	}
 	return c
 }
 
@@ -165,43 +171,80 @@ func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit
 	})
 }
 
+// errUnchecked means that a consumer must not start yet, and should call ReadToStart again.
+var errUnchecked = errors.New("its last consumers ran at Kafka, and the daemons have not compared its offsets with Kafka's")
+
 // ReadToStart reads the state of the cut-over for a group whose consumer is about to read its offsets; see ReadGroup. If the group last
 // ran at Kafka, its offsets in the registry may be wrong: retention may have deleted the records at these offsets, or the group may
-// have been rewound at Kafka. ReadToStart then asks the daemons to replace such offsets with Kafka's, and waits at most rescueWait.
+// have been rewound at Kafka. ReadToStart then asks the daemons to replace such offsets with Kafka's.
 //
-// In phase dual, ReadToStart fails if the daemons do not answer. The consumer would start at the
-// larger of the two stores' offsets, and it cannot read without the daemons anyway.
+// ReadToStart fails if the daemons have not done so within rescueWait. The consumer must then call
+// ReadToStart again, because a start at the registry's offsets could skip records.
 func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	side, begun, err := readGroup(ctx, st, root, group)
 	if !begun || side.Facts(group).InZooKeeper {
 		return side, err
 	}
-	if kv, _, _ := registry.GetKey(ctx, st, In(root).Copies(group)); kv == nil || !ParseCopies(*kv).AtKafka {
-		return side, nil
+	if c, err := ReadCopies(ctx, st, root, group); err != nil || !c.AtKafka {
+		return side, err
 	}
-	switch err := AskCopier(ctx, st, root, rescueWait, ActionCopy, group); {
-	case errors.Is(err, registry.ErrPermission):
-		// The consumer has no right to write the request. Its registration also makes the daemons compare the offsets, so give them time.
-		pause.Sleep(ctx, rescueWait)
-	case errors.Is(err, errNoCopier) && inPhaseDual(ctx, st, root, group):
-		return side, fmt.Errorf("compare the offsets of group %s with Kafka's: %w", safetext.Name(group), err)
+	if e, err := readDetails(ctx, st, root, group); err != nil || !e.GetsCopies(group) {
+		return side, err
+	}
+	err = AskCopier(ctx, st, root, rescueWait, ActionCopy, group)
+	if errors.Is(err, registry.ErrPermission) {
+		err = askCopierAsWorker(ctx, st, root, group, side == nil)
+	}
+	if err != nil {
+		return side, fmt.Errorf("group %s must wait: %w: %v", safetext.Name(group), errUnchecked, err)
 	}
 	return side, nil
 }
 
-func inPhaseDual(ctx context.Context, st registry.Store, root registry.Root, group string) bool {
-	kv, _, _ := registry.GetKey(ctx, st, root.Group(group).Migration())
-	if kv == nil {
-		return false
+// askCopierAsWorker asks the copier to compare a group's offsets with Kafka's, and waits at most rescueWait for the answer. A worker's
+// profile may not write a Request, but it may write the group's key in wanted/. The cut-over's coordinator deletes that key. If
+// uncoordinated is set, the cluster has no such coordinator, and askCopierAsWorker deletes the key itself.
+func askCopierAsWorker(ctx context.Context, st registry.Store, root registry.Root, group string, uncoordinated bool) error {
+	key := In(root).Wanted(group)
+	limited, cancel := context.WithTimeout(ctx, rescueWait)
+	defer cancel()
+	asked, err := st.Txn(limited, registry.Txn{Then: []registry.Op{registry.Put(key, nil, 0)}})
+	// A member that may not write even this key can still wait: its registration makes the copier clear AtKafka.
+	mayAsk := !errors.Is(err, registry.ErrPermission)
+	if err != nil && mayAsk {
+		return err
 	}
-	record, _ := registry.ParseMigration(*kv)
-	return record.Phase == registry.StorageDual
+	if mayAsk && uncoordinated {
+		// The copier has seen the write even if the key is gone. If the deletion fails, an empty key remains, which does no harm.
+		_ = WriteAll(ctx, st, []registry.Op{IfUnchanged(registry.Delete(key), asked.Revision)})
+	}
+	for {
+		c, err := ReadCopies(limited, st, root, group)
+		answered := mayAsk && c.Answered >= asked.Revision
+		switch {
+		case err != nil:
+			return err
+		case answered, !c.AtKafka:
+			return nil
+		case !pause.Sleep(limited, 2*pollEvery):
+			return errNoCopier
+		}
+	}
+}
+
+// ReadCopies reads the copier's stored state for a group. It returns the zero Copies if the group has no such state.
+func ReadCopies(ctx context.Context, st registry.Store, root registry.Root, group string) (Copies, error) {
+	kv, _, err := registry.GetKey(ctx, st, In(root).Copies(group))
+	if err != nil {
+		return Copies{}, fmt.Errorf("read whether group %s has last run at Kafka: %w", safetext.Name(group), err)
+	}
+	return ParseCopies(*cmp.Or(kv, &registry.KV{})), nil
 }
 
 // Recopy asks the daemons to copy the offsets of the named groups to Kafka now, or of all groups if none is named. It returns
 // the state of the copying for each group whose offsets are copied. With an error, the returned states may be out of date.
 func Recopy(ctx context.Context, st registry.Store, root registry.Root, groups ...string) (map[string]Copies, error) {
-	copies, counted, err := readCopies(ctx, st, root, groups)
+	copies, counted, err := readStates(ctx, st, root, groups)
 	if mayFindMore := counted && len(groups) == 0; err != nil || (len(copies) == 0 && !mayFindMore) {
 		return nil, err
 	}
@@ -214,7 +257,7 @@ func Recopy(ctx context.Context, st registry.Store, root registry.Root, groups .
 		if err := AskCopier(ctx, st, root, limit, ActionCopy, named...); err != nil {
 			return copies, err
 		}
-		copies, _, err = readCopies(ctx, st, root, groups)
+		copies, _, err = readStates(ctx, st, root, groups)
 		passing := slices.ContainsFunc(slices.Collect(maps.Values(copies)), func(c Copies) bool { return c.Passing })
 		if !passing || time.Since(began) >= copyWait || !pause.Sleep(ctx, time.Second) {
 			return copies, err
@@ -222,9 +265,9 @@ func Recopy(ctx context.Context, st registry.Store, root registry.Root, groups .
 	}
 }
 
-// readCopies reads the state of the copying for the named groups, or for all groups if none is named. counted reports whether a
+// readStates reads the state of the copying for the named groups, or for all groups if none is named. counted reports whether a
 // daemon has listed the groups of the old ZooKeeper. Until a daemon has, only the offsets of taken groups are copied to Kafka.
-func readCopies(ctx context.Context, st registry.Store, root registry.Root, groups []string) (_ map[string]Copies, counted bool, err error) {
+func readStates(ctx context.Context, st registry.Store, root registry.Root, groups []string) (_ map[string]Copies, counted bool, err error) {
 	var e Estate
 	if len(groups) == 1 {
 		e, err = readDetails(ctx, st, root, groups[0])
@@ -244,7 +287,7 @@ func readCopies(ctx context.Context, st registry.Store, root registry.Root, grou
 }
 
 // HasHiddenCopies reports whether Kafka has copies of a group's offsets that Kafka's tools show, while
-// Muster's tools report no offsets in Kafka.
+// Muster's tools report no offsets in Kafka. It reports false if etcd fails, because the answer only adds a hint to a command's output.
 func HasHiddenCopies(ctx context.Context, st registry.Store, root registry.Root, group string) bool {
 	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(In(root).Copies(group)), registry.Get(root.Group(group).Migration())}})
 	if err != nil || len(res.Items[0].KVs) == 0 || len(res.Items[1].KVs) > 0 {

@@ -11,7 +11,7 @@
 //	outage             ephemeral: why the coordinator cannot reach the old ZooKeeper
 //	groups/<group>     the group's cut-over Record; if the key is missing, the old ZooKeeper has the group
 //	reports/<group>    ephemeral: the coordinator's Report, while the group is split or cannot move
-//	wanted/<group>     empty: a client that does not register as a member waits for Muster to take the group
+//	wanted/<group>     empty: a client waits for Muster to take the group, or a worker waits for the copier to check its offsets
 //	requests/<group>   ephemeral: a Request of "muster cutover take" or "muster cutover return"
 //	census             empty: pending/ was complete when a daemon last ran with --zookeeper-from
 //	pending/<group>    empty: the old ZooKeeper has the group, so its members at Muster wait even without --zookeeper-from

@@ -122,9 +122,19 @@ func (g *Group) Inquire(ctx context.Context, st registry.Store, op authority.Op)
 
 // Admit decides whether a client that is not a member of a group may commit offsets, as Gate.Admit does, for a
 // program without a Gate. If the old ZooKeeper has the group, Admit asks for a take, and waits for it until ctx ends.
+// If the group last ran at Kafka, Admit also waits until the daemons have corrected its offsets; see ReadToStart.
 func Admit(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Cond, error) {
 	var asked time.Time
-	return admit(ctx, st, group, func() (*Group, error) { return ReadToStart(ctx, st, root, group) }, func() (err error) {
+	read := func() (*Group, error) {
+		backoff := pause.Backoff{Min: pollEvery, Max: rescueWait}
+		for {
+			side, err := ReadToStart(ctx, st, root, group)
+			if !errors.Is(err, errUnchecked) || !backoff.Wait(ctx) {
+				return side, err
+			}
+		}
+	}
+	return admit(ctx, st, group, read, func() (err error) {
 		if time.Since(asked) >= answerWait {
 			asked = time.Now()
 			_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(In(root).Wanted(group), nil, 0)}})

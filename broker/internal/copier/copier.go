@@ -51,7 +51,7 @@ const (
 func Keep(root registry.Root) func(key string) bool {
 	paths, groups := cutover.In(root), root.Groups()
 	prefixes := []string{paths.Sources(), paths.Census(), root.Brokers(), daemons.Prefix(root)}
-	for _, dir := range []string{cutover.DirRecords, cutover.DirPending, cutover.DirIgnored, cutover.DirCopies, cutover.DirRecopy} {
+	for _, dir := range []string{cutover.DirRecords, cutover.DirPending, cutover.DirIgnored, cutover.DirCopies, cutover.DirRecopy, cutover.DirWanted} {
 		prefixes = append(prefixes, paths.Dir(dir))
 	}
 	return func(key string) bool {
@@ -127,10 +127,11 @@ type term struct {
 	woken chan struct{}
 	mu    sync.Mutex
 	due   map[string]bool
+	asked map[string]int64 // the etcd revision of each group's key in wanted/, until the copier next reads the group's offsets
 }
 
 func (c *Copier) runTerm(ctx context.Context, own *registry.Ownership) (err error) {
-	t := &term{Copier: c, own: own, sightings: map[string]*sighting{}, woken: make(chan struct{}, 1), due: map[string]bool{}}
+	t := &term{Copier: c, own: own, sightings: map[string]*sighting{}, woken: make(chan struct{}, 1), due: map[string]bool{}, asked: map[string]int64{}}
 	if t.coordinators, err = c.opts.Dialer.NewCluster([]string{c.opts.Address}, private.ClientMigrate, false); err != nil {
 		return err
 	}
@@ -214,6 +215,10 @@ func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 		switch dir, name, _ := t.paths.Locate(e.Key); dir {
 		case cutover.DirRecords:
 			t.wake(name)
+		case cutover.DirWanted:
+			if kv, _ := s.Get(viewCutover, t.paths.Copies(name)); !e.Deleted && cutover.ParseCopies(kv).AtKafka {
+				t.noteQuestion(name, e.ModRevision)
+			}
 		case cutover.DirRecopy:
 			pause.Signal(t.woken)
 		case "":
@@ -234,6 +239,23 @@ func (t *term) wake(group string) {
 	defer t.mu.Unlock()
 	t.due[group] = true
 	pause.Signal(t.woken)
+}
+
+// noteQuestion schedules a group for a comparison with Kafka, because a worker has asked for one at the given etcd revision.
+func (t *term) noteQuestion(group string, revision int64) {
+	t.mu.Lock()
+	t.asked[group] = revision
+	t.mu.Unlock()
+	t.wake(group)
+}
+
+// takeQuestion returns the revision that noteQuestion has noted for a group, or 0, and forgets it. A worker that gets no answer asks again.
+func (t *term) takeQuestion(group string) int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	revision := t.asked[group]
+	delete(t.asked, group)
+	return revision
 }
 
 func (t *term) snapshotAt(ctx context.Context, revision int64) (registry.Snapshot, error) {

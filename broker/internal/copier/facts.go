@@ -1,6 +1,7 @@
 package copier
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -17,6 +18,7 @@ type facts struct {
 	now      time.Time
 	revision int64          // the etcd revision at which the group's offset keys were read
 	takenAt  int64          // the etcd revision of the group's cut-over record, or 0 if it has none
+	asked    int64          // the etcd revision at which a worker asked for this comparison with Kafka, or 0
 	before   cutover.Copies // the state that the copier stored after it last compared the group with Kafka
 	served   bool           // the group's offsets are to be copied to Kafka; see cutover.Estate.GetsCopies
 	ignored  bool           // a pattern of "muster cutover ignore" matches the group
@@ -235,6 +237,18 @@ func (f facts) keyLeftBehind(r row) bool {
 	last, seen := f.lastSeen(r)
 	resetByKafkasTool := seen && last.there != r.there() && !r.lasts() && !f.Held && !f.wasHeld() && !f.hadMembers()
 	return f.before.AtKafka || resetByKafkasTool
+}
+
+var errUnknownLog = errors.New("Kafka has not told the start and end of a log in which the group was rewound")
+
+// failure returns the reason why the copier cannot compare the group's offsets with Kafka's, or nil. After a rewind
+// at Kafka, an unknown log is such a reason, because the copier lowers an offset key only to an offset within the log.
+func (f facts) failure() error {
+	undecided := func(r row) bool { return f.keyLeftBehind(r) && !r.log.known() }
+	if f.Err == nil && slices.ContainsFunc(f.rows, undecided) {
+		return errUnknownLog
+	}
+	return f.Err
 }
 
 // mayLowerKey reports whether the copier may lower an offset key to Kafka's offset after a rewind at Kafka. It may not if Kafka's

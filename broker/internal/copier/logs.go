@@ -3,13 +3,16 @@ package copier
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -20,7 +23,7 @@ const (
 	// the longest time for which Rescue delays a starting consumer.
 	logsLimit, consumerLimit = 5 * time.Second, 2 * time.Second
 	// logsLast is how long Rescue and Audit reuse the start and end offsets of a log. After Kafka has not
-	// answered in time, Rescue skips its check of a consumer's offsets for the duration silenceLasts.
+	// answered in time, Rescue skips its check of the groups that last ran at Muster for the duration silenceLasts.
 	logsLast, silenceLasts = time.Second, 10 * time.Second
 )
 
@@ -103,27 +106,37 @@ func (l *logs) lookUp(topics []string, since time.Time) (found map[string][]boun
 // retention may have passed that offset, or Kafka's clients may have rewound the group. If either is possible,
 // Rescue has Audit correct the group's offset keys, and returns true so that the caller reads the offset key
 // again. It waits for at most consumerLimit. If p is the zero Partition, it checks only for a rewind.
-func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition, offset int64) bool {
-	if silent := c.silent.Load(); silent != nil && time.Since(*silent) < silenceLasts {
-		return false
-	}
+//
+// Rescue fails if it cannot rule out that the group was rewound at Kafka. The consumer must then not get the offset.
+func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition, offset int64) (readAgain bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, consumerLimit)
 	defer cancel()
-	logs := c.logs.read(ctx, []string{p.Topic}, time.Now().Add(-logsLast))[p.Topic]
-	dropped := int(p.Number) < len(logs) && logs[p.Number].dropped(offset)
 	atKafka, known := c.checked.get(group)
 	if !known {
-		atKafka = c.readCopies(ctx, group).AtKafka
+		copies, err := cutover.ReadCopies(ctx, c.opts.Store, c.opts.Root, group)
+		if err != nil {
+			return false, err
+		}
+		atKafka = copies.AtKafka
 	}
+	if silent := c.silent.Load(); !atKafka && silent != nil && time.Since(*silent) < silenceLasts {
+		return false, nil
+	}
+	logs := c.logs.read(ctx, []string{p.Topic}, time.Now().Add(-logsLast))[p.Topic]
+	dropped := int(p.Number) < len(logs) && logs[p.Number].dropped(offset)
 	if dropped || (atKafka && !known) {
-		c.Audit(ctx, group)
+		_, err = c.audit(ctx, group)
 	}
 	if ctx.Err() == context.DeadlineExceeded {
 		c.silent.Store(new(time.Now()))
-	} else if !known {
+	}
+	if err != nil {
+		return false, fmt.Errorf("compare the offsets of group %s with Kafka's: %w", safetext.Name(group), err)
+	}
+	if !known {
 		c.checked.set(group, atKafka)
 	}
-	return dropped || atKafka
+	return dropped || atKafka, nil
 }
 
 // Serves reports whether a group may have copies in Kafka. If so, call Rescue before one of its
@@ -155,33 +168,31 @@ func (c *checked) set(group string, atKafka bool) {
 	c.atKafka[group] = atKafka
 }
 
-// readCopies reads the copier's stored state for a group. If etcd fails, it returns the zero Copies
-// and no error, because the caller's own read of the registry will then fail too.
-func (c *Copier) readCopies(ctx context.Context, group string) cutover.Copies {
-	kv, _, _ := registry.GetKey(ctx, c.opts.Store, c.paths.Copies(group))
-	if kv == nil {
-		return cutover.Copies{}
-	}
-	return cutover.ParseCopies(*kv)
-}
-
 // Audit checks a group's offset keys against Kafka's logs, before consumers start at these offsets. If retention has
 // passed an offset in the registry but not the offset in Kafka, Audit writes Kafka's offset into the offset key. It does
 // the same if the group was rewound at Kafka. Audit returns the partitions in which the consumers may skip records.
-func (c *Copier) Audit(ctx context.Context, group string) (found cutover.Findings) {
-	f := &facts{name: group, before: c.readCopies(ctx, group)}
-	err := c.readKeys(ctx, []*facts{f})
+func (c *Copier) Audit(ctx context.Context, group string) cutover.Findings {
+	found, err := c.audit(ctx, group)
+	if err != nil {
+		found.Add(cutover.Range{Cause: cutover.Unseen})
+	}
+	return found
+}
+
+// audit is Audit with one more result: the error is not nil if an offset key that needs Kafka's offset may not have got it.
+func (c *Copier) audit(ctx context.Context, group string) (found cutover.Findings, failure error) {
+	f, err := c.readForAudit(ctx, group)
+	if err != nil {
+		return found, err
+	}
 	c.addRows(ctx, []*facts{f}, time.Now().Add(-logsLast))
 	outside := func(r row) bool { return r.here != none && r.log.known() && !r.log.has(r.here) }
 	if f.before.AtKafka || slices.ContainsFunc(f.rows, outside) {
 		f.Upstream = c.opts.Holds.Inspect(ctx, []string{group})[0]
 		c.addRows(ctx, []*facts{f}, time.Now())
 	}
-	if f.before.AtKafka && err == nil {
-		err = cmp.Or(f.Err, c.followRewind(ctx, f))
-	}
-	if err != nil {
-		found.Add(cutover.Range{Cause: cutover.Unseen})
+	if f.before.AtKafka {
+		failure = cmp.Or(f.failure(), c.followRewind(ctx, f))
 	}
 	for _, r := range f.rows {
 		switch {
@@ -190,13 +201,32 @@ func (c *Copier) Audit(ctx context.Context, group string) (found cutover.Finding
 		case r.here == none && r.log.start < r.log.end:
 			found.Add(r.span(r.log.start, r.log.end, cutover.NoOffset))
 		case r.here == none || r.log.has(r.here):
-		case r.needsRescue() && c.adoptOffsets(ctx, group, becauseLost, r) == nil:
-			found.Add(r.span(r.here, r.there(), cutover.Unseen))
-		default:
+		case !r.needsRescue():
 			found.Add(r.outsideLog(r.here))
+		default:
+			span := r.span(r.here, r.there(), cutover.Unseen)
+			if err := c.adoptOffsets(ctx, group, becauseLost, r); err != nil {
+				span, failure = r.outsideLog(r.here), err
+			}
+			found.Add(span)
 		}
 	}
-	return found
+	return found, failure
+}
+
+// readForAudit reads what the registry knows about a group's offsets. It leaves out the group's
+// members, because Audit runs for consumers that have not started yet.
+func (c *Copier) readForAudit(ctx context.Context, group string) (*facts, error) {
+	before, err := cutover.ReadCopies(ctx, c.opts.Store, c.opts.Root, group)
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.opts.Store.Range(ctx, registry.RangeRequest{Key: c.opts.Root.Group(group).Migration()})
+	if err != nil {
+		return nil, fmt.Errorf("read the phase of the migration: %w", err)
+	}
+	f := &facts{name: group, before: before, phase: phaseOf(keys.Parse(c.opts.Root, group, res.KVs)), idOf: c.topicIDs()}
+	return f, c.readKeys(ctx, []*facts{f})
 }
 
 // followRewind lowers the group's offset keys to Kafka's offsets where the group was rewound at Kafka.
@@ -232,6 +262,7 @@ func (c *Copier) adoptOffsets(ctx context.Context, group, reason string, rows ..
 }
 
 // Taken asks Kafka whether its own clients are members of a group while no daemon has a hold on the group.
+// It reports false if Kafka does not answer. That skips no record, because the member then waits for the hold when it reads its offsets.
 func (c *Copier) Taken(ctx context.Context, group string) bool {
 	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
 	return !hold.Held && len(hold.Others) > 0

@@ -54,6 +54,10 @@ func (f facts) observe() cutover.Copies {
 	if f.takenOver() {
 		c.Outdated = c.Seen
 	}
+	c.Answered = 0
+	if c.AtKafka {
+		c.Answered = max(f.before.Answered, f.asked)
+	}
 	c.Doubts = f.doubts(c, f.rows)
 	c.Topics = f.nextTopics()
 	c.Filters = f.filters

@@ -115,12 +115,14 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 // reads could make Kafka's offset seem larger than the registry's, or the registry's offset larger than the
 // log's end. If refusal is not nil, gather does not ask Kafka, and stores refusal as each group's error.
 func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*facts, error) {
-	list, upstreams := make([]*facts, len(names)), slices.Repeat([]holds.Upstream{{Err: refusal}}, len(names))
-	if refusal == nil {
-		upstreams = t.opts.Holds.Inspect(ctx, names)
+	list := make([]*facts, len(names))
+	for i, name := range names { // only a question from before the read of Kafka's offsets counts as answered
+		list[i] = &facts{name: name, Upstream: holds.Upstream{Err: refusal}, asked: t.takeQuestion(name)}
 	}
-	for i, name := range names {
-		list[i] = &facts{name: name, Upstream: upstreams[i]}
+	if refusal == nil {
+		for i, upstream := range t.opts.Holds.Inspect(ctx, names) {
+			list[i].Upstream = upstream
+		}
 	}
 	if err := t.readKeys(ctx, list); err != nil {
 		return nil, err
@@ -164,10 +166,15 @@ func (f *facts) addUsers(g *keys.Group) {
 		f.subscribes = s.Matcher()
 		f.filters = s.Filters[:min(len(s.Filters), maxFilters)]
 	}
-	f.phase = registry.StorageRegistry
-	if users.Migrating {
-		f.phase = g.Migration.Record.Phase
+	f.phase = phaseOf(g)
+}
+
+// phaseOf returns the phase of a group's offset migration. It returns "" if the migration's record is unreadable.
+func phaseOf(g *keys.Group) string {
+	if g.Migration.Key == "" {
+		return registry.StorageRegistry
 	}
+	return g.Migration.Record.Phase
 }
 
 // readOwners reads the group's owner keys, and sets the field owned for each partition that a member at Muster has claimed.
@@ -222,24 +229,19 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 	if unknown := f.takenAt == 0 && f.before.Version == 0; unknown && (len(f.keys) == 0 || len(f.rows) == 0) {
 		return nil // nothing to copy: the group was never taken, and has no offsets in Kafka's topics yet
 	}
-	if f.Err != nil {
-		c := f.countKeys()
-		if c.Revision >= c.Seen && !c.Deleted {
-			return fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), f.Err)
-		}
-		// Storing a new value of Seen makes the daemons write the group's offsets back to the old ZooKeeper. Keep the old value
-		// while a daemon has an earlier release, and also while a failure is already stored and only urgent writes are wanted.
-		waits := writes == urgentWrites && f.before.Problem != ""
-		if refused || waits {
-			c = f.before
-		}
-		return t.save(ctx, f, c, f.Err)
+	if failure := f.failure(); failure != nil {
+		return t.noteFailure(ctx, f, failure, writes, refused)
 	}
 	if len(f.before.Saved) > 0 {
 		return t.restoreSaved(ctx, f)
 	}
 	observed := f.observe()
 	p := f.decide(observed)
+	// If an offset key cannot be corrected, store and remember nothing. Otherwise the group would count as
+	// having returned from Kafka, and no later comparison would correct the offset key.
+	if err := t.correctKeys(ctx, f.name, p); err != nil {
+		return err
+	}
 	f.last = f.sightingOf(f.rows)
 	if p.routine && writes == urgentWrites {
 		return nil
@@ -265,16 +267,38 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 	return t.save(ctx, f, p.after, nil)
 }
 
-// write makes the planned changes to a group's offsets in the registry and in Kafka. The commits go through
-// the daemon that coordinates the group, which orders them among the commits of the group's consumers.
+// noteFailure handles a group whose offsets the copier could not compare with Kafka's. If offset keys are
+// waiting to be copied, it stores the failure in the group's Copies.Problem. Otherwise it returns the failure.
+// It does both for a group that last ran at Kafka, because a consumer may be waiting for this comparison.
+func (t *term) noteFailure(ctx context.Context, f *facts, failure error, writes scope, refused bool) error {
+	described := fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), failure)
+	c := f.countKeys()
+	if c.Revision >= c.Seen && !c.Deleted {
+		return described
+	}
+	// Storing a new value of Seen makes the daemons write the group's offsets back to the old ZooKeeper. Keep the old value
+	// while a daemon has an earlier release, and also while a failure is already stored and only urgent writes are wanted.
+	waits := writes == urgentWrites && f.before.Problem != ""
+	if refused || waits {
+		c = f.before
+	}
+	if err := t.save(ctx, f, c, failure); err != nil || !c.AtKafka {
+		return err
+	}
+	return described
+}
+
+// correctKeys makes the planned changes to a group's offset keys in the registry.
+func (t *term) correctKeys(ctx context.Context, group string, p plan) error {
+	return cmp.Or(t.adoptOffsets(ctx, group, becauseLost, p.rescues...), t.adoptOffsets(ctx, group, becauseRewound, p.lowered...))
+}
+
+// write makes the planned changes to a group's offsets in Kafka. The commits go through the daemon
+// that coordinates the group, which orders them among the commits of the group's consumers.
 func (t *term) write(ctx context.Context, group string, p plan) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
-	failure := cmp.Or(
-		t.adoptOffsets(ctx, group, becauseLost, p.rescues...),
-		t.adoptOffsets(ctx, group, becauseRewound, p.lowered...),
-		t.commitOffsets(ctx, group, p.commits),
-	)
+	failure := t.commitOffsets(ctx, group, p.commits)
 	deletes := make([]groupapi.Partition, len(p.deletes))
 	for i, partition := range p.deletes {
 		deletes[i] = groupapi.Partition(partition)

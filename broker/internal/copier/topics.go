@@ -60,13 +60,7 @@ func (t *term) findDeletedTopics(ctx context.Context, list []*facts) {
 		defer cancel()
 		err = t.opts.Kafka.Refresh(limited, doubtful...)
 	}
-	routes := t.opts.Kafka.Routes()
-	idOf := func(topic string) string {
-		if route := routes.Topics[topic]; route != nil {
-			return route.ID.String()
-		}
-		return ""
-	}
+	idOf := t.topicIDs()
 	for _, f := range list {
 		f.idOf = idOf
 		for topic, known := range f.before.Topics {
@@ -78,6 +72,17 @@ func (t *term) findDeletedTopics(ctx context.Context, list []*facts) {
 				f.deleted = append(f.deleted, topic)
 			}
 		}
+	}
+}
+
+// topicIDs returns a function for facts.idOf, which answers from this daemon's current metadata.
+func (c *Copier) topicIDs() func(topic string) string {
+	routes := c.opts.Kafka.Routes()
+	return func(topic string) string {
+		if route := routes.Topics[topic]; route != nil {
+			return route.ID.String()
+		}
+		return ""
 	}
 }
 

@@ -17,7 +17,8 @@ type Upstream interface {
 	// Serves reports at once whether Rescue is needed for a group.
 	Serves(group string) bool
 	// Rescue replaces an offset that the log has dropped or that Kafka's clients have rewound, and reports whether it may have.
-	Rescue(ctx context.Context, group string, p registry.Partition, offset int64) bool
+	// After an error, the client must not get the offset.
+	Rescue(ctx context.Context, group string, p registry.Partition, offset int64) (readAgain bool, err error)
 }
 
 // takenInterval is the time between two questions for a member that is parked.
@@ -99,7 +100,8 @@ func (c *conn) rescueOffset(z *znode) (err error) {
 		return nil
 	}
 	r.mu.Unlock()
-	if r.opts.Upstream.Rescue(c.ctx, at.Group, at.Partition, z.offset()) {
+	readAgain, err := r.opts.Upstream.Rescue(c.ctx, at.Group, at.Partition, z.offset())
+	if readAgain {
 		err = c.call(r.catchUp)
 	}
 	r.mu.Lock()

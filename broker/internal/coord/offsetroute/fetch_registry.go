@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -52,17 +51,30 @@ func (r *Router) fetchVersion0(ctx context.Context, group string, list []api.Off
 		}
 	}
 	known, err := r.readRegistry(ctx, position.Version0, group, list, at)
-	rescued := func(i int) bool {
-		f := &list[i]
-		return !f.Peek && f.Offset >= 0 && r.opts.Rescue(ctx, group, registry.Partition{Topic: f.Topic, Number: f.Partition}, f.Offset)
+	readAgain := false
+	if err == nil && r.opts.Gate.MayHaveCopies(group) {
+		readAgain, err = r.rescueOffsets(ctx, group, list, at)
 	}
-	if err == nil && r.opts.Gate.MayHaveCopies(group) && slices.ContainsFunc(at, rescued) {
+	if readAgain {
 		known, err = r.readRegistry(ctx, position.Version0, group, list, at)
 	}
 	if rule := position.For(position.Version0, known.facts()); err == nil && rule != position.RegistryOnly {
 		return r.mergeTopic(ctx, group, rule, list, at)
 	}
 	return err
+}
+
+// rescueOffsets calls Options.Rescue for the offsets of list at the given indexes, until the registry must be read again.
+func (r *Router) rescueOffsets(ctx context.Context, group string, list []api.OffsetFetch, at []int) (readAgain bool, err error) {
+	for _, i := range at {
+		if f := &list[i]; !f.Peek && f.Offset >= 0 {
+			readAgain, err = r.opts.Rescue(ctx, group, registry.Partition{Topic: f.Topic, Number: f.Partition}, f.Offset)
+		}
+		if readAgain || err != nil {
+			break
+		}
+	}
+	return readAgain, err
 }
 
 // readRegistry fills in the offsets of list at the given indexes.

@@ -65,7 +65,7 @@ type Options struct {
 	// ReadOld calls a function with a session in the old ZooKeeper. Only a Gate needs it.
 	ReadOld func(context.Context, func(oldzk.Reader) error) error
 	// Rescue is copier.Copier.Rescue. Only a Gate needs it.
-	Rescue func(ctx context.Context, group string, p registry.Partition, offset int64) bool
+	Rescue func(ctx context.Context, group string, p registry.Partition, offset int64) (readAgain bool, err error)
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters

@@ -20,7 +20,9 @@ import (
 func (r *Router) Settle(ctx context.Context, group string, releasing bool) error {
 	defer r.settles.Add(1)
 	if !releasing && r.opts.Gate.MayHaveCopies(group) { // or a larger key would undo a rewind at Kafka
-		r.opts.Rescue(ctx, group, registry.Partition{}, offsets.None)
+		if _, err := r.opts.Rescue(ctx, group, registry.Partition{}, offsets.None); err != nil {
+			return err
+		}
 	}
 	log := r.opts.Logger.With("group", group)
 	migrator := migrate.Migrator{Store: r.opts.Store, Root: r.opts.Root, Topic: &localTopic{r: r}, Logger: log,
