@@ -14,59 +14,40 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
 // A subscription is what some members of a group read.
 type subscription struct {
-	topics  map[string]int // the number of partitions, by topic
-	pattern string         // of the filter that all members share, or registry.PatternStatic
-	filter  string
-	filters []*rebalance.Filter
-	byRange bool // see strategy.go
+	topics   map[string]int // the number of partitions, by topic
+	pattern  string         // of the filter that all members share, or registry.PatternStatic
+	filter   string
+	includes func(topic string) bool // also true for a topic that a filter selects, but that the daemons do not serve
+	byRange  bool                    // see strategy.go
 }
 
 // subscriptionOf returns the union of the members' subscriptions. A topic that the daemons do not
 // serve has no partitions.
 func subscriptionOf(members []registry.KV, served *keys.Topics) subscription {
-	s := subscription{topics: map[string]int{}, pattern: registry.PatternStatic}
-	type filter struct{ pattern, text string }
-	seen, static := map[filter]bool{}, false
-	for _, kv := range members {
-		rec, _ := keys.ParseZooKeeperMember(kv)
-		for name := range rec.Subscription {
-			if rec.Pattern == registry.PatternStatic {
-				s.topics[name], static = len(served.Logs[name]), true
-			} else if key := (filter{rec.Pattern, name}); !seen[key] {
-				seen[key] = true
-				if f, err := rebalance.ParseFilter(rec.Pattern, name, rec.ExcludesInternal()); err == nil {
-					s.filters = append(s.filters, f)
-				}
-			}
+	union, _ := keys.SubscriptionOf(members) // a member that does not state its topics adds none
+	s := subscription{topics: map[string]int{}, pattern: registry.PatternStatic, includes: union.Matcher()}
+	for name := range union.Named {
+		s.topics[name] = len(served.Logs[name])
+	}
+	if len(union.Filters) == 0 {
+		return s
+	}
+	for name, partitions := range served.Logs {
+		if s.includes(name) {
+			s.topics[name] = len(partitions)
 		}
 	}
-	if len(s.filters) > 0 {
-		for name, partitions := range served.Logs {
-			if s.includes(name) {
-				s.topics[name] = len(partitions)
-			}
-		}
-	}
-	if len(seen) == 1 && !static {
-		for f := range seen {
-			s.pattern, s.filter = f.pattern, f.text
-		}
+	first := union.Filters[0]
+	differs := func(f cutover.TopicFilter) bool { return f.Pattern != first.Pattern || f.Text != first.Text }
+	if len(union.Named) == 0 && !slices.ContainsFunc(union.Filters, differs) {
+		s.pattern, s.filter = first.Pattern, first.Text
 	}
 	return s
-}
-
-func (s subscription) includes(topic string) bool {
-	_, named := s.topics[topic]
-	return named || slices.ContainsFunc(s.filters, func(f *rebalance.Filter) bool {
-		allowed, _ := f.Allows(topic)
-		return allowed
-	})
 }
 
 func (s subscription) equal(other subscription) bool {

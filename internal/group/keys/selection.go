@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -52,16 +53,11 @@ func (g *Group) TopicsIn(root registry.Root, s registry.Snapshot, i int) []regis
 // A Selection finds the topics that one group reads. It matches each topic against the group's
 // filters once, and remembers only those that match. The zero value has seen nothing.
 type Selection struct {
-	filters  map[filter]bool
+	filters  map[cutover.TopicFilter]bool
 	revision int64           // of the group
 	newest   int64           // the last change of the topics that have been matched, which may be older than the group
 	keys     int             // their number
 	matches  map[string]bool // by name
-}
-
-type filter struct {
-	pattern, text   string
-	excludeInternal bool
 }
 
 // Select returns the records of the topics that g subscribes to or owns, in byte order. ids are its
@@ -119,8 +115,8 @@ func (s *Selection) match(root registry.Root, g *Group, revision int64, ids, top
 }
 
 // distinctFilters returns the filters of the registrations, and one registration with each.
-func distinctFilters(g *Group, ids []registry.KV) (filters map[filter]bool, samples []registry.KV) {
-	filters = map[filter]bool{}
+func distinctFilters(g *Group, ids []registry.KV) (filters map[cutover.TopicFilter]bool, samples []registry.KV) {
+	filters = map[cutover.TopicFilter]bool{}
 	for _, kv := range ids {
 		id, _ := g.Paths.ParseID(kv.Key)
 		m := g.Members[id].Valid()
@@ -128,7 +124,7 @@ func distinctFilters(g *Group, ids []registry.KV) (filters map[filter]bool, samp
 			continue
 		}
 		for text := range m.Subscription {
-			if f := (filter{m.Pattern, text, m.ExcludesInternal()}); !filters[f] {
+			if f := filterOf(m, text); !filters[f] {
 				filters[f], samples = true, append(samples, kv)
 			}
 		}

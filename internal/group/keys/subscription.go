@@ -14,28 +14,30 @@ type Subscription struct {
 	Filters []cutover.TopicFilter // without repetitions, in the order of the registrations
 }
 
-// SubscriptionOf returns the union of the registrations' subscriptions. It reports false if a
-// registration does not state its topics, as those of some ZooKeeper clients do not.
-func SubscriptionOf(ids []registry.KV) (_ Subscription, known bool) {
-	s := Subscription{Named: map[string]bool{}}
+// SubscriptionOf returns the union of the registrations' subscriptions. complete is false if a
+// registration does not state its topics, as the registrations of some ZooKeeper clients do not.
+func SubscriptionOf(ids []registry.KV) (s Subscription, complete bool) {
+	s.Named, complete = map[string]bool{}, true
 	for _, kv := range ids {
-		rec, _ := ParseZooKeeperMember(kv)
-		if len(rec.Subscription) == 0 {
-			return Subscription{}, false
-		}
+		rec, _ := ParseZooKeeperMember(kv) // an unreadable registration states no topics
+		complete = complete && len(rec.Subscription) > 0
 		for text := range rec.Subscription {
-			f := cutover.TopicFilter{Pattern: rec.Pattern, Text: text, ExcludeInternal: rec.ExcludesInternal()}
 			if rec.Pattern == registry.PatternStatic {
 				s.Named[text] = true
-			} else if !slices.Contains(s.Filters, f) {
+			} else if f := filterOf(&rec, text); !slices.Contains(s.Filters, f) {
 				s.Filters = append(s.Filters, f)
 			}
 		}
 	}
-	return s, true
+	return s, complete
 }
 
-// Matcher returns a function that reports whether the subscription has a topic. A filter that cannot be parsed has none.
+// filterOf returns the white list or black list that a registration has as the entry text of its subscription.
+func filterOf(rec *registry.ConsumerRecord, text string) cutover.TopicFilter {
+	return cutover.TopicFilter{Pattern: rec.Pattern, Text: text, ExcludeInternal: rec.ExcludesInternal()}
+}
+
+// Matcher returns a function that reports whether the subscription includes a topic. A filter that cannot be parsed selects no topic.
 func (s Subscription) Matcher() func(topic string) bool {
 	var filters []*rebalance.Filter
 	for _, text := range s.Filters {
