@@ -335,6 +335,21 @@ var verdictCases = map[string]func(*estate, *app){
 		a.followNext()
 		e.wantFinish(true, "")
 	},
+	"a bypass stays when Kafka's offsets expire": func(e *estate, a *app) {
+		a.deploy(cutover.Kafka)
+		a.stop()
+		for _, step := range []func(){
+			func() {},
+			func() { time.Sleep(2 * retention) },
+			func() { a.request(cutover.ActionTake) },
+		} {
+			step()
+			e.want("verify fails", a.verifyFails(), true)
+		}
+		a.wantObstacles(survey.Bypassed)
+		a.followNext()
+		e.wantFinish(true, "")
+	},
 	"a return of a group at Kafka is no bypass": func(e *estate, a *app) {
 		a.request(cutover.ActionTake)
 		a.deploy(cutover.Kafka)

@@ -39,6 +39,9 @@ type Acceptance struct {
 	Time   time.Time `json:"time"`
 	By     string    `json:"by"`
 	Reason string    `json:"reason,omitempty"`
+	// LastRead has, for FormerTopic, each topic's entry in Reading.Began as the operator's command saw it. Another entry shows
+	// that members have read the topic again. Time cannot show that, because it comes from the clock of the operator's machine.
+	LastRead map[string]time.Time `json:"last_read,omitempty"`
 }
 
 // Acceptances lists the findings that operators have accepted for one group, or for all groups together, oldest first.

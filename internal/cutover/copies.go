@@ -25,6 +25,9 @@ const (
 	maxNamed = 100
 )
 
+// MaxTopics and MaxFilters are the most topics, and the most white lists and black lists, that the copier remembers for one group.
+const MaxTopics, MaxFilters = 2000, 20
+
 // Copies is the state that the copier, the daemon that copies offsets to Kafka, stores for one group; see package
 // copier. It is stored apart from the cut-over Record for two reasons. Each write to the Record fails the offset commits
 // that are conditional on the Record's revision, and earlier releases drop the fields of a Record that they do not know.
@@ -46,6 +49,8 @@ type Copies struct {
 	// Problem says why the group's offsets are not being copied to Kafka. Passing means that the failure may end within seconds.
 	Problem string `json:"problem,omitempty"`
 	Passing bool   `json:"passing,omitempty"`
+	// ProblemSince is the etcd revision since which the group has had a Problem without a break. It tells one failure from a later one.
+	ProblemSince int64 `json:"problem_since,omitempty,string"`
 	// MayExpire means that Kafka has accepted the copies only as ordinary commits, which expire after Kafka's offset retention.
 	MayExpire bool `json:"may_expire,omitempty"`
 
@@ -59,10 +64,12 @@ type Copies struct {
 	// Doubts lists the partitions in which a consumer that started at Kafka now might skip records.
 	Doubts Findings   `json:"doubts,omitzero"`
 	Moves  []Handover `json:"moves,omitempty"`
-	// Filters has the white lists and black lists of the group's last members at Muster. They select topics that are created later too.
+	// Filters has the white lists and black lists of the group's last members at Muster. These lists also select topics that are created later.
 	Filters []TopicFilter `json:"filters,omitempty"`
-	// Topics has the topics in which the group has offsets, and those whose deletion has removed its offsets.
+	// Topics has the topics in which the group has offsets or that its filters select, and the topics whose deletion has removed its offsets.
 	Topics map[string]KnownTopic `json:"topics,omitempty"`
+	// Untracked means that the group has had more than MaxTopics topics or MaxFilters filters, so that Topics or Filters has been incomplete.
+	Untracked bool `json:"untracked,omitempty"`
 	// Namesake means that another group in Kafka may have the same name: this group began at Muster, and
 	// Kafka has had offsets under its name that Muster did not write.
 	Namesake bool `json:"namesake,omitempty"`
@@ -94,6 +101,8 @@ type KnownTopic struct {
 	ID         string `json:"id,omitempty"`
 	Partitions int    `json:"partitions,omitempty"`
 	Deleted    bool   `json:"deleted,omitempty"` // the topic was deleted, and the group has had no offsets in a topic of that name since
+	// NoOffsets means that the group has no offsets in the topic, and that only one of the group's filters selects the topic.
+	NoOffsets bool `json:"no_offsets,omitempty"`
 }
 
 // GetsCopies reports whether the daemons copy a group's offsets to Kafka. They do if Muster has taken the group,
@@ -120,7 +129,12 @@ func (e Estate) BeganAtMuster(group string) bool {
 
 // EstateIn decodes a part of the cut-over's state from a snapshot: only the keys that GetsCopies needs for the given groups.
 func (p Paths) EstateIn(s registry.Snapshot, prefix int, groups ...string) Estate {
-	kvs, keys := slices.Clone(s.WithPrefix(p.Sources(), p.Dir(DirIgnored))), []string{p.Census()}
+	return p.Parse(append(p.keysForCopies(s, prefix, groups...), s.WithPrefix(p.Dir(DirIgnored))...))
+}
+
+// keysForCopies returns the keys that GetsCopies needs for the given groups, without the patterns of "muster cutover ignore".
+func (p Paths) keysForCopies(s registry.Snapshot, prefix int, groups ...string) []registry.KV {
+	kvs, keys := slices.Clone(s.WithPrefix(p.Sources())), []string{p.Census()}
 	for _, group := range groups {
 		keys = append(keys, p.Record(group), p.Pending(group), p.Copies(group))
 	}
@@ -129,7 +143,7 @@ func (p Paths) EstateIn(s registry.Snapshot, prefix int, groups ...string) Estat
 			kvs = append(kvs, kv)
 		}
 	}
-	return p.Parse(kvs)
+	return kvs
 }
 
 // A SavedOffset is the backup of one offset that a group has in Kafka; see Copies.Saved.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -101,12 +100,7 @@ func (g *Gate) MayHaveCopies(group string) bool {
 	g.mu.Lock()
 	s := g.snapshot
 	g.mu.Unlock()
-	kvs := slices.Clone(s.WithPrefix(g.paths.Sources()))
-	for _, key := range []string{g.paths.Census(), g.paths.Record(group), g.paths.Pending(group)} {
-		if kv, exists := s.Get(0, key); exists {
-			kvs = append(kvs, kv)
-		}
-	}
+	kvs := g.paths.keysForCopies(s, 0, group)
 	return len(kvs) > 0 && g.paths.Parse(kvs).GetsCopies(group)
 }
 

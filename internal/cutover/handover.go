@@ -78,6 +78,9 @@ type Range struct {
 	// More counts the other partitions of this topic in which records may be skipped for the same Cause,
 	// and which are not listed separately.
 	More int `json:"more,omitempty"`
+	// Warning tells apart two dangers that concern the same records at different times. It is the etcd revision at which the copier
+	// first listed the danger in Copies.Doubts. A move that makes the danger come true has the same Warning, and other moves have none.
+	Warning int64 `json:"warning,omitempty"`
 }
 
 func (r Range) String() string {
@@ -152,6 +155,15 @@ func (f Findings) Count() (total int) {
 		total += n
 	}
 	return total
+}
+
+// Unlisted returns the number of partitions that f counts, but for which no entry of f.Ranges stands.
+func (f Findings) Unlisted() int {
+	n := f.Count()
+	for _, r := range f.Ranges {
+		n -= 1 + r.More
+	}
+	return n
 }
 
 // Result returns Gap if records are skipped in any partition, Unknown if they only may be, and Intact if f has no partitions.

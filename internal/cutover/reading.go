@@ -6,10 +6,6 @@ import (
 	"time"
 )
 
-// maxReadTopics is the largest number of topics for which Muster tracks whether a group still reads
-// them. A group that has offsets in more topics is assumed to read all of them.
-const maxReadTopics = 2000
-
 // Reading records which topics a group's members read, and which topics they have stopped reading. The
 // daemon that copies offsets to Kafka keeps it up to date.
 //
@@ -31,7 +27,7 @@ func (r Reading) With(now time.Time, topics []string, reads func(topic string) b
 	// A topic that the group no longer reads stays in Former when its offsets are deleted. Otherwise old
 	// findings about skipped records in that topic would be reported again.
 	topics = slices.Compact(slices.Sorted(slices.Values(slices.Concat(topics, r.Former))))
-	if len(topics) > maxReadTopics {
+	if len(topics) > MaxTopics { // the group then counts as reading all its topics, so no finding is hidden
 		return Reading{}
 	}
 	next := Reading{Since: r.Since, Began: maps.Clone(r.Began)}
@@ -56,12 +52,18 @@ func (r Reading) With(now time.Time, topics []string, reads func(topic string) b
 	return next
 }
 
+// InRun reports whether the group has members, and a member of the current run has subscribed to the topic.
+func (r Reading) InRun(topic string) bool {
+	return !r.Since.IsZero() && !r.Began[topic].Before(r.Since)
+}
+
 // IsFormer reports whether a group no longer reads a topic. That is so if none of the group's latest members subscribed to the topic. It
 // is also so if the operator has declared it with "muster cutover accept --former-topic", and no member has begun to read the topic since.
 func (e Estate) IsFormer(group, topic string) bool {
 	r := e.Copies[group].Reading
 	declared := func(a Acceptance) bool {
-		return a.Finding == FormerTopic && slices.Contains(a.Items, topic) && !r.Began[topic].After(a.Time)
+		readSince := !r.Began[topic].IsZero() && !r.Began[topic].Equal(a.LastRead[topic])
+		return a.Finding == FormerTopic && slices.Contains(a.Items, topic) && !readSince
 	}
 	return slices.Contains(r.Former, topic) || slices.ContainsFunc(e.Accepted[group], declared)
 }

@@ -18,6 +18,7 @@
 //	waived/<group>     why a group of the old ZooKeeper may start at Muster when no daemon has --zookeeper-from
 //	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
 //	moves/<group>      the history of the group's moves between the old ZooKeeper and Muster, as Handovers
+//	bypasses/<group>   each Bypass of the group that "muster cutover verify" has found
 //	extra/<group>      which of the group's ZooKeeper nodes outside Kafka's layout have been copied; see package extra
 //	aside/<name>       the offsets that a group had before a topic got a new id, in the format of an export
 //	copier             ephemeral: the id of the daemon that copies offsets to Kafka
@@ -61,6 +62,7 @@ const (
 	DirCopies   = "copies"
 	DirRecopy   = "recopy"
 	DirAccepted = "accepted"
+	DirBypasses = "bypasses"
 )
 
 func (p Paths) Prefix() string              { return p.base }
@@ -84,6 +86,7 @@ func (p Paths) Extra(group string) string   { return p.ofGroup(DirExtra, group) 
 func (p Paths) Moves(group string) string   { return p.ofGroup(DirMoves, group) }
 func (p Paths) Copies(group string) string  { return p.ofGroup(DirCopies, group) }
 
+func (p Paths) Bypasses(group string) string     { return p.ofGroup(DirBypasses, group) }
 func (p Paths) Aside(topic, group string) string { return p.ofGroup(DirAside, topic+":"+group) }
 
 // Accepted returns the key that stores the findings which an operator has accepted for a group. If
@@ -95,12 +98,12 @@ func (p Paths) Accepted(group string) string {
 	return p.ofGroup(DirAccepted, group)
 }
 
-// IsDetail reports whether a key is below DirCopies, DirMoves, DirAside or DirAccepted. The values of
+// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside or DirAccepted. The values of
 // these keys are large, and they do not decide whether Muster or the old ZooKeeper has a group.
 func (p Paths) IsDetail(key string) bool {
 	rest, ok := strings.CutPrefix(key, p.base)
 	dir, _, _ := strings.Cut(rest, "/")
-	return ok && (dir == DirCopies || dir == DirMoves || dir == DirAside || dir == DirAccepted)
+	return ok && (dir == DirCopies || dir == DirMoves || dir == DirBypasses || dir == DirAside || dir == DirAccepted)
 }
 
 func (p Paths) ofGroup(dir, group string) string {
@@ -251,14 +254,15 @@ type Estate struct {
 	Records map[string]Record
 	Reports map[string]Report
 	// Counted means that Pending is complete: it has all groups that needed the old ZooKeeper when a daemon last read that ZooKeeper.
-	Counted bool
-	Pending map[string]bool // the groups that the old ZooKeeper has; false if a group has no offsets there, and so need not wait
-	Wanted  map[string]bool
-	Aside   []registry.KV
-	Extra   []string // the groups whose ZooKeeper nodes outside Kafka's layout have been copied to Muster
-	Ignored Patterns
-	Copies  map[string]Copies
-	Moves   map[string][]Handover
+	Counted  bool
+	Pending  map[string]bool // the groups that the old ZooKeeper has; false if a group has no offsets there, and so need not wait
+	Wanted   map[string]bool
+	Aside    []registry.KV
+	Extra    []string // the groups whose ZooKeeper nodes outside Kafka's layout have been copied to Muster
+	Ignored  Patterns
+	Copies   map[string]Copies
+	Moves    map[string][]Handover
+	Bypasses map[string][]Bypass
 	// Accepted has the findings that an operator has accepted, by group; see Paths.Accepted.
 	Accepted map[string]Acceptances
 
@@ -282,7 +286,7 @@ func (e Estate) Source() string {
 func (p Paths) Parse(kvs []registry.KV) Estate {
 	e := Estate{paths: p, Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{},
 		Pending: map[string]bool{}, Wanted: map[string]bool{}, Copies: map[string]Copies{}, Moves: map[string][]Handover{},
-		Accepted: map[string]Acceptances{}}
+		Bypasses: map[string][]Bypass{}, Accepted: map[string]Acceptances{}}
 	for _, kv := range kvs {
 		dir, group, _ := p.Locate(kv.Key)
 		switch id, isSource := strings.CutPrefix(kv.Key, p.Sources()); {
@@ -317,6 +321,8 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Accepted[group] = parseAcceptances(kv)
 		case dir == DirMoves:
 			e.Moves[group] = ParseMoves(kv)
+		case dir == DirBypasses:
+			e.Bypasses[group] = parseBypasses(kv)
 		case dir == DirReports:
 			var r Report
 			if json.Unmarshal(kv.Value, &r) == nil {

@@ -31,8 +31,8 @@ type facts struct {
 	rows       []row         // one entry for each partition of the group's topics
 	unserved   bool          // some offset keys are missing from rows, because the daemons do not see their partitions in Kafka
 
-	filters []cutover.TopicFilter // those of the members at Muster, or else of the last members there
-	deleted []string              // the topics whose deletion has removed the group's offsets; they may exist again
+	filters []cutover.TopicFilter // the white lists and black lists of the members at Muster, or else of the last members at Muster
+	deleted []string              // the topics whose deletion has removed the group's offsets; these topics may exist again
 	// idOf returns the id that a topic has in Kafka now, or "" if Kafka has no such topic.
 	idOf func(topic string) string
 
@@ -95,7 +95,7 @@ func (r row) outsideLog(offset int64) cutover.Range {
 type sighting struct {
 	at            time.Time
 	held, members bool
-	startedAt     time.Time // when members ended the group's last rest; zero if they did so long ago, or a loss at that start is on record
+	startedAt     time.Time // when members ended the group's last rest; zero if the rest ended long ago, or if a loss at that start is on record
 	rows          map[client.Partition]sighted
 }
 

@@ -47,7 +47,7 @@ func (f facts) observe() cutover.Copies {
 		if h := f.resumption(); h.Count() > 0 {
 			c.Moves = cutover.AppendHandover(c.Moves, h)
 		}
-		if found := f.bypass(); found.Count() > 0 {
+		if found := f.skippedBeforeTake(); found.Count() > 0 {
 			c.Moves = cutover.AppendHandover(c.Moves, f.handover(cutover.ZooKeeper, cutover.Kafka, found))
 		}
 	}
@@ -59,8 +59,7 @@ func (f facts) observe() cutover.Copies {
 		c.Answered = max(f.before.Answered, f.asked)
 	}
 	c.Doubts = f.doubts(c, f.rows)
-	c.Topics = f.nextTopics()
-	c.Filters = f.filters
+	f.noteTopics(&c)
 	c.Namesake = f.born && f.inRegistry() && (c.Namesake || f.hasOthersOffsets(c))
 	c.Reading = f.nextReading(where == arriving || where == returning)
 	f.noteRest(&c)
@@ -130,7 +129,7 @@ func (f facts) resumption() cutover.Handover {
 }
 
 // doubtsAtStart returns the partitions in which the stopped group lacked a usable offset. If members have just started, it adds
-// those in which the group lacks one now, because that may have begun after the previous comparison.
+// the partitions in which the group lacks a usable offset now, because the offset may have been lost after the previous comparison.
 func (f facts) doubtsAtStart(justStarted bool) cutover.Findings {
 	found := f.before.Doubts
 	if !justStarted {
@@ -141,7 +140,7 @@ func (f facts) doubtsAtStart(justStarted bool) cutover.Findings {
 	stopped.members, stopped.Held, stopped.Taken = false, false, false
 	for _, span := range stopped.doubts(f.before, f.rows).Ranges {
 		r, _ := f.rowOf(span)
-		hasOwnOffset := !f.before.AtKafka && span.Cause == cutover.OutsideLog && r.log.has(r.here) // only its copy is old
+		hasOwnOffset := !f.before.AtKafka && span.Cause == cutover.OutsideLog && r.log.has(r.here) // only the copy in Kafka has left the log
 		known := slices.ContainsFunc(f.before.Doubts.Ranges, func(earlier cutover.Range) bool {
 			return earlier.Topic == span.Topic && (earlier.Partition == span.Partition || earlier.More > 0)
 		})
@@ -153,10 +152,10 @@ func (f facts) doubtsAtStart(justStarted bool) cutover.Findings {
 }
 
 // startLasts is how long after a group's start a new partition counts as one that the group has met at that start.
-// The daemons learn of it only with their next metadata.
+// The daemons learn of a new partition only when they next read Kafka's metadata.
 const startLasts = 15 * time.Second
 
-// startedAt returns when members ended the group's last rest, or the zero time if they did not do so lately.
+// startedAt returns when members ended the group's last rest, or the zero time if the rest ended more than startLasts ago.
 func (f facts) startedAt() time.Time {
 	switch {
 	case !f.members && !f.Taken:
@@ -168,8 +167,8 @@ func (f facts) startedAt() time.Time {
 	return time.Time{}
 }
 
-// newPartitionsAtStart returns the new partitions with records that a group has met at a start which the copier could not
-// prepare: just after that start, or while no daemon compared the group with Kafka.
+// newPartitionsAtStart returns the new partitions with records in which a starting group may have had no offset. It looks only at
+// the partitions of which the copier could not warn: they appeared just after the start, or while no daemon compared the group with Kafka.
 func (f facts) newPartitionsAtStart(started bool) (found cutover.Findings) {
 	if f.last != nil && (f.last.startedAt.IsZero() || f.now.Sub(f.last.startedAt) >= startLasts) {
 		return found
@@ -184,23 +183,57 @@ func (f facts) newPartitionsAtStart(started bool) (found cutover.Findings) {
 	return found
 }
 
-// bypass returns the records that a group may have skipped by running at Kafka before it came to Muster. Members at Kafka
-// have then committed larger offsets before the first copy. The consumers of Kafka 0.8 commit there without being members.
-func (f facts) bypass() (found cutover.Findings) {
+// skippedBeforeTake returns the records that a group may have skipped by running at Kafka before it came to Muster.
+// Kafka then has larger offsets than the registry at the first comparison, and the group has had members at Kafka.
+// Larger offsets alone prove nothing, because consumers of Kafka 0.8 commit to Kafka without being members.
+func (f facts) skippedBeforeTake() (found cutover.Findings) {
 	if !f.firstPass() || !f.Joined || f.Held || f.born || !f.inRegistry() || f.before.AtKafka {
 		return found
 	}
 	for _, r := range f.rows {
 		if r.ahead() && !r.lasts() {
-			found.Add(r.span(r.here, r.there(), cutover.NoCopy))
+			found.AddBypassed(r.Topic, r.Number, r.here, r.there())
 		}
 	}
 	return found
 }
 
+// earlierWarning returns the Warning of the danger in span if the previous comparison with Kafka has listed that danger, and otherwise 0.
+func (f facts) earlierWarning(span cutover.Range) int64 {
+	for _, doubt := range f.before.Doubts.Ranges {
+		if doubt.Topic == span.Topic && doubt.Partition == span.Partition && doubt.Cause == span.Cause {
+			return doubt.Warning
+		}
+	}
+	return 0
+}
+
+// withWarnings returns a copy of doubts in which each danger has its Warning. A danger keeps its Warning
+// until the danger ends, or until one of the moves has made it come true. After that it counts as a new danger.
+func (f facts) withWarnings(doubts cutover.Findings, moves []cutover.Handover) cutover.Findings {
+	return doubts.Map(func(span cutover.Range) cutover.Range {
+		span.Warning = f.earlierWarning(span)
+		isThisDanger := func(r cutover.Range) bool {
+			return r.Warning == span.Warning && r.Topic == span.Topic && r.Partition == span.Partition
+		}
+		cameTrue := slices.ContainsFunc(moves, func(h cutover.Handover) bool { return slices.ContainsFunc(h.Ranges, isThisDanger) })
+		if span.Warning == 0 || cameTrue {
+			span.Warning = f.revision
+		}
+		return span
+	})
+}
+
 func (f facts) handover(from, to string, found cutover.Findings) cutover.Handover {
+	found = found.Map(func(span cutover.Range) cutover.Range {
+		span.Warning = f.earlierWarning(span)
+		if span.Warning == 0 && span.Cause == cutover.NoCopy { // Kafka has no copy while it has another client's larger offset
+			span.Warning = f.earlierWarning(cutover.Range{Topic: span.Topic, Partition: span.Partition, Cause: cutover.Larger})
+		}
+		return span
+	})
 	return cutover.Handover{
-		Time:       f.time(),
+		Time:       f.storedTime(),
 		Revision:   f.revision,
 		From:       from,
 		To:         to,
@@ -347,5 +380,5 @@ func (f facts) doubts(c cutover.Copies, rows []row) (found cutover.Findings) {
 			found.Add(r.span(r.there(), none, cutover.OutsideLog))
 		}
 	}
-	return found
+	return f.withWarnings(found, c.Moves)
 }

@@ -145,7 +145,10 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 		}
 	}
 	if refusal == nil {
-		t.findDeletedTopics(ctx, list)
+		t.readTopicIDs(ctx, list)
+		for _, f := range list {
+			f.deleted = f.deletedTopics()
+		}
 		t.addRows(ctx, list, time.Now())
 	}
 	for _, f := range list {
@@ -164,7 +167,7 @@ func (f *facts) addUsers(g *keys.Group) {
 	f.filters = f.before.Filters
 	if s, known := keys.SubscriptionOf(g.IDs); known && f.members && !f.kafkaGroup {
 		f.subscribes = s.Matcher()
-		f.filters = s.Filters[:min(len(s.Filters), maxFilters)]
+		f.filters = s.Filters
 	}
 	f.phase = phaseOf(g)
 }
@@ -362,6 +365,10 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 	}
 	if failure != nil {
 		c.Problem, c.Passing = safetext.Abridge(failure.Error(), maxProblem), client.Moving(failure)
+	}
+	c.ProblemSince = 0
+	if c.Problem != "" {
+		c.ProblemSince = cmp.Or(f.before.ProblemSince, f.revision)
 	}
 	if reflect.DeepEqual(c, f.before) {
 		return nil

@@ -13,13 +13,7 @@ import (
 // Muster and Kafka both delete a group's offsets together with their topic. If the topic is then created again, nothing
 // would show that the group lacks offsets for the new records. So the copier remembers the topics of each group.
 
-// maxKnownTopics is the most topics that the copier remembers for one group.
-const maxKnownTopics = 2000
-
-// maxFilters is the most white lists and black lists that the copier remembers for one group.
-const maxFilters = 20
-
-// filteredTopics returns the topics that the filters of a group select now. The group reads them at its next start, also without offsets.
+// filteredTopics returns the topics that the filters of a group select now. The group reads these topics at its next start, even without offsets.
 func (c *Copier) filteredTopics(f *facts) (topics []string) {
 	if len(f.filters) == 0 {
 		return nil
@@ -43,35 +37,58 @@ func (f facts) hasOffsetsOf(topic string) bool {
 	return slices.ContainsFunc(f.rows, func(r row) bool { return r.Topic == topic && r.key.ModRevision != 0 })
 }
 
-// findDeletedTopics fills f.deleted for each group. It tells a deleted topic from offsets that an operator has
-// deleted by the topic's id, for which it asks Kafka again, because this daemon's metadata may be out of date.
-func (t *term) findDeletedTopics(ctx context.Context, list []*facts) {
-	var doubtful []string
-	for _, f := range list {
-		for topic, known := range f.before.Topics {
-			if f.Err == nil && !known.Deleted && !f.hasOffsetsOf(topic) {
-				doubtful = append(doubtful, topic)
-			}
+// topicsThatLostOffsets returns the topics in which the group had offsets at the previous comparison with Kafka, and has none now.
+func (f facts) topicsThatLostOffsets() (topics []string) {
+	for topic, known := range f.before.Topics {
+		if f.Err == nil && !known.Deleted && !known.NoOffsets && !f.hasOffsetsOf(topic) {
+			topics = append(topics, topic)
 		}
 	}
-	var err error
-	if len(doubtful) > 0 {
+	return topics
+}
+
+// deletedTopics returns the value of f.deleted. It tells a deleted topic from offsets that an operator has deleted by the topic's id.
+// It leaves out a topic that does not exist now if the copier may forget the topic. That is so if the group has finished a run
+// without the topic, or if one of the group's filters will select the topic anyway when the topic is created again.
+func (f facts) deletedTopics() (topics []string) {
+	reading := f.before.Reading
+	runEnds := !reading.Since.IsZero() && !f.members && !f.Taken
+	for topic, known := range f.before.Topics {
+		wasDeleted := known.Deleted || known.ID != f.idOf(topic)
+		givenUp := runEnds && f.idOf(topic) == "" && !reading.InRun(topic)
+		if f.Err == nil && wasDeleted && !givenUp && !f.hasOffsetsOf(topic) {
+			topics = append(topics, topic)
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	selects := keys.Subscription{Filters: f.filters}.Matcher()
+	return slices.DeleteFunc(topics, func(topic string) bool { return f.idOf(topic) == "" && selects(topic) })
+}
+
+// readTopicIDs sets idOf for each group. If a group has lost its offsets in a topic, readTopicIDs first asks Kafka
+// about that topic, because this daemon's metadata may not show the topic's deletion yet. If Kafka fails, the group gets the error.
+func (t *term) readTopicIDs(ctx context.Context, list []*facts) {
+	var topics []string
+	var concerned []*facts
+	for _, f := range list {
+		if lost := f.topicsThatLostOffsets(); len(lost) > 0 {
+			topics = append(topics, lost...)
+			concerned = append(concerned, f)
+		}
+	}
+	if len(topics) > 0 {
 		limited, cancel := context.WithTimeout(ctx, logsLimit)
 		defer cancel()
-		err = t.opts.Kafka.Refresh(limited, doubtful...)
+		err := t.opts.Kafka.Refresh(limited, topics...)
+		for _, f := range concerned {
+			f.Err = err
+		}
 	}
 	idOf := t.topicIDs()
 	for _, f := range list {
 		f.idOf = idOf
-		for topic, known := range f.before.Topics {
-			switch {
-			case f.Err != nil, f.hasOffsetsOf(topic):
-			case !known.Deleted && err != nil:
-				f.Err = err
-			case known.Deleted, known.ID != idOf(topic):
-				f.deleted = append(f.deleted, topic)
-			}
-		}
 	}
 }
 
@@ -87,21 +104,26 @@ func (c *Copier) topicIDs() func(topic string) string {
 }
 
 // nextTopics returns the topics that the copier remembers for the group after this comparison with Kafka.
-func (f facts) nextTopics() map[string]cutover.KnownTopic {
-	topics := map[string]cutover.KnownTopic{}
+// complete is false if the group has more topics than the copier may remember.
+func (f facts) nextTopics() (topics map[string]cutover.KnownTopic, complete bool) {
+	topics = map[string]cutover.KnownTopic{}
 	for _, r := range f.rows {
 		known, seen := topics[r.Topic]
 		if !seen {
 			known.ID = f.before.Topics[r.Topic].ID
+			known.NoOffsets = true
 		}
-		// Offsets that nothing has written since may still be those of a deleted topic, so they keep its id.
+		if r.key.ModRevision != 0 || r.inKafka != nil {
+			known.NoOffsets = false
+		}
+		// Offsets that nothing has written since the previous comparison may belong to a deleted topic, so the topic keeps its old id.
 		if known.ID == "" || f.keyWritten(r) {
 			known.ID = f.idOf(r.Topic)
 		}
 		known.Partitions++
 		topics[r.Topic] = known
 	}
-	// A deleted topic has no rows while the group still has its offsets, nor before it is created again.
+	// Keep a topic that has no rows while the group still has offsets in it. Such a topic is not served, or has only just been deleted.
 	for topic, known := range f.before.Topics {
 		if _, hasRows := topics[topic]; !hasRows && (f.unserved || f.hasOffsetsOf(topic)) {
 			topics[topic] = known
@@ -110,13 +132,22 @@ func (f facts) nextTopics() map[string]cutover.KnownTopic {
 	for _, topic := range f.deleted {
 		topics[topic] = cutover.KnownTopic{Deleted: true}
 	}
-	if len(topics) > maxKnownTopics {
+	complete = len(topics) <= cutover.MaxTopics
+	if !complete {
 		maps.DeleteFunc(topics, func(_ string, known cutover.KnownTopic) bool { return known.Deleted })
 	}
-	if len(topics) == 0 || len(topics) > maxKnownTopics {
-		return nil
+	if len(topics) == 0 || len(topics) > cutover.MaxTopics {
+		return nil, complete
 	}
-	return topics
+	return topics, complete
+}
+
+// noteTopics updates in c the topics and filters that the copier remembers for the group, and marks a group that has too many.
+func (f facts) noteTopics(c *cutover.Copies) {
+	topics, complete := f.nextTopics()
+	c.Topics = topics
+	c.Filters = f.filters[:min(len(f.filters), cutover.MaxFilters)]
+	c.Untracked = c.Untracked || !complete || len(f.filters) > cutover.MaxFilters
 }
 
 // isNew reports whether a partition was added, or its topic created again, after the copier's previous comparison of the group with Kafka.

@@ -13,9 +13,9 @@ import (
 // commits of a client that is not a member would make the copier write that time to etcd at every comparison with Kafka.
 const restSteps = time.Minute
 
-// time returns the time at which the group's offset keys were read, in the form in which the copier
+// storedTime returns the time at which the group's offset keys were read, in the form in which the copier
 // stores times: UTC, in whole milliseconds.
-func (f facts) time() time.Time { return f.now.UTC().Truncate(time.Millisecond) }
+func (f facts) storedTime() time.Time { return f.now.UTC().Truncate(time.Millisecond) }
 
 // topics returns the topics of the group's partitions in f.rows, sorted.
 func (f facts) topics() []string {
@@ -28,9 +28,11 @@ func (f facts) topics() []string {
 
 // knowsTopics reports whether the group has members, at Muster or at Kafka, and the subscriptions of all these members are known.
 func (f facts) knowsTopics() bool {
-	there := f.takenOver()
-	unknown := (f.members && f.subscribes == nil) || (there && f.Topics == nil)
-	return (f.members || there) && !unknown
+	runsAtKafka := f.takenOver()
+	unknownAtMuster := f.members && f.subscribes == nil
+	unknownAtKafka := runsAtKafka && f.Topics == nil
+	hasMembers := f.members || runsAtKafka
+	return hasMembers && !unknownAtMuster && !unknownAtKafka
 }
 
 // reads reports whether a member at Muster or at Kafka subscribes to a topic. Call it only if knowsTopics is true.
@@ -46,7 +48,9 @@ func (f facts) nextReading(moved bool) cutover.Reading {
 		r.Since = time.Time{}
 	}
 	if f.knowsTopics() {
-		return r.With(f.time(), f.topics(), f.reads)
+		// Note whether members subscribe to a deleted topic too, because deletedTopics forgets the topic otherwise.
+		wanted := slices.DeleteFunc(slices.Clone(f.deleted), func(topic string) bool { return !f.reads(topic) && !r.InRun(topic) })
+		return r.With(f.storedTime(), slices.Concat(f.topics(), wanted), f.reads)
 	}
 	// No subscriptions are known, so go by the commits: a new commit in a topic shows that the group reads that topic again.
 	for _, row := range f.rows {
@@ -81,6 +85,6 @@ func (f facts) noteRest(c *cutover.Copies) {
 	case inUse:
 		c.RestingSince = time.Time{}
 	case ended, since.IsZero():
-		c.RestingSince = f.time()
+		c.RestingSince = f.storedTime()
 	}
 }

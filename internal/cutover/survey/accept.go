@@ -28,6 +28,7 @@ var acceptable = map[string]func(subject) []string{
 	KafkaAhead:     doubtItems(cutover.Larger),
 	MissingAtKafka: doubtItems(cutover.NoCopy),
 	NotCopied:      nil,
+	Untracked:      nil,
 	PlainMarks:     nil,
 	MayExpire:      nil,
 	StaleNode:      nil,
@@ -40,43 +41,77 @@ func Acceptable() []string {
 	return slices.Sorted(slices.Values(slices.AppendSeq([]string{cutover.ShortRetention}, maps.Keys(acceptable))))
 }
 
-// anyBypass is stored with every acceptance that a group went to Kafka without its offsets. It keeps the
-// acceptance valid after ZooKeeper is switched off, when the survey can no longer tell which records were skipped.
-const anyBypass = "bypass"
+// warnedBy lists, for each cause of skipped records, the kinds of obstacle that warn of these records before a move skips them.
+var warnedBy = map[cutover.Cause][]string{
+	cutover.NoOffset: {NoOffset},
+	cutover.Larger:   {KafkaAhead},
+	cutover.NoCopy:   {MissingAtKafka, KafkaAhead},
+}
 
-// rangeItems returns one string for each listed partition in which records may be skipped, with the
-// offset at which the skipping would begin. These strings identify what an operator accepts. If a later
-// move does skip these records, it yields the same strings, so the operator need not accept it again.
-func rangeItems(found cutover.Findings) (items []string) {
-	listed := 0
-	for _, r := range found.Ranges {
-		item := fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, r.Cause, r.From)
-		switch r.Cause {
-		case cutover.NoOffset: // leave out r.From, which is the start of the log and so keeps changing
-			item = fmt.Sprintf("%s/%d %s", r.Topic, r.Partition, r.Cause)
-		case cutover.Larger:
-			item = fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, cutover.NoCopy, r.From)
-		}
-		if r.More > 0 {
-			item += fmt.Sprint(" +", r.More)
-		}
-		items, listed = append(items, item), listed+1+r.More
+// rangeItem returns the string that identifies the records of one partition when an operator accepts that they may be skipped. If a
+// move makes a danger come true, the move yields the same string as the danger, so the operator need not accept these records again.
+func rangeItem(r cutover.Range) string {
+	item := fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, r.Cause, r.From)
+	switch r.Cause {
+	case cutover.NoOffset: // leave out r.From, which is the start of the log and so keeps changing
+		item = fmt.Sprintf("%s/%d %s", r.Topic, r.Partition, r.Cause)
+	case cutover.Larger: // the move may have either cause
+		item = fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, cutover.NoCopy, r.From)
 	}
-	if unlisted := found.Count() - listed; unlisted > 0 {
-		items = append(items, fmt.Sprint("+", unlisted))
+	if r.More > 0 {
+		item += fmt.Sprint(" +", r.More)
+	}
+	return item + revisionSuffix(r.Warning)
+}
+
+// revisionSuffix returns the part of an item that says at which etcd revision the finding began, or "" if revision is 0.
+func revisionSuffix(revision int64) string {
+	if revision == 0 {
+		return ""
+	}
+	return fmt.Sprint(" @", revision)
+}
+
+// rangeItems returns a rangeItem for each entry of found.Ranges. If found counts further
+// partitions, one more item has their number, followed by the text since, which must identify the finding.
+func rangeItems(found cutover.Findings, since string) (items []string) {
+	for _, r := range found.Ranges {
+		items = append(items, rangeItem(r))
+	}
+	if n := found.Unlisted(); n > 0 {
+		items = append(items, fmt.Sprint("+", n, since))
 	}
 	return items
 }
 
 func doubtItems(cause cutover.Cause) func(subject) []string {
-	return func(s subject) []string { return rangeItems(s.doubts().Of(cause)) }
+	return func(s subject) []string { return s.itemsOfDoubts(cause) }
 }
 
-func (s subject) bypassItems() []string {
-	if _, found, _ := s.bypass(s.row); len(found.Ranges) > 0 {
-		return append(rangeItems(found), anyBypass)
+// itemsOfDoubts returns the strings that identify the partitions in which the group's next consumer may skip records for the given cause.
+func (s standing) itemsOfDoubts(cause cutover.Cause) []string {
+	var newest int64
+	for _, r := range s.doubts().Ranges {
+		newest = max(newest, r.Warning)
 	}
-	return []string{anyBypass}
+	return rangeItems(s.doubts().Of(cause), revisionSuffix(newest))
+}
+
+func (s subject) bypassItems() (items []string) {
+	for _, b := range s.bypasses(s.row) {
+		items = append(items, itemsOfBypass(b)...)
+	}
+	return items
+}
+
+// itemsOfBypass returns the strings that identify a bypass. The last string names no partition. It keeps an acceptance
+// valid after ZooKeeper is switched off, when the survey can no longer tell which records were skipped.
+func itemsOfBypass(b cutover.Bypass) []string {
+	whole := strings.TrimSpace("bypass " + b.After)
+	if len(b.Ranges) == 0 {
+		return []string{whole}
+	}
+	return append(rangeItems(b.Findings, " "+whole), whole)
 }
 
 // MoveID returns the id by which an operator names a recorded move of a group. The id is the time of the move.
@@ -100,27 +135,32 @@ func (s subject) itemsOf(kind, what string) []string {
 	if !ok {
 		return nil
 	}
+	if kind == NotCopied { // a later failure may have the same description
+		what += revisionSuffix(s.copies().ProblemSince)
+	}
 	return []string{what}
 }
 
-// acceptsMove reports whether the operator has accepted that the move h may have skipped records. The operator
-// may have accepted the move itself, or, before the move, the warnings that these records would be skipped.
+// acceptsMove reports whether the operator has accepted that the recorded move h may have skipped records. The
+// operator may have accepted the move itself, or the very dangers that the move has made come true. The operator
+// may also have accepted a bypass, which the copier records as the group's first move once Muster has taken the group.
 func (s standing) acceptsMove(h cutover.Handover) bool {
 	accepted := s.estate.Accepted[s.name]
-	if !h.Time.IsZero() && accepted.Cover(Skipped, MoveID(h)) {
+	if accepted.Cover(Skipped, MoveID(h)) {
 		return true
 	}
-	// The log may have dropped more since that danger was accepted, and a consumer that starts skips the rest too.
-	if !h.Time.IsZero() && h.Causes[cutover.OutsideLog] > 0 {
-		return false
+	first, recorded := s.firstMoveToKafka()
+	mayBeBypass := recorded && MoveID(first) == MoveID(h)
+	// warnedBy has no entry for OutsideLog. The log may have dropped more records since the operator accepted
+	// that danger, and a consumer that starts outside the log skips the remaining records too.
+	isOpen := func(r cutover.Range) bool {
+		if r.Warning == 0 {
+			return !mayBeBypass || !accepted.Cover(Bypassed, rangeItem(r))
+		}
+		return !slices.ContainsFunc(warnedBy[r.Cause], func(kind string) bool { return accepted.Cover(kind, rangeItem(r)) })
 	}
-	open := func(item string) bool {
-		return !slices.ContainsFunc(accepted, func(a cutover.Acceptance) bool {
-			return slices.Contains(a.Items, item) && (h.Time.IsZero() || !a.Time.After(h.Time))
-		})
-	}
-	items := rangeItems(h.Without(func(r cutover.Range) bool { return r.Cause == cutover.Unseen || r.Cause == cutover.OneOffset }))
-	return !slices.ContainsFunc(items, open)
+	found := h.Without(func(r cutover.Range) bool { return r.Cause == cutover.Unseen || r.Cause == cutover.OneOffset })
+	return found.Unlisted() == 0 && !slices.ContainsFunc(found.Ranges, isOpen)
 }
 
 // A Decision holds the arguments of "muster cutover accept": which finding an operator accepts, and why.
@@ -242,14 +282,16 @@ func (s subject) formerTopics(topics []string) (a cutover.Acceptance, _ error) {
 			return a, fmt.Errorf("%w: it has no offsets of topic %s", ErrNotFound, topic)
 		}
 	}
-	return cutover.Acceptance{Items: topics, What: "it no longer reads topic " + strings.Join(topics, ", ")}, nil
+	a.Items = topics
+	a.What = "it no longer reads topic " + strings.Join(topics, ", ")
+	a.LastRead = maps.Clone(s.estate.Copies[s.name].Reading.Began)
+	maps.DeleteFunc(a.LastRead, func(topic string, _ time.Time) bool { return !slices.Contains(topics, topic) })
+	return a, nil
 }
 
 // isReadNow reports whether members on any side are known to subscribe to a topic.
 func (s subject) isReadNow(topic string) bool {
-	reading := s.copies().Reading
-	inRun := !reading.Since.IsZero() && !reading.Began[topic].Before(reading.Since)
-	return inRun || slices.ContainsFunc(s.old.members, func(m oldMember) bool { return m.registration.Subscription[topic] > 0 })
+	return s.copies().Reading.InRun(topic) || slices.ContainsFunc(s.old.members, func(m oldMember) bool { return m.registration.Subscription[topic] > 0 })
 }
 
 // hasOffsetsOf reports whether the group has offsets of a topic on any side. It is also true if the

@@ -139,20 +139,20 @@ func (s subject) findDeniedGroup() string {
 }
 
 func (s subject) findBypass() string {
-	_, found, happened := s.bypass(s.row)
-	if found.Count() == 0 || !happened {
+	list := s.bypasses(s.row)
+	if len(list) == 0 {
 		return ""
 	}
-	return "it has gone to Kafka without its offsets, and may have skipped " + found.Text(named)
+	return "it has gone to Kafka without its offsets, and may have skipped " + list[len(list)-1].Text(named)
 }
 
 func (s subject) hasUnseenExtra() bool { return len(s.unseenExtra()) > 0 }
 
-// replayBypass tells the operator how to read the records that the group may have skipped by going to
-// Kafka without its offsets. That move is the last in the group's list, because addMoves appends it last.
+// replayBypass tells the operator how to read the records that the group may have skipped when it last went to Kafka without its offsets.
 func (s subject) replayBypass() string {
-	move := s.row.Moves[len(s.row.Moves)-1]
-	if move.From != cutover.ZooKeeper {
+	list := s.bypasses(s.row)
+	move := Move{Handover: list[len(list)-1].Handover()}
+	if !s.untaken() {
 		return s.replay(move)
 	}
 	return s.replay(move) + s.fill(", but first run {take}; to move a group straight to Kafka, stop it, take it, and then start it there")
@@ -418,6 +418,13 @@ func (s subject) findPlainMarks() string {
 	return "its offsets in Kafka have the marks of an earlier release, on which Kafka Streams up to 3.1 fails"
 }
 
+func (s subject) findUntrackedTopics() string {
+	if !s.copies().Untracked {
+		return ""
+	}
+	return fmt.Sprintf("it has had more than %d topics or %d filters, so Muster may miss that it lacks offsets of a new topic or partition", cutover.MaxTopics, cutover.MaxFilters)
+}
+
 // suspectMoves returns the group's recorded moves that may have skipped records, and that no operator
 // has accepted. The newest move comes first.
 func (s subject) suspectMoves() (list []Move) {
@@ -490,6 +497,12 @@ func (s subject) accepts(kinds ...string) bool {
 	return slices.ContainsFunc(s.row.Accepted, func(o Obstacle) bool { return slices.Contains(kinds, o.Kind) })
 }
 
+// acceptsCurrentBypass reports whether the operator has accepted a bypass that explains the offsets which Kafka has now.
+func (s subject) acceptsCurrentBypass() bool {
+	b, _ := s.currentBypass(s.row)
+	return b.Count() > 0 && s.accepts(Bypassed)
+}
+
 func (s subject) acceptsKafkaAhead() bool { return s.inPhaseRegistry() && s.accepts(KafkaAhead) }
 
 // hasPausingReader reports whether a client has recently committed at Muster without registering, and has
@@ -523,14 +536,16 @@ func (s subject) lacksOffsets() bool { return s.row.Has(NoOffset) }
 // hasForeignOffsets reports whether Kafka has larger offsets than the registry that an unrelated
 // client may have committed, and the operator has not accepted them.
 func (s subject) hasForeignOffsets() bool {
-	return s.doubts().Causes[cutover.Larger] > 0 && !s.accepts(KafkaAhead, Bypassed)
+	return s.doubts().Causes[cutover.Larger] > 0 && !s.accepts(KafkaAhead) && !s.acceptsCurrentBypass()
 }
 
 func (s subject) onlyInRegistry() bool {
-	neverCopied := !s.copies().Inspected && len(s.inRegistry()) > 0 && !s.accepts(NotCopied, Bypassed, GroupDenied)
-	return s.inPhaseRegistry() && !s.usedAtKafka() && (neverCopied || s.row.Has(HiddenTopic))
+	neverCopied := !s.copies().Inspected && len(s.inRegistry()) > 0 && !s.accepts(NotCopied, GroupDenied) && !s.acceptsCurrentBypass()
+	uncopied := neverCopied || s.row.Has(HiddenTopic)
+	return s.inPhaseRegistry() && !s.usedAtKafka() && uncopied
 }
 
+func (s subject) isUntracked() bool   { return s.row.Has(Untracked) }
 func (s subject) hasPlainMarks() bool { return s.row.Has(PlainMarks) }
 func (s subject) mayBeForgotten() bool {
 	return s.fearsRetention() && s.hasOffsets() && s.restsForLong()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -20,15 +21,42 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// RunFresh first asks the daemons to bring the copies of the groups' offsets in Kafka up to date, and then surveys the groups as Run does.
+// RunFresh first asks the daemons to bring the copies of the groups' offsets in Kafka up to date, and then
+// surveys the groups as Run does. It stores each bypass that it finds, so that the finding outlasts Kafka's offsets.
 func RunFresh(ctx context.Context, o Options) (*Result, error) {
 	_, stale := cutover.Recopy(ctx, o.Store, o.Root, o.Groups...)
 	r, err := Run(ctx, o)
-	if err == nil && stale != nil {
-		gap := "the copies in Kafka are as the daemons last saw them: " + stale.Error()
-		r.Unknown, r.gaps = append(r.Unknown, gap), append(r.gaps, gap)
+	if err != nil {
+		return nil, err
 	}
-	return r, err
+	if stale != nil {
+		r.addGap("the copies in Kafka are as the daemons last saw them: " + stale.Error())
+	}
+	if err := cutover.WriteAll(ctx, o.Store, r.bypassWrites()); err != nil {
+		r.addGap("a bypass is not recorded, so that finding ends when Kafka's offsets expire: " + err.Error())
+	}
+	return r, nil
+}
+
+func (r *Result) addGap(text string) {
+	r.Unknown = append(r.Unknown, text)
+	r.gaps = append(r.gaps, text)
+}
+
+// bypassWrites returns the operations that store the bypasses which this survey has found. It leaves
+// out a bypass whose partitions are unknown, because such a group may have skipped nothing.
+func (r *Result) bypassWrites() (ops []registry.Op) {
+	for i, g := range r.Groups {
+		b, happened := r.facts.standingOf(g.Name).currentBypass(&r.Groups[i])
+		if !happened || len(b.Ranges) == 0 {
+			continue
+		}
+		stored := r.facts.estate.Bypasses[g.Name]
+		if merged := cutover.MergeBypass(stored, b); !reflect.DeepEqual(merged, stored) {
+			ops = append(ops, cutover.Put(cutover.In(r.facts.root).Bypasses(g.Name), merged, 0))
+		}
+	}
+	return ops
 }
 
 // Incomplete reports whether the survey could not find out something about the groups, so that skipped records may have gone unnoticed.
@@ -123,23 +151,22 @@ func (r *Result) ending() *Ending {
 	return e
 }
 
-// cureOf returns the advice that is printed after a reason why Muster may not be switched off.
-func cureOf(reason, firstGroup string) string {
-	switch reason {
-	case restsBeyondRetention:
-		return raiseRetention() + ", or run " + acceptRetention
-	case trappedByRetention:
-		expire := standing{name: firstGroup}.command("cutover recommit --expire")
-		return raiseRetention() + ", or stop each group and run " + expire + ", or run " + acceptRetention
-	}
-	return "see: muster cutover status --all"
+// blindSpots names the losses that leave no trace which a survey could find. The guide's table of situations has the same losses.
+var blindSpots = []string{
+	"Muster cannot see that records were skipped because a partition was added, or a topic was created again, while a group ran or restarted; " +
+		"because a topic was created again before its group came to Muster; " +
+		"because a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka; " +
+		"because a group that never came to Muster ran at Kafka, if its offsets in Kafka expired before a verify; " +
+		"or because a group restarted at Kafka while no daemon ran",
+	"once Muster is switched off, nothing tells you that a group has rested for longer than Kafka's retention, and skips records at its next start",
 }
 
 // addUnseen adds to e the risks that no survey can rule out, such as a group that has never run at Kafka.
 func (e *Ending) addUnseen(r *Result) {
 	var unproven []string
 	for _, g := range r.Groups {
-		if cameThrough := g.At == AtMuster || g.Phase != nil || r.facts.estate.Copies[g.Name].AtKafka; cameThrough && !g.RanAtKafka {
+		hasBeenAtMuster := g.At == AtMuster || g.Phase != nil || r.facts.estate.Copies[g.Name].AtKafka
+		if hasBeenAtMuster && !g.RanAtKafka {
 			e.NeverAtKafka = append(e.NeverAtKafka, g.Name)
 		}
 		if slices.ContainsFunc(g.Moves, func(m Move) bool { return m.Result == cutover.Unknown && !m.Possible && !m.Fails && !m.Accepted }) {
@@ -158,13 +185,16 @@ func (e *Ending) addUnseen(r *Result) {
 	if r.Ignored > 0 {
 		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+"; muster cutover ignore lists the patterns")
 	}
+	e.Unseen = append(e.Unseen, blindSpots...)
 }
 
 func (e *Ending) addGroups(r *Result) {
 	byReason := map[string][]string{}
+	cures := map[string]string{} // by reason; a cure that has a command names the first group with that reason
 	var suspects []string
 	for _, g := range r.Groups {
 		if g.needsMuster != "" {
+			cures[g.needsMuster] = cmp.Or(cures[g.needsMuster], g.cure)
 			byReason[g.needsMuster] = append(byReason[g.needsMuster], g.Name)
 		}
 		if slices.ContainsFunc(g.Moves, func(m Move) bool { return m.Fails }) {
@@ -172,7 +202,7 @@ func (e *Ending) addGroups(r *Result) {
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		e.Reasons = append(e.Reasons, "group "+safetext.List(byReason[reason], 10)+" "+reason+"; "+cureOf(reason, byReason[reason][0]))
+		e.Reasons = append(e.Reasons, "group "+safetext.List(byReason[reason], 10)+" "+reason+"; "+cures[reason])
 	}
 	if n := r.spoutsInZooKeeper(); n > 0 {
 		e.Reasons = append(e.Reasons, safetext.Count(n, "spout")+" of Storm must still leave ZooKeeper; see: muster cutover status")

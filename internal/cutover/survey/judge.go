@@ -52,7 +52,9 @@ func (f *facts) standingOf(name string) standing {
 func (s standing) inKafka() map[groupapi.Partition]int64 { return s.facts.kafka.offsets[s.name] }
 
 func (s standing) exists() bool {
-	return s.inOld || s.here != nil || len(s.kafka.hosts) > 0 || s.kafka.held || len(s.inKafka()) > 0 || s.doubts().Causes[cutover.NoOffset] > 0
+	knownToKafka := len(s.kafka.hosts) > 0 || s.kafka.held || len(s.inKafka()) > 0
+	hasFindings := s.doubts().Causes[cutover.NoOffset] > 0 || len(s.estate.Bypasses[s.name]) > 0
+	return s.inOld || s.here != nil || knownToKafka || hasFindings
 }
 
 // topics returns the topics that the group reads on any side, sorted.
@@ -76,7 +78,8 @@ func (s standing) taken() bool {
 	if s.record.State == cutover.Here || s.estate.Group(s.name) != nil {
 		return s.record.State == cutover.Here
 	}
-	return s.old.blocker || s.here != nil && (s.here.inRegistry > 0 || s.here.Members > 0 || s.here.Migration != "")
+	usedAtMuster := s.here != nil && (s.here.inRegistry > 0 || s.here.Members > 0 || s.here.Migration != "")
+	return s.old.blocker || usedAtMuster
 }
 
 // untaken reports whether the old ZooKeeper has the group, which has not moved to Muster or has returned.
@@ -135,7 +138,7 @@ func (s standing) judge() Group {
 		if !s.here.LagPartial {
 			g.Lag = s.lagHere()
 		}
-	case g.At == AtKafka || g.At == AtMuster && s.kafka.held:
+	case g.At == AtKafka, g.At == AtMuster && s.kafka.held:
 		g.Lag = s.lag(s.atKafka())
 	case !left:
 		g.LastCommit, g.Lag = s.old.writtenAt, s.lag(s.oldPositions())
@@ -152,7 +155,8 @@ func (s standing) judge() Group {
 	judged.addObstacles()
 	uncopied := len(s.unseenExtra()) > 0 && g.At != AtZooKeeper
 	unsettled := uncopied || len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning
-	g.NeedsZooKeeper = unsettled || g.ZooKeeper.inUse() || g.At == AtZooKeeper || s.inOld && !s.taken() && g.At == Split
+	awaitsTake := s.untaken() && g.At == Split
+	g.NeedsZooKeeper = unsettled || g.ZooKeeper.inUse() || g.At == AtZooKeeper || awaitsTake
 	inUse := g.At == Split || g.ZooKeeper.inUse() || g.Muster.inUse() || g.Kafka.inUse()
 	unknownHere := s.here != nil && s.here.State == groups.StateUnknown
 	g.Idle = !inUse && !unsettled && !unknownHere && !s.isRecent(g.LastCommit) && !(s.muster == nil && g.At == AtMuster)
@@ -161,7 +165,7 @@ func (s standing) judge() Group {
 	if s.leftBehind(&g) {
 		g.NeedsZooKeeper = false
 	} else {
-		g.needsMuster = judged.choose(reasonsToStay)
+		judged.addReasonToStay()
 	}
 	if next := judged.choose(nextSteps); next != "" {
 		g.Next = &next
@@ -244,7 +248,7 @@ func (s standing) place(g *Group) Place {
 		return AtKafka
 	case !left || waits:
 		return AtZooKeeper
-	case here || s.kafka.held || s.facts.kafka.absent || s.muster == nil && s.inOld:
+	case here, s.kafka.held, s.facts.kafka.absent, s.muster == nil && s.inOld:
 		return AtMuster
 	}
 	// The group has no consumers on any side. If the daemons copy its offsets to Kafka, they know on which
@@ -254,7 +258,8 @@ func (s standing) place(g *Group) Place {
 	} else if c.Inspected && (len(s.inRegistry()) > 0 || len(s.inKafka()) == 0) {
 		return AtMuster
 	}
-	if s.here == nil || s.here.inRegistry == 0 && s.here.Migration == "" {
+	offsetsAtMuster := s.here != nil && (s.here.inRegistry > 0 || s.here.Migration != "")
+	if !offsetsAtMuster {
 		if len(s.inKafka()) == 0 && (s.inOld || s.here != nil) {
 			return AtMuster
 		}

@@ -3,6 +3,7 @@ package survey
 import (
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -161,9 +162,51 @@ func copies(change func(*cutover.Copies)) fact {
 }
 
 func findings(cause cutover.Cause) (f cutover.Findings) {
-	f.Add(cutover.Range{Topic: "t", From: 50, To: 60, Cause: cause})
+	f.Add(cutover.Range{Topic: "t", From: 50, To: 60, Cause: cause, Warning: firstWarning})
 	return f
 }
+
+// The revisions at which the copier has first listed two dangers.
+const firstWarning, laterWarning = 7, 8
+
+// laterDoubt and laterLoss turn the doubt, or the last move, into one that only looks like the first.
+var (
+	laterDoubt = copies(func(c *cutover.Copies) { c.Doubts.Ranges[0].Warning = laterWarning })
+	laterLoss  = copies(func(c *cutover.Copies) { c.Moves[len(c.Moves)-1].Ranges[0].Warning = laterWarning })
+	// unforeseenLoss turns the last move into one of which the copier has not warned.
+	unforeseenLoss = copies(func(c *cutover.Copies) { c.Moves[len(c.Moves)-1].Ranges[0].Warning = 0 })
+)
+
+// unlisted adds partitions that are only counted.
+func unlisted(cause cutover.Cause, of func(*cutover.Copies) *cutover.Findings) fact {
+	return copies(func(c *cutover.Copies) { of(c).Causes[cause] += 5 })
+}
+
+func ofDoubts(c *cutover.Copies) *cutover.Findings   { return &c.Doubts }
+func ofLastMove(c *cutover.Copies) *cutover.Findings { return &c.Moves[len(c.Moves)-1].Findings }
+
+func operatorsClockAhead(w *world) { w.estate.Accepted["g"][0].Time = time.Unix(3600, 0) }
+
+func recordedReturn(w *world) {
+	w.estate.Records["g"] = cutover.Record{State: cutover.There, Returned: true, Timestamp: "1"}
+	w.estate.Moves["g"] = []cutover.Handover{{From: cutover.ZooKeeper, To: cutover.Muster}, {From: cutover.Muster, To: cutover.ZooKeeper}}
+}
+
+func failedSince(revision int64) fact {
+	return all(failedCopy, copies(func(c *cutover.Copies) { c.ProblemSince = revision }))
+}
+
+func beganToRead(at time.Time) fact {
+	return copies(func(c *cutover.Copies) { c.Reading.Began = map[string]time.Time{"t": at} })
+}
+
+func storedBypass(w *world) {
+	b := cutover.Bypass{From: cutover.ZooKeeper}
+	b.AddBypassed("t", 0, 50, 70)
+	w.estate.Bypasses["g"] = []cutover.Bypass{b}
+}
+
+var untracked = copies(func(c *cutover.Copies) { c.Untracked = true })
 
 func doubt(cause cutover.Cause) fact {
 	return copies(func(c *cutover.Copies) { c.Doubts = findings(cause) })
@@ -341,6 +384,7 @@ var eachObstacle = []verdict{
 		next: migrate, needs: lasting, moves: "intact"},
 	{name: "plain marks", given: all(taken, copies(func(c *cutover.Copies) { c.PlainMarks = true })), at: AtMuster, kinds: PlainMarks, says: "when all are upgraded",
 		next: migrate, needs: "has offsets in Kafka on which", idle: true, moves: "intact"},
+	{name: "too many topics", given: all(taken, untracked), at: AtMuster, kinds: Untracked, says: "2000 topics", next: migrate, needs: "has more topics", idle: true, moves: "intact"},
 	{name: "gap in a move", given: all(dual, kafkaClient, movedToKafka(cutover.Larger)), at: AtKafka, kinds: Skipped, says: "--to-offset 50", next: verify, moves: "intact gap!"},
 	{name: "ignored gap", given: all(dual, kafkaClient, movedToKafka(cutover.Larger), ignored), at: AtKafka, kinds: Skipped, next: verify, moves: "intact gap!"},
 	{name: "the gravest of several", given: all(oldOffset(5), deniedGroup, unreadableNode, deniedNode), at: AtZooKeeper,
@@ -404,6 +448,37 @@ var eachAcceptance = []verdict{
 	{name: "a further partition without an offset", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset), copies(func(c *cutover.Copies) {
 		c.Doubts.Add(cutover.Range{Topic: "t", Partition: 1, Cause: cutover.NoOffset})
 	})), at: AtMuster, kinds: NoOffset, next: "muster offsets reset --topic t:0,1 --to-earliest --execute g", needs: "has partitions", idle: true, moves: "intact unknown?"},
+	{name: "a partition without an offset, and the start without one", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset), noDoubt, kafkaClient, movedToKafka(cutover.NoOffset)),
+		at: AtKafka, moves: "intact unknown"},
+	{name: "that start, by an operator whose clock is ahead", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset), operatorsClockAhead, noDoubt, kafkaClient, movedToKafka(cutover.NoOffset)),
+		at: AtKafka, moves: "intact unknown"},
+	{name: "the same partition loses its offset again", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset), laterDoubt),
+		at: AtMuster, kinds: NoOffset, next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has partitions", idle: true, moves: "intact unknown?"},
+	{name: "a later start without that offset", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset), noDoubt, kafkaClient, movedToKafka(cutover.NoOffset), laterLoss),
+		at: AtKafka, kinds: Skipped, next: verify, moves: "intact unknown!"},
+	{name: "a missing offset, and a loss without a warning", given: all(taken, doubt(cutover.NoCopy), accepting(MissingAtKafka), noDoubt, kafkaClient, movedToKafka(cutover.NoCopy), unforeseenLoss),
+		at: AtKafka, kinds: Skipped, next: verify, moves: "intact unknown!"},
+	{name: "as many unlisted partitions in a later move", given: all(taken, doubt(cutover.NoOffset), unlisted(cutover.NoOffset, ofDoubts), accepting(NoOffset), noDoubt, kafkaClient,
+		movedToKafka(cutover.NoOffset), unlisted(cutover.NoCopy, ofLastMove)), at: AtKafka, kinds: Skipped, next: verify, moves: "intact unknown!"},
+	{name: "a bypass, and its record after the take", given: all(resting, kafkaClient, kafkaOffset(70), accepting(Bypassed), taken, movedToKafka(cutover.NoCopy), unforeseenLoss),
+		at: AtKafka, moves: "intact unknown"},
+	{name: "a bypass, and a later move from the same offset", given: all(resting, kafkaClient, kafkaOffset(70), accepting(Bypassed), taken, movedToKafka(""), movedToKafka(cutover.NoCopy), unforeseenLoss),
+		at: AtKafka, kinds: Skipped, next: verify, moves: "intact intact unknown!"},
+	{name: "a second bypass, when ZooKeeper is gone", given: all(resting, kafkaClient, kafkaOffset(70), accepting(Bypassed), recordedReturn, pending, zooKeeperUnread, withoutFlag),
+		at: AtKafka, kinds: Bypassed, next: verify, moves: "intact intact unknown!"},
+	{name: "a later failure of the copy", given: all(taken, failedSince(firstWarning), accepting(NotCopied), failedSince(laterWarning)),
+		at: AtMuster, kinds: NotCopied, next: "remove the cause", needs: lasting, moves: "intact unknown?"},
+	{name: "a former topic, by an operator whose clock is behind", given: all(taken, doubt(cutover.OutsideLog), beganToRead(time.Unix(1, 0)), accepting(cutover.FormerTopic, "t")),
+		at: AtMuster, next: migrate, idle: true, moves: "intact"},
+	{name: "a former topic that is read again, by an operator whose clock is ahead", given: all(dual, accepting(cutover.FormerTopic, "t"), operatorsClockAhead, kafkaClient,
+		movedToKafka(cutover.NoOffset), beganToRead(time.Unix(0, 0))), at: AtKafka, kinds: Skipped, next: verify, moves: "intact unknown!"},
+	{name: "untracked topics", given: all(taken, untracked, accepting(Untracked)), at: AtMuster, next: migrate, idle: true, moves: "intact"},
+	{name: "a stored bypass whose offsets have expired", given: all(resting, storedBypass), at: AtZooKeeper, kinds: Bypassed, says: "but first run", next: verify, needs: zookeeper, idle: true, moves: "unknown!"},
+	{name: "a stored bypass that Kafka still shows", given: all(resting, storedBypass, kafkaClient, kafkaOffset(80), accepting(Bypassed)), at: AtKafka, moves: "unknown"},
+	{name: "a stored bypass that the copier has recorded", given: all(taken, storedBypass, kafkaClient, movedToKafka(cutover.NoCopy), unforeseenLoss),
+		at: AtKafka, kinds: Skipped, next: verify, moves: "intact unknown!"},
+	{name: "a stored bypass, and larger offsets after the take", given: all(resting, storedBypass, accepting(Bypassed), taken, doubt(cutover.Larger)),
+		at: AtMuster, kinds: KafkaAhead, next: "find who commits to Kafka", needs: "has another client's", idle: true, moves: "intact unknown unknown?"},
 	{name: "a failed copy", given: all(taken, failedCopy, accepting(NotCopied)), at: AtMuster, next: migrate, idle: true, moves: "intact unknown?"},
 	{name: "expired offsets", given: all(taken, phase(registry.StorageDual), accepting(MissingAtKafka)), at: AtMuster, next: "start at Kafka", idle: true, moves: "intact"},
 	{name: "a former topic", given: all(taken, doubt(cutover.OutsideLog), accepting(cutover.FormerTopic, "t")), at: AtMuster, next: migrate, idle: true, moves: "intact"},
@@ -459,6 +534,37 @@ const trapped, rests = "has offsets from Muster", "is known to rest"
 
 func TestEachRetention(t *testing.T)  { checkVerdicts(t, eachRetention) }
 func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
+
+// The guide's table of situations has the word "nothing" where no command can tell of a loss.
+func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
+	notes := map[string]string{ // by the beginning of the table's row
+		"A tool, MirrorMaker":         "MirrorMaker",
+		"A partition is added":        "while a group ran",
+		"Its topic was deleted":       "before its group came to Muster",
+		"Its group has run at":        "longer than Kafka's retention",
+		"It starts at Kafka, and its": "never came to Muster",
+	}
+	guide, err := os.ReadFile("../../../docs/migrate.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := newWorld(arrived).result(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	unseen := strings.Join(r.ending().Unseen, "\n")
+	for line := range strings.Lines(string(guide)) {
+		if cells := strings.Split(line, "|"); len(cells) == 5 && strings.Contains(cells[3], "nothing") {
+			isNamed := false
+			for row, note := range notes {
+				isNamed = isNamed || (strings.HasPrefix(cells[1], " "+row) && strings.Contains(unseen, note))
+			}
+			if !isNamed {
+				t.Errorf("no note of finish names this loss:%s", cells[1])
+			}
+		}
+	}
+}
 
 func TestAFormerTopicIsNoLag(t *testing.T) {
 	withLag := func(w *world) { w.atMuster().Topics = []groups.TopicLag{{Topic: "t", Lag: new(int64(50))}} }
@@ -526,10 +632,8 @@ func checkVerdicts(t *testing.T, cases []verdict) {
 // The tables are searched for their first row that applies, so each needs a last one that always does.
 func TestEachTableAnswersAndEachObstacleHasACase(t *testing.T) {
 	isOtherwise := func(c condition) bool { return reflect.ValueOf(c).Pointer() == reflect.ValueOf(otherwise).Pointer() }
-	for _, table := range [][]choice{nextSteps, reasonsToStay} {
-		if last := table[len(table)-1]; !isOtherwise(last.when) {
-			t.Errorf("the last row %q has a condition", last.text)
-		}
+	if !isOtherwise(nextSteps[len(nextSteps)-1].when) || !isOtherwise(reasonsToStay[len(reasonsToStay)-1].when) {
+		t.Error("the last row of nextSteps or of reasonsToStay has a condition")
 	}
 	used := map[string]bool{}
 	for _, c := range slices.Concat(eachObstacle, eachDoubt) {

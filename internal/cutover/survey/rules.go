@@ -50,12 +50,6 @@ const (
 	replayBypass = "{replay bypass}; to end this finding, run {accept}"
 	oldOffsets   = "to go on at the registry's offsets, which repeats all that was read since they were written: "
 	keepMissing  = "; if it no longer reads the topic, run {former}; if it is no longer used, run {delete}; to leave it as it is, run {accept}"
-
-	// These are two reasons why Muster may not be switched off. They have names so that Finish can
-	// recognize them and append their remedies.
-	trappedByRetention = "has offsets from Muster that outlast Kafka's retention; once such a group has rested for that long, Kafka drops " +
-		"a reset by its own tool and the commits of clients that assign their partitions"
-	restsBeyondRetention = "is known to rest for long: it was stopped at its take, or has rested for half of the retention; Kafka may forget its offsets between two runs"
 )
 
 // obstacleRules lists all obstacles to a move, the gravest first. The next step that is shown for a
@@ -130,6 +124,8 @@ var obstacleRules = []obstacleRule{
 		{otherwise, "raise that setting to a year, or start the group at Kafka before then", ""}}},
 	{PlainMarks, subject.findPlainMarks, []cure{
 		{otherwise, "the daemons replace them when all are upgraded, and the group has no consumers at Kafka; if it will never be such an application, run {accept}", ""}}},
+	{Untracked, subject.findUntrackedTopics, []cure{
+		{otherwise, "check yourself that it has an offset in each partition that it reads, and run {accept}", ""}}},
 	{Skipped, subject.findSuspectMove, []cure{
 		{otherwise, "{replay move}; to end this finding, run {accept}", ""}}},
 }
@@ -171,21 +167,43 @@ var nextSteps = []choice{
 	{otherwise, "start at Kafka"},
 }
 
-// reasonsToStay lists the reasons why a group can keep Muster from being switched off. The empty text
-// means that the group no longer needs Muster.
-var reasonsToStay = []choice{
-	{subject.needsZooKeeper, "has yet to leave ZooKeeper"},
-	{subject.usedAtMuster, "has consumers at Muster"},
-	{subject.keepsOwnLayoutHere, "keeps its offsets in a layout of its own; once its program has them elsewhere, use muster cutover ignore"},
-	{subject.endangered, "lacks its offsets in Kafka"},
-	{subject.hasOffsetsOutsideLog, "has offsets that have left the log"},
-	{subject.lacksOffsets, "has partitions with records and no offset"},
-	{subject.hasForeignOffsets, "has another client's offsets in Kafka"},
-	{subject.onlyInRegistry, "has offsets only in the registry"},
-	{subject.hasPlainMarks, "has offsets in Kafka on which Kafka Streams up to 3.1 fails"},
-	{subject.mayBeForgotten, restsBeyondRetention},
-	{subject.mayBeTrapped, trappedByRetention},
-	{otherwise, ""},
+// A reasonToStay says when a group keeps Muster from being switched off, and what the operator should do about it.
+type reasonToStay struct {
+	when condition
+	text string // continues a sentence that starts with the group's name
+	cure string // may have placeholders in braces; see subject.fill
+}
+
+const seeStatus = "see: muster cutover status --all"
+
+// reasonsToStay lists the reasons why a group can keep Muster from being switched off. The first that
+// applies is shown, and the empty text means that the group no longer needs Muster.
+var reasonsToStay = []reasonToStay{
+	{subject.needsZooKeeper, "has yet to leave ZooKeeper", seeStatus},
+	{subject.usedAtMuster, "has consumers at Muster", seeStatus},
+	{subject.keepsOwnLayoutHere, "keeps its offsets in a layout of its own; once its program has them elsewhere, use muster cutover ignore", seeStatus},
+	{subject.endangered, "lacks its offsets in Kafka", seeStatus},
+	{subject.hasOffsetsOutsideLog, "has offsets that have left the log", seeStatus},
+	{subject.lacksOffsets, "has partitions with records and no offset", seeStatus},
+	{subject.hasForeignOffsets, "has another client's offsets in Kafka", seeStatus},
+	{subject.onlyInRegistry, "has offsets only in the registry", seeStatus},
+	{subject.hasPlainMarks, "has offsets in Kafka on which Kafka Streams up to 3.1 fails", seeStatus},
+	{subject.isUntracked, "has more topics or filters than Muster tracks", seeStatus},
+	{subject.mayBeForgotten,
+		"is known to rest for long: it was stopped at its take, or has rested for half of the retention; Kafka may forget its offsets between two runs",
+		raiseRetention() + ", or run " + acceptRetention},
+	{subject.mayBeTrapped,
+		"has offsets from Muster that outlast Kafka's retention; once such a group has rested for that long, Kafka drops " +
+			"a reset by its own tool and the commits of clients that assign their partitions",
+		raiseRetention() + ", or stop each group and run {expire}, or run " + acceptRetention},
+	{otherwise, "", ""},
+}
+
+// addReasonToStay notes in the group's result the first entry of reasonsToStay that applies.
+func (s subject) addReasonToStay() {
+	reason := reasonsToStay[slices.IndexFunc(reasonsToStay, func(r reasonToStay) bool { return r.when(s) })]
+	s.row.needsMuster = reason.text
+	s.row.cure = s.fill(reason.cure)
 }
 
 func (s subject) addObstacles() {
@@ -228,11 +246,13 @@ func (s subject) expand(placeholder string) string {
 	case "migrate", "release":
 		return s.command("offsets " + placeholder)
 	case "clamp":
-		// A shift is refused for a partition without an offset, so it serves only where the partitions are too many to name.
+		// A reset with --shift-by is refused for a partition without an offset, so advise it only if the partitions are too many to name.
 		if found := s.doubts().Of(cutover.OutsideLog); found.Count() == len(found.Ranges) {
 			return s.resetToEarliest(found)
 		}
 		return s.command("offsets reset --shift-by 0 --clamp --execute")
+	case "expire":
+		return s.command("cutover recommit --expire")
 	case "delete":
 		return s.command("groups delete")
 	case "migrate ahead":

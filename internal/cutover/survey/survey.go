@@ -9,8 +9,8 @@
 // steps, and the reasons why a group still needs Muster. conditions.go has the functions that decide which entries of these tables
 // apply to a group. retention.go checks whether Kafka keeps offsets for long enough, and finish.go whether Muster may be switched off.
 //
-// Run changes nothing. RunFresh and Finish first ask the daemons to copy offsets to Kafka. Accept does
-// so too, and then records that an operator has accepted a finding.
+// Run changes nothing. RunFresh, Finish and Accept first ask the daemons to copy offsets to Kafka, and store
+// each bypass that they find. Accept then records that an operator has accepted a finding.
 package survey
 
 import (
@@ -182,6 +182,7 @@ type Group struct {
 	Room zkport.Need `json:"-"`
 
 	needsMuster string // why this group keeps Muster from being switched off; empty if it does not
+	cure        string // what the operator should do about needsMuster
 }
 
 // A Side describes the consumers that a group has on one side: the old ZooKeeper, Muster or Kafka.
@@ -238,6 +239,7 @@ const (
 	NoOffset        = "no-offset"
 	PlainMarks      = "plain-marks"
 	StaleNode       = "stale-node"
+	Untracked       = "untracked-topics"
 )
 
 // facts holds everything that a survey has read. What the survey could not find out is missing from the maps.
@@ -345,6 +347,7 @@ func (f *facts) names(o Options) []string {
 		names = slices.AppendSeq(names, maps.Keys(f.estate.Pending))
 	}
 	names = slices.AppendSeq(names, maps.Keys(f.estate.Copies)) // the deletion of a topic may have left a group nothing else
+	names = slices.AppendSeq(names, maps.Keys(f.estate.Bypasses))
 	if len(o.Match) > 0 {
 		names = slices.DeleteFunc(names, func(name string) bool { return !o.Match.Match(name) })
 	}
@@ -419,7 +422,8 @@ func (f *facts) firstSteps(o Options, groupsLeft bool) []string {
 	if why := f.estate.Standstill(); why != "" {
 		steps = append(steps, "no group can change sides: "+why)
 	}
-	mayHaveFlag := f.estate.Active() || o.Store == nil && f.old != nil && f.old.hasBlocker()
+	seemsToHaveFlag := o.Store == nil && f.old != nil && f.old.hasBlocker() // without the registry, only a blocker shows the flag
+	mayHaveFlag := f.estate.Active() || seemsToHaveFlag
 	neverHadFlag := f.old != nil && !f.estate.Counted && !f.old.hasBlocker()
 	if f.old != nil && !mayHaveFlag && (groupsLeft || neverHadFlag) {
 		steps = append(steps, "start the daemons with --zookeeper-from "+safetext.ShellWord(o.ZooKeeper)+"; without it, a rolling deploy reads records twice")

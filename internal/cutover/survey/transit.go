@@ -96,39 +96,76 @@ func (s standing) ranAtKafka(g *Group) bool {
 	if g.Kafka.inUse() && !s.kafka.held && !c.Shared {
 		return true
 	}
-	if c.Inspected {
-		byConsumer := func(h cutover.Handover) bool { return h.To == cutover.Kafka && h.Causes[cutover.NoMember] == 0 }
-		return slices.ContainsFunc(c.Moves, byConsumer) || (c.AtKafka && (len(c.Moves) == 0 || s.kafka.hold != nil && s.kafka.hold.Joined))
+	if !c.Inspected {
+		return s.kafka.visited && len(s.inKafka()) > 0
 	}
-	return s.kafka.visited && len(s.inKafka()) > 0
+	byConsumer := func(h cutover.Handover) bool { return h.To == cutover.Kafka && h.Causes[cutover.NoMember] == 0 }
+	if slices.ContainsFunc(c.Moves, byConsumer) {
+		return true
+	}
+	// If the group has moves, a client that was no member has made each move to Kafka. Members may have come later.
+	hadMembers := s.kafka.hold != nil && s.kafka.hold.Joined
+	ranLater := hadMembers || len(c.Moves) == 0
+	return c.AtKafka && ranLater
 }
 
-// bypass checks whether the group went to Kafka before its offsets were copied there. It returns the side that the
-// group came from, and the records that Kafka's clients may have skipped. happened is false if the group has never been
-// seen with members at Kafka. Kafka's larger offsets may then come from ZooKeeper consumers with offsets.storage=kafka.
-func (s standing) bypass(g *Group) (from string, found cutover.Findings, happened bool) {
-	from, own := cutover.ZooKeeper, s.old.offsets
-	happened = (g.Kafka.inUse() && !s.kafka.held) || s.kafka.visited
+// currentBypass checks whether Kafka's offsets show now that the group went to Kafka before its offsets were copied to Kafka.
+// b has no findings if they do not. happened is false if the group has never been seen with members at Kafka.
+// Kafka's larger offsets may then come from ZooKeeper consumers with offsets.storage=kafka.
+func (s standing) currentBypass(g *Group) (b cutover.Bypass, happened bool) {
+	b = cutover.Bypass{From: cutover.ZooKeeper, After: s.record.Timestamp}
+	own := s.old.offsets
+	runsAtKafka := g.Kafka.inUse() && !s.kafka.held
+	happened = runsAtKafka || s.kafka.visited
+	leftZooKeeper := s.taken() || !s.inOld
 	switch _, known := s.facts.kafka.offsets[s.name]; {
 	case s.record.State == cutover.Here || s.copies().Inspected || s.old.blocker || !known || g.ZooKeeper.inUse(), s.returnedInVain():
-		return from, found, false
-	case s.here != nil && (s.taken() || !s.inOld) && s.phase() != registry.StorageRegistry:
-		return from, found, false
-	case s.taken() || !s.inOld:
-		from, own = cutover.Muster, s.inRegistry()
+		return b, false
+	case s.here != nil && leftZooKeeper && s.phase() != registry.StorageRegistry:
+		return b, false
+	case leftZooKeeper:
+		b.From, own = cutover.Muster, s.inRegistry()
 	case s.facts.old == nil && s.estate.Pending[s.name] && happened: // the group has offsets in ZooKeeper, but this survey has not read them
-		found.Causes = map[cutover.Cause]int{cutover.NoCopy: max(len(s.inKafka()), 1)}
+		b.Causes = map[cutover.Cause]int{cutover.NoCopy: max(len(s.inKafka()), 1)}
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(own), groupapi.ComparePartitions) {
 		reached, committed := s.inKafka()[p]
 		if !committed && g.Kafka.inUse() {
 			reached = s.facts.kafka.ends[p]
 		}
-		if reached > own[p] && !s.isFormer(p.Topic) {
-			found.Add(cutover.Range{Topic: p.Topic, Partition: p.Number, From: own[p], To: reached, Cause: cutover.NoCopy})
+		if !s.isFormer(p.Topic) {
+			b.AddBypassed(p.Topic, p.Number, own[p], reached)
 		}
 	}
-	return from, found, happened
+	return b, happened
+}
+
+// bypasses returns the bypasses that have happened: those that earlier surveys have stored, and the one that Kafka's
+// offsets show now. It leaves out the topics that the group no longer reads, and a bypass that the copier has recorded as a move.
+func (s standing) bypasses(g *Group) (list []cutover.Bypass) {
+	known := s.estate.Bypasses[s.name]
+	if b, happened := s.currentBypass(g); happened && b.Count() > 0 {
+		known = cutover.MergeBypass(known, b)
+	}
+	first, recorded := s.firstMoveToKafka()
+	for _, b := range known {
+		b.Findings = s.estate.OfReadTopics(s.name, b.Findings, time.Time{})
+		beforeTake := b.After != s.record.Timestamp || s.copies().Inspected
+		isRecorded := recorded && beforeTake && first.Suspect() && first.Includes(b.Findings)
+		if b.Count() > 0 && !isRecorded {
+			list = append(list, b)
+		}
+	}
+	return list
+}
+
+// firstMoveToKafka returns the first move that the copier has recorded for the group. ok is false unless that move went to Kafka.
+func (s standing) firstMoveToKafka() (h cutover.Handover, ok bool) {
+	moves := s.estate.Copies[s.name].Moves
+	if len(moves) == 0 {
+		return h, false
+	}
+	return moves[0], moves[0].To == cutover.Kafka
 }
 
 // returnedInVain reports whether an operator returned the group to the old ZooKeeper after it had moved to Kafka,
@@ -139,40 +176,45 @@ func (s standing) returnedInVain() bool {
 	return s.record.Returned && s.estate.Copies[s.name].AtKafka && !ranSince
 }
 
+// addMoves fills g.Moves with the group's past moves, and with a start at Kafka that would not be intact.
 func (s standing) addMoves(g *Group) {
 	g.Moves = []Move{}
-	add := func(h cutover.Handover, possible bool) *Move {
-		m := Move{Handover: h, Result: h.Result(), Possible: possible}
-		if possible { // the move has not happened, so the only records that are already lost are those that retention has deleted
-			h.Findings = h.Of(cutover.OutsideLog)
+	accepted := s.estate.Accepted[s.name]
+	addPast := func(h cutover.Handover, isAccepted bool) {
+		g.Moves = append(g.Moves, Move{Handover: h, Result: h.Result(), Fails: h.Suspect() && !isAccepted, Accepted: h.Suspect() && isAccepted})
+	}
+	// The only records that are lost before a move has happened are those that retention has deleted.
+	addPossible := func(h cutover.Handover) {
+		m := Move{Handover: h, Result: cutover.Unknown, Possible: true}
+		if h.Causes[cutover.OutsideLog] > 0 {
+			m.Result = h.Result()
+			m.Accepted = accepted.Cover(OutsideLog, s.itemsOfDoubts(cutover.OutsideLog)...)
+			m.Fails = !m.Accepted
 		}
-		if possible && !h.Suspect() {
-			m.Result = cutover.Unknown
-		}
-		m.Accepted = h.Suspect() && s.acceptsMove(h)
-		m.Fails = h.Suspect() && !m.Accepted
 		g.Moves = append(g.Moves, m)
-		return &g.Moves[len(g.Moves)-1]
 	}
 	for _, h := range s.estate.Handovers(s.name) {
-		add(h, false)
+		addPast(h, s.acceptsMove(h))
+	}
+	for _, b := range s.bypasses(g) {
+		addPast(b.Handover(), accepted.Cover(Bypassed, itemsOfBypass(b)...))
 	}
 	c, hasOffsets := s.copies(), s.here != nil && s.here.inRegistry > 0
-	switch from, found, happened := s.bypass(g); {
-	case found.Count() > 0:
-		m := add(cutover.Handover{From: from, To: cutover.Kafka, Findings: found}, !happened)
-		if m.Fails && s.estate.Accepted[s.name].Cover(Bypassed, subject{standing: s, row: g}.bypassItems()...) {
-			m.Fails, m.Accepted = false, true
-		}
-	case g.Kafka.inUse() && !s.kafka.held && !c.AtKafka && !c.Shared && (hasOffsets || s.inOld):
-		if hasOffsets {
-			from = cutover.Muster
-		}
-		add(cutover.Unrecorded(from, cutover.Kafka), false)
+	arrivedUnseen := g.Kafka.inUse() && !s.kafka.held && !c.AtKafka && !c.Shared
+	awaitsFirstCopy := !c.Inspected && s.record.State == cutover.Here
+	lacksCopies := c.Problem != "" || awaitsFirstCopy
+	switch b, happened := s.currentBypass(g); {
+	case b.Count() > 0 && happened: // the loop above has added it
+	case b.Count() > 0:
+		addPossible(b.Handover())
+	case arrivedUnseen && hasOffsets:
+		addPast(cutover.Unrecorded(cutover.Muster, cutover.Kafka), false)
+	case arrivedUnseen && s.inOld:
+		addPast(cutover.Unrecorded(b.From, cutover.Kafka), false)
 	case s.doubts().Count() > 0:
-		add(cutover.Handover{From: cutover.Muster, To: cutover.Kafka, Findings: s.doubts()}, true)
-	case s.getsCopies() && hasOffsets && (c.Problem != "" || (!c.Inspected && s.record.State == cutover.Here)):
-		add(cutover.Unrecorded(cutover.Muster, cutover.Kafka), true)
+		addPossible(cutover.Handover{From: cutover.Muster, To: cutover.Kafka, Findings: s.doubts()})
+	case s.getsCopies() && hasOffsets && lacksCopies:
+		addPossible(cutover.Unrecorded(cutover.Muster, cutover.Kafka))
 	}
 }
 

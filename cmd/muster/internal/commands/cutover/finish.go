@@ -24,7 +24,7 @@ import (
 func finishCommand() *cli.Command {
 	return &cli.Command{
 		Name: "finish", Usage: "say whether Muster may be switched off; the exit status is 1 if not",
-		Description: `It copies the offsets to Kafka once more, and changes nothing else. It fails while a group or a client needs Muster, while
+		Description: `It copies the offsets to Kafka once more, and changes no other offset. It fails while a group or a client needs Muster, while
 verify fails, and while Kafka's retention endangers a group. Its notes name what it cannot see.`,
 		Flags: connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag(),
 			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "a client is in use for this long after it has read or written"})...),

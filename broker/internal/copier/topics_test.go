@@ -1,0 +1,139 @@
+package copier
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
+)
+
+func filtersOf(texts ...string) fact {
+	return func(f *facts) {
+		for _, text := range texts {
+			f.filters = append(f.filters, cutover.TopicFilter{Pattern: registry.PatternWhiteList, Text: text})
+		}
+	}
+}
+
+func numbered(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("u%05d", i))
+	}
+	return names
+}
+
+func TestAGroupBeyondTheLimitsIsMarked(t *testing.T) {
+	moreTopics := func(n int) fact {
+		return func(f *facts) {
+			for _, topic := range numbered(n) {
+				f.rows = append(f.rows, row{Partition: client.Partition{Topic: topic}, here: none})
+			}
+		}
+	}
+	for _, c := range []struct {
+		name  string
+		given given
+		want  bool
+	}{
+		{"the most topics", given{copied, moreTopics(cutover.MaxTopics - 1)}, false},
+		{"one more topic", given{copied, moreTopics(cutover.MaxTopics)}, true},
+		{"the most filters", given{copied, filtersOf(numbered(cutover.MaxFilters)...)}, false},
+		{"one more filter", given{copied, filtersOf(numbered(cutover.MaxFilters + 1)...)}, true},
+		{"an earlier excess", given{copied, func(f *facts) { f.before.Untracked = true }}, true},
+	} {
+		if after := c.given.plan().after; after.Untracked != c.want || len(after.Filters) > cutover.MaxFilters || len(after.Topics) > cutover.MaxTopics {
+			t.Errorf("%s: Untracked is %v with %d filters and %d topics, want %v", c.name, after.Untracked, len(after.Filters), len(after.Topics), c.want)
+		}
+	}
+}
+
+func TestADeletedTopicIsRememberedWhileItMayBeRead(t *testing.T) {
+	deleted := func(f *facts) {
+		f.before.Topics["gone"] = cutover.KnownTopic{Deleted: true}
+		f.idOf = func(topic string) string { return map[string]string{"t": "id"}[topic] }
+	}
+	// pass returns the fact that an earlier comparison with Kafka has left its state.
+	pass := func(earlier ...fact) fact {
+		return func(f *facts) {
+			f.before = planWithTopics(append(given{copied, deleted}, earlier...)).after
+			f.now = f.now.Add(time.Minute)
+		}
+	}
+	for _, c := range []struct {
+		name  string
+		given given
+		want  bool
+	}{
+		{"the group rests", nil, true},
+		{"the first members of a run read other topics", given{membersOf("t")}, true},
+		{"a run has ended without the topic", given{pass(membersOf("t"))}, false},
+		{"a run has ended with the topic", given{pass(membersOf("t", "gone"))}, true},
+		{"a run has ended whose topics are unknown", given{pass(members)}, true},
+		{"a filter will select the topic again", given{filtersOf("go.*")}, false},
+	} {
+		after := planWithTopics(append(given{copied, deleted}, c.given...)).after
+		if _, got := after.Topics["gone"]; got != c.want || len(after.Reading.Former) > 0 {
+			t.Errorf("%s: remembered is %v, want %v; the former topics are %q", c.name, got, c.want, after.Reading.Former)
+		}
+	}
+}
+
+func planWithTopics(g given) plan {
+	f := g.facts()
+	f.deleted = f.deletedTopics()
+	return f.decide(f.observe())
+}
+
+func TestOnlyVanishedOffsetsRenewTheMetadata(t *testing.T) {
+	selected := given{inspected, neverKeyed, noKey, filtersOf("t")}
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"the group has its offsets", given{copied}, "[]"},
+		{"its offsets are gone", given{copied, noKey, noOffset}, "[t]"},
+		{"a filter selects a topic without offsets", append(selected, func(f *facts) { f.before = selected.plan().after }), "[]"},
+	} {
+		if got := fmt.Sprint(c.given.facts().topicsThatLostOffsets()); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestEachDangerHasItsOwnWarning(t *testing.T) {
+	const earlier = revTake
+	warned := func(f *facts) {
+		span := f.rows[0].span(0, none, cutover.NoOffset)
+		span.Warning = earlier
+		f.before.Doubts.Add(span)
+	}
+	for _, c := range []struct {
+		name        string
+		given       given
+		doubt, move int64
+	}{
+		{"a danger begins", given{inspected, noKey}, revNow, 0},
+		{"a danger lasts", given{inspected, noKey, warned}, earlier, 0},
+		{"another danger follows", given{inspected, warned}, revNow, 0},
+		{"a danger comes true at Kafka", given{inspected, noKey, warned, taken}, 0, earlier},
+		{"a danger comes true at Muster, and may do so again", given{inspected, noKey, warned, members}, revNow, earlier},
+		{"a loss comes without a warning", given{inspected, noKey, taken}, 0, 0},
+		{"another loss follows the warning", given{inspected, warned, taken}, 0, 0},
+	} {
+		var doubt, move int64
+		after := c.given.plan().after
+		for _, r := range after.Doubts.Ranges {
+			doubt = r.Warning
+		}
+		for _, h := range after.Moves {
+			move = h.Ranges[0].Warning
+		}
+		if doubt != c.doubt || move != c.move {
+			t.Errorf("%s: the doubt has the warning %d and the move %d, want %d and %d", c.name, doubt, move, c.doubt, c.move)
+		}
+	}
+}
