@@ -66,8 +66,11 @@ func isStaleStat(ctx context.Context, root Root, kv KV, nodes []*cursor) (bool, 
 	}
 	for _, place := range nodes {
 		node, found, err := place.find(ctx, place.request.Key+path)
-		if err != nil || found && node.CreateRevision > kv.ModRevision {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if found && node.CreateRevision > kv.ModRevision {
+			return true, nil
 		}
 	}
 	return false, nil

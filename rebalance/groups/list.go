@@ -226,7 +226,9 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 		names = append(names, g.Name)
 		l.group(g.Name).joined = g.ProtocolType != ""
 	}
-	if h, ok := topic.(groupHider); listErr != nil || ok && h.HidesGroups() { // an unlisted group may have offsets too
+	hider, mayHide := topic.(groupHider)
+	hidesGroups := mayHide && hider.HidesGroups()
+	if listErr != nil || hidesGroups { // an unlisted group may have offsets too
 		names = slices.Collect(maps.Keys(l))
 	}
 	committed, pending, err := fetchPending(ctx, topic, names...)

@@ -249,7 +249,9 @@ func (q *Queue) run() {
 	for {
 		l := q.takeOldest()
 		q.passing = l
-		reportDue := q.gap.lines > 0 && (l == nil && !q.gap.refused || l != nil && l.number >= q.gap.number)
+		endsWithGap := l == nil && !q.gap.refused
+		followsGap := l != nil && l.number >= q.gap.number
+		reportDue := q.gap.lines > 0 && (endsWithGap || followsGap)
 		if reportDue {
 			q.reportGap()
 		}

@@ -99,7 +99,8 @@ func listGroups(c *cli.Context) error {
 			if err != nil || unjudged != nil {
 				return cmp.Or(err, unjudged)
 			}
-			if known.Denied || known.Groups == nil && len(found) > 0 && !output.WantsData(c) {
+			tableLacksProblems := known.Groups == nil && len(found) > 0 && !output.WantsData(c)
+			if known.Denied || tableLacksProblems {
 				output.Notice(c, "%v", known.Gap())
 			}
 			if output.WantsData(c) {
