@@ -115,6 +115,14 @@ var verdictCases = map[string]func(*estate, *app){
 		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
 		e.want("the offset of a Go member", a.keyAtStartOfGoMember(e.store), "0")
 	},
+	"rewind at Kafka before a consumer of 0.8, while no key can be lowered": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		e.faults.writesOfOffsets.Store(true)
+		a.rewindAtKafka()
+		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
+		a.deploy(cutover.Muster)
+		e.await("it reads", a.reads)
+	},
 	"rewind at Kafka while the logs are unknown": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
 		until := time.Now().Add(20 * time.Second)

@@ -14,7 +14,7 @@ func BlockerThread(group string) string { return BlockerID(group) + "-0" }
 func BlockerName(cluster string) string { return "muster:" + cluster }
 
 // IsForeign reports whether another Muster cluster has created a group's blocker. name is the value of the group's node "ids" in the
-// old ZooKeeper. Earlier releases wrote no cluster name there, so such a blocker counts as this cluster's if state shows a take.
+// old ZooKeeper. Earlier releases wrote no cluster name into a blocker, so such a blocker counts as this cluster's if state shows a take.
 func IsForeign(name, cluster string, state State) bool {
 	if strings.HasPrefix(name, BlockerName("")) {
 		return name != BlockerName(cluster)

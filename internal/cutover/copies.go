@@ -172,7 +172,7 @@ func ParseCopies(kv registry.KV) (c Copies) {
 var errNoCopier = errors.New("the daemons have not answered; those of earlier releases copy nothing")
 
 // AskCopier asks the daemon that copies offsets to Kafka to carry out an action, and waits at most limit
-// until it has done so. The action applies to the named groups, or to all groups if none is named.
+// for the answer. The action applies to the named groups, or to all groups if none is named.
 func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit time.Duration, action string, groups ...string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, errNoCopier)
 	defer cancel()
@@ -192,7 +192,7 @@ var errUnchecked = errors.New("its last consumers ran at Kafka, and the daemons 
 // ran at Kafka, its offsets in the registry may be wrong: retention may have deleted the records at these offsets, or the group may
 // have been rewound at Kafka. ReadToStart then asks the daemons to replace such offsets with Kafka's.
 //
-// ReadToStart fails if the daemons have not done so within rescueWait. The consumer must then call
+// ReadToStart fails if the daemons have not answered within rescueWait. The consumer must then call
 // ReadToStart again, because a start at the registry's offsets could skip records.
 func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	side, begun, err := readGroup(ctx, st, root, group)

@@ -255,7 +255,7 @@ type Estate struct {
 	Reports map[string]Report
 	// Counted means that Pending is complete: it has all groups that needed the old ZooKeeper when a daemon last read that ZooKeeper.
 	Counted  bool
-	Pending  map[string]bool // the groups that the old ZooKeeper has; false if a group has no offsets there, and so need not wait
+	Pending  map[string]bool // the groups that the old ZooKeeper has; false if a group has no offsets in ZooKeeper, and so need not wait
 	Wanted   map[string]bool
 	Aside    []registry.KV
 	Extra    []string // the groups whose ZooKeeper nodes outside Kafka's layout have been copied to Muster

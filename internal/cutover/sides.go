@@ -152,7 +152,7 @@ func (g *Group) Absence() string {
 	return " (the old ZooKeeper has each group that has not moved to Muster; see: muster cutover status)"
 }
 
-// OffsetsThere reports whether the group's valid offsets are in the old ZooKeeper, and so must be read from there. g may be nil.
+// OffsetsThere reports whether the group's valid offsets are in the old ZooKeeper, and so must be read from that ZooKeeper. g may be nil.
 func (g *Group) OffsetsThere() bool {
 	leaving := g != nil && g.Record.State == Returning && !g.Record.Undo // the return has not written the offsets to ZooKeeper yet
 	return !leaving && !g.Facts("").Allows(authority.Read)

@@ -208,7 +208,7 @@ func (t *term) sweepAllGroups(ctx context.Context) (next time.Duration, err erro
 }
 
 // noteChanges receives the changes in the registry, and schedules a group for a comparison with Kafka when its cut-over record
-// or its phase changes, or when its last member leaves. It also schedules the group when a member registers, in three cases:
+// or its phase changes, when its last member leaves, or when a worker asks. It also schedules the group when a member registers, in three cases:
 // the group was unused, it last ran at Kafka, or it has stopped reading some topic, which the new member may read again.
 func (t *term) noteChanges(s registry.Snapshot, events []registry.Event) {
 	for _, e := range events {

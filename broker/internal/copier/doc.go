@@ -23,7 +23,7 @@
 // text. Once all daemons can read marks in Base64, the copier replaces the plain marks, on copies and on other lasting offsets.
 //
 // Kafka has no conditional commit, so a daemon first reads Kafka's offset and then writes the copy.
-// Kafka refuses the copy while the group has members there. But a client that is not a member may commit
+// Kafka refuses the copy while the group has members at Kafka. But a client that is not a member may commit
 // between the read and the write. The copy then overwrites that commit, and the client repeats records.
 //
 // # States
@@ -62,6 +62,9 @@
 //   - Kafka's clients or Kafka's reset tool have rewound the group to a smaller offset, and nothing has written
 //     the offset key since. If Kafka has no offset at all, the offset key stays, because Kafka's may have expired.
 //
+// A consumer of a group that last ran at Kafka gets no offset until the offset keys have been compared with Kafka's offsets.
+// If etcd or Kafka fails during that comparison, the consumer waits; see Copier.Rescue and cutover.ReadToStart.
+//
 // If Kafka's own clients use the group's name only for other topics, the group has not moved to Kafka. But
-// Kafka refuses the copies while those clients are members, and the copier reports that in Copies.Problem.
+// Kafka refuses the copies while those clients are members, and the copier reports the refusal in Copies.Problem.
 package copier

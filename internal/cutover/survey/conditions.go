@@ -69,7 +69,7 @@ func (s subject) findDeniedNode() string {
 }
 
 // findRefusal returns the reason that the daemons have reported for not moving the group. If the
-// reason is another cluster's blocker, it returns "", because findForeignBlocker reports that.
+// reason is another cluster's blocker, it returns "", because findForeignBlocker reports such a blocker.
 func (s subject) findRefusal() string {
 	why := s.estate.Reports[s.name].Blocked
 	if strings.HasPrefix(why, cutover.ForeignText) {

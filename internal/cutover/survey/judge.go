@@ -242,8 +242,8 @@ func (s standing) place(g *Group) Place {
 		return AtZooKeeper
 	case s.copies().Shared:
 		return AtMuster
-	// Consumers at Kafka place the group there only if it has left ZooKeeper, or has no recent commits in ZooKeeper.
-	// Otherwise they may be only a test, and the real consumers in ZooKeeper may have stopped just a moment ago.
+	// A group with consumers at Kafka counts as being at Kafka only if it has left ZooKeeper, or has no recent commits in ZooKeeper.
+	// Otherwise the consumers at Kafka may be only a test, and the real consumers in ZooKeeper may have stopped just a moment ago.
 	case atKafka && (left || quietThere):
 		return AtKafka
 	case !left || waits:
@@ -272,7 +272,7 @@ func (s standing) place(g *Group) Place {
 }
 
 // oldPositions returns the current offsets of a group whose consumers are in the old ZooKeeper. Some
-// of these offsets may come from Kafka, because such consumers can commit there too.
+// of these offsets may come from Kafka, because such consumers can commit to Kafka too.
 func (s standing) oldPositions() map[groupapi.Partition]int64 {
 	positions, elsewhere := maps.Clone(s.inKafka()), s.old.commitsElsewhere(s.now)
 	if positions == nil {

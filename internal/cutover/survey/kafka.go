@@ -151,7 +151,7 @@ func (f *facts) readKafkaOffsets(ctx context.Context, upstream kafkaAsker, descr
 	for name := range topics {
 		f.kafka.offsets[name] = make(map[groupapi.Partition]int64, len(found[name]))
 		for p, o := range found[name] {
-			if !private.IsCopy(o.Metadata, o.Offset) || f.muster != nil { // skip Muster's copies, unless the daemons have already done so
+			if !private.IsCopy(o.Metadata, o.Offset) || f.muster != nil { // skip Muster's copies, unless the daemons have already left the copies out
 				f.kafka.offsets[name][p] = o.Offset
 			}
 		}

@@ -110,7 +110,7 @@ func (s standing) ranAtKafka(g *Group) bool {
 }
 
 // currentBypass checks whether Kafka's offsets show now that the group went to Kafka before its offsets were copied to Kafka.
-// b has no findings if they do not. happened is false if the group has never been seen with members at Kafka.
+// b has no findings if Kafka's offsets show no such move. happened is false if the group has never been seen with members at Kafka.
 // Kafka's larger offsets may then come from ZooKeeper consumers with offsets.storage=kafka.
 func (s standing) currentBypass(g *Group) (b cutover.Bypass, happened bool) {
 	b = cutover.Bypass{From: cutover.ZooKeeper, After: s.record.Timestamp}
@@ -204,7 +204,7 @@ func (s standing) addMoves(g *Group) {
 	awaitsFirstCopy := !c.Inspected && s.record.State == cutover.Here
 	lacksCopies := c.Problem != "" || awaitsFirstCopy
 	switch b, happened := s.currentBypass(g); {
-	case b.Count() > 0 && happened: // the loop above has added it
+	case b.Count() > 0 && happened: // the loop above has added this bypass
 	case b.Count() > 0:
 		addPossible(b.Handover())
 	case arrivedUnseen && hasOffsets:
