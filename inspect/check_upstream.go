@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -72,8 +73,8 @@ func (m *model) kafkaQuestions(coordinated bool) *kafkaQuestions {
 			q.addMissing(o.Partition.Topic)
 		}
 		for _, member := range g.Members {
-			if member.Record.Pattern == registry.PatternStatic {
-				q.addMissing(slices.Collect(maps.Keys(member.Record.Subscription))...)
+			if rec := placement.Undrained(member.Record); rec.Pattern == registry.PatternStatic {
+				q.addMissing(slices.Collect(maps.Keys(rec.Subscription))...)
 			}
 		}
 		// A question creates the offsets topic. Only running consumers are worth that.

@@ -297,7 +297,7 @@ func (f Facts) misfits(step Step) []string {
 			list = append(list, fmt.Sprintf("member %s: its storage record cannot be read: %v", m.ID, m.Problem))
 		case m.Storage != nil && !m.Storage.Follows && m.Storage.Offsets != phase:
 			list = append(list, fmt.Sprintf("member %s is set to %s and ignores the migration: restart it without offsets.storage and dual.commit.enabled, or with those of %s",
-				m.ID, m.Storage.Offsets, phase))
+				f.label(m.ID), m.Storage.Offsets, phase))
 		}
 	}
 	return list

@@ -165,11 +165,21 @@ func opposite(store string) string {
 // none is the value of a store that holds nothing.
 func none() Value { return Value{Offset: offsets.None} }
 
+// label returns a member's id for a message, and explains a reserved place.
+func (f Facts) label(id string) string { return cmp.Or(f.keys, &keys.Group{}).Label(f.Group, id) }
+
+func (f Facts) labels(ids []string) (list []string) {
+	for _, id := range ids {
+		list = append(list, f.label(id))
+	}
+	return list
+}
+
 // users completes the gathered facts with what the coordinator has told.
 func (f Facts) users() authority.Facts {
 	u := cmp.Or(f.keys, &keys.Group{}).Authority(f.Group, f.side, f.unregistered)
 	u.Migrating = f.Phase() != registry.StorageRegistry
-	u.Members, u.KafkaGroup = f.oldMemberIDs(), f.coordinated()
+	u.Members, u.KafkaGroup = f.labels(f.oldMemberIDs()), f.coordinated()
 	clients := f.kafkaMemberIDs()
 	if f.undescribed && len(clients) == 0 {
 		clients = []string{"their names are unknown"}

@@ -565,3 +565,15 @@ func TestMisspelledRootIsRefused(t *testing.T) {
 		t.Errorf("the misspelled root has %d keys: %v", len(kvs), err)
 	}
 }
+
+// The successor may have the same settings, so a reserved place still counts.
+func TestRefusalNamesAReservedPlace(t *testing.T) {
+	w, m := still(t)
+	w.setRegistry(0, 42)
+	w.putText(w.paths.ID("a"), `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1","obeys":true,"reserved":"2"}`)
+	w.putText(w.paths.Storage("a"), `{"version":1,"offsets":"registry","follows":false,"revision":"0","timestamp":"1"}`)
+	_, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{})
+	if !errors.Is(err, migrate.ErrRefused) || !strings.Contains(err.Error(), "a (stopped, with its place reserved; muster groups drain g a ends that)") {
+		t.Error(err)
+	}
+}

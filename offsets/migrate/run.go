@@ -198,7 +198,7 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			err = m.declare(ctx, f, a.Record, r)
 		case Wait:
 			if len(a.Waiting) > 0 {
-				r.wait("member " + some(a.Waiting) + " has not applied the migration record yet")
+				r.wait("member " + some(f.labels(a.Waiting)) + " has not applied the migration record yet")
 			} else {
 				r.wait(errLeaving.Error() + "; see muster registry doctor")
 			}

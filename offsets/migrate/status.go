@@ -215,7 +215,7 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 				n.Missing = append(n.Missing, errLeaving.Error()+" (the command waits for it)")
 			} else if f.toward() == step.To {
 				obeyed = false
-				n.Missing = append(n.Missing, "not yet in phase dual: member "+some(a.Waiting)+" (the command waits for it)")
+				n.Missing = append(n.Missing, "not yet in phase dual: member "+some(f.labels(a.Waiting))+" (the command waits for it)")
 			}
 		case Carry:
 			if f.toward() == step.To {

@@ -202,3 +202,28 @@ func resetAsksOwners(t *testing.T) {
 		t.Errorf("the request is left: %s", got)
 	}
 }
+
+func TestResetCoversTheTopicsOfADrainedMember(t *testing.T) {
+	const drained = `{"version":1,"subscription":{},"pattern":"static","timestamp":"1","obeys":true,` +
+		`"drained":{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}}`
+	w := newWorld(t)
+	w.putUnder(root.Group("g").ID("a"), drained, w.lease())
+	if plan := w.plan(transfer.Reset{Aim: transfer.ToOffset(3)}); len(plan.Rows) != 3 {
+		t.Error(told(plan))
+	}
+}
+
+func TestReservedPlaceIsNamedAndHoldsUpNoReset(t *testing.T) {
+	w := newWorld(t)
+	w.logs["orders/0"] = [3]int64{0, 10, 0}
+	w.commit("g", partition(1, 0), "7")
+	w.putUnder(root.Group("g").ID("a"), `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1","obeys":true,"reserved":"2"}`, w.lease())
+	plan := w.plan(transfer.Reset{Aim: transfer.ToOffset(3), Only: []transfer.Selection{{Topic: "orders", Numbers: []int32{0}}}})
+	if err := w.execute(plan, time.Minute); err != nil || w.orders("g") != "3 none none" {
+		t.Errorf("offsets %s, %v", w.orders("g"), err)
+	}
+	_, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: transfer.Which{Registry: true}})
+	if !errors.Is(err, transfer.ErrLive) || !strings.Contains(err.Error(), "a (stopped, with its place reserved; muster groups drain g a ends that)") {
+		t.Error(err)
+	}
+}

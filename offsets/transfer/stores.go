@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -240,8 +241,8 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 		g.owners[k.Partition], g.leases[k.Partition] = Owner{k.Record, k.CreateRevision}, k.Lease
 	}
 	for _, k := range keys.Members {
-		if k.Err == nil && k.Record.Pattern == registry.PatternStatic {
-			for topic := range k.Record.Subscription {
+		if rec := placement.Undrained(k.Record); k.Err == nil && rec.Pattern == registry.PatternStatic {
+			for topic := range rec.Subscription {
 				g.wanted[topic] = true
 			}
 		}

@@ -27,3 +27,12 @@ func TestOnlyOwnersThatExcludeRoundRobinShrinkTheBlocker(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise consumers in the old ZooKeeper would get the partitions of that topic.
+func TestBlockerKeepsTheTopicsOfADrainedMember(t *testing.T) {
+	const drained = `{"version":1,"subscription":{},"pattern":"static","timestamp":"1","obeys":true,` +
+		`"drained":{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}}`
+	if s := subscriptionOf([]registry.KV{{Value: []byte(drained)}}, &keys.Topics{}); !s.includes("t") {
+		t.Errorf("topics %v", s.topics)
+	}
+}

@@ -3,6 +3,7 @@ package zookeeper_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -405,5 +406,32 @@ func TestNodesWithoutASessionMakeNoMember(t *testing.T) {
 		c.Must(zk.SetData(shopOffsets+"/0", "10", -1))
 		c.Must(zk.Delete(shopOwners+"/0", -1))
 		s.join("a", "0")
+	})
+}
+
+// A restart within the window moves a registration to another lease, twice.
+func TestRegistrationThatChangesItsLease(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		c := s.join("old")
+		var leases []registry.LeaseID
+		for range 3 {
+			lease, err := s.store.Grant(t.Context(), time.Hour)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.write(registry.Put(shopIDs+"/a", []byte(shopMember), lease.ID))
+			for _, former := range leases {
+				if err := s.store.Revoke(t.Context(), former); err != nil {
+					t.Fatal(err)
+				}
+			}
+			leases = []registry.LeaseID{lease.ID}
+			s.wantChildren(c, shopIDs, "a", "old")
+			wantEvents(t, c)
+			c.Must(zk.GetChildren(shopIDs, true))
+			if got := c.Must(zk.Exists(shopIDs+"/a", false)).Stat.EphemeralOwner; got != int64(lease.ID) {
+				t.Errorf("ephemeral owner %d, want %d", got, lease.ID)
+			}
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,7 +40,7 @@ func ReadersOf(g *keys.Group, c groupapi.Classic) (r Readers) {
 		r.FromKafka = append(r.FromKafka, m.ID)
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.Members)) {
-		for topic := range g.Members[id].Record.Subscription {
+		for topic := range placement.Undrained(g.Members[id].Record).Subscription {
 			r.topics[topic] = true
 		}
 		storage, stated := g.Storages[id]

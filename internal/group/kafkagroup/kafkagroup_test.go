@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -109,5 +110,18 @@ func TestProgress(t *testing.T) {
 		if got := kafkagroup.Progress(c); got != want || !kafkagroup.Rebalancing(c) {
 			t.Errorf("got %q, want a rebalance with %q", got, want)
 		}
+	}
+}
+
+func TestReadersHaveTheTopicsOfADrainedMember(t *testing.T) {
+	const drained = `{"version":1,"subscription":{},"pattern":"static","timestamp":"1","obeys":true,` +
+		`"drained":{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}}`
+	g := keys.Parse("", "g", []registry.KV{
+		{Key: "/consumers/g/ids/a", Value: []byte(drained)},
+		{Key: "/consumers/g/ids/b", Value: []byte(`{"version":1,"subscription":{"u":1},"pattern":"static","timestamp":"1"}`)},
+	})
+	hold := groupapi.Hold{Held: true, Others: make([]groupapi.KafkaMember, 1), Topics: []string{"t", "u", "v"}}
+	if got := kafkagroup.ReadersOf(g, answer{}).Unread(hold); fmt.Sprint(got) != "[v]" {
+		t.Errorf("unread: %v", got)
 	}
 }

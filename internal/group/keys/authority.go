@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/registry"
@@ -22,7 +24,7 @@ func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) auth
 	f.Owned = len(g.Owners) > 0
 	for _, kv := range g.IDs {
 		id, _ := g.Paths.ParseID(kv.Key)
-		id = cmp.Or(id, kv.Key)
+		id = g.Label(name, cmp.Or(id, kv.Key))
 		if kv.Lease == 0 {
 			id += " (without a lease; see: muster registry doctor)"
 		}
@@ -42,6 +44,22 @@ func (g *Group) Authority(name string, side *cutover.Group, u Unregistered) auth
 		authority.ByReaders:  u.unchanged,
 	}
 	return f
+}
+
+// Label returns a member's id for a message that says that the member is in the way. It explains a
+// member that the operator would not find at work. group is the name of g.
+func (g *Group) Label(group, id string) string {
+	switch rec := g.Members[id].Record; {
+	case rec.Reserved != "":
+		arguments := safetext.ShellWord(group) + " " + safetext.ShellWord(id)
+		if strings.HasPrefix(group, "-") || strings.HasPrefix(id, "-") {
+			arguments = "-- " + arguments
+		}
+		return id + " (stopped, with its place reserved; muster groups drain " + arguments + " ends that)"
+	case rec.Drained != nil:
+		return id + " (drained, but running)"
+	}
+	return id
 }
 
 // ReadAuthority is Group.Authority for a group in a store. If op, which may be 0, depends on whether

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,6 +50,7 @@ type Group struct {
 	Migration Key[registry.MigrationRecord]
 	LastReset Key[registry.LastReset]
 	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
+	Orders    Key[placement.Record]        // the pauses and drains
 	Mixed     registry.KV                  // it exists while the group has stand-ins, and has their lease
 	Problems  []Problem
 
@@ -114,6 +116,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.LastReset = parseKey(at, kv, registry.ParseLastReset, &err)
 	case at.Kind == registry.KindProtocol:
 		g.Protocol = parseKey(at, kv, registry.ParseProtocol, &err)
+	case at.Kind == registry.KindPaused:
+		g.Orders = parseKey(at, kv, func(kv registry.KV) (placement.Record, error) { return placement.Parse(&kv) }, &err)
 	case at.Kind == registry.KindMixed:
 		g.Mixed = kv
 	}
@@ -143,7 +147,7 @@ func (g *Group) nameError(key string) (err error) {
 }
 
 // Membership returns the keys that decide who owns what: the registrations with their
-// ZooKeeper sessions, the owner keys and the target.
+// ZooKeeper sessions, the owner keys, the target and the pauses.
 func (g *Group) Membership() []registry.KV {
 	kvs := slices.Clone(g.IDs)
 	for id := range g.Clients {
@@ -154,6 +158,9 @@ func (g *Group) Membership() []registry.KV {
 	}
 	if g.Target != nil {
 		kvs = append(kvs, *g.Target)
+	}
+	if g.Orders.Key != "" {
+		kvs = append(kvs, g.Orders.KV)
 	}
 	return kvs
 }

@@ -35,3 +35,12 @@ func TestUnreadableKeys(t *testing.T) {
 		t.Error("an unreadable or absent record is valid")
 	}
 }
+
+func TestSubscriptionHasTheTopicsOfADrainedMember(t *testing.T) {
+	const drained = `{"version":1,"subscription":{},"pattern":"static","timestamp":"1","obeys":true,` +
+		`"drained":{"version":1,"subscription":{"t.*":1},"pattern":"white_list","timestamp":"1"}}`
+	s, known := SubscriptionOf([]registry.KV{{Value: []byte(drained)}})
+	if has := s.Matcher(); !known || !has("t1") || has("u") {
+		t.Errorf("%+v, known %v", s, known)
+	}
+}

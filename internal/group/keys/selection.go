@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -14,12 +15,13 @@ import (
 // thousands of topics, so it gives each Reader only the records that this file selects.
 
 // namedTopics returns the topics that the members subscribe to by name or own, and whether a
-// member has a filter.
+// member has a filter. A drained member counts with its former subscription.
 func (g *Group) namedTopics() (names map[string]bool, filtered bool) {
 	names = map[string]bool{}
 	for _, m := range g.Members {
-		filtered = filtered || m.Record.Pattern != registry.PatternStatic
-		for topic := range m.Record.Subscription {
+		rec := placement.Undrained(m.Record)
+		filtered = filtered || rec.Pattern != registry.PatternStatic
+		for topic := range rec.Subscription {
 			names[topic] = true
 		}
 	}

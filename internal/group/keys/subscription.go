@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -20,6 +21,7 @@ func SubscriptionOf(ids []registry.KV) (s Subscription, complete bool) {
 	s.Named, complete = map[string]bool{}, true
 	for _, kv := range ids {
 		rec, _ := ParseZooKeeperMember(kv) // an unreadable registration states no topics
+		rec = placement.Undrained(rec)
 		complete = complete && len(rec.Subscription) > 0
 		for text := range rec.Subscription {
 			if rec.Pattern == registry.PatternStatic {

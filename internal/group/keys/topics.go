@@ -20,6 +20,7 @@ type Topics struct {
 
 type indexedTopic struct {
 	kv    registry.KV
+	id    string
 	homes map[int32]int32 // nil if the record cannot be read
 	noLog bool
 	kafka bool
@@ -40,6 +41,7 @@ func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
 			t = old.byName[at.Topic]
 		} else if _, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
 			t.homes, t.noLog, t.kafka, t.gone = map[int32]int32{}, rec.NoLog, rec.Kafka, rec.Gone != ""
+			t.id = rec.TopicID
 			for _, p := range rec.List(at.Topic) {
 				t.homes[p.Number] = p.Home
 			}
@@ -65,6 +67,9 @@ func (x *Topics) Home(topic string, number int32) (broker int32, exists bool) {
 	broker, exists = x.byName[topic].homes[number]
 	return broker, exists
 }
+
+// ID returns the id of a topic, or "" if it has none or does not exist.
+func (x *Topics) ID(topic string) string { return x.byName[topic].id }
 
 // NoLog reports whether the topic exists and has no log.
 func (x *Topics) NoLog(topic string) bool { return x.byName[topic].noLog }

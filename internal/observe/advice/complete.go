@@ -19,7 +19,7 @@ var (
 	// argument matches a space and a word of the shell.
 	argument = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\'|[^\s'"();])+`)
 	// prose matches the words with which a sentence goes on after a command.
-	prose = regexp.MustCompile(`^(?:after|again|and|before|first|for|has|if|instead|lists|names|on|or|says|sets|shows|then|to|when|while|with)[,.:]?$`)
+	prose = regexp.MustCompile(`^(?:after|again|and|before|ends|first|for|has|if|instead|lists|names|on|or|says|sets|shows|then|to|when|while|with)[,.:]?$`)
 )
 
 // Complete adds the flags to each command that text suggests, unless it has them or is in quotes.

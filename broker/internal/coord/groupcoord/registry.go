@@ -3,6 +3,7 @@ package groupcoord
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -10,6 +11,8 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -61,12 +64,22 @@ func (r registryReader) readOwners(ctx context.Context, group, consumer string, 
 	return registered, owners, nil
 }
 
-// ownedTopics reports for each topic in list whether the group owns a partition of it.
+// ownedTopics reports for each topic in list whether the group owns a partition of it, or
+// may only be kept from that by a pause, a drain or a restart.
 func (r registryReader) ownedTopics(ctx context.Context, group string, list []api.OffsetFetch) (map[string]bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	owned := map[string]bool{}
 	paths := r.opts.Root.Group(group)
+	ids, _, err := registry.List(ctx, r.opts.Store, paths.IDs(), 0)
+	if err != nil {
+		return nil, fmt.Errorf("%w: look for consumers: %w", kerr.CoordinatorNotAvailable, err)
+	}
+	obeying, _ := keys.SubscriptionOf(slices.DeleteFunc(ids, func(kv registry.KV) bool {
+		rec, err := registry.ParseConsumer(kv)
+		return err != nil || !rec.Obeys
+	}))
+	subscribes := obeying.Matcher()
 	for _, f := range list {
 		if _, seen := owned[f.Topic]; seen {
 			continue
@@ -75,7 +88,7 @@ func (r registryReader) ownedTopics(ctx context.Context, group string, list []ap
 		if err != nil {
 			return nil, fmt.Errorf("%w: look for owners: %w", kerr.CoordinatorNotAvailable, err)
 		}
-		owned[f.Topic] = len(res.KVs) > 0
+		owned[f.Topic] = len(res.KVs) > 0 || subscribes(f.Topic)
 	}
 	return owned, nil
 }
@@ -103,6 +116,7 @@ func (r registryReader) readMembers(ctx context.Context, group string) (offsets.
 	subscribed := map[string]bool{}
 	for _, kv := range kvs {
 		rec, err := registry.ParseConsumer(kv)
+		rec = placement.Undrained(rec)
 		if err != nil || rec.Pattern != registry.PatternStatic {
 			return members, nil // it may subscribe to any topic
 		}
