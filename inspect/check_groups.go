@@ -7,7 +7,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -49,6 +51,7 @@ func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
 	if l != nil {
 		c.checkMembers(g, l)
 	}
+	c.checkPlacement(name, g, l)
 	c.checkStores(name, g)
 	c.checkIntruders(g)
 	c.checkMixedPhase(g)
@@ -67,6 +70,37 @@ func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {
 	}
 	for _, m := range l.Missing {
 		c.missingTopic(g.Members[m.Member].KV, m)
+	}
+}
+
+// checkPlacement notes a group's pauses, drains and reserved places, and what keeps them from working.
+// l is as for checkGroup.
+func (c *checker) checkPlacement(name string, g *keys.Group, l *groups.Layout) {
+	if l == nil && g.Orders.Valid() != nil { // a pause also concerns an empty group, and one of Kafka clients
+		kvs := g.Membership()
+		if g.Protocol.Key != "" {
+			kvs = append(kvs, g.Protocol.KV)
+		}
+		l, _ = groups.Read(c.root, name, 0, kvs, c.topicIndex, c.probes.Classic[name])
+	}
+	if l == nil {
+		return
+	}
+	const most = 5
+	key := registry.KV{Key: g.Paths.Paused()}
+	if faults := l.PlacementFaults(); len(faults) > 0 {
+		c.suspect(CodePlacementFaulty, key, strings.Join(faults, "; "), span{g.Paths.IDs(), true})
+	}
+	var texts []string
+	for _, p := range l.Placements[:min(len(l.Placements), most)] {
+		since := ""
+		if p.Since != nil {
+			since = " since " + p.Since.UTC().Format(time.RFC3339)
+		}
+		texts = append(texts, p.Kind+since+": "+p.Text())
+	}
+	if len(texts) > 0 {
+		c.find(CodePlacementInForce, key, safetext.More(strings.Join(texts, "; "), len(l.Placements)-len(texts)))
 	}
 }
 
@@ -187,7 +221,8 @@ func (c *checker) checkUnowned(g *keys.Group, l *groups.Layout) {
 	}
 	suspects := map[string]string{} // by topic
 	for _, r := range l.Faults() {
-		if r.Standing != groups.StandingOwnerless {
+		onlyDrained := len(l.Picture().Snapshot.Topology[r.Topic]) == 0 // checkPlacement reports that
+		if r.Standing != groups.StandingOwnerless || onlyDrained {
 			continue
 		}
 		var id, what string

@@ -18,6 +18,8 @@ const (
 	CodeOwnerUnknownPartition  Code = "owner-of-unknown-partition"
 	CodeMemberWithoutLease     Code = "member-without-lease"
 	CodePartitionUnowned       Code = "partition-unowned"
+	CodePlacementFaulty        Code = "placement-faulty"
+	CodePlacementInForce       Code = "placement-in-force"
 	CodeOffsetBelowZero        Code = "offset-below-zero"
 	CodeOffsetPastEnd          Code = "offset-past-log-end"
 	CodeOffsetBeforeStart      Code = "offset-before-log-start"
@@ -254,6 +256,9 @@ var codeTable = []codeRow{
 	{CodePartitionUnowned, Error, assignmentTroubles,
 		"the member assigned to this partition did not claim it during the check, so nobody reads it",
 		"check the named member's log, and restart the member if it hangs"},
+	{CodePlacementFaulty, Error, troubles{groups.TroubleOrderIgnored, groups.TroubleOnlyDrained},
+		"a member ignores a pause or a drain, or a topic's only subscribers are drained",
+		"upgrade or stop the named member, or end the pause or the drain; for an unread topic, start another member or undo a drain"},
 	{CodeMemberInOtherStore, Error, nil,
 		"a member commits to a store that its group does not read, so the next owner of its partitions starts at an old offset",
 		"muster offsets migrate status names the member; restart it without offsets.storage and dual.commit.enabled, or with those of its group"},
@@ -467,6 +472,9 @@ var codeTable = []codeRow{
 	{CodeTopicAwaited, Notice, troubles{groups.TroubleMissingTopic},
 		"one of a member's topics does not exist; the member works on the others and waits for it",
 		"nothing if the topic is yet to be created; otherwise correct the subscription"},
+	{CodePlacementInForce, Notice, nil,
+		"a group has paused partitions, drained members or a reserved place; a pause or a drain never ends by itself",
+		"nothing while it is needed; otherwise resume the partitions before retention deletes their records, or undo the drain"},
 	{CodeCoordinatorsOnDisk, Notice, nil,
 		"the offsets topic is on disk, so groups wait while their coordinator's daemon is down; in etcd, another daemon would take over",
 		"run muster topics alter __consumer_offsets --config muster.store=etcd"},

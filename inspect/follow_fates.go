@@ -54,10 +54,11 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 	for _, e := range events {
 		switch at := root.Locate(e.Key); {
 		case at.Kind == registry.KindHistory && !e.Deleted:
-			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Generation == 0 {
+			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Generation == 0 && rec.Order == nil {
 				f.learnEntry(at.Group, rec, e.ModRevision)
 			}
 		case at.Kind != registry.KindMember:
+		case !e.Deleted && isReserved(e.KV): // the member has not returned
 		case !e.Deleted:
 			f.addName(at.Member)
 			if m := f.members[keyOf(at.Group, at.Member)]; m != nil {
@@ -66,6 +67,9 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 		case e.Previous != nil:
 			f.addName(at.Member)
 			m := f.current(at.Group, at.Member, e.ModRevision)
+			if isReserved(*e.Previous) { // the follower may have missed the entry
+				m.Departure = history.Reserved
+			}
 			if m.Departure != "" {
 				continue
 			}
@@ -171,6 +175,8 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	case kindLeft:
 		if slices.ContainsFunc(causes, history.IsDeath) {
 			l.Kind = kindSessionEnded
+		} else if history.IsDrain(causes[0].Event) {
+			l.Kind = causes[0].Event
 		}
 	}
 	l.draft.causes = causes
@@ -243,5 +249,5 @@ func (f *fates) await(ctx context.Context, q queued, c history.Cause) string {
 	if m == nil || m.Fate() == history.Gone || c.Event == history.Died && m.Fate() == history.Left {
 		return c.Event
 	}
-	return m.Fate()
+	return history.AfterGone(m.Fate())
 }

@@ -112,7 +112,11 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	for _, e := range events {
 		switch {
 		case strings.HasPrefix(e.Key, g.paths.History()):
-			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
+			switch rec, err := registry.ParseHistory(e.KV); {
+			case err != nil || e.Deleted:
+			case rec.Order != nil:
+				news = append(news, e)
+			default:
 				why := g.fates.read(rec)
 				causes[author{e.ModRevision, ""}], causes[author{e.ModRevision, rec.Member}] = why, why
 				if rec.Generation > 0 && e.CreateRevision == e.ModRevision { // a coordinator completes its entries later

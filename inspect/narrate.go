@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -153,12 +154,20 @@ func sessionsEnded(root registry.Root, events []registry.Event) map[registry.Lea
 		if strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
 			closed[e.Previous.Lease] = session.Closed
 		}
-		if k := root.Locate(e.Key).Kind; k == registry.KindMember && !isStandIn(*e.Previous) || k == registry.KindBroker {
+		if k := root.Locate(e.Key).Kind; k == registry.KindMember && hasSession(*e.Previous) || k == registry.KindBroker {
 			registered[e.Previous.Lease] = true
 		}
 	}
 	maps.DeleteFunc(registered, func(l registry.LeaseID, _ bool) bool { return deleted[l] < 2 || closed[l] })
 	return registered
+}
+
+// hasSession reports whether a registration has the lease of its member's process.
+func hasSession(kv registry.KV) bool { return !isStandIn(kv) && !isReserved(kv) }
+
+func isReserved(kv registry.KV) bool {
+	rec, err := registry.ParseConsumer(kv)
+	return err == nil && rec.Reserved != ""
 }
 
 // departures returns how members went according to their history, by registration.
@@ -226,6 +235,8 @@ func (t *narrator) tell() Line {
 		t.deletion()
 	case registry.KindTarget:
 		t.target()
+	case registry.KindPaused:
+		t.orders()
 	case registry.KindHistory:
 		t.history()
 	case registry.KindStorage:
@@ -305,14 +316,23 @@ func (t *narrator) member() {
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
 	} else if s := rec.StandIn; s != nil {
 		asks += "; proxy member for " + shown([]byte(s.Protocol+" client "+s.ClientID))
+	} else if rec.Drained != nil {
+		asks = "drained of " + subscription(*rec.Drained)
+	}
+	says := func(kind, event, after string) {
+		t.line.Kind = kind
+		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, event), after: t.lease() + after}
 	}
 	switch {
 	case t.e.Deleted && isStandIn(t.before) && t.departure == "" && !t.fates.hasDeparted(t.p): // its client may still be a member
 		t.say("stand-in-removed", "%shas no proxy member any more", who)
+	case t.e.Deleted && isReserved(t.before):
+		t.say("reservation-ended", "%sno longer has a reserved place%s", who, t.lease())
+	case t.e.Deleted && history.IsDrain(t.departure):
+		says(t.departure, t.departure, "")
 	case t.e.Deleted:
 		fate := history.Evidence{LostKeys: t.ended, Leaving: t.departure == history.Left || t.zooKeeper}.Fate()
-		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, fate), after: t.lease()}
-		t.line.Kind = kindLeft
+		says(kindLeft, fate, "")
 		if t.ended {
 			t.line.Kind = kindSessionEnded
 		}
@@ -320,12 +340,13 @@ func (t *narrator) member() {
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
 		t.say("registering", "%sis registering%s", who, t.lease())
+	case rec.Reserved != "":
+		says(history.Reserved, history.Reserved, "")
 	case t.created && rec.StandIn != nil && t.exists(t.root.Group(t.p.Group).Protocol()): // its client is a member already
 		t.say("stand-in-added", "%sgot a proxy member%s: %s", who, t.lease(), asks)
 	case t.created && t.fates.lostSession(t.p.Group, t.p.Member, t.e.ModRevision):
-		t.line.Kind = "joined"
-		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, history.Rejoined), after: t.lease() + ": " + asks}
-	case t.created || t.zooKeeper && len(t.before.Value) == 0:
+		says("joined", history.Rejoined, ": "+asks)
+	case t.created, t.zooKeeper && len(t.before.Value) == 0, isReserved(t.before):
 		t.say("joined", "%sjoined%s: %s", who, t.lease(), asks)
 	default:
 		t.say("registration-changed", "%schanged its registration%s: %s", who, t.lease(), asks)
@@ -427,6 +448,19 @@ func (t *narrator) target() {
 	}
 }
 
+// orders only counts the pauses and drains. The history's entry of each says who has ordered it.
+func (t *narrator) orders() {
+	rec, err := placement.Parse(&t.now)
+	switch {
+	case t.e.Deleted:
+		t.say("orders-deleted", "group=%s has no pause or drain any more", t.p.Group)
+	case err != nil:
+		t.say("orders-unreadable", "group=%s pauses and drains cannot be read", t.p.Group)
+	default:
+		t.say("orders-written", "group=%s has %s and %s", t.p.Group, safetext.Count(len(rec.Pauses), "pause"), safetext.Count(len(rec.Drains), "drain"))
+	}
+}
+
 func (t *narrator) protocol() {
 	_, err := registry.ParseProtocol(t.now)
 	switch {
@@ -450,6 +484,10 @@ func (t *narrator) history() {
 		t.say("history-deleted", "%sentry of history deleted", group)
 	case err != nil:
 		t.say("history-unreadable", "%sentry of history cannot be read", group)
+	case rec.Order != nil:
+		t.line.Reason = new(history.FormatOrder(*rec.Order))
+		t.say("ordered", "%s%s", group, *t.line.Reason)
+		return
 	case rec.Generation > 0 && !t.created:
 		t.say("history-written", "%sentry of generation %d completed with the times of its moves", group, rec.Generation)
 	case rec.Restart:

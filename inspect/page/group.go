@@ -35,7 +35,16 @@ type groupHead struct {
 	InKafka  text      `json:"inKafka,omitempty"`
 	Notes    []text    `json:"notes"`
 
+	Placements []placementRow `json:"placements,omitempty"`
+
 	Records *groupapi.ShareCounts `json:"records,omitempty"` // of a share group
+}
+
+// placementRow is a pause, a drain or a reserved place.
+type placementRow struct {
+	Kind  string `json:"kind"`
+	What  text   `json:"what"`
+	Since int64  `json:"since"`
 }
 
 type memberRow struct {
@@ -44,6 +53,9 @@ type memberRow struct {
 	Kind       string `json:"kind,omitempty"`   // only in a mixed group
 	Client     name   `json:"client,omitempty"` // only in a share group, whose member ids tell nothing
 	Host       name   `json:"host"`
+	Address    name   `json:"address,omitempty"`
+	Reserved   bool   `json:"reserved,omitempty"`
+	Drained    bool   `json:"drained,omitempty"`
 	Owns       int    `json:"owns"`
 	Partitions text   `json:"partitions"`
 	Lag        *int64 `json:"lag"`
@@ -62,6 +74,7 @@ type partitionRow struct {
 	Since     int64  `json:"since"`
 	Stalled   int64  `json:"stalled,omitempty"` // since when
 	Problem   text   `json:"problem,omitempty"`
+	SetAside  text   `json:"setAside,omitempty"` // why it is right that it has no owner
 	Command   string `json:"command"`
 
 	NeverCommitted bool `json:"neverCommitted,omitempty"`
@@ -120,6 +133,9 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
 	h.InKafka, h.Records = text(orZero(d.InKafka).Summary), g.Records
+	for _, p := range d.Placements {
+		h.Placements = append(h.Placements, placementRow{p.Kind, text(p.Text()), millis(p.Since)})
+	}
 	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, orZero(d.Share).Problem, d.TopicError} {
 		if note != nil {
 			h.Notes = append(h.Notes, text(*note))
@@ -159,6 +175,7 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 		}
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
+			Address: name(m.Address), Reserved: m.Reserved, Drained: m.Drained,
 			Client: client, Stalled: stalled[m.ID], Command: command}})
 	}
 	return rows
@@ -178,6 +195,9 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
 		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		if p.Standing == groups.StandingPaused || p.Standing == groups.StandingReserved {
+			r.SetAside, r.Problem = r.Problem, ""
+		}
 		if t := p.Transaction; t != nil {
 			r.Waits, r.Producer, r.Overdue = millis(&t.Since), text(t.Producer()), t.Overdue()
 		}

@@ -47,6 +47,7 @@ type groupRow struct {
 	LastMove       int64        `json:"lastMove"`
 	LastCause      text         `json:"lastCause"`
 	Migration      text         `json:"migration,omitempty"`
+	Placed         string       `json:"placed,omitempty"` // the kinds of its placements, such as "paused, drained"
 	Troubles       []troubleRow `json:"troubles"`
 	WaitsFor       text         `json:"waitsFor,omitempty"` // the subjects of the cluster's troubles that hold it up
 	NeverCommitted bool         `json:"neverCommitted,omitempty"`
@@ -92,7 +93,7 @@ func isNews(old, g *groups.Facts) bool {
 		return old == nil
 	}
 	return old.State != g.State || old.Members != g.Members || old.Owned != g.Owned || (old.Lag == nil) != (g.Lag == nil) ||
-		!slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
+		placed(old) != placed(g) || !slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
 		!slices.EqualFunc(old.Troubles, g.Troubles, func(a, b groups.Trouble) bool { return a.Kind == b.Kind })
 }
 
@@ -102,6 +103,7 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 		Topics: []name{}, LastCommit: millis(g.LastCommit), Observed: millis(g.Observed), Migration: text(g.Migration),
 		Troubles: []troubleRow{}, WaitsFor: text(strings.Join(g.WaitsFor, ", ")), NeverCommitted: g.NeverCommitted > 0,
 		Command: s.commands.On("groups describe", g.Group)}
+	r.Placed = placed(g)
 	for _, t := range g.Topics {
 		r.Topics = append(r.Topics, name(t.Topic))
 	}
@@ -112,6 +114,20 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 		r.Troubles = append(r.Troubles, s.troubleRow(t))
 	}
 	return r
+}
+
+// placed names the kinds of a group's placements that its state does not tell.
+func placed(g *groups.Facts) string {
+	if g.Description == nil {
+		return ""
+	}
+	var kinds []string
+	for _, p := range g.Description.Placements {
+		if p.Kind != string(g.State) {
+			kinds = append(kinds, p.Kind)
+		}
+	}
+	return strings.Join(slices.Compact(kinds), ", ")
 }
 
 func (s *site) troubleRow(t groups.Report) troubleRow {

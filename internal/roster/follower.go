@@ -248,7 +248,7 @@ func tellOffsetKeys(root registry.Root, tell func(group string), keep func(key s
 // and change all the time, do not.
 func inPicture(at registry.Location) bool {
 	switch at.Kind {
-	case registry.KindTopic, registry.KindMember, registry.KindOwner, registry.KindTarget:
+	case registry.KindTopic, registry.KindMember, registry.KindOwner, registry.KindTarget, registry.KindPaused:
 		return at.Problem == nil
 	}
 	return false

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -46,6 +47,12 @@ type Description struct {
 	// away, and a coordinator that does not answer.
 	Warnings []string `json:"warnings,omitempty"`
 
+	// Placements has the pauses, drains and reserved places. Warnings says what keeps one from working.
+	Placements []Placement `json:"placements,omitempty"`
+	// IdleButForSticky names the members without a partition to which the strategy sticky would give
+	// some. Only Describe sets it.
+	IdleButForSticky []string `json:"-"`
+
 	LastMove *GroupMove `json:"last_move"` // without its handovers
 	// Migration is the phase of the group's migration. It is empty if nobody has begun one.
 	Migration string `json:"migration,omitempty"`
@@ -66,8 +73,9 @@ type Description struct {
 	missing       []Missing          // the details of Waiting
 	storeUnstated bool               // it has ZooKeeper members, of which only the hold tells whether they commit to Kafka
 	denied        bool               // Waiting names a missing right
-	failing       string             // which children of muster run keep failing, and how
-	resetAt       time.Time          // of the last reset by one of Muster's tools
+	failing       string             // on which partitions the work keeps failing, and how
+	faults        placementFaults
+	resetAt       time.Time // of the last reset by one of Muster's tools
 }
 
 // Member is a registered consumer, or a member of a Kafka group.
@@ -83,7 +91,13 @@ type Member struct {
 	Since        *time.Time       `json:"since"`    // it registered, by its own clock
 	Lease        string           `json:"lease"`
 	Owns         int              `json:"owns"` // partitions
-	Due          *int             `json:"due"`  // partitions; nil if the group cannot be divided
+	Due          *int             `json:"due"`  // partitions that are not paused; nil if the group cannot be divided
+
+	Address string `json:"address,omitempty"` // at which callers reach it; they replace {partition}
+	// Reserved reports that it has stopped, and that its registration keeps its place.
+	Reserved bool `json:"reserved,omitempty"`
+	// Drained reports that it takes no partitions. Subscription is what it would read otherwise.
+	Drained bool `json:"drained,omitempty"`
 
 	ClientID   *string `json:"client_id,omitempty"`   // of a Kafka client
 	InstanceID *string `json:"instance_id,omitempty"` // of a static member
@@ -136,6 +150,8 @@ type Row struct {
 	Member *string `json:"member"`
 	// Unsubscribed reports that the group has members, and that none of them reads the topic.
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
+	// Paused reports that a pause has the partition. Its Standing is "paused" once it has no owner.
+	Paused bool `json:"paused,omitempty"`
 	// Transaction is the open transaction for which the partition waits, once that is 5 s old.
 	Transaction *TransactionWait `json:"transaction,omitempty"`
 	// Share is set in a share group. Offset is then the start offset, Lag omits the finished records
@@ -251,6 +267,9 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	d := l.describe(index, at)
 	d.setCutover(side)
 	d.setUnregistered(unregistered)
+	if d.Kind == KindRegistry {
+		d.IdleButForSticky = l.picture.idleButForSticky()
+	}
 	if users := l.keys.Authority(group, side, unregistered); index.AnyInKafka || side != nil || users.Reader != "" {
 		d.users, d.Authority = &users, users.Summary()
 	}
@@ -298,7 +317,7 @@ func (d *describer) readPlaces(history, told past) {
 	d.state = d.picture.State(places)
 	for _, pl := range places {
 		r := d.row(pl.Partition)
-		r.Standing = pl.Standing
+		r.Standing, r.Paused = pl.Standing, d.picture.paused(pl.Partition)
 		if pl.Due != "" {
 			r.Due = &pl.Due
 		}
@@ -370,13 +389,14 @@ func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Descr
 	if err := d.picture.TooCostly; err != nil {
 		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
 	}
-	out.failing = failingChildren(g)
+	out.failing = failingWork(g)
 	d.missing = g.Missing(topics, d.picture.Snapshot.Members)
 	return out
 }
 
-// failingChildren words the first of the members' records about their children, and counts the others.
-func failingChildren(g *keys.Group) (text string) {
+// failingWork words the first of the members' records about their failing work, and counts the others.
+// A record has only the error of its first partition.
+func failingWork(g *keys.Group) (text string) {
 	others := 0
 	for _, k := range g.Failing {
 		switch rec := k.Record; {
@@ -403,12 +423,15 @@ func (d *describer) members() []Member {
 	for _, o := range d.picture.Owners {
 		owns[o.Member]++
 	}
-	due := counts(d.picture.Due)
+	due := counts(d.picture.Due, d.picture.Snapshot.Paused)
 	list := []Member{}
 	for _, info := range d.picture.Snapshot.Members {
 		rec := d.picture.Members[info.ID]
+		rec.ConsumerRecord = placement.Undrained(rec.ConsumerRecord)
+		info, _ = d.picture.undrained(info)
 		m := Member{ID: info.ID, Host: d.hostOf(info.ID), Pattern: rec.Pattern, Subscription: info.Subscription,
 			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID], ZooKeeperClient: d.picture.clients[info.ID]}
+		m.Address, m.Reserved, m.Drained = rec.Address, rec.Reserved != "", rec.Drained != nil
 		if m.Subscription == nil {
 			m.Subscription = map[string]int32{}
 		}

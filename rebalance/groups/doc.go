@@ -65,6 +65,14 @@
 // s by default. Several members on one partition are no trouble, and neither are members that come
 // and go.
 //
+// # Pauses, drains and reserved places
+//
+// Each is a [Placement], and no trouble. A paused or reserved partition has a standing of its own. Its
+// lag is in the group's lag, but not in the trend. A pause ends a stall, and a restart does not.
+// Drains and restarts within the window do not count as a group that keeps rebalancing.
+//
+// A drained member keeps the topics that it had: it is described with them, and their lag counts.
+//
 // # Jobs
 //
 // A job commits without being a member, as a client does that calls "assign". It gets the same time

@@ -53,11 +53,14 @@ type Facts struct {
 func (d *Description) Facts() *Facts {
 	f := &Facts{Group: d.Group, Kind: d.Kind, State: d.State, Members: len(d.Members), Topics: []TopicLag{}, LastMove: d.LastMove,
 		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, Description: d}
+	setAside := 0
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
 		switch {
 		case r.Owner != nil:
 			f.Owned++
+		case r.isSetAside() && f.Members > 0 && !r.Unsubscribed:
+			setAside++
 		case r.Standing == StandingOwnerless, r.Standing == StandingMoving:
 			f.Ownerless++
 		}
@@ -84,7 +87,7 @@ func (d *Description) Facts() *Facts {
 			addLag(&f.Lag, max(*r.Lag, 0))
 		}
 	}
-	f.Partitions = f.Owned + f.Ownerless
+	f.Partitions = f.Owned + f.Ownerless + setAside
 	f.LagPartial = f.LagPartial || d.TopicError != nil && len(d.Partitions) == 0
 	if f.caughtUp() {
 		f.Trend = TrendCaughtUp
@@ -218,6 +221,10 @@ const (
 	TroubleCutoverBlocked   TroubleKind = "cutover_blocked"
 	TroubleCutoverStuck     TroubleKind = "cutover_stuck"
 	TroubleChildrenFailing  TroubleKind = "children_failing"
+	TroubleOrdersUnreadable TroubleKind = "orders_unreadable"
+	TroubleOrderIgnored     TroubleKind = "order_ignored"
+	TroublePausedButOwned   TroubleKind = "paused_but_owned"
+	TroubleOnlyDrained      TroubleKind = "only_drained"
 	TroubleDeadLettersStuck TroubleKind = "dead_letters_stuck"
 	TroubleWindowFull       TroubleKind = "window_full"
 	TroubleStalled          TroubleKind = "stalled"

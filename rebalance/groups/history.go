@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
@@ -44,12 +46,17 @@ type Entry struct {
 	Moves   []registry.Handover `json:"moves,omitzero"`
 	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
-	// Causes is Reason as data. It is nil with ActionRebalanced. Where it is known how a
+	// Order is set if an operator has begun or ended a pause or a drain. Action is then its Event, and
+	// there is no Member.
+	Order *registry.HistoryOrder `json:"order,omitempty"`
+
+	// Causes is Reason as data. It is nil with ActionRebalanced or an Order. Where it is known how a
 	// member went, the event is "left", "lost its session", or "died" and in parentheses how that
 	// is known. A member that joins again after it has lost its session has "rejoined".
 	Causes []registry.HistoryCause `json:"-"`
 
 	departure string                  // of the record
+	drain     string                  // in place of departure, if only the registration has ended: history.Drained or Undrained
 	single    bool                    // it comes from one request of a ZooKeeper member
 	standIn   bool                    // the coordinator wrote it for a Kafka client
 	record    *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
@@ -120,7 +127,7 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 		// A rebalance may have moved any partition, unless it lists all its moves. That of
 		// the last member's departure lists none.
 		uncertain := e.Action == ActionRebalanced && (e.Moved == nil || e.Omitted > 0 || *e.Members == 0)
-		if f.Topic == "" || len(e.Partitions)+len(e.Moves) > 0 || uncertain {
+		if f.Topic == "" || len(e.Partitions)+len(e.Moves) > 0 || uncertain || f.concerns(e.Order) {
 			found = append(found, e)
 		}
 	}
@@ -133,6 +140,33 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 
 func (f HistoryFilter) excludes(topic string, number int32) bool {
 	return f.Topic != "" && (topic != f.Topic || f.Partition != nil && number != *f.Partition)
+}
+
+// concerns reports whether an order, which may be nil, pauses or resumes a selected partition.
+func (f HistoryFilter) concerns(o *registry.HistoryOrder) bool {
+	if o == nil || history.IsDrain(o.Event) {
+		return false
+	}
+	for scope := range strings.FieldsSeq(o.Subject) {
+		topic, numbers, _ := strings.Cut(strings.TrimSuffix(scope, ","), ":")
+		if topic == f.Topic && (numbers == "" || f.Partition == nil || inRanges(numbers, *f.Partition)) {
+			return true
+		}
+	}
+	return strings.HasPrefix(o.Subject, scopeText("", nil))
+}
+
+// inRanges reports whether a list such as "0-3,7" has a number. A list that cannot be parsed has all.
+func inRanges(list string, number int32) bool {
+	for item := range strings.SplitSeq(list, ",") {
+		from, to, _ := strings.Cut(item, "-")
+		first, errFirst := strconv.Atoi(from)
+		last, errLast := strconv.Atoi(cmp.Or(to, from))
+		if errFirst != nil || errLast != nil || first <= int(number) && int(number) <= last {
+			return true
+		}
+	}
+	return false
 }
 
 // narrow removes the excluded partitions from moves, in place.
@@ -169,6 +203,13 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{},
 		single: rec.ZooKeeper, standIn: rec.StandIn, departure: rec.Departure}
 	e.Time = millis.Parse(rec.Time)
+	if o := rec.Order; o != nil {
+		e.Member, e.Action, e.Order, e.Reason, e.departure = "", o.Event, o, new(history.FormatOrder(*o)), ""
+		return e, nil
+	}
+	if history.IsDrain(e.departure) {
+		e.drain, e.departure = e.departure, ""
+	}
 	if rec.Reason != "" {
 		e.Reason = &rec.Reason
 	}

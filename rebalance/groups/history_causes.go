@@ -27,6 +27,10 @@ type explainer struct {
 }
 
 func (x *explainer) add(e Entry, n notes, now present) {
+	if e.Order != nil {
+		x.list = append(x.list, e)
+		return
+	}
 	if e.Action == ActionRebalanced {
 		x.endMissing(e.Revision, now) // the registered members are gone by now
 		x.list = append(x.list, e)
@@ -34,8 +38,11 @@ func (x *explainer) add(e Entry, n notes, now present) {
 	}
 	for i, l := range n.gone {
 		if l != nil && l.fate != history.Gone {
-			n.causes[i].Event = l.fate
+			n.causes[i].Event = history.AfterGone(l.fate)
 			x.endLife(l, e.Revision)
+		}
+		if c := &n.causes[i]; c.Event == history.Left && c.Member == e.Member && n.life.fate == history.Reserved {
+			c.Event = history.Reserved
 		}
 	}
 	if e.Action == registry.ActionClaimed && len(e.Partitions) > 0 {

@@ -42,6 +42,9 @@ type life struct {
 	lost      bool // an owner key has vanished since its last write
 	died      bool
 
+	drain      *Entry // the latest with which it has replaced its registration
+	drainUntil int64  // snapshot of its first claim after that, or 0
+
 	// The explainer uses these.
 	told  map[registry.Partition]bool // what it holds
 	ended bool
@@ -71,7 +74,7 @@ func (h past) findSessions(now present) []notes {
 	}
 	all := make([]notes, len(h))
 	for i := range h {
-		if h[i].Action != ActionRebalanced {
+		if h[i].Action != ActionRebalanced && h[i].Order == nil {
 			all[i] = s.read(&h[i])
 		}
 	}
@@ -138,6 +141,21 @@ func (l *life) returns() bool {
 	return l != nil && l.departure != nil && l.departure.departure == history.LostSession
 }
 
+// explainsByDrain reports whether the writer of e has only seen the member replace its registration,
+// when it found the member gone or new. l may be nil.
+func (l *life) explainsByDrain(e *Entry, event string) bool {
+	if l == nil || l.drain == nil || l.over() || e.Snapshot == nil || *e.Snapshot < l.drain.Revision {
+		return false
+	}
+	switch event {
+	case history.Gone:
+		return l.drainUntil == 0 || *e.Snapshot < l.drainUntil
+	case history.Joined:
+		return l.drain.drain == history.Undrained && (l.drainUntil == 0 || *e.Snapshot <= l.drainUntil)
+	}
+	return false
+}
+
 func (l *life) noteEnd(revision int64) {
 	if l.endedBy == 0 {
 		l.endedBy = revision
@@ -151,6 +169,9 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 	n.life, n.gone = s.writer(e, n.causes), make([]*life, len(n.causes))
 	for i, c := range n.causes {
 		switch l := s.current[c.Member]; {
+		case l.explainsByDrain(e, c.Event):
+			n.causes[i].Event = l.drain.drain
+			continue
 		case c.Member == e.Member && c.Event == history.Left:
 			l.leaving = true
 			l.noteEnd(e.Revision)
@@ -174,6 +195,11 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 	}
 	for _, name := range e.Partitions {
 		s.transfer(e, n, name.partition())
+	}
+	if e.drain != "" {
+		n.life.drain, n.life.drainUntil = e, 0
+	} else if e.Action == registry.ActionClaimed && e.Snapshot != nil && n.life.drainUntil == 0 {
+		n.life.drainUntil = *e.Snapshot
 	}
 	if e.departure != "" {
 		n.life.departure = e

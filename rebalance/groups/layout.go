@@ -83,6 +83,7 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 		l.completeMixed(answer)
 	}
 	l.Group, l.Revision, l.Kind, l.shared = pr.group, revision, l.kind.String(), d.shared
+	l.addPlacements(topics)
 	l.Missing, l.Waiting = d.missing, []string{}
 	for _, m := range l.Missing {
 		l.Waiting = append(l.Waiting, m.Text)
@@ -125,6 +126,11 @@ func (l *Layout) subscribedTopics() map[string]bool {
 	topics := map[string]bool{}
 	for i := range l.Partitions {
 		topics[l.Partitions[i].Topic] = true
+	}
+	for _, m := range l.picture.Snapshot.Members {
+		if _, known := l.picture.undrained(m); !known {
+			return nil
+		}
 	}
 	for _, m := range l.Members {
 		if len(m.Subscription) == 0 && m.Filter == nil && m.Owns == 0 { // it may read anything
@@ -190,6 +196,9 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 		r.NoLog, r.inKafka = topics.NoLog(r.Topic), topics.InKafka(r.Topic)
 		r.absent = !topics.Exists[r.Topic]
 		r.Unsubscribed = l.subscribed != nil && !l.subscribed[r.Topic]
+		if r.Owner == nil && !r.absent && !l.kind.IsKafka() && l.picture.orders.PauseOf(r.partition(), topics.ID(r.Topic)) != nil {
+			r.Standing, r.Why, r.Paused = StandingPaused, new(whyPaused), true // a Picture has only the topics of members
+		}
 		if l.kind == groupkind.Share {
 			r.setShare(l.Owners(*r), at)
 		} else {

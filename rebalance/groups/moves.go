@@ -1,6 +1,9 @@
 package groups
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // GroupMove is one change of a group, such as a member's death, and all that followed from it.
 type GroupMove struct {
@@ -10,9 +13,10 @@ type GroupMove struct {
 	Handovers []Handover `json:"handovers,omitempty"`
 	Partial   bool       `json:"partial,omitempty"` // the history lacks some of its handovers, or their times
 
-	member string // whose event began it, if any
-	death  bool   // of a member in the registry began it
-	size   int    // the number of members after it; 0 unless a coordinator has recorded it
+	member  string // whose event began it, if any
+	death   bool   // of a member in the registry began it
+	planned bool   // a drain or a restart within the window began it
+	size    int    // the number of members after it; 0 unless a coordinator has recorded it
 }
 
 // Handover is partitions of one topic that a GroupMove took from one member and gave to another.
@@ -31,6 +35,9 @@ type Handover struct {
 // MovesOf condenses a group's whole History into moves, oldest first.
 func MovesOf(history []Entry) []GroupMove {
 	moves := []GroupMove{}
+	if isOrder := func(e Entry) bool { return e.Order != nil }; slices.ContainsFunc(history, isOrder) {
+		history = slices.DeleteFunc(slices.Clone(history), isOrder) // the entries of the members have their effects
+	}
 	for len(history) > 0 {
 		n, byCoordinator := 1, history[0].Action == ActionRebalanced
 		for n < len(history) && (history[n].Action == ActionRebalanced) == byCoordinator {

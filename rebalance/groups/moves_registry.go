@@ -110,9 +110,11 @@ func (m *mover) moveOf(e Entry) int {
 	if causes == nil { // the caller has built the entry, or decoded it from JSON
 		causes = history.Read(registry.HistoryRecord{Member: e.Member, Reason: text}, nil)
 	}
-	move, next := -1, len(m.drafts)
+	move, next, planned := -1, len(m.drafts), false
 	for _, c := range causes {
 		if history.IsOfSession(c) {
+			succeeds := c.Event == history.Joined && m.latest[subject{member: c.Member}].event == history.Reserved
+			planned = planned || succeeds || c.Event == history.Reserved || history.IsDrain(c.Event)
 			move = max(move, m.moveOfMember(e, c))
 		}
 	}
@@ -121,6 +123,7 @@ func (m *mover) moveOf(e Entry) int {
 	}
 	if move == next {
 		d := draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text, death: slices.ContainsFunc(causes, history.IsDeath)}}
+		d.planned = planned && !d.death
 		for _, c := range causes {
 			d.member = cmp.Or(d.member, c.Member)
 		}

@@ -162,6 +162,9 @@ func (s *observerState) setCluster(m *daemons.Map) {
 
 // uses reports whether a change of the topics may change the layout.
 func (l *Layout) uses(topics map[string]bool) bool {
+	if len(l.picture.orders.Pauses) > 0 { // a pause ends with its topic
+		return true
+	}
 	for _, m := range l.Members {
 		for topic := range m.Subscription {
 			if topics[topic] {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -30,6 +31,10 @@ type Picture struct {
 	clients  map[string]string // of ZooKeeper members
 	inferred string            // their strategy, unless it is what the registrations say
 	rule     jvmRule
+
+	orders   placement.Record
+	reserved []string           // the members whose registration only keeps their place
+	drained  rebalance.Snapshot // the drained members alone, with their former subscriptions
 }
 
 // Registration is a member's key.
@@ -73,7 +78,7 @@ func newPlainPainter(root registry.Root, group string) *Painter {
 }
 
 // Paint makes the Picture at a revision from the group's keys, of which it looks at
-// registrations, owners and the target, and from those of topics. Both are in byte order, as
+// registrations, owners, the target and the pauses, and from those of topics. Both are in byte order, as
 // a list or a View has them. It recognizes ZooKeeper members if keys also has their session
 // records. Errors name keys that cannot be read, which are left out.
 func (pr *Painter) Paint(revision int64, kvs, topics []registry.KV) (*Picture, []error) {
@@ -95,17 +100,18 @@ func (pr *Painter) paint(revision int64, g *keys.Group, topics []registry.KV) (*
 		}
 		p.Owners[k.Partition] = o
 	}
-	topics = pr.selectTopics(p, g, topics)
-	bad := pr.readSnapshot(p, g, topics)
+	selected := pr.selectTopics(p, g, topics)
+	bad := pr.readSnapshot(p, g, selected)
+	pr.readPlacement(p, g, topics)
 	if len(p.Snapshot.Members) > 0 && p.TooCostly == nil {
 		p.Due, p.Refusal = rebalance.AssignWithinLimits(p.Snapshot)
 		if errors.Is(p.Refusal, rebalance.ErrTooCostly) {
 			p.TooCostly, p.Refusal = p.Refusal, nil
 		}
 	}
-	pr.inferStrategy(p, g, topics)
+	pr.inferStrategy(p, g, selected)
 	pr.painted = true
-	return p, append(bad, g.Errors(g.Paths.Owners())...)
+	return p, slices.Concat(bad, g.Errors(g.Paths.Owners()), g.Errors(g.Paths.Paused()))
 }
 
 // selectTopics returns the records of the topics that the group reads. It sets p.TooCostly if the
@@ -138,6 +144,7 @@ func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV)
 	if p.TooCostly == nil {
 		p.Snapshot, bad, p.TooCostly = pr.reader.ReadInTime(p.Revision, ids, topics, g.Target)
 		if p.TooCostly == nil {
+			addPauses(pr.reader, &p.Snapshot, g)
 			return bad
 		}
 	}
@@ -149,7 +156,9 @@ func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV)
 		}
 	}
 	pr.reader = rebalance.NewReader(pr.root, g.Paths, "")
-	p.Snapshot, bad = rebalance.NewReader(pr.root, g.Paths, "").Read(p.Revision, ids, topics, g.Target)
+	reader := rebalance.NewReader(pr.root, g.Paths, "")
+	p.Snapshot, bad = reader.Read(p.Revision, ids, topics, g.Target)
+	addPauses(reader, &p.Snapshot, g)
 	return bad
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/jvm"
@@ -20,7 +21,7 @@ import (
 // Change is what a Plan supposes.
 type Change struct {
 	Without  []string // members that leave, each by its id or a unique prefix of it
-	Add      int      // members that join, named new-1 and so on; they subscribe like the one with the lowest id
+	Add      int      // members that join, named new-1 and so on; they subscribe like the one with the lowest id that is not drained
 	Strategy string   // that every member states, or a consumer-protocol group's assignor; empty for no change
 }
 
@@ -42,6 +43,9 @@ type Plan struct {
 	Total    int          `json:"total"`    // partitions that the group subscribes to after the change
 	Moves    []Move       `json:"moves"`
 	Members  []PlanMember `json:"members"`
+	// Placements has the pauses, drains and reserved places. The plan supposes that pauses and drains
+	// go on, and that successors take the places. Only MakePlan sets it.
+	Placements []Placement `json:"placements,omitempty"`
 }
 
 // Move is a partition that would change hands, or streams.
@@ -87,6 +91,9 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 	if err != nil {
 		return nil, bad, fmt.Errorf("plan for group %s: %w", group, err)
 	}
+	if !p.orders.IsEmpty() || len(p.reserved) > 0 {
+		plan.Placements = p.placements(keys.IndexTopics(root, topics, nil))
+	}
 	return plan, bad, nil
 }
 
@@ -118,7 +125,7 @@ func (p *Picture) Plan(c Change) (*Plan, error) {
 	for _, o := range p.Owners {
 		owns[o.Member]++
 	}
-	due := counts(after)
+	due := counts(after, s.Paused)
 	for _, m := range append(slices.Clone(s.Members), gone...) {
 		pm := PlanMember{ID: m.ID}
 		if _, there := p.Members[m.ID]; there {
@@ -157,7 +164,11 @@ func (p *Picture) supposed(c Change) (s rebalance.Snapshot, gone []rebalance.Mem
 	if len(s.Members) == 0 {
 		return s, nil, ErrNoMembers
 	}
-	lowest := s.Members[0]
+	lowest := s.Members[max(slices.IndexFunc(s.Members, func(m rebalance.MemberInfo) bool { return !m.Drained }), 0)]
+	if lowest.Drained && c.Add > 0 { // all are, so the Snapshot has no topics
+		lowest, _ = p.undrained(lowest)
+		s.Topology, s.Incarnations, s.Paused = p.drained.Topology, p.drained.Incarnations, p.drained.Paused
+	}
 	for _, name := range c.Without {
 		i, err := find(s.Members, name)
 		if err != nil {
@@ -232,7 +243,7 @@ func (plan *Plan) move(p *Picture, s rebalance.Snapshot, after *rebalance.Assign
 		if o, owned := p.Owners[partition]; owned {
 			m.From = &o.Value
 		}
-		if after != nil {
+		if after != nil && !s.Paused[partition] {
 			if to, due := after.Owner(partition); due {
 				m.To = &to
 			}
@@ -244,15 +255,15 @@ func (plan *Plan) move(p *Picture, s rebalance.Snapshot, after *rebalance.Assign
 	}
 }
 
-// counts is how many partitions each member is due.
-func counts(a *rebalance.Assignment) map[string]int {
+// counts is how many partitions each member is due, without the paused ones.
+func counts(a *rebalance.Assignment, paused map[registry.Partition]bool) map[string]int {
 	n := map[string]int{}
 	if a == nil {
 		return n
 	}
 	for _, t := range a.Topics {
-		for _, thread := range t.Owners {
-			if thread != rebalance.Nobody {
+		for i, thread := range t.Owners {
+			if thread != rebalance.Nobody && !paused[t.Partitions[i]] {
 				n[a.Members[thread.Member]]++
 			}
 		}

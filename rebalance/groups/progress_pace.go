@@ -117,7 +117,8 @@ func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
 		p.offset, p.uncommitted, p.vacated, p.movedAt = r.reached(), false, false, now
 	}
 	p.setWaiting(now, waiting)
-	if moved || lag != nil && *lag <= 0 && !(p.uncommitted && p.waitedLately(now)) {
+	caughtUp := lag != nil && *lag <= 0 && !(p.uncommitted && p.waitedLately(now))
+	if moved || caughtUp || r.Standing == StandingPaused { // a pause is the cure of a stall, but a restart is none
 		p.since, p.waited, p.stall = time.Time{}, 0, nil
 	}
 	p.member, p.interval = r.holder(), r.interval
@@ -174,7 +175,7 @@ func (r *Row) holder() string {
 // comparable, if the partition has begun or ceased to count.
 func (p *pace) count(now time.Time, r *Row, moved bool) (shift int64) {
 	counted := p.counts
-	p.counts = r.Lag != nil && !p.unread
+	p.counts = r.Lag != nil && !p.unread && !r.isSetAside()
 	if !p.counts {
 		shift, p.backlog = -p.backlog, 0
 		return shift

@@ -103,7 +103,7 @@ func stillBehind(stalls []Stall, d *Description) (list []Stall) {
 	}
 	behind := map[PartitionName]bool{}
 	for i := range d.Partitions {
-		if r := &d.Partitions[i]; r.Lag != nil && *r.Lag > 0 && !r.Unsubscribed {
+		if r := &d.Partitions[i]; r.Lag != nil && *r.Lag > 0 && !r.Unsubscribed && r.Standing != StandingPaused {
 			behind[PartitionName{Topic: r.Topic, Partition: r.Partition}] = true
 		}
 	}

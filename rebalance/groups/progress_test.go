@@ -22,6 +22,7 @@ type flow struct {
 	member           string // "a" if empty
 	uncommitted      bool   // it has no offset before its first commit that moves
 	unsubscribed     bool
+	standing         Standing
 	topic            string // "t" if empty
 	start            int64  // of its log
 	down             bool   // its broker does not answer
@@ -88,6 +89,7 @@ func (g *flows) poll() {
 			r.LogEnd, r.Lag, r.endUnknown = nil, nil, true
 		}
 		r.Unsubscribed, r.expired = f.unsubscribed, f.start > 0 && f.start == f.end
+		r.Standing = f.standing
 		g.hold(&r, f)
 		d.Partitions = append(d.Partitions, r)
 	}
@@ -570,5 +572,28 @@ func TestReportNamesTheStallThatBlocksAMove(t *testing.T) {
 	f.Description = &Description{Partitions: []Row{{Topic: "t"}, {Topic: "t", Partition: 3, Standing: StandingMoving}}}
 	if got := f.Reports()[0].Stall.Partition; got != 3 {
 		t.Errorf("the report names partition %d, want 3", got)
+	}
+}
+
+func TestLagOfPausedAndReservedPartitionsIsNoTrouble(t *testing.T) {
+	for _, standing := range []Standing{StandingPaused, StandingReserved} {
+		g := newFlows(1, &flow{produce: 10, consume: 100}, &flow{produce: 100, unowned: true, standing: standing})
+		g.expect(t, 300, "keeping up")
+		alone := newFlows(1, &flow{produce: 100, unowned: true, standing: standing})
+		alone.expect(t, 300, "")
+	}
+}
+
+func TestPauseEndsAStall(t *testing.T) {
+	f := &flow{produce: 10}
+	g := newFlows(1, f, &flow{})
+	g.expect(t, 120, "standing still stalled")
+	f.unowned, f.standing = true, StandingPaused
+	if facts := g.run(1); len(facts.Troubles) > 0 || facts.doubt() != noDoubt {
+		t.Errorf("paused: %+v, doubt %d", facts.Troubles, facts.doubt())
+	}
+	f.unowned, f.standing = false, StandingRight
+	if facts := g.run(10); len(facts.Troubles) > 0 {
+		t.Errorf("resumed: %+v", facts.Troubles)
 	}
 }

@@ -25,6 +25,9 @@ const (
 
 // restlessness says how often a group rebalances and who causes it, or returns "" if it is calm.
 func restlessness(now time.Time, moves []GroupMove, members []Member) string {
+	if isPlanned := func(m GroupMove) bool { return m.planned }; slices.ContainsFunc(moves, isPlanned) {
+		moves = slices.DeleteFunc(slices.Clone(moves), isPlanned)
+	}
 	if len(moves) < restlessRounds || now.Sub(moves[len(moves)-restlessRounds].Time) > disturbedWindow {
 		return ""
 	}

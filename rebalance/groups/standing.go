@@ -24,7 +24,8 @@ const (
 	StateRefused   State = "refused"   // the strategy cannot divide it: its members keep what they hold
 	StateOwnerless State = "ownerless" // a partition that a member is due has no owner key
 	StateMoving    State = "moving"    // a partition is owned by another than the strategy says
-	StateStable    State = "stable"    // every partition has the owner that the strategy says
+	StateReserved  State = "reserved"  // a member has stopped, and its place waits for a successor
+	StateStable    State = "stable"    // every partition has the owner that the strategy says, or is paused
 )
 
 // Further states of a Kafka group, which is moving while it rebalances.
@@ -41,6 +42,8 @@ const (
 	StandingRight     Standing = "right"     // owned by the thread that the strategy says, or by nobody as it says
 	StandingMoving    Standing = "moving"    // owned by another
 	StandingOwnerless Standing = "ownerless" // owned by nobody, though the group subscribes to it
+	StandingPaused    Standing = "paused"    // owned by nobody, as an operator has ordered
+	StandingReserved  Standing = "reserved"  // owned by nobody, until the successor of a stopped member claims it
 	StandingKept      Standing = "kept"      // owned, in a group that cannot be divided
 	StandingShared    Standing = "shared"    // owned by several members of a Kafka group
 	StandingUnknown   Standing = "unknown"   // the coordinator did not answer, or an assignment cannot be read
@@ -58,13 +61,17 @@ type Place struct {
 // undivided is the reason for each standing while the group's Refusal is set.
 const undivided = "the group cannot be assigned"
 
+const whyPaused = "paused by an operator"
+
 // Places judges all partitions that the group subscribes to or owns, sorted by topic and number.
 func (p *Picture) Places() []Place {
 	all := maps.Clone(p.Owners)
-	for _, partitions := range p.Snapshot.Topology {
-		for _, partition := range partitions {
-			if _, owned := all[partition]; !owned {
-				all[partition] = Owner{}
+	for _, topology := range []rebalance.Topology{p.Snapshot.Topology, p.drained.Topology} {
+		for _, partitions := range topology {
+			for _, partition := range partitions {
+				if _, owned := all[partition]; !owned {
+					all[partition] = Owner{}
+				}
 			}
 		}
 	}
@@ -84,9 +91,17 @@ func (p *Picture) Place(partition registry.Partition) Place {
 	if o, owned := p.Owners[partition]; owned {
 		pl.Owner = &o
 	}
-	switch {
+	switch keptFor := p.keptFor(pl); {
+	case pl.Owner == nil && p.paused(partition):
+		pl.Standing, pl.Why = StandingPaused, whyPaused
+	case p.paused(partition):
+		pl.Standing, pl.Why = StandingMoving, "paused, but owned by "+pl.Owner.Value
+	case pl.Owner == nil && p.onlyDrained(partition.Topic):
+		pl.Standing, pl.Why = StandingOwnerless, "its only subscribers are drained"
 	case pl.Owner == nil && p.Refusal != nil && p.subscribed(partition):
 		pl.Standing, pl.Why = StandingOwnerless, undivided
+	case pl.Owner == nil && keptFor != "":
+		pl.Standing, pl.Why = StandingReserved, "kept for "+keptFor+", which has stopped and reserved its place"
 	case pl.Owner == nil && pl.Due != "":
 		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is assigned but has not claimed it"
 	case pl.Owner == nil && p.anyOwner() && p.subscribed(partition):
@@ -149,6 +164,8 @@ func (p *Picture) State(places []Place) State {
 		return StateOwnerless
 	case has(StandingMoving):
 		return StateMoving
+	case len(p.reserved) > 0:
+		return StateReserved
 	}
 	return StateStable
 }

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,6 +19,9 @@ type Status struct {
 	// Troubles has those of the cluster first, and then those of the groups, the worst group
 	// first. A group that only waits for a trouble of the cluster is in that trouble's Affects.
 	Troubles []Report `json:"troubles"`
+	// Placements has the pauses, drains and reserved places of all groups, the oldest first. They are
+	// no troubles.
+	Placements []Placement `json:"placements,omitempty"`
 	// Unknown has a sentence for each thing that cannot be observed.
 	Unknown []string `json:"unknown"`
 }
@@ -138,7 +142,13 @@ func (o *Observation) Status() Status {
 		if d := f.doubt(); d != noDoubt {
 			doubted[d] = append(doubted[d], f.Group)
 		}
+		if f.Description != nil {
+			s.Placements = append(s.Placements, f.Description.Placements...)
+		}
 	}
+	slices.SortStableFunc(s.Placements, func(a, b Placement) int {
+		return cmp.Or(a.Since, &time.Time{}).Compare(*cmp.Or(b.Since, &time.Time{}))
+	})
 	for _, d := range slices.Sorted(maps.Keys(doubted)) {
 		s.Unknown = append(s.Unknown, d.text(groupNames(doubted[d])))
 	}
@@ -158,10 +168,23 @@ func (f *Facts) doubt() doubt {
 		return doubtCollapsed
 	case f.NeverCommitted > 0:
 		return doubtNeverCommitted
-	case f.silence.doubt == noDoubt && f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > 0 && !f.LagPartial:
+	case f.silence.doubt == noDoubt && f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > f.lagSetAside() && !f.LagPartial:
 		return doubtNoCommitYet
 	}
 	return f.silence.doubt
+}
+
+// lagSetAside returns the part of the lag that is in paused and reserved partitions.
+func (f *Facts) lagSetAside() (lag int64) {
+	if f.Description == nil {
+		return 0
+	}
+	for i := range f.Description.Partitions {
+		if r := &f.Description.Partitions[i]; r.isSetAside() && r.Lag != nil && !r.Unsubscribed {
+			lag += max(*r.Lag, 0)
+		}
+	}
+	return lag
 }
 
 func (d doubt) text(groups string) string {

@@ -162,7 +162,7 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 	if wasRefused && p.Refusal == nil {
 		say(GroupChange{Kind: ChangeDivided, Text: "can be assigned again"})
 	}
-	restless := state == StateOwnerless || state == StateMoving
+	restless := state == StateOwnerless || state == StateMoving || state == StateReserved
 	moved := before != nil && t.began.IsZero() && tokensDiffer(before.Owners, p.Owners)
 	if t.began.IsZero() && len(p.Members) > 0 && p.Refusal == nil && (restless || moved) {
 		t.began, t.cause, t.owned = from, cause, map[registry.Partition]Owner{}
@@ -230,7 +230,8 @@ func (t *Tracker) settleGaps(from, to time.Time, p *Picture, places []Place) []G
 	slices.SortFunc(t.over, func(a, b ending) int { return registry.ComparePartitions(a.Partition, b.Partition) })
 	var out []GroupChange
 	for _, e := range t.over {
-		if !p.subscribed(e.Partition) {
+		standing := p.Place(e.Partition).Standing
+		if !p.subscribed(e.Partition) || standing == StandingPaused || standing == StandingReserved {
 			continue
 		}
 		text := "owned again after " + seconds(e.took)
@@ -319,9 +320,31 @@ func (t *Tracker) difference(p *Picture) (kind rebalance.CauseKind, why []histor
 	}
 	kind = rebalance.KindOfCause(t.picture.Snapshot, p.Snapshot)
 	if kind == "" {
-		return CauseOwners, history.About(history.OwnersChanged)
+		return placementChange(t.picture, p)
 	}
 	return kind, rebalance.Changes(t.picture.Snapshot, p.Snapshot)
+}
+
+// placementChange is Tracker.difference for two Pictures with the same members, topics and assignment.
+func placementChange(before, now *Picture) (rebalance.CauseKind, []history.Cause) {
+	without := func(list, others []string) []string {
+		return slices.DeleteFunc(slices.Clone(list), func(id string) bool { return slices.Contains(others, id) })
+	}
+	if stopped := without(now.reserved, before.reserved); len(stopped) > 0 {
+		return rebalance.CauseLeft, history.OfAll(stopped, history.Reserved)
+	}
+	if back := without(before.reserved, now.reserved); len(back) > 0 {
+		return rebalance.CauseJoined, history.OfAll(back, history.Joined)
+	}
+	for partition := range now.Snapshot.Paused {
+		if !before.Snapshot.Paused[partition] {
+			return rebalance.CauseTarget, history.About(history.Paused)
+		}
+	}
+	if len(before.Snapshot.Paused) > len(now.Snapshot.Paused) {
+		return rebalance.CauseTarget, history.About(history.Resumed)
+	}
+	return CauseOwners, history.About(history.OwnersChanged)
 }
 
 // seconds shows a length of time for people.

@@ -30,7 +30,11 @@ func symptoms() []symptom {
 		{TroubleKafka, 10 * time.Second, findKafka},
 		cutoverSymptom(TroubleCutoverBlocked),
 		{TroubleCutoverStuck, unexplainedAfter, findUnexplainedWait},
-		{TroubleChildrenFailing, 0, findFailingChildren},
+		{TroubleChildrenFailing, 0, findFailingWork},
+		{TroubleOrdersUnreadable, 0, findUnreadableOrders},
+		{TroubleOrderIgnored, 10 * time.Second, findIgnoredOrders},
+		{TroublePausedButOwned, 30 * time.Second, findPausedButOwned},
+		{TroubleOnlyDrained, 10 * time.Second, findOnlyDrained},
 		shareSymptom(TroubleDeadLettersStuck, 10*time.Second),
 		shareSymptom(TroubleWindowFull, 0),
 		{TroubleStalled, 0, findStalled},
@@ -61,6 +65,12 @@ func explains(cause, effect TroubleKind) bool {
 		return effect == TroubleWindowFull || effect == TroubleDeadLetters || explains(TroubleWindowFull, effect)
 	case TroubleChildrenFailing, TroubleWindowFull:
 		return effect == TroubleStalled || effect == TroubleFallingBehind
+	case TroubleOrderIgnored:
+		return effect == TroublePausedButOwned || effect == TroubleMoving
+	case TroublePausedButOwned:
+		return effect == TroubleMoving
+	case TroubleOnlyDrained:
+		return effect == TroubleOwnerless || effect == TroubleFallingBehind
 	case TroubleStalled:
 		return effect == TroubleNoMembers || effect == TroubleMembersLost || effect == TroubleFallingBehind
 	case TroubleNoMembers:
@@ -168,11 +178,11 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	return found
 }
 
-func findFailingChildren(f *Facts) (what, why string) {
+func findFailingWork(f *Facts) (what, why string) {
 	if f.Description.failing == "" {
 		return "", ""
 	}
-	return "has child processes that keep failing", f.Description.failing
+	return "has work that keeps failing", f.Description.failing
 }
 
 func findRestless(f *Facts) (what, why string) {

@@ -16,7 +16,7 @@ import (
 
 // Verdict says whether a group is in order. In a registry group, each subscribed partition must
 // belong to the registered thread that the strategy assigns it to. A Kafka group must be stable,
-// with one owner for each partition. In both, every member must have a topic that exists.
+// with one owner for each partition. A paused partition must have no owner. In both, every member must have a topic that exists.
 // During a cut-over, Muster must have the group, and no consumer may be left in the old ZooKeeper.
 // A mixed group counts as a registry group whose Kafka clients must have what their stand-ins own.
 type Verdict struct {
@@ -31,6 +31,9 @@ type Verdict struct {
 	Waiting  []string  `json:"waiting"`
 	Classic  *Classic  `json:"classic,omitempty"`  // of a classic group
 	Consumer *Consumer `json:"consumer,omitempty"` // of a consumer-protocol group
+	// Placements has the pauses and drains, which are in order, and the reserved places, which are
+	// also among the Reasons.
+	Placements []Placement `json:"placements,omitempty"`
 }
 
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.
@@ -60,7 +63,7 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 // verdict takes the answer that l was read with. It fails if the members are unknown.
 func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	v := &Verdict{Group: l.Group, Revision: l.Revision, Members: len(l.Members), Strategy: l.Strategy,
-		Reasons: []string{}, Waiting: []string{}, Classic: l.Classic, Consumer: l.Consumer}
+		Reasons: []string{}, Waiting: []string{}, Classic: l.Classic, Consumer: l.Consumer, Placements: l.Placements}
 	switch {
 	case l.State == StateUnknown, l.Kind == KindMixed && answer.Err != nil:
 		return nil, fmt.Errorf("verify group %s: its %w: %w", l.Group, ErrUnknownMembers, answer.Err)
@@ -70,7 +73,10 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	case v.Members > 0:
 		v.Reasons = append(append(v.Reasons, incompatible(l.keys)...), l.picture.Unfit()...)
 	}
-	v.Reasons = append(v.Reasons, l.cutoverUnfit()...)
+	v.Reasons = append(v.Reasons, slices.Concat(l.cutoverUnfit(), l.PlacementFaults())...)
+	if err := l.faults.unreadable; err != nil {
+		v.Reasons = append(v.Reasons, fmt.Sprintf("Group %s %s: %v", l.Group, ordersUnreadable, err))
+	}
 	if l.Kind == KindMixed {
 		v.Reasons = append(v.Reasons, l.mixedUnfit(answer)...)
 	}
@@ -96,6 +102,9 @@ func (p *Picture) Unfit() []string {
 	if p.TooCostly != nil {
 		say("Group %s is %v", p.Group, p.TooCostly)
 	}
+	for _, id := range p.reserved {
+		say("Consumer %s has stopped, and its place is reserved", id)
+	}
 	owned := map[string]bool{}
 	for partition := range p.Owners {
 		owned[partition.Topic] = true
@@ -105,6 +114,8 @@ func (p *Picture) Unfit() []string {
 		name := fmt.Sprintf("[%s,%d]", pl.Topic, pl.Number)
 		switch {
 		case pl.Standing == StandingRight || pl.Standing == StandingKept:
+		case pl.Standing == StandingPaused || pl.Standing == StandingReserved:
+		case pl.Owner == nil && p.onlyDrained(pl.Topic): // Layout.PlacementFaults names the members
 		case pl.Owner == nil && !owned[pl.Topic]:
 			if !told[pl.Topic] {
 				told[pl.Topic] = true

@@ -104,6 +104,7 @@ function facts(g, head) {
         fact('Dead-lettered', number(head.records.given_up)),
       ] : [])),
     head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
+    ...(head.placements ?? []).map((p) => h('p', 'remark', status('idle', p.kind, p.since > 0 && ' for ', p.since > 0 && since(p.since), `: ${p.what}`))),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
   ];
 }
@@ -114,8 +115,10 @@ function memberRow(m) {
     rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
       m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
+      !!m.reserved && h('span', 'detail', status('idle', 'reserved')),
+      !!m.drained && h('span', 'detail', status('idle', 'drained')),
       !!m.stalled && h('span', 'detail', status('bad', 'stalled'))),
-    cell('host', 'name', m.host || '–'),
+    cell('host', 'name', m.host || '–', m.address !== undefined && h('span', 'detail name', m.address)),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
     cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),
     cell('age', 'num', since(m.since)),
@@ -137,7 +140,8 @@ function partitionRow(p) {
             : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', p.stalled ? 'needy' : '',
     rowHead(`${p.topic} ${p.partition}`),
-    cell('', 'state', ...readers(p), problem && h('span', 'detail', problem)),
+    cell('', 'state', ...readers(p), problem && h('span', 'detail', problem),
+      p.setAside !== undefined && h('span', 'detail', status('idle', p.setAside))),
     cell(p.share ? 'start' : 'offset', 'num', number(p.offset)),
     cell('log end', 'num', number(p.end)),
     cell('lag', p.lag ? 'num strong' : 'num', number(p.lag)),

@@ -144,7 +144,7 @@ function drawRows() {
  * @param {string[]} words
  */
 function matches(g, words) {
-  const text = [g.name, g.state, g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
+  const text = [g.name, g.state, g.placed ?? '', g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 

@@ -50,7 +50,8 @@ export function groupLink(id, name) {
 export function groupState(g) {
   if (g.troubles.length) return status('bad', 'unhealthy');
   if (g.waitsFor) return status('warn', 'blocked');
-  return status(g.state === 'stable' ? 'good' : g.state === 'empty' ? 'idle' : 'warn', g.state);
+  const atRest = g.state === 'empty' || g.state === 'reserved';
+  return status(g.state === 'stable' ? 'good' : atRest ? 'idle' : 'warn', g.placed ? `${g.state}, ${g.placed}` : g.state);
 }
 
 /** @param {Group} g */

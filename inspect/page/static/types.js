@@ -30,19 +30,20 @@
 /**
  * @typedef {{id: string, name: string, kind: string, state: string, members: number, partitions: number, owned: number,
  *   lag: Amount, lagPartial?: boolean, trend: string, topics: string[], lastCommit: number, observed: number,
- *   lastMove: number, lastCause: string, migration?: string, troubles: Trouble[], waitsFor?: string, neverCommitted?: boolean, command: string}} Group
+ *   lastMove: number, lastCause: string, migration?: string, placed?: string, troubles: Trouble[], waitsFor?: string, neverCommitted?: boolean, command: string}} Group
  * @typedef {{kind: string, what: string, why: string, since: number, command: string}} Trouble
  * @typedef {Trouble & {subject: string}} Cause
  */
 
 /**
- * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[], records?: Records}} Head
+ * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[], records?: Records,
+ *   placements?: {kind: string, what: string, since: number}[]}} Head
  * @typedef {{in_flight: number, redelivered: number, given_up: number}} Records of a share group
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
- *   kind?: string, client?: string, stalled?: boolean, command: string}} Member
+ *   kind?: string, client?: string, address?: string, reserved?: boolean, drained?: boolean, stalled?: boolean, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
  *   waits?: number, producer?: string, overdue?: boolean, share?: {members: number, records: Records | null},
- *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, command: string}} Partition
+ *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, setAside?: string, command: string}} Partition
  * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move
  * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover
  * @typedef {{columns: {time: number, cause: string}[], lanes: Track[], omitted: number}} Picture

@@ -70,7 +70,8 @@ const (
 	LostKey       = "lost_key"
 	OwnersChanged = "owners_changed"
 	UnderWay      = "under_way"
-	LetGo         = "let_go" // an older member had waited for the previous owner
+	LetGo         = "let_go"     // an older member had waited for the previous owner
+	Unreserved    = "unreserved" // a member's reservation has expired, or was ended
 	verbatim      = "verbatim"
 )
 
@@ -179,3 +180,15 @@ func (e Evidence) Fate() string {
 	}
 	return cmp.Or(e.Departure, Gone)
 }
+
+// AfterGone returns the event that explains why others have found a member gone, given its fate.
+// They see no change while its place is reserved.
+func AfterGone(fate string) string {
+	if fate == Reserved {
+		return Unreserved
+	}
+	return fate
+}
+
+// IsDrain reports whether an event is the beginning or the end of a drain.
+func IsDrain(event string) bool { return event == Drained || event == Undrained }

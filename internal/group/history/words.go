@@ -20,6 +20,7 @@ var phrases = map[string]phrase{
 	Left:                {one: "@ left"},
 	Gone:                {"@ is gone", "@ are gone"},
 	Reserved:            {"@ left and reserved its place", "@ left and reserved their places"},
+	Unreserved:          {"the reservation of @ ended", "the reservations of @ ended"},
 	Drained:             {"@ was drained", "@ were drained"},
 	Undrained:           {"@ is no longer drained", "@ are no longer drained"},
 	Paused:              {one: "paused by an operator"},

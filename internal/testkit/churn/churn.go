@@ -116,6 +116,7 @@ func (w *World) putRare(g registry.GroupPaths, member string, p registry.Partiti
 		{g.Joining(member), "refused"},
 		{g.Reset(p), `{"version":1,"offset":"42","timestamp":"1","by":"ops"}`},
 		{g.Target(), `{"version":1,"revision":8,"strategy":"sticky","group":"5d","members":["a"],"streams":[2],"topics":{"t":{"created":1,"homes":[1],"owners":[0,1]}}}`},
+		{g.Paused(), `{"version":1,"pauses":[{"topic":"` + p.Topic + `","by":"ops","timestamp":"1"}],"drains":[{"member":"` + member + `","by":"ops","timestamp":"1"}]}`},
 		{Root.PartitionState(p.Topic, p.Number), `{"controller_epoch":0,"leader":1,"version":1,"leader_epoch":0,"isr":[1]}`},
 		{Root.DeletedTopic(p.Topic), `{"version":1,"topic_id":"5f8a0c86-7a6e-4a3b-9a57-0d3a4f6c1b11","keep_offsets":false}`},
 		{keys.ZooKeeperSession(Root, w.leases[member]), `{"version":1,"broker":1,"host":"client"}`},

@@ -80,9 +80,9 @@ func (m *Manager) describeStopped(ctx context.Context, names []string, list []km
 }
 
 // kafkaState translates the state of a registry group with members. Those of a group that
-// cannot be divided keep their partitions, so it is stable.
+// cannot be divided keep their partitions, so it is stable. A reserved place is like a static member that is away.
 func kafkaState(s groups.State) group.State {
-	if s == groups.StateStable || s == groups.StateRefused {
+	if s == groups.StateStable || s == groups.StateRefused || s == groups.StateReserved {
 		return group.Stable
 	}
 	return group.PreparingRebalance

@@ -44,6 +44,7 @@ type Collector struct {
 	members, owned, ownerless, rebalancing *prometheus.Desc
 	gaps, rebalances, claims, states       *prometheus.Desc
 	revoking, revokingFor, targets, moved  *prometheus.Desc
+	paused, reserved, drained              *prometheus.Desc
 	byKind, unknown                        *prometheus.Desc
 }
 
@@ -86,6 +87,7 @@ func (e *entry) kind() groupkind.Kind {
 type totals struct {
 	zooKeeper, muster, classic, consumer, share int // members
 	owned, ownerless, rebalancing, claims       int
+	paused, reserved, drained                   int // partitions, members and members
 
 	gaps       time.Duration
 	rebalances map[rebalance.CauseKind]int
@@ -107,6 +109,9 @@ func (t *totals) add(o totals) {
 	t.ownerless += o.ownerless
 	t.rebalancing += o.rebalancing
 	t.claims += o.claims
+	t.paused += o.paused
+	t.reserved += o.reserved
+	t.drained += o.drained
 	t.gaps += o.gaps
 	t.revoking += o.revoking
 	t.targets += o.targets
@@ -133,6 +138,9 @@ func New(r prometheus.Registerer) *Collector {
 		byKind:      metric.Desc("group_members_by_kind", "Members of a group, by kind.", "group", "kind"),
 		owned:       metric.Desc("group_partitions_owned", "Partitions of a group that have an owner.", "group"),
 		ownerless:   metric.Desc("group_partitions_ownerless", "Partitions that a group subscribes to and that have no owner.", "group"),
+		paused:      metric.Desc("group_partitions_paused", "Partitions that a group subscribes to and that an operator has paused.", "group"),
+		reserved:    metric.Desc("group_members_reserved", "Members of a group that have stopped and reserved their places.", "group"),
+		drained:     metric.Desc("group_members_drained", "Members of a group that an operator has drained.", "group"),
 		rebalancing: metric.Desc("group_rebalancing", "1 while a group rebalances.", "group"),
 		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time without an owner, summed over a group's partitions.", "group"),
 		rebalances:  metric.Desc("group_rebalances_total", "Completed rebalances of a group, by reason.", "group", "reason"),
@@ -160,8 +168,15 @@ func (c *Collector) Observe(u roster.Update) {
 	}
 	g.at, g.state, g.ownerless, g.gaps = u.At, u.State, u.Ownerless, u.OwnerlessTime
 	kinds := map[string]int{}
-	for id := range u.Picture.Members {
+	g.paused, g.reserved, g.drained = len(u.Picture.Snapshot.Paused), 0, 0
+	for id, m := range u.Picture.Members {
 		kinds[u.Picture.MemberKind(id)]++
+		if m.Reserved != "" {
+			g.reserved++
+		}
+		if m.Drained != nil {
+			g.drained++
+		}
 	}
 	g.zooKeeper, g.muster, g.classic, g.consumer = kinds[groups.MemberZooKeeper], kinds[groups.MemberMuster], kinds[groups.MemberClassic], kinds[groups.MemberConsumer]
 	g.owned, g.rebalancing = len(u.Picture.Owners), 0
@@ -208,7 +223,7 @@ func (c *Collector) forget(name string) {
 // Describe implements prometheus.Collector.
 func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states,
-		c.revoking, c.revokingFor, c.targets, c.moved, c.byKind, c.unknown} {
+		c.revoking, c.revokingFor, c.targets, c.moved, c.byKind, c.unknown, c.paused, c.reserved, c.drained} {
 		to <- d
 	}
 }
@@ -240,7 +255,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 			unnamed.add(n)
 		}
 	}
-	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused, groups.StateWaiting} {
+	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused, groups.StateWaiting, groups.StateReserved} {
 		for kind, counts := range states {
 			to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(counts[state]), kind.String(), string(state))
 		}
@@ -275,6 +290,9 @@ func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) 
 	send(c.byKind, prometheus.GaugeValue, float64(n.share), groups.KindShare)
 	send(c.owned, prometheus.GaugeValue, float64(n.owned))
 	send(c.ownerless, prometheus.GaugeValue, float64(n.ownerless))
+	send(c.paused, prometheus.GaugeValue, float64(n.paused))
+	send(c.reserved, prometheus.GaugeValue, float64(n.reserved))
+	send(c.drained, prometheus.GaugeValue, float64(n.drained))
 	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))
 	send(c.gaps, prometheus.CounterValue, n.gaps.Seconds())
 	send(c.claims, prometheus.CounterValue, float64(n.claims))

@@ -213,3 +213,18 @@ func TestManyGroups(t *testing.T) {
 		s.want(map[string]float64{"members ": 1, "partitions_owned ": 0, "claims_total ": more, "rebalances_total  member_joined": more})
 	})
 }
+
+func TestPausesDrainsAndReservationsLackNoOwner(t *testing.T) {
+	play(t, func(s *scene) {
+		s.follow()
+		s.put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1],"1":[1]}}`)
+		s.put("/consumers/g/ids/a", `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","obeys":true,"reserved":"2"}`)
+		s.put("/consumers/g/ids/b", `{"version":1,"subscription":{},"pattern":"static","timestamp":"1","obeys":true,"drained":{"subscription":{"t":1},"pattern":"static"}}`)
+		s.evaluate()
+		s.put("/consumers/g/target/paused", `{"version":1,"pauses":[{"topic":"t","partitions":[1],"timestamp":"1"}]}`)
+		s.evaluate()
+		time.Sleep(time.Minute)
+		s.want(map[string]float64{"partitions_paused g": 1, "members_reserved g": 1, "members_drained g": 1, "muster_groups registry reserved": 1,
+			"partitions_ownerless g": 0, "ownerless_partition_seconds_total g": 0, "rebalancing g": 0})
+	})
+}

@@ -76,3 +76,11 @@ func RestoredText(h registry.BackupHeader, root registry.Root) string {
 	}
 	return text
 }
+
+// PlacementText words a pause, a drain or a reserved place, with its age.
+func PlacementText(p groups.Placement, now time.Time) string {
+	if p.Since == nil {
+		return p.Kind + ": " + p.Text()
+	}
+	return p.Kind + " for " + Age(p.Since, now) + ": " + p.Text()
+}

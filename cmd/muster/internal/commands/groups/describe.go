@@ -27,6 +27,7 @@ import (
 type describedGroup struct {
 	*groups.Description
 	lagFacts
+	Idle []string `json:"idle_but_for_sticky,omitempty"`
 
 	facts *groups.Facts
 }
@@ -81,8 +82,9 @@ func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name
 	if c.String("output") == output.CSV { // which has only the partitions
 		printKafkaTroubles(c.App.ErrWriter, d)
 		printWaiting(c.App.ErrWriter, d.Waiting)
+		printPlacements(c.App.ErrWriter, d.Placements, time.Now())
 	}
-	return &describedGroup{d, newLagFacts(f), f}, nil
+	return &describedGroup{d, newLagFacts(f), d.IdleButForSticky, f}, nil
 }
 
 func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {
@@ -104,9 +106,13 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 		output.Say(w, "refused: %s", *d.Refusal)
 	}
 	printWaiting(w, d.Waiting)
+	printPlacements(w, d.Placements, now)
 	printTroubles(w, d, now)
 	printDeadlines(w, d.Members, now)
 	printFacts(w, f, commands, now)
+	if idle := d.IdleButForSticky; len(idle) > 0 {
+		output.Say(w, "idle, but would get partitions with the strategy sticky: %s; see: %s", safetext.List(idle, 3), commands.On("groups plan --strategy sticky", d.Group))
+	}
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
 		if d.Consumer != nil {
@@ -127,11 +133,15 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 	if positions {
 		heads = append(heads, "POSITION")
 	}
+	setAside := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.Paused || r.Standing == groups.StandingReserved })
+	if setAside {
+		heads = append(heads, "STANDING")
+	}
 	output.Row(w, heads...)
 	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
 	for _, r := range d.Partitions {
 		due := "-"
-		if r.Standing != groups.StandingRight && d.Classic == nil && assigned {
+		if r.Standing != groups.StandingRight && !r.Paused && d.Classic == nil && assigned {
 			due = output.Or(r.Due, "none")
 		}
 		offset := output.OrUnknown(r.Offset, r.OffsetUnknown, "none")
@@ -145,6 +155,9 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 		}
 		if positions {
 			cells = append(cells, output.Or(r.Position, "-"))
+		}
+		if setAside {
+			cells = append(cells, r.Standing)
 		}
 		output.Row(w, cells...)
 	}
@@ -160,6 +173,15 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 	} else if slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.ZooKeeperClient != "" }) {
 		heads = append(heads, "HOST", "CLIENT")
 	}
+	columns := len(heads)
+	addresses := slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.Address != "" })
+	if addresses {
+		heads = append(heads, "ADDRESS")
+	}
+	states := slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.Reserved || m.Drained })
+	if states {
+		heads = append(heads, "STATE")
+	}
 	output.Row(w, heads...)
 	for _, m := range d.Members {
 		cells := []any{output.Cell(m.ID), subscriptionText(m), output.Cell(strings.Join(m.Strategy, ",")), output.Age(m.Since, now), m.Owns, output.Or(m.Due, "-"),
@@ -167,7 +189,30 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 		if d.Kind == groups.KindMixed {
 			cells[2] = m.Kind
 		}
-		output.Row(w, cells[:len(heads)]...)
+		cells = cells[:columns]
+		if addresses {
+			cells = append(cells, output.Cell(m.Address))
+		}
+		if states {
+			cells = append(cells, memberState(m))
+		}
+		output.Row(w, cells...)
+	}
+}
+
+func memberState(m groups.Member) string {
+	switch {
+	case m.Reserved:
+		return "reserved"
+	case m.Drained:
+		return "drained"
+	}
+	return "active"
+}
+
+func printPlacements(w io.Writer, list []groups.Placement, now time.Time) {
+	for _, p := range list {
+		output.Say(w, "%s", output.PlacementText(p, now))
 	}
 }
 
@@ -259,7 +304,8 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 	var order []trouble
 	numbers := map[trouble][]int32{}
 	for _, r := range d.Partitions {
-		if r.Standing == groups.StandingRight || r.Standing == groups.StandingKept || r.Why == nil {
+		placed := r.Standing == groups.StandingPaused || r.Standing == groups.StandingReserved // printPlacements has explained it
+		if r.Standing == groups.StandingRight || r.Standing == groups.StandingKept || placed || r.Why == nil {
 			continue
 		}
 		t := trouble{topic: r.Topic, why: *r.Why, standing: r.Standing}

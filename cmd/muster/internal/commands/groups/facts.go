@@ -78,7 +78,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		}
 		switch t.Kind { // other lines explain the others
 		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroubleMembersLost, groups.TroublePastEnd, groups.TroubleFallingBehind,
-			groups.TroubleChildrenFailing, groups.TroubleRebalancing:
+			groups.TroubleChildrenFailing, groups.TroubleRebalancing, groups.TroubleOrdersUnreadable:
 			output.Say(w, "%s", troubleText(f.Group, t, now))
 		}
 	}
@@ -128,13 +128,16 @@ func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Ro
 	}
 }
 
-// stateText is the answer to whether a group needs an operator, or else its state.
+// stateText is the answer to whether a group needs an operator, or else its state. A pause or a drain
+// takes the place of a state that is in order.
 func stateText(f *groups.Facts) string {
 	switch {
 	case len(f.Reports()) > 0:
 		return stateNeedsYou
 	case len(f.WaitsFor) > 0:
 		return stateHeldUp
+	case (f.State == groups.StateStable || f.State == groups.StateEmpty) && len(f.Description.Placements) > 0:
+		return f.Description.Placements[0].Kind
 	}
 	return string(f.State)
 }

@@ -27,8 +27,9 @@ type listedGroup struct {
 	Members *int   `json:"members"`
 	Owned   *int   `json:"owned"`
 	*groups.Overview
-	State    groups.State      `json:"state"`
-	LastMove *groups.GroupMove `json:"last_move"`
+	State      groups.State       `json:"state"`
+	LastMove   *groups.GroupMove  `json:"last_move"`
+	Placements []groups.Placement `json:"placements,omitempty"`
 	lagFacts
 
 	facts *groups.Facts
@@ -117,6 +118,7 @@ func newListedGroup(s *groups.Surveyed, known map[string]*groups.Facts) listedGr
 	o, f := &s.Overview, s.Facts
 	f.Adopt(known[o.Group])
 	g := listedGroup{Group: o.Group, Overview: o, State: f.State, LastMove: f.LastMove, lagFacts: newLagFacts(f), facts: f}
+	g.Placements = f.Description.Placements
 	if f.State != groups.StateUnknown {
 		g.Members, g.Owned = &o.Members, &o.Owned
 	}

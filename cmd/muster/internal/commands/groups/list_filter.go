@@ -26,7 +26,7 @@ var stateSynonyms = map[string]string{"unhealthy": stateNeedsYou, "blocked": sta
 func stateNames() (names []string) {
 	for _, s := range []groups.State{
 		groups.StateStable, groups.StateEmpty, groups.StateMoving, groups.StateOwnerless, groups.StateShared,
-		groups.StateRefused, groups.StateWaiting, groups.StateUnknown, stateNeedsYou, stateHeldUp,
+		groups.StateRefused, groups.StateWaiting, groups.StateUnknown, groups.StateReserved, "paused", "drained", stateNeedsYou, stateHeldUp,
 	} {
 		names = append(names, string(s))
 	}
@@ -82,9 +82,10 @@ func (f listFilter) apply(c *cli.Context, all []listedGroup, incomplete bool) []
 	return list
 }
 
-// admitsState takes both the state in the table and the one in JSON.
+// admitsState takes the state in the table, the one in JSON, and the kind of any placement.
 func (f listFilter) admitsState(g *groups.Facts) bool {
-	return len(f.states) == 0 || slices.Contains(f.states, stateText(g)) || slices.Contains(f.states, string(g.State))
+	placed := slices.ContainsFunc(g.Description.Placements, func(p groups.Placement) bool { return slices.Contains(f.states, p.Kind) })
+	return len(f.states) == 0 || placed || slices.Contains(f.states, stateText(g)) || slices.Contains(f.states, string(g.State))
 }
 
 func (f listFilter) admitsTopics(d *groups.Description) bool {

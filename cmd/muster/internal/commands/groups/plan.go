@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -71,6 +72,7 @@ func printPlan(w io.Writer, p *groups.Plan) {
 	} else {
 		output.Say(w, "group %s, strategy %s: %d of %d partitions would move", p.Group, output.Or(p.Strategy, "none"), len(p.Moves), p.Total)
 	}
+	printPlacements(w, p.Placements, time.Now())
 	if len(p.Moves) > 0 {
 		output.Row(w, "TOPIC", "PARTITION", "BROKER", "FROM", "TO")
 		for _, m := range p.Moves {

@@ -94,6 +94,7 @@ func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 		output.Say(notices, "%s", r)
 	}
 	printWaiting(notices, v.Waiting)
+	printPlacements(notices, v.Placements, time.Now())
 	printOpaque(notices, v.Classic)
 	if v.Members == 0 && v.Right {
 		output.Say(notices, "group %s has no members", v.Group)

@@ -188,7 +188,8 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
-		return !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
+		return listed || !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
 	})
 	word := "healthy"
 	if !r.Healthy {
@@ -213,8 +214,21 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 		output.Say(w, "%s", summary)
 	}
 	doctor.PrintRepairs(w, &rest, c.Bool("fix"))
+	printPlacements(w, c, s.Placements)
 	for _, text := range s.Unknown {
 		output.Say(w, "unknown: %s", text)
+	}
+}
+
+// printPlacements lists the pauses and drains, so that none is forgotten, and the reserved places.
+func printPlacements(w io.Writer, c *cli.Context, list []groups.Placement) {
+	now := time.Now()
+	for i, p := range list {
+		if i == shownStatusTroubles && c.String("output") != output.Wide {
+			output.Say(w, "and %d more; -o wide shows all", len(list)-i)
+			break
+		}
+		output.Say(w, "group %s, %s", p.Group, output.PlacementText(p, now))
 	}
 }
 
