@@ -110,7 +110,7 @@ func (g *gatherer) gather(from *opened) (full bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if g.batch != nil && !g.batch.listed {
-		return true // there was a seek, so flush drops the batch
+		return true // there was a seek or a failure, so flush drops the batch
 	}
 	for ; from.Valid && !full; from.Advance() {
 		if from.fetch < o.floor || from.Offset < o.position {
@@ -129,6 +129,7 @@ func (g *gatherer) gather(from *opened) (full bool) {
 		o.position = from.Offset + 1
 		// One fetched batch can have millions of empty records.
 		full = len(g.list) >= g.Records || g.size >= g.Bytes || len(g.list)*recordOverhead >= o.d.c.cfg.MaxTotalBytes
+		full = full || o.completesRetry(g.batch.offset)
 	}
 	return full
 }

@@ -74,6 +74,17 @@ type Config struct {
 	// SessionTimeout (zookeeper.session.timeout.ms) is how long a silent consumer keeps its
 	// partitions. Zero means 6 s.
 	SessionTimeout time.Duration
+	// Retry keeps the consumer running after a handler's error. The partition stays owned and
+	// commits nothing from the failed record on. That record, or its batch, is delivered again after
+	// a delay that begins at 1 s and doubles up to 30 s. Held records that follow it are delivered
+	// again too. A release, a Seek or an operator's reset ends the delay at once. After three
+	// failures in a row, muster status names the partition, the offset and the error.
+	Retry bool
+	// RestartWindow keeps the consumer's partitions for a successor with the same ID; see
+	// [membership.Config.RestartWindow].
+	RestartWindow time.Duration
+	// Address tells callers where they reach this consumer; see [membership.OpenOwners].
+	Address string
 	// CommitInterval is auto.commit.interval.ms. Zero means 1 s.
 	CommitInterval time.Duration
 	// ManualCommit (auto.commit.enable=false) leaves all commits to [Consumer.Commit]. The
@@ -222,11 +233,14 @@ func (e *HandlerError) Error() string {
 	return fmt.Sprintf("handler failed on %s offset %d: %v", e.Partition, e.Offset, e.Err)
 }
 
+// describe words the error for a list that already names the partition.
+func (e *HandlerError) describe() string { return fmt.Sprintf("at offset %d: %v", e.Offset, e.Err) }
+
 func (e *HandlerError) Unwrap() error { return e.Err }
 
 // A Handler processes one record. Each stream calls it for one record at a time. The record
 // is consumed, and its offset can be committed, only when the handler returns nil. An error
-// stops the consumer, unless the partition has been lost.
+// stops the consumer, unless the partition has been lost or [Config.Retry] is set.
 //
 // ctx has the values of Run's context, and ends if the partition is lost. It does not end for
 // an orderly release, which waits for the handler to return.
@@ -345,6 +359,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
 		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
+		RestartWindow: c.RestartWindow, Address: c.Address,
 		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused, Missing: c.Listener.Missing}}, nil
 }
 

@@ -277,6 +277,10 @@ func (d *driver) finished(t *ticket, err error) bool {
 		o.lateError.Do(func() {
 			d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
 		})
+	case d.c.cfg.Retry:
+		d.retryLater(t, &HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})
+		t.end(false)
+		return true
 	default:
 		o.fail()
 		d.fail(&HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})

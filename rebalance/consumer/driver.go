@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -37,6 +38,7 @@ type driver struct {
 	// failure is the first error of a handler; it is set once, by whoever fails first.
 	failure  atomic.Pointer[error]
 	counters atomic.Pointer[counters] // nil without Config.Metrics
+	failing  *retry.Board             // nil without Config.Retry; safe for concurrent use
 
 	view       atomic.Pointer[registry.Snapshot] // the newest
 	requests   atomic.Pointer[registry.View]     // of follow, once it is open
@@ -73,6 +75,9 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 		stop: stop, table: newTable(), turns: map[streamID]chan struct{}{}, overdrafts: map[streamID]chan struct{}{},
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
 	d.warnings = reporting.NewWarnings(d.log)
+	if c.cfg.Retry {
+		d.failing = retry.NewBoard()
+	}
 	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
@@ -148,7 +153,11 @@ func (d *driver) fail(err error) {
 var (
 	_ reporting.Fallible = (*driver)(nil)
 	_ reporting.Reader   = (*driver)(nil)
+	_ reporting.Retrier  = (*driver)(nil)
 )
+
+// Failed implements reporting.Fallible.
+func (d *driver) Failed() bool { return d.failure.Load() != nil }
 
 // Failure implements reporting.Fallible.
 func (d *driver) Failure() []history.Cause {
@@ -370,6 +379,9 @@ func (d *driver) end(o *delivery) {
 	d.table.remove(o)
 	d.fetch.remove(o)
 	o.queue.close()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.endRetries()
 }
 
 // Calls that fail are made again after a pause that doubles between these bounds.

@@ -16,7 +16,8 @@ const endPoll = 20 * time.Millisecond
 
 // WaitEnd waits until the consumer owns its whole share of the partitions and has consumed
 // each one to the end of its log. It asks for each end once, so it also returns while
-// producers keep writing. The share may be empty. The consumer keeps running.
+// producers keep writing. The share may be empty, and has no partition that an operator has paused.
+// The consumer keeps running.
 // A batch that is not full counts as consumed only after Batching.Wait has delivered it.
 //
 // If partitions have stopped at unreadable batches, WaitEnd waits for the others and returns

@@ -164,6 +164,12 @@ func (f *fetcher) addNow(o *delivery, offset int64, epoch int32) uint64 {
 	return f.adds
 }
 
+// parkedOffset is the offset of a source that is not fetched.
+const parkedOffset = -1
+
+// park stops reading for a delivery until the next add. Its number supersedes all earlier fetches.
+func (f *fetcher) park(o *delivery) uint64 { return f.add(o, parkedOffset) }
+
 // again resumes at offset after a restart, unless the application has called Seek since.
 func (f *fetcher) again(was source, offset int64) {
 	f.mu.Lock()
@@ -290,7 +296,7 @@ func (r *reading) reconcile() {
 	r.forget(incarnations)
 	begin := map[string]map[int32]kgo.Offset{}
 	for tn, s := range want {
-		if _, there := r.active[tn]; there {
+		if _, there := r.active[tn]; there || s.offset == parkedOffset {
 			continue
 		}
 		if begin[tn.topic] == nil {

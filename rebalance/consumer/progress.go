@@ -27,6 +27,7 @@ type progress struct {
 	held           bool   // paused by a reset request
 	failed         bool   // paused for good, so that no later record follows one that has failed
 	lastReset      appliedReset
+	retrying       *retrying     // nil unless a record is to be tried again
 	changed        chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
 }
 
@@ -42,6 +43,7 @@ func (p *progress) moveTo(offset int64) {
 	p.seeks++
 	p.next.Store(offset)
 	p.passed, p.skipped = offset, 0
+	p.endRetries()
 	p.signal()
 }
 
@@ -63,6 +65,7 @@ func (p *progress) passBatch(fetch uint64, next int64) {
 	p.passed, p.position = next, max(p.position, next)
 	if p.oldest == nil {
 		p.skipped += p.position - p.next.Swap(p.position)
+		p.noteRecovery()
 	}
 }
 
@@ -91,6 +94,7 @@ type ticket struct {
 	seeks        uint64
 	records      int32
 	listed       bool // in the list of unfinished tickets
+	dropped      bool // its records are delivered again, because it or an older ticket has failed
 	ended        bool
 	held         bool // the handler has called Hold; only the handler and then the worker use it
 }
@@ -184,12 +188,12 @@ func (t *ticket) end(finished bool) {
 	o.signal()
 }
 
-// stands reports whether the record may still be delivered: there was no seek, and there is
-// no pause.
+// stands reports whether the record may still be delivered: there was no seek and no failure, and
+// there is no pause.
 func (t *ticket) stands() bool {
 	t.o.mu.Lock()
 	defer t.o.mu.Unlock()
-	return t.seeks == t.o.seeks && !t.o.paused && !t.o.held && !t.o.failed
+	return t.seeks == t.o.seeks && !t.dropped && !t.o.paused && !t.o.held && !t.o.failed
 }
 
 // putBack makes the ticket's first record the next one to deliver, unless there was a seek. It
@@ -221,6 +225,7 @@ func (p *progress) finish(t *ticket) {
 	} else {
 		p.next.Store(p.position)
 	}
+	p.noteRecovery()
 }
 
 // finishBelow marks the delivered records before offset as finished.

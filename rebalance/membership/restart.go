@@ -22,7 +22,7 @@ import (
 // the other members should take over at once.
 func (m *Membership) mayReserve() bool {
 	w, fallible := m.work.(reporting.Fallible)
-	failed := m.err != nil || (fallible && w.Failure() != nil)
+	failed := m.err != nil || (fallible && w.Failed())
 	return m.cfg.RestartWindow > 0 && !failed
 }
 

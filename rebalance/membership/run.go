@@ -82,6 +82,8 @@ var (
 
 func (w *workers) Failing() *retry.Board { return w.failing }
 
+func (w *workers) Failed() bool { return w.failure.Load() != nil }
+
 func (w *workers) Failure() []history.Cause {
 	if f := w.failure.Load(); f != nil {
 		return history.OfFailure(f.partition, -1, f.err)

@@ -17,7 +17,9 @@ const Patience = 5 * time.Second
 
 // Fallible is a Work that leaves the group after an error of the application.
 type Fallible interface {
-	// Failure returns that error for the group's history, or nil if there is none.
+	// Failed reports whether an error has made the Work leave.
+	Failed() bool
+	// Failure returns that error for the group's history, or nil if the history is not to have one.
 	Failure() []history.Cause
 }
 
