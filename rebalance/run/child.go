@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/rebalance/internal/retry"
 )
 
 // A Policy says what to do when a child exits while its partition is still owned.
@@ -30,19 +30,6 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return "it ended: " + e.failure }
 
-// The pause before a restart doubles between these bounds. It returns to the minimum after a
-// child has run for maxRestartPause.
-const (
-	minRestartPause = time.Second
-	maxRestartPause = 30 * time.Second
-)
-
-// A child keeps failing after failingAfter failures in a row. A run of soundRun ends the row.
-const (
-	failingAfter = 3
-	soundRun     = 5 * time.Minute
-)
-
 // child is the state machine for the process of one ownership. It does no I/O and reads no
 // clock: step takes an event and returns what to do.
 type child struct {
@@ -54,14 +41,12 @@ type child struct {
 	owned   bool          // neither revoked nor lost
 	until   time.Duration // when the grace period or the pause ends
 	began   time.Duration // when the process was started
-	pause   time.Duration // the last one
 	failure string        // how the process ended by itself; "" for status 0
 	status  int           // its exit status
 	ownEnd  bool          // it ended by itself
 
-	failures    int           // in a row
-	lastFailure string        // how the latest of them ended
-	lastRun     time.Duration // how long it had run
+	outdated bool // it was stopped because its command line has changed
+	streak   retry.Streak
 }
 
 type childState int
@@ -97,6 +82,8 @@ const (
 	inHurry // end the grace period now
 	inTick
 	inAsked // the watchdog has sent the stop signal, because the lease is about to end
+	// inOutdated says that the command line of the last process is no longer right.
+	inOutdated
 )
 
 // order holds the actions that a step asks for.
@@ -140,6 +127,8 @@ func (c *child) step(now time.Duration, in input) order {
 		if c.state == childUp {
 			c.state, c.until = childClosing, now+max(c.grace, c.leaseGrace)
 		}
+	case inOutdated:
+		return c.replace(now)
 	case inRevoke:
 		return c.revoke(now)
 	case inLose:
@@ -166,19 +155,25 @@ func (c *child) step(now time.Duration, in input) order {
 // failing reports whether the child keeps failing. A process that runs much longer than the
 // one before has recovered, unless it fails again.
 func (c *child) failing(now time.Duration) bool {
-	recovered := c.state == childUp && now-c.began >= max(maxRestartPause, 2*c.lastRun)
-	return c.owned && c.failures >= failingAfter && !recovered
+	recovered := c.state == childUp && now-c.began >= c.streak.Recovery()
+	return c.owned && c.streak.Failure() != "" && !recovered
 }
 
 // countFailure updates the count of failures when a process has ended by itself, or did not start.
-func (c *child) countFailure(now time.Duration) {
-	ran := now - c.began
-	if c.failure == "" || ran >= soundRun {
-		c.failures = 0
+func (c *child) countFailure(now time.Duration) { c.streak.Count(now-c.began, c.failure) }
+
+// replace stops the process so that it starts again with a new command line. A child that was done
+// starts again too, because its share of the work has changed.
+func (c *child) replace(now time.Duration) order {
+	done := c.state == childResting && c.policy == RestartOnFailure && c.failure == ""
+	switch {
+	case done:
+		return c.begin(now)
+	case c.state == childUp:
+		c.state, c.until, c.outdated = childClosing, now+c.grace, true
+		return order{term: true}
 	}
-	if c.failure != "" {
-		c.failures, c.lastFailure, c.lastRun = c.failures+1, c.failure, ran
-	}
+	return order{}
 }
 
 // running reports whether a process of the child may be running.
@@ -192,7 +187,7 @@ func (c *child) begin(now time.Duration) order {
 		return order{}
 	}
 	c.state, c.began, c.ownEnd, c.failure = childUp, now, false, ""
-	c.status = 0
+	c.status, c.outdated = 0, false
 	return order{start: true}
 }
 
@@ -253,10 +248,9 @@ func (c *child) end(now time.Duration, fatal bool) order {
 		c.state = childResting
 		return order{}
 	}
-	if now-c.began >= maxRestartPause {
-		c.pause = 0
+	if c.outdated {
+		return c.begin(now)
 	}
-	c.pause = pause.Backoff{Min: minRestartPause, Max: maxRestartPause}.After(c.pause)
-	c.state, c.until = childPausing, now+c.pause
+	c.state, c.until = childPausing, now+c.streak.NextDelay(now-c.began)
 	return order{}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/rebalance/internal/retry"
+
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -338,7 +340,7 @@ func TestChildKeepsFailing(t *testing.T) {
 		now, _ = c.wake()
 		c.step(now, input{kind: inTick})
 		if c.failing(now) != want {
-			t.Fatalf("after %d failures: failing is %v", c.failures, !want)
+			t.Fatalf("after %+v: failing is %v", c.streak, !want)
 		}
 	}
 	failure := input{kind: inExited, failure: "exit status 1"}
@@ -347,12 +349,41 @@ func TestChildKeepsFailing(t *testing.T) {
 		run(lasts, input{kind: inExited, failure: "signal: killed", ours: true}, false)
 		run(lasts, failure, false)
 		run(lasts, input{kind: inFailed, failure: "no memory"}, true)
-		if !c.failing(now+lasts+time.Second) || c.failing(now+2*lasts+maxRestartPause) {
+		if !c.failing(now+lasts+time.Second) || c.failing(now+2*lasts+retry.MaxDelay) {
 			t.Errorf("after runs of %s, it recovers too early or too late", lasts)
 		}
 		run(lasts, input{kind: inExited}, false)
 	}
 	for range 5 {
-		run(soundRun, failure, false)
+		run(retry.SoundRun, failure, false)
+	}
+}
+
+// A child whose command line is outdated starts again at once and under every policy. That is no failure.
+func TestOutdatedChildStartsAgain(t *testing.T) {
+	for _, policy := range []Policy{Restart, RestartOnFailure, Stop} {
+		c := newChild(policy, time.Second)
+		c.step(0, input{kind: inTurn})
+		for range 2 * retry.FailingAfter {
+			if do := c.step(0, input{kind: inOutdated}); !do.term {
+				t.Fatalf("%s: the outdated child is not stopped: %+v", policy, do)
+			}
+			c.step(0, input{kind: inExited, failure: "signal: terminated"})
+			if do := c.step(0, input{kind: inGone}); !do.start || c.failing(0) {
+				t.Fatalf("%s: %+v, failing %v", policy, do, c.failing(0))
+			}
+		}
+		c.step(0, input{kind: inOutdated})
+		c.step(0, input{kind: inRevoke})
+		if do := c.step(0, input{kind: inGone}); do.start || c.state != childOver {
+			t.Errorf("%s: a child of a revoked partition starts again: %+v", policy, do)
+		}
+	}
+	done := newChild(RestartOnFailure, time.Second)
+	for _, kind := range []inputKind{inTurn, inExited, inGone} {
+		done.step(0, input{kind: kind})
+	}
+	if do := done.step(0, input{kind: inOutdated}); !do.start {
+		t.Errorf("a child that was done does not get its new share of the work: %+v", do)
 	}
 }

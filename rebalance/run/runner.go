@@ -8,12 +8,9 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -28,8 +25,9 @@ import (
 type Config struct {
 	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched.
 	Membership membership.Config
-	// Command is the program and its arguments. {partition}, {topic}, {group} and
-	// {fence} in them are replaced.
+	// Command is the program and its arguments. {partition}, {partitions}, {topic}, {group} and
+	// {fence} in them are replaced, except after a $, where they name a shell's variable. A child
+	// with {partitions} starts again when the number of its topic's partitions changes.
 	Command []string
 	// Grace is how long a child may take to exit after StopSignal. Zero means that it is killed
 	// at once.
@@ -72,6 +70,7 @@ func usualLimits() limits {
 type Runner struct {
 	cfg    Config
 	path   string // of the program; empty where it depends on the partition
+	counts bool   // the command line has {partitions}
 	member *membership.Membership
 	log    *slog.Logger
 	posts  chan func()
@@ -109,6 +108,8 @@ type unit struct {
 	child   *child
 	id      uint64        // of its process; 0 if it has none
 	drained chan struct{} // closed when the child has ended for good; nil if nobody waits
+	// partitions is the number of partitions that its last process was told; 0 before the first.
+	partitions int
 }
 
 // sentFeed is the number of a feed, and the earliest deadline in it.
@@ -156,6 +157,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r.cfg, r.member, r.log = cfg, m, m.Logger()
+	r.counts = countsPartitions(cfg.Command)
 	r.warnings = reporting.NewWarnings(r.log)
 	r.losses = losses{log: r.log, queue: logqueue.Of(cfg.Membership.Logger)}
 	return r, nil
@@ -242,15 +244,9 @@ func (r *Runner) Run(ctx context.Context) error {
 	stopped := ctx.Done()
 	ctx, r.stop = context.WithCancel(ctx)
 	defer r.warnings.Flush()
-	var writing sync.WaitGroup
-	defer writing.Wait()
 	defer r.stop()
-	writing.Go(func() {
-		m := r.cfg.Membership
-		r.reporter.write(ctx, m.Store, m.Root.Group(m.Group).Failing(r.ID()), r.log)
-	})
 	left := make(chan error, 1)
-	go func() { left <- r.member.Run(ctx, r) }()
+	go func() { left <- r.member.Run(ctx, work{r, r.reporter}) }()
 	feed := time.NewTicker(feedPause)
 	defer feed.Stop()
 	defer r.timer.Stop()
@@ -278,6 +274,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		case <-feed.C:
 			r.feed()
 			r.reportFailing()
+			r.replaceOutdated()
 		case <-r.timer.C:
 			r.tick()
 		}
@@ -349,6 +346,7 @@ func (r *Runner) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
+	r.reporter.failed.Store(r.err != nil)
 }
 
 // Narrow implements membership.NarrowWork.
@@ -519,7 +517,8 @@ func (r *Runner) start(u *unit) {
 		r.step(u, input{kind: inFailed, ours: true})
 		return
 	}
-	args, env := r.commandOf(u.o)
+	u.partitions = u.o.Partitions()
+	args, env := r.commandOf(u.o, u.partitions)
 	path := r.path
 	if path == "" {
 		var err error
@@ -540,33 +539,6 @@ func (r *Runner) start(u *unit) {
 	s.ID, u.id = r.lastID, r.lastID
 	r.byID[u.id], r.starting[u.id] = u, true
 	r.send(command{Start: s})
-}
-
-// commandOf returns the child's command line and environment.
-func (r *Runner) commandOf(o *membership.Ownership) (args, env []string) {
-	number, fence := strconv.Itoa(int(o.Partition.Number)), strconv.FormatInt(o.Token, 10)
-	group := r.cfg.Membership.Group
-	replacer := strings.NewReplacer("{partition}", number, "{topic}", o.Partition.Topic, "{group}", group, "{fence}", fence)
-	for _, arg := range r.cfg.Command {
-		args = append(args, replacer.Replace(arg))
-	}
-	ours := map[string]string{
-		"MUSTER_GROUP": group, "MUSTER_TOPIC": o.Partition.Topic, "MUSTER_PARTITION": number,
-		"MUSTER_HOME": strconv.Itoa(int(o.Partition.Home)), "MUSTER_FENCE": fence,
-		"MUSTER_RUN_GROUP": group, // by which a child's muster knows that MUSTER_GROUP is not meant for it
-		"MUSTER_MEMBER":    r.member.ID(), "MUSTER_STREAM": strconv.Itoa(int(o.Stream)),
-	}
-	for _, v := range os.Environ() {
-		// Most programs take the first of two variables of one name.
-		name, _, _ := strings.Cut(v, "=")
-		if _, replaced := ours[name]; !replaced && name != childVariable {
-			env = append(env, v)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(ours)) {
-		env = append(env, name+"="+ours[name])
-	}
-	return args, env
 }
 
 // take handles a report from the watchdog.

@@ -367,13 +367,13 @@ func TestCommandOf(t *testing.T) {
 		t.Setenv(name, "another's")
 	}
 	t.Setenv("KEPT", "as it is")
-	r, err := New(Config{Command: []string{"x", "{topic}/{partition}", "{group} {fence} {other}"}, Watchdog: []string{"x"},
+	r, err := New(Config{Command: []string{"x", "{topic}/{partition}", "{group} {fence} {other}", "{partitions} ${partitions} ${partition}"}, Watchdog: []string{"x"},
 		Membership: membership.Config{Store: memory.New(), Group: "g", ID: "c", Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	args, env := r.commandOf(&membership.Ownership{Partition: registry.Partition{Topic: "t", Home: 2, Number: 3}, Stream: 1, Token: 4})
-	if want := []string{"x", "t/3", "g 4 {other}"}; !slices.Equal(args, want) {
+	args, env := r.commandOf(&membership.Ownership{Partition: registry.Partition{Topic: "t", Home: 2, Number: 3}, Stream: 1, Token: 4}, 12)
+	if want := []string{"x", "t/3", "g 4 {other}", "12 ${partitions} ${partition}"}; !slices.Equal(args, want) {
 		t.Errorf("arguments are %q, want %q", args, want)
 	}
 	got := map[string][]string{}
@@ -382,7 +382,7 @@ func TestCommandOf(t *testing.T) {
 		got[name] = append(got[name], value)
 	}
 	for name, want := range map[string]string{"MUSTER_GROUP": "g", "MUSTER_TOPIC": "t", "MUSTER_PARTITION": "3", "MUSTER_HOME": "2",
-		"MUSTER_FENCE": "4", "MUSTER_MEMBER": "c", "MUSTER_STREAM": "1", "KEPT": "as it is"} {
+		"MUSTER_FENCE": "4", "MUSTER_MEMBER": "c", "MUSTER_STREAM": "1", "MUSTER_PARTITIONS": "12", "KEPT": "as it is"} {
 		if !slices.Equal(got[name], []string{want}) {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
