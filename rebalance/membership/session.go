@@ -217,6 +217,7 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 	ctx, cancel := s.Context(m.ctx)
 	defer cancel()
 	backoff, logged := pause.Backoff{Min: minJoinPause / 4, Max: maxJoinPause / 4, Jitter: true}, false
+	warned := false
 	for {
 		limited, cancel := context.WithTimeout(ctx, m.patience())
 		side, err := cutover.ReadToStart(limited, m.store, m.cfg.Root, m.cfg.Group)
@@ -229,6 +230,10 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 		if waits && !logged {
 			m.log.Info("waiting until the group has moved from ZooKeeper to Muster")
 			logged = true
+		}
+		if err != nil && !warned && ctx.Err() == nil {
+			m.log.Warn("cannot start yet, trying again", "error", err)
+			warned = true
 		}
 		if !backoff.Wait(ctx) {
 			return false

@@ -9,12 +9,15 @@
 // still, lose sessions; requests and answers are lost or late; watches lag and break;
 // topics, partitions and brokers come and go; people delete keys. In half of the runs
 // the registry serves one request at a time, so that its answers get slower with its load,
-// and in a third the members act as they do in a large group. Then nothing goes
-// wrong any more, and the group must become quiet. One seed decides everything.
+// and in a third the members act as they do in a large group. In a quarter, members
+// reserve their places, an operator pauses and drains, claims are denied, and some members may
+// know none of that. Then nothing goes wrong any more, and the group must become quiet. One seed
+// decides everything.
 //
 // An observer judges what users see: records handed over, commits admitted, and who
 // becomes an owner. After every step no two members deliver a partition, nothing
-// acknowledged is lost, and no committed offset goes back. After quiet each partition
+// acknowledged is lost, and no committed offset goes back. No member that obeys delivers a
+// partition after its pause has returned. After quiet each partition
 // has the owner that the strategy says, nothing is left of members that are gone,
 // history tells it all, and a change moves what it must once and touches nothing else.
 //
@@ -33,5 +36,6 @@
 //
 // Files: world_test.go, time and what the registry brings; link_test.go, what goes
 // wrong between a member and the registry; process_test.go and delivery_test.go, the
-// simulated driver; coordinator_test.go, offsets in the topic; observer_test.go, the judge; schedule_test.go, what happens when.
+// simulated driver; coordinator_test.go, offsets in the topic; observer_test.go, the judge; schedule_test.go, what happens when;
+// placement_test.go, reservations, pauses and drains.
 package simulation

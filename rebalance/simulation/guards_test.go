@@ -51,6 +51,8 @@ const (
 	dualMaximum
 	confirmClaim
 	machineConfirm
+	claimPaused
+	machinePause
 	numGuards
 )
 
@@ -104,6 +106,9 @@ var guardNames = [numGuards]string{
 
 	confirmClaim:   "a claim in a large group is answered only when the view has reached it",
 	machineConfirm: "machine: a claim in a large group counts only if the newest snapshot confirms it",
+
+	claimPaused:  "a claim requires the pauses of its snapshot",
+	machinePause: "machine: a pause applies at once",
 }
 
 func (g guard) String() string { return guardNames[g] }
@@ -121,5 +126,6 @@ func (g guard) inMachine(allLarge bool) guards.Off {
 		Doubt:        g == machineDoubt,
 		Target:       g == machineTarget,
 		Refusal:      g == machineRefusal,
+		Pause:        g == machinePause,
 	}
 }

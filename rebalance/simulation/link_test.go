@@ -242,6 +242,8 @@ func (w *world) without(t registry.Txn) registry.Txn {
 			return p == claims && strings.HasPrefix(c.Key, w.root.Topics())
 		case claimTarget:
 			return p == claims && c.Key == w.group.Target()
+		case claimPaused:
+			return p == claims && c.Key == w.group.Paused()
 		case releaseCompare:
 			return p == releases && owner
 		case commitFence:

@@ -71,6 +71,7 @@ func (b *observer) handOver(o *delivery, offset int64) {
 		w.fail("%s hands over %s under token %d, which was ended by hand %s ago", o.p.id, o.partition, o.token, w.now-since)
 	}
 	if !excused {
+		w.checkPromises(o)
 		if _, err := w.twin.Remaining(ctx, o.session.lease); err != nil {
 			w.fail("%s hands over %s offset %d after its lease ran out", o.p.id, o.partition, offset)
 		}
@@ -391,6 +392,9 @@ func (w *world) verify() string {
 	if why.Len() > 0 {
 		return why.String()
 	}
+	if why := w.disobedience(); why != "" {
+		return why
+	}
 	v := &w.views[len(w.views)-1]
 	due, err := v.assign()
 	if err != nil {
@@ -429,6 +433,9 @@ func (w *world) verify() string {
 	}
 	n := 0
 	for part, thread := range due.All() {
+		if w.restsPaused(part, thread) {
+			continue
+		}
 		n++
 		kv, there := owners[w.group.Owner(part)]
 		switch {

@@ -23,6 +23,13 @@ type process struct {
 	record  registry.ConsumerRecord
 	largest bool // reset policy; else smallest
 
+	window       time.Duration // for a successor; 0 is none
+	registeredAt int64
+	withdrawn    int64  // the last registration that was deleted for a drain
+	drained      bool   // as its own registration says
+	denied       string // a topic that it may not claim until deniedUntil
+	deniedUntil  time.Duration
+
 	session    *session
 	registered bool
 	leaving    bool
@@ -141,6 +148,7 @@ func (w *world) start(id string, rec registry.ConsumerRecord, largest bool) *pro
 		watches: map[registry.Partition]*ownerWatch{}, table: map[registry.Partition]*delivery{},
 		workers: map[registry.Partition]*delivery{}, turns: map[streamID]*turnState{}, early: map[registry.Partition]offsets.Position{}}
 	p.link = link{w, p}
+	p.drawKind()
 	p.offsets = w.store(p)
 	w.procs = append(w.procs, p)
 	w.tell("%s starts: %v %v", id, rec.Subscription, rec.Strategy)
@@ -289,9 +297,10 @@ func (p *process) open(t *task, former *session) (*session, error) {
 // into it: the session ends if another process has the id by then.
 func (p *process) register(t *task, s *session, again bool) {
 	key := p.w.group.ID(p.id)
-	value, err := registry.Encode(p.record)
-	p.w.must(err)
 	for pause := minJoinPause; s.alive() && p.session == s; pause = min(2*pause, maxJoinPause) {
+		rec := p.registration()
+		value, err := registry.Encode(rec)
+		p.w.must(err)
 		t.within(callLimit)
 		res, err := p.link.Txn(ctx, registry.Txn{
 			If:   []registry.Cond{registry.Absent(key)},
@@ -306,6 +315,8 @@ func (p *process) register(t *task, s *session, again bool) {
 			reg = registry.Registration{Key: key, Revision: res.Revision}
 		case res.Items[0].KVs[0].Lease == s.lease:
 			reg = registry.Registration{Key: key, Revision: res.Items[0].KVs[0].ModRevision}
+		case p.succeed(s, res.Items[0].KVs[0], rec):
+			continue
 		case again:
 			p.post(func() {
 				if p.session == s && !p.leaving {
@@ -318,11 +329,15 @@ func (p *process) register(t *task, s *session, again bool) {
 			p.post(func() {
 				if p.session == s {
 					p.w.tell("%s is registered at %d", p.id, reg.Revision)
-					p.registered = true
+					p.registered, p.registeredAt = true, reg.Revision
 					p.step(rebalance.Registered{Registration: reg})
+					p.followDrain()
 				}
 			})
 			return
+		}
+		if p.window > 0 {
+			pause = minJoinPause // a successor watches its predecessor's key
 		}
 		t.sleep(pause)
 	}
@@ -388,11 +403,13 @@ func (p *process) unregister(s *session) {
 	p.w.spawn(p, func(t *task) {
 		t.within(callLimit)
 		key := p.w.group.ID(p.id)
-		_, _ = p.link.Txn(ctx, registry.Txn{
-			If:   []registry.Cond{registry.HeldBy(key, s.lease)},
-			Then: []registry.Op{registry.Delete(key)},
-			Else: []registry.Op{registry.Get(key)},
-		})
+		if !p.reserve(s) {
+			_, _ = p.link.Txn(ctx, registry.Txn{
+				If:   []registry.Cond{registry.HeldBy(key, s.lease)},
+				Then: []registry.Op{registry.Delete(key)},
+				Else: []registry.Op{registry.Get(key)},
+			})
+		}
 		s.over = true
 		_ = p.link.Revoke(ctx, s.lease) // else it runs out
 		p.w.tell("%s has left", p.id)
@@ -435,7 +452,11 @@ func (p *process) lag() time.Duration {
 func (p *process) takeSnapshot(v *view) {
 	s := v.snapshot
 	s.Registered = v.registered[p.id]
+	if !p.record.Obeys {
+		s.Paused, s.PausedRecord = nil, 0
+	}
 	p.step(s)
+	p.followDrain()
 }
 
 func (p *process) step(e rebalance.Event) {
@@ -528,6 +549,11 @@ func (p *process) act(a rebalance.Action) *delivery {
 func (p *process) claim(t *task, s *session, a rebalance.Claim) {
 	w := p.w
 	t.within(callLimit)
+	all := a.Wants
+	a.Wants = slices.DeleteFunc(slices.Clone(all), func(want rebalance.Want) bool { return p.isDenied(want.Partition.Topic) })
+	if len(a.Wants) < len(all) {
+		w.counts[deniedClaims]++
+	}
 	list := make([]registry.OwnerClaim, len(a.Wants))
 	for i, want := range a.Wants {
 		topic := want.Partition.Topic
@@ -543,6 +569,9 @@ func (p *process) claim(t *task, s *session, a rebalance.Claim) {
 	}
 	if a.Confirm {
 		guard.IDs = ""
+	}
+	if p.record.Obeys {
+		guard.Paused, guard.PausedRevision = w.group.Paused(), a.Paused
 	}
 	results, revision, err := registry.Claim(ctx, p.link, s.lease, guard, list, p.note(registry.ActionClaimed, a.Reason))
 	for w.off == recomputeStale && errors.Is(err, registry.ErrStale) && s.alive() {
@@ -568,6 +597,7 @@ func (p *process) claim(t *task, s *session, a rebalance.Claim) {
 		}
 		answer.Outcomes = append(answer.Outcomes, o)
 	}
+	answer.Outcomes = withDenials(all, a.Wants, answer.Outcomes)
 	if answer.Unknown {
 		p.doubt(s, err)
 	}

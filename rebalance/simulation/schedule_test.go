@@ -76,6 +76,14 @@ const (
 	queuedTooLong
 	confirmedKeys
 	endedSessions
+	oldMembers
+	reservations
+	takenReservations
+	returnedPauses
+	drains
+	followedDrains
+	deniedClaims
+	calmRestarts
 	numCounts
 )
 
@@ -86,7 +94,8 @@ var countNames = [numCounts]string{"joins", "leaves", "crashes", "restarts at on
 	"records finished again", "commits admitted", "target records deleted by hand", "target records garbled", "targets written", "stale proposals", "refusals told", "members with a filter",
 	"second processes with an id", "outages of the registry", "suspends of all", "compactions", "calm joins", "calm leaves", "calm partitions", "calm crashes", "calm broker losses", "calm topics of no concern",
 	"crashes of the coordinator", "coordinators that begin anew", "sweeps that forget floors", "fences that the owner key proved", "commits admitted in the topic",
-	"requests that queued for a second", "requests given up in the queue", "claims confirmed by the view", "sessions lost"}
+	"requests that queued for a second", "requests given up in the queue", "claims confirmed by the view", "sessions lost",
+	"members that know no orders", "places reserved", "reserved places taken", "pauses that returned", "drains", "registrations replaced for a drain", "denied claims", "calm restarts"}
 
 // result is what one run came to.
 type result struct {
@@ -115,11 +124,16 @@ func simulate(seed uint64, off guard, trace func(string)) (r result) {
 	}()
 	w.draw()
 	w.drawLoad(seed)
+	w.drawPlacement(seed)
 	w.begin()
 	w.storm()
 	r.quiet = w.calm()
 	for range 2 {
 		w.calmChange()
+	}
+	if w.profile.placement {
+		w.calmPlacement()
+		w.endOrders()
 	}
 	w.drain()
 	return r
@@ -346,6 +360,12 @@ func (w *world) disturb() {
 	p := w.someone()
 	if p == nil {
 		w.join()
+		return
+	}
+	for w.profile.placement && w.chance(2) && !p.dead {
+		w.disturbPlacement(p)
+	}
+	if p.dead {
 		return
 	}
 	switch w.r.IntN(26) {
@@ -593,7 +613,9 @@ func (w *world) calmChange() {
 		w.join()
 	case 1:
 		w.counts[calmLeaves]++
-		w.someone().leave()
+		p := w.someone()
+		p.leave()
+		bound += p.window
 	case 2:
 		w.counts[calmPartitions]++
 		if len(w.lists["a"]) > 0 {

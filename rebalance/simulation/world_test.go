@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -45,6 +46,9 @@ type world struct {
 	ids         map[string]registry.KV // by id
 	topics      map[string]registry.KV // records, by topic
 	target      *registry.KV
+	paused      *registry.KV
+	orders      placement.Record // parsed from paused
+	promises    []*promise
 	lists       map[string][]registry.Partition // of those in topics
 	down        map[int32]bool                  // brokers that are lost
 	watches     map[string][]*ownerWatch
@@ -75,6 +79,8 @@ type profile struct {
 	members    int
 	partitions int
 	disturb    int  // how many disturbances
+	placement  bool // there are reservations, pauses, drains and denied claims
+	oldMembers bool // some members know none of those
 	allLarge   bool // members act as in a large group, however few they are
 	// service is what the registry takes for a request, and for every eighth key that a condition
 	// compares. Requests wait for each other.
@@ -84,6 +90,7 @@ type profile struct {
 // view is the group at one revision, made once for all members.
 type view struct {
 	snapshot   rebalance.Snapshot
+	orders     placement.Record
 	registered map[string]int64
 	changed    map[string]int64 // topic -> mod-revision of its record
 	since      int64            // oldest registration
@@ -379,6 +386,14 @@ func (w *world) took() {
 				kv := e.KV
 				w.target = &kv
 			}
+		case e.Key == w.group.Paused():
+			viewed, w.paused = true, nil
+			if !e.Deleted {
+				w.paused = new(e.KV)
+			}
+			var err error
+			w.orders, err = placement.Parse(w.paused)
+			w.must(err)
 		case strings.HasPrefix(e.Key, w.root.Topics()):
 			name := strings.TrimPrefix(e.Key, w.root.Topics())
 			if strings.Contains(name, "/") {
@@ -426,6 +441,8 @@ func (w *world) look() {
 		v.changed[name] = w.topics[name].ModRevision
 	}
 	v.snapshot, _ = w.reader.Read(w.seen, ids, topics, w.target) // what is garbled is left out
+	w.must(w.reader.ReadPauses(&v.snapshot, w.paused))
+	v.orders = w.orders
 	w.views = append(w.views, v)
 	i := len(w.views) - 1
 	for _, p := range w.procs {
