@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/base/buildinfo"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
@@ -236,7 +237,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	}
 	rec := r.opts.Record
 	rec.Version, rec.Host, rec.Port, rec.JMXPort = 1, r.opts.Host, r.opts.Port, -1
-	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), registry.FormatShareGroups, r.kafkaTopics
+	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), placement.Format, r.kafkaTopics
 	rec.MusterVersion, _ = buildinfo.Read()
 	return registry.Encode(rec)
 }

@@ -167,6 +167,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	before := state()
 	for _, line := range []string{"topics create more", "topics alter orders --partitions 2", "topics delete orders", "produce orders", "produce more",
 		"consume orders --group shop", "run --group shop --topic orders -- true", "groups delete shop", "groups delete moved",
+		"groups pause shop", "groups resume shop", "groups drain --host node1",
 		"offsets reset shop --to-earliest --execute", "offsets reset moved --to-latest --execute", "offsets undo shop --execute",
 		"offsets import --backwards " + n.dir + "/export", "offsets delete shop --topic orders", "offsets delete moved --topic orders", "offsets migrate shop",
 		"offsets migrate advance dual", "offsets migrate rollback dual", "brokers forget 7", "cluster remove 127.0.0.1",

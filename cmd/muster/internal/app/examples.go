@@ -111,6 +111,23 @@ muster groups history shop --partition orders/3 --since 1h`,
 # Follow rebalances and commits
 muster groups watch shop --offsets`,
 
+	"muster groups owner": `
+# Where do I send a call for this customer?
+muster groups owner shop --topic orders --key customer-17`,
+
+	"muster groups pause": `
+# Stop one partition; the others go on
+muster groups pause shop --topic orders:7 --reason 'bad record'`,
+
+	"muster groups resume": `muster groups resume shop`,
+
+	"muster groups drain": `
+# Move one member's partitions to the others
+muster groups drain shop web-2
+# Empty a host in all groups, and take it back later
+muster groups drain --host node-b --reason 'kernel upgrade'
+muster groups drain --host node-b --undo`,
+
 	"muster groups delete": `muster groups delete shop`,
 
 	"muster offsets show": `muster offsets show shop`,

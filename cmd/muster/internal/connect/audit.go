@@ -19,9 +19,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// AuditedCommands delete something, set offsets, accept a danger, or change who may do what.
+// AuditedCommands delete something, set offsets, stop or move work, accept a danger, or change who may do what.
 var AuditedCommands = []string{
 	"topics delete", "groups delete", "offsets delete", "offsets reset", "offsets undo", "offsets import", "cutover copy-spout", "cutover accept",
+	"groups pause", "groups resume", "groups drain",
 	"users delete", "acls delete", "registry delete", "registry repair", "brokers forget", "cluster remove",
 	"users create", "users alter", "acls create", "profiles create", "profiles renew", "profiles revoke", "registry rotate-key", "cluster rotate-ca",
 }

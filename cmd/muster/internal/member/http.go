@@ -26,8 +26,33 @@ type Standing interface {
 	Standing(ctx context.Context) (membership.Standing, error)
 }
 
-// Pages serves the metrics and probes of m, whose loop must answer within limit.
-func Pages(log *slog.Logger, m Standing, limit time.Duration, metrics ...prometheus.Collector) http.Handler {
+// Probes says when a member is healthy and ready.
+type Probes struct {
+	Limit time.Duration // within which the member's loop must answer
+	// NeedsWork makes a member unready if it has partitions, and the work on all of them keeps failing.
+	NeedsWork bool
+}
+
+// readiness returns the checks of /readyz besides that of the loop.
+func (p Probes) readiness(s membership.Standing) []monitor.Check {
+	registration := monitor.Check{Name: "registration", OK: s.Registered || s.Waiting, Reason: "the member is not registered under a live session"}
+	switch {
+	case s.Registered:
+		registration.Reason = fmt.Sprintf("registered, session has %.1f s left, %s owned", s.Left.Seconds(), safetext.Count(s.Owned, "partition"))
+	case s.Waiting:
+		registration.Reason = "waits to take the place of the process that has its id"
+	}
+	if !p.NeedsWork {
+		return []monitor.Check{registration}
+	}
+	work := monitor.Check{Name: "work", OK: s.Owned == 0 || s.Failing < s.Owned,
+		Reason: fmt.Sprintf("keeps failing on %d of %s", s.Failing, safetext.Count(s.Owned, "partition"))}
+	return []monitor.Check{registration, work}
+}
+
+// Pages serves the metrics and probes of m.
+func Pages(log *slog.Logger, m Standing, probes Probes, metrics ...prometheus.Collector) http.Handler {
+	limit := probes.Limit
 	r := prometheus.NewRegistry()
 	guard := contain.New(r, log)
 	guard.Registerer(r).MustRegister(append(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
@@ -48,11 +73,7 @@ func Pages(log *slog.Logger, m Standing, limit time.Duration, metrics ...prometh
 	}))
 	mux.Handle("GET /readyz", monitor.Probe("ready", func(ctx context.Context) []monitor.Check {
 		s, loop := ask(ctx)
-		registration := monitor.Check{Name: "registration", OK: s.Registered, Reason: "the member is not registered under a live session"}
-		if s.Registered {
-			registration.Reason = fmt.Sprintf("registered, session has %.1f s left, %s owned", s.Left.Seconds(), safetext.Count(s.Owned, "partition"))
-		}
-		return []monitor.Check{loop, registration}
+		return append([]monitor.Check{loop}, probes.readiness(s)...)
 	}))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "muster member "+m.ID()+": /metrics /healthz /readyz\n")

@@ -39,9 +39,11 @@ func TestProbesOfAMember(t *testing.T) {
 		{fakeMember{}, 200, 503, "healthy\n", "not ready: registration: the member is not registered"},
 		{fakeMember{stands: membership.Standing{Registered: true, Left: 5 * time.Second, Owned: 3}}, 200, 200, "healthy\n",
 			"ok     registration: registered, session has 5.0 s left, 3 partitions owned"},
+		{fakeMember{stands: membership.Standing{Waiting: true}}, 200, 200, "healthy\n", "ok     registration: waits to take the place"},
+		{fakeMember{stands: membership.Standing{Registered: true, Owned: 3, Failing: 3}}, 200, 200, "healthy\n", "ok     registration"},
 		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not responded", "not ready: loop: has not responded"},
 	} {
-		s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &c.member, time.Millisecond, membership.NewMetrics()))
+		s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &c.member, Probes{Limit: time.Millisecond}, membership.NewMetrics()))
 		if status, body := readPage(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {
 			t.Errorf("%+v: %d %s", c.member, status, body)
 		}
@@ -52,12 +54,26 @@ func TestProbesOfAMember(t *testing.T) {
 	}
 }
 
+func TestMemberWhoseWorkAllFailsIsNotReady(t *testing.T) {
+	for _, c := range []struct{ owned, failing, status int }{{0, 0, 200}, {3, 0, 200}, {3, 2, 200}, {3, 3, 503}, {1, 1, 503}} {
+		m := &fakeMember{stands: membership.Standing{Registered: true, Owned: c.owned, Failing: c.failing}}
+		s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), m, Probes{Limit: time.Minute, NeedsWork: true}))
+		if status, body := readPage(t, s.URL+"/readyz"); status != c.status {
+			t.Errorf("%+v: %d %s", c, status, body)
+		}
+		if status, body := readPage(t, s.URL+"/healthz"); status != 200 {
+			t.Errorf("%+v: a restart would not help, but /healthz says %d %s", c, status, body)
+		}
+		s.Close()
+	}
+}
+
 type panickingMember struct{ fakeMember }
 
 func (*panickingMember) Standing(context.Context) (membership.Standing, error) { panic(contain.Drill) }
 
 func TestMemberCountsAPanicOfItsEndpoint(t *testing.T) {
-	s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &panickingMember{}, time.Minute, membership.NewMetrics()))
+	s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &panickingMember{}, Probes{Limit: time.Minute}, membership.NewMetrics()))
 	defer s.Close()
 	readPage(t, s.URL+"/readyz")
 	if _, body := readPage(t, s.URL+"/metrics"); !strings.Contains(body, `muster_panics_total{part="http"} 1`) {

@@ -18,6 +18,18 @@ func MemberHTTPFlag() cli.Flag {
 	return &cli.StringFlag{Name: "http", Usage: "`HOST:PORT` where /healthz, /readyz and /metrics are served (default: not served)"}
 }
 
+// PlaceFlags returns the flags that tell others about a member's place. --advertise has no variable,
+// because MUSTER_ADVERTISE is the daemon's.
+func PlaceFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.DurationFlag{Name: "restart-window", DefaultText: "0, none", Usage: "after a clean stop, keep this member's partitions that long for the next process with its --id; up to 60s"},
+		&cli.StringFlag{Name: "advertise", Usage: "`ADDRESS` at which callers reach this member, for muster groups owner; {partition} in it stands for the partition's number"},
+	}
+}
+
+// UnreadyFlag is the name of the flag that makes readiness depend on the work.
+const UnreadyFlag = "unready-when-failing"
+
 // ServeMember serves health and metrics of a member, if --http asks for it, until stop.
 func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ...prometheus.Collector) (stop func(), err error) {
 	text := c.String("http")
@@ -34,5 +46,5 @@ func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ..
 	}
 	stderr, _ := c.App.ErrWriter.(*logqueue.Queue)
 	metrics = append(metrics, monitor.DroppedLines(stderr.Dropped))
-	return monitor.Serve(ln, member.Pages(log, m, member.StandingLimit, metrics...), log), nil
+	return monitor.Serve(ln, member.Pages(log, m, member.Probes{Limit: member.StandingLimit, NeedsWork: c.Bool(UnreadyFlag)}, metrics...), log), nil
 }

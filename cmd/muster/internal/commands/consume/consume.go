@@ -54,7 +54,7 @@ func Command() *cli.Command {
 		Name:      "consume",
 		Usage:     "print the records of topics, alone or as a member of a group",
 		ArgsUsage: "[TOPIC...]",
-		Flags:     append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...),
+		Flags:     slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
 		Action:    cmdline.UntilStopped(consume),
 	}
 }
@@ -141,6 +141,9 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 		if c.IsSet("id") || c.IsSet("strategy") {
 			return cfg, cmdline.WrongUse("--id and --strategy need --group")
 		}
+		if c.IsSet("restart-window") || c.IsSet("advertise") {
+			return cfg, cmdline.WrongUse("--restart-window and --advertise need --group")
+		}
 		cfg.Group, cfg.Reset = reading.PrivateGroup, consumer.Smallest
 	}
 	if c.Bool("from-beginning") {
@@ -149,6 +152,10 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 	settings := member.Settings{Config: &cfg, Streams: int32(min(max(c.Int("streams"), -1), 1<<30))}
 	if err := settings.Apply(c.StringSlice("set")); err != nil {
 		return cfg, err
+	}
+	cfg.RestartWindow, cfg.Address = c.Duration("restart-window"), c.String("advertise")
+	if cfg.RestartWindow > 0 && cfg.ID == "" {
+		return cfg, cmdline.WrongUse("--restart-window needs --id")
 	}
 	cfg.Streams = settings.Streams
 	cfg.NoStartCommit = cfg.ManualCommit // this command then never commits

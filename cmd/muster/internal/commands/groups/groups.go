@@ -11,7 +11,7 @@ import (
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "groups",
-		Usage: "show who owns which partition of a group and why, and delete groups",
+		Usage: "show who owns which partition of a group and why; pause, drain and delete groups",
 		Subcommands: []*cli.Command{
 			listCommand(),
 			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME…", Flags: connect.TableFlags(), Action: describeGroups},
@@ -19,6 +19,10 @@ func Command() *cli.Command {
 			planCommand(),
 			historyCommand(),
 			watchCommand(),
+			ownerCommand(),
+			pauseCommand(),
+			resumeCommand(),
+			drainCommand(),
 			{Name: "delete", Usage: "delete groups that have no members, with their offsets", ArgsUsage: "NAME…", Flags: connect.Flags(), Action: deleteGroups},
 		},
 	}

@@ -16,7 +16,7 @@ import (
 func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
-		Flags: connect.Flags(&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}, storeFlag("both"), cmdline.ForceReadersFlag()),
+		Flags: connect.Flags(cmdline.PartitionsFlag(), storeFlag("both"), cmdline.ForceReadersFlag()),
 		Action: func(c *cli.Context) error {
 			d, err := deletionOf(c)
 			if err != nil {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,7 +12,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/offsets/transfer"
-	"github.com/muster-io/muster/registry"
 )
 
 // Command returns muster offsets.
@@ -97,25 +94,10 @@ func (f *footnotes) print(w io.Writer) {
 // selections reads --topic T[:p,…].
 func selections(c *cli.Context) ([]transfer.Selection, error) {
 	var list []transfer.Selection
-	for _, text := range c.StringSlice("topic") {
-		topic, numbers, given := strings.Cut(text, ":")
-		if err := registry.ValidateTopicName(topic); err != nil {
-			return nil, cmdline.WrongUse("--topic: %w", err)
-		}
-		sel := transfer.Selection{Topic: topic}
-		for _, n := range strings.Split(numbers, ",") {
-			if !given {
-				break
-			}
-			number, err := strconv.ParseInt(n, 10, 32)
-			if err != nil || number < 0 {
-				return nil, cmdline.WrongUse("--topic %q: want TOPIC or TOPIC:PARTITION,…", text)
-			}
-			sel.Numbers = append(sel.Numbers, int32(number))
-		}
-		list = append(list, sel)
-	}
-	return list, nil
+	err := cmdline.EachPartitions(c, func(topic string, numbers []int32) {
+		list = append(list, transfer.Selection{Topic: topic, Numbers: numbers})
+	})
+	return list, err
 }
 
 // someGroups is cmdline.SomeGroups, but refuses a verb among the groups.

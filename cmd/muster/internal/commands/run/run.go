@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -45,13 +46,14 @@ func Command() *cli.Command {
 		&cli.BoolFlag{Name: "prefix", Usage: "begin each line that a child prints with its topic and partition"},
 		&cli.DurationFlag{Name: "session-timeout", DefaultText: "6s", Usage: "time after which a silent member loses its partitions, 2s to 60s"},
 		settings.MemberHTTPFlag(),
+		&cli.BoolFlag{Name: settings.UnreadyFlag, Usage: "fail /readyz while this member has partitions, and the children of all of them keep failing"},
 		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 	}
 	return &cli.Command{
 		Name:      "run",
 		Usage:     "join a group and run a command for each owned partition",
-		ArgsUsage: "-- COMMAND [ARGUMENT...]; {partition}, {topic}, {group} and {fence} are replaced",
-		Flags:     append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...),
+		ArgsUsage: "-- COMMAND [ARGUMENT...]; {partition}, {partitions}, {topic}, {group} and {fence} are replaced",
+		Flags:     slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
 		Action:    stopAtQuit(cmdline.UntilStopped(runChildren)),
 	}
 }
@@ -144,12 +146,19 @@ func runChildren(c *cli.Context) error {
 	if c.Bool("preserve-status") && cfg.OnExit != runner.Stop {
 		return cmdline.WrongUse("--preserve-status needs --on-exit stop")
 	}
+	if c.Bool(settings.UnreadyFlag) && c.String("http") == "" {
+		return cmdline.WrongUse("--%s needs --http", settings.UnreadyFlag)
+	}
 	topics := map[string]int32{}
 	for _, topic := range c.StringSlice("topic") {
 		topics[topic] = int32(min(max(c.Int("streams"), -1), 1<<30))
 	}
 	cfg.Membership = membership.Config{Group: c.String("group"), ID: c.String("id"), SessionTimeout: c.Duration("session-timeout"),
 		Subscription: membership.Subscription{Topics: topics}, Strategies: member.StrategyNames(c.String("strategy"))}
+	cfg.Membership.RestartWindow, cfg.Membership.Address = c.Duration("restart-window"), c.String("advertise")
+	if cfg.Membership.RestartWindow > 0 && cfg.Membership.ID == "" {
+		return cmdline.WrongUse("--restart-window needs --id")
+	}
 	if err := validate(cfg); err != nil {
 		return err
 	}

@@ -1,0 +1,133 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/steer"
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/placement"
+)
+
+func pauseCommand() *cli.Command {
+	return &cli.Command{
+		Name: "pause", Usage: "stop the work on a group's partitions until they are resumed; no other partition moves", ArgsUsage: "GROUP",
+		Flags: connect.Flags(cmdline.PartitionsFlag(), reasonFlag(), orderWaitFlag()), Action: pauseGroup,
+	}
+}
+
+func resumeCommand() *cli.Command {
+	return &cli.Command{
+		Name: "resume", Usage: "end a group's pauses", ArgsUsage: "GROUP",
+		Flags: connect.Flags(cmdline.PartitionsFlag(), reasonFlag()), Action: resumeGroup,
+	}
+}
+
+// maxReason bounds --reason, in bytes.
+const maxReason = 256
+
+func reasonFlag() cli.Flag {
+	return &cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells others why; describe, status and history show it"}
+}
+
+func orderWaitFlag() cli.Flag {
+	return &cli.DurationFlag{Name: "wait", Value: time.Minute, Usage: "how long to wait until the members have released the partitions; the exit status is 1 if they have not, and 0 does not wait"}
+}
+
+// withSteerer checks the flags that all orders share, and connects.
+func withSteerer(c *cli.Context, f func(context.Context, steer.Steerer) error) error {
+	reason, wait := c.String("reason"), c.Duration("wait")
+	if len(reason) > maxReason || !utf8.ValidString(reason) {
+		return cmdline.WrongUse("--reason has %d bytes: want up to %d bytes of UTF-8", len(reason), maxReason)
+	}
+	if wait < 0 {
+		return cmdline.WrongUse("--wait %s: want 0 or more", wait)
+	}
+	// Only a drain in all groups reads and writes much.
+	limit := connect.CallLimit
+	if !c.Args().Present() {
+		limit = connect.LongLimit
+	}
+	return connect.WithLimit(c, wait+limit, func(ctx context.Context, cl *connect.Client) error {
+		if err := cl.RequireAdministrator(ctx); err != nil {
+			return err
+		}
+		order := placement.Order{By: connect.Operator(), Reason: reason, Time: time.Now().UnixMilli()}
+		return f(ctx, steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
+	})
+}
+
+// groupAndScopes reads the argument and --topic.
+func groupAndScopes(c *cli.Context) (name string, scopes []placement.Scope, err error) {
+	if name, err = cmdline.GroupArgument(c); err != nil {
+		return "", nil, err
+	}
+	err = cmdline.EachPartitions(c, func(topic string, numbers []int32) {
+		scopes = append(scopes, placement.Scope{Topic: topic, Partitions: slices.Compact(slices.Sorted(slices.Values(numbers)))})
+	})
+	return name, scopes, err
+}
+
+func pauseGroup(c *cli.Context) error {
+	name, scopes, err := groupAndScopes(c)
+	if err != nil {
+		return err
+	}
+	return withSteerer(c, func(ctx context.Context, s steer.Steerer) error {
+		r, err := s.Pause(ctx, name, scopes)
+		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
+			switch {
+			case len(r.Pending) > 0:
+				output.Say(w, "pausing %s in group %s; %s not released yet", r.Subject, name, safetext.Count(len(r.Pending), "partition"))
+			case r.Changed:
+				output.Say(w, "paused %s in group %s", r.Subject, name)
+			default:
+				output.Say(w, "group %s had paused %s already", name, r.Subject)
+			}
+		}))
+	})
+}
+
+func resumeGroup(c *cli.Context) error {
+	name, scopes, err := groupAndScopes(c)
+	if err != nil {
+		return err
+	}
+	return withSteerer(c, func(ctx context.Context, s steer.Steerer) error {
+		r, err := s.Resume(ctx, name, scopes)
+		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
+			switch {
+			case r.Changed:
+				output.Say(w, "resumed %s in group %s", r.Subject, name)
+			case len(scopes) == 0:
+				output.Say(w, "group %s has no pause", name)
+			default:
+				output.Say(w, "%s is not paused in group %s", r.Subject, name)
+			}
+			for _, p := range r.Record.Pauses {
+				output.Say(w, "still paused: %s", p.Subject())
+			}
+		}))
+	})
+}
+
+// showOrder prints the notices and the result of an order. A refused order has no table.
+func showOrder(c *cli.Context, r steer.Result, table func(io.Writer)) error {
+	for _, notice := range r.Notices {
+		output.Notice(c, "%s", notice)
+	}
+	return output.Show(c, r, func(w io.Writer) {
+		if r.Stored {
+			table(w)
+		}
+	})
+}
