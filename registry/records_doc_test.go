@@ -64,7 +64,7 @@ func TestRegistryPage(t *testing.T) {
 			t.Errorf("%s is not in the table", pattern(kv.Key))
 		}
 	}
-	for _, kind := range []string{"cluster", "producer", "broker", "topic", "count", "state", "config", "deletion", "consumer", "owner", "offset", "target", "history",
+	for _, kind := range []string{"cluster", "producer", "broker", "topic", "count", "state", "config", "deletion", "consumer", "owner", "offset", "target", "paused", "history",
 		"groupconfig", "migration", "storage", "reset", "last_reset", "since", "protocol", "superseded"} {
 		if kinds[kind] == 0 {
 			t.Errorf("no example of kind %s", kind)
@@ -102,7 +102,7 @@ func pattern(key string) string {
 		p[3] = "<topic>"
 	case p[1] == "consumers" && (p[3] == "ids" || p[3] == "storage"):
 		p[2], p[4] = "<group>", "<consumer>"
-	case p[1] == "consumers" && len(p) == 4:
+	case p[1] == "consumers" && (len(p) == 4 || p[3] == "target"):
 		p[2] = "<group>"
 	case p[1] == "consumers" && p[3] == "history":
 		p[2], p[4] = "<group>", "<entry>"

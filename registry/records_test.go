@@ -77,6 +77,8 @@ func parse(root Root, kv KV) (kind string, rec any, err error) {
 		return "offset", n, err
 	case KindTarget: // read by package rebalance
 		return "target", string(kv.Value), nil
+	case KindPaused: // read by package placement
+		return "paused", string(kv.Value), nil
 	case KindHistory:
 		rec, err := ParseHistory(kv)
 		return "history", rec, err

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -414,5 +415,61 @@ func TestRestartsWithinTheWindowAreNotRestless(t *testing.T) {
 		if f := o.Latest().Groups[0]; slices.ContainsFunc(f.Troubles, func(t groups.Trouble) bool { return t.Kind == groups.TroubleRebalancing }) {
 			t.Errorf("%+v", f.Troubles)
 		}
+	})
+}
+
+// The other tests write the history by hand. Here real members write it.
+func TestHistoryOfRealMembers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := &play{stage: newStage(t)}
+		p.topic("t", 2)
+		start := func(id string) (stop func()) {
+			ctx, cancel := context.WithCancel(t.Context())
+			done := make(chan error)
+			cfg := membership.Config{Store: p.st, Group: "g", ID: id, RestartWindow: 30 * time.Second, Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}
+			go func() {
+				done <- membership.Run(ctx, cfg, func(ctx context.Context, _ *membership.Ownership) error { <-ctx.Done(); return nil })
+			}()
+			time.Sleep(10 * time.Second)
+			return func() {
+				cancel()
+				if err := <-done; err != nil {
+					t.Error(err)
+				}
+			}
+		}
+		order := func(fields, event, subject string) {
+			p.write(registry.Put(p.paths.Paused(), []byte(`{`+fields+`}`), 0), history.Order(p.paths, event, subject, "ops", "", time.Now()))
+			time.Sleep(10 * time.Second)
+			p.verdict()
+		}
+		stopB := start("b")
+		defer stopB()
+		stopA := start("a")
+		order(pauseOfOne, history.Paused, "t:1")
+		order("", history.Resumed, "t:1")
+		order(drainOfA, history.Drained, "member a")
+		order("", history.Undrained, "member a")
+		stopA()
+		start("a")()
+		time.Sleep(time.Minute)
+		p.tells(groups.HistoryFilter{}, `
+			b claimed: b joined
+			b released: a joined
+			a claimed: a joined
+			paused: t:1 paused by ops
+			b released: paused by an operator
+			resumed: t:1 resumed by ops
+			b claimed: resumed by an operator
+			drained: member a drained by ops
+			a released: a was drained
+			b claimed: a was drained
+			undrained: member a undrained by ops
+			b released: a is no longer drained
+			a claimed: a is no longer drained
+			a released: a left and reserved its place
+			a claimed: a joined
+			a released: a left and reserved its place
+			b claimed: the reservation of a ended`)
 	})
 }
