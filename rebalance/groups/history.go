@@ -5,12 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/registry"
 )
@@ -147,26 +147,15 @@ func (f HistoryFilter) concerns(o *registry.HistoryOrder) bool {
 	if o == nil || history.IsDrain(o.Event) {
 		return false
 	}
+	abridged := strings.Contains(o.Subject, " more") // the rest may have the partition
 	for scope := range strings.FieldsSeq(o.Subject) {
 		topic, numbers, _ := strings.Cut(strings.TrimSuffix(scope, ","), ":")
-		if topic == f.Topic && (numbers == "" || f.Partition == nil || inRanges(numbers, *f.Partition)) {
+		whole := numbers == "" || f.Partition == nil || abridged
+		if topic == f.Topic && (whole || slices.Contains(strings.Split(numbers, ","), fmt.Sprint(*f.Partition))) {
 			return true
 		}
 	}
-	return strings.HasPrefix(o.Subject, scopeText("", nil))
-}
-
-// inRanges reports whether a list such as "0-3,7" has a number. A list that cannot be parsed has all.
-func inRanges(list string, number int32) bool {
-	for item := range strings.SplitSeq(list, ",") {
-		from, to, _ := strings.Cut(item, "-")
-		first, errFirst := strconv.Atoi(from)
-		last, errLast := strconv.Atoi(cmp.Or(to, from))
-		if errFirst != nil || errLast != nil || first <= int(number) && int(number) <= last {
-			return true
-		}
-	}
-	return false
+	return strings.HasPrefix(o.Subject, placement.Scope{}.String())
 }
 
 // narrow removes the excluded partitions from moves, in place.

@@ -49,18 +49,13 @@ const (
 // Text words all but the group, the kind and the time: "orders:7, by ops@node-a: bad record". The
 // caller must escape the result.
 func (p Placement) Text() string {
-	text := scopeText(p.Topic, p.Partitions)
-	if p.Member != "" {
-		text = "member " + p.Member
-	} else if p.Host != "" {
-		text = "host " + p.Host
-	}
-	var resumed []string
-	for _, topic := range slices.Sorted(maps.Keys(p.Except)) {
-		resumed = append(resumed, scopeText(topic, p.Except[topic]))
-	}
-	if len(resumed) > 0 {
-		text += " except " + strings.Join(resumed, " and ")
+	text := placement.Drain{Member: p.Member, Host: p.Host}.Subject()
+	if p.Kind == placementPaused {
+		pause := placement.Pause{Scope: placement.Scope{Topic: p.Topic, Partitions: p.Partitions}}
+		for _, topic := range slices.Sorted(maps.Keys(p.Except)) {
+			pause.Except = append(pause.Except, placement.Scope{Topic: topic, Partitions: p.Except[topic]})
+		}
+		text = pause.Subject()
 	}
 	if p.Kind == placementReserved {
 		return text + ", until it starts again or its restart window ends"
@@ -70,16 +65,6 @@ func (p Placement) Text() string {
 		text += ": " + p.Reason
 	}
 	return text
-}
-
-func scopeText(topic string, numbers []int32) string {
-	switch {
-	case topic == "":
-		return "all topics"
-	case len(numbers) == 0:
-		return topic
-	}
-	return topic + ":" + safetext.Ranges(numbers)
 }
 
 // placements lists the pauses, then the drains, then the reserved places. It leaves out the orders that

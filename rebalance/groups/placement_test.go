@@ -267,7 +267,7 @@ func TestHistoryOfADrain(t *testing.T) {
 func TestHistoryOfAPartitionHasItsPauses(t *testing.T) {
 	p := newPlay(t)
 	var ops []registry.Op
-	for _, subject := range []string{"t:1", "t:0-2,7", "tt", "t", "all topics"} {
+	for _, subject := range []string{"t:1", "t:0,7", "tt", "t", "all topics"} {
 		ops = append(ops, history.Order(p.paths, history.Paused, subject, "ops", "", p.now))
 	}
 	for _, op := range ops { // they have one time, and must not overwrite each other
@@ -275,7 +275,7 @@ func TestHistoryOfAPartitionHasItsPauses(t *testing.T) {
 	}
 	p.tells(groups.HistoryFilter{Topic: "t", Partition: new(int32(0))}, `
 		a claimed: a joined
-		paused: t:0-2,7 paused by ops
+		paused: t:0,7 paused by ops
 		paused: t paused by ops
 		paused: all topics paused by ops`)
 	if m := p.describe().LastMove; m.Cause != "a joined" {
