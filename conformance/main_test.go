@@ -42,6 +42,7 @@
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
 //	service_test.go   the batch service of docs/workers.md writes to PostgreSQL through faults
+//	counter_test.go   the sharded counter of docs/_examples is called through rolls, faults, a drain and growth
 //	streams_test.go   a word count on Kafka Streams
 //	transactions_test.go  jobs process each input once through faults; transactions_jobs_test.go has the jobs, transactions_run_test.go
 //	                  drives and judges them, and transactions_clients_test.go tries other clients and tools
