@@ -102,18 +102,7 @@ func TestManifests(t *testing.T) {
 		t.Run(variant, func(t *testing.T) {
 			m := loadVariant(t, variant)
 			set, service, budget := m.sets[0], m.services[0], m.budgets[0]
-			for kind, namespace := range map[string]string{"set": set.Namespace, "service": service.Namespace, "budget": budget.Namespace} {
-				if namespace != m.namespaces[0].Name {
-					t.Errorf("the %s is in namespace %q", kind, namespace)
-				}
-			}
-			pod := labels.Set(set.Spec.Template.Labels)
-			for kind, selector := range map[string]map[string]string{
-				"set": set.Spec.Selector.MatchLabels, "service": service.Spec.Selector, "budget": budget.Spec.Selector.MatchLabels} {
-				if len(selector) == 0 || !labels.SelectorFromSet(selector).Matches(pod) {
-					t.Errorf("the selector of the %s, %v, does not find the pods %v", kind, selector, pod)
-				}
-			}
+			checkSelectors(t, m)
 			if set.Spec.ServiceName != service.Name || service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses {
 				t.Error("pods have no names of their own before they are ready: want the set's service headless, with addresses that are not ready")
 			}
@@ -126,9 +115,27 @@ func TestManifests(t *testing.T) {
 			if got := budget.Spec.MaxUnavailable; got == nil || *got != intstr.FromInt32(1) {
 				t.Errorf("the budget lets %v pods be away, want 1", got)
 			}
-			checkAntiAffinity(t, set, pod)
+			checkAntiAffinity(t, set, set.Spec.Template.Labels)
 			checkPod(t, m, set, service)
 		})
+	}
+}
+
+// checkSelectors requires that the set, the service and the budget find the pods.
+func checkSelectors(t *testing.T, m *manifests) {
+	t.Helper()
+	set, service, budget := m.sets[0], m.services[0], m.budgets[0]
+	for kind, namespace := range map[string]string{"set": set.Namespace, "service": service.Namespace, "budget": budget.Namespace} {
+		if namespace != m.namespaces[0].Name {
+			t.Errorf("the %s is in namespace %q", kind, namespace)
+		}
+	}
+	pod := labels.Set(set.Spec.Template.Labels)
+	for kind, selector := range map[string]map[string]string{
+		"set": set.Spec.Selector.MatchLabels, "service": service.Spec.Selector, "budget": budget.Spec.Selector.MatchLabels} {
+		if len(selector) == 0 || !labels.SelectorFromSet(selector).Matches(pod) {
+			t.Errorf("the selector of the %s, %v, does not find the pods %v", kind, selector, pod)
+		}
 	}
 }
 
@@ -177,7 +184,17 @@ func checkAntiAffinity(t *testing.T, set *appsv1.StatefulSet, pod labels.Set) {
 	}
 }
 
+// checkPod checks the pods of daemons.
 func checkPod(t *testing.T, m *manifests, set *appsv1.StatefulSet, service *corev1.Service) {
+	t.Helper()
+	checkContainer(t, m, set, service)
+	if got, want := podEnv(t, m, set, 0)["MUSTER_ADVERTISE"], podHost(set, 0)+":9092"; got != want {
+		t.Errorf("advertised as %s, want %s", got, want)
+	}
+}
+
+// checkContainer checks what the pods of daemons and of workers have in common.
+func checkContainer(t *testing.T, m *manifests, set *appsv1.StatefulSet, service *corev1.Service) {
 	t.Helper()
 	spec := set.Spec.Template.Spec
 	c := spec.Containers[0]
@@ -257,9 +274,6 @@ func checkEnv(t *testing.T, m *manifests, set *appsv1.StatefulSet) {
 		if variant != strings.Join(want, ",") {
 			t.Errorf("initial cluster %s, want %s", variant, strings.Join(want, ","))
 		}
-	}
-	if got, want := env["MUSTER_ADVERTISE"], podHost(set, 0)+":9092"; got != want {
-		t.Errorf("advertised as %s, want %s", got, want)
 	}
 }
 

@@ -11,6 +11,7 @@
 //	compose_test.go     compose.yaml
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	stale_test.go       a roll of those pods while their names are stale
+//	workers_test.go     the manifest of workers, and a roll of its pods
 //	systemd_test.go     the unit
 //	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
