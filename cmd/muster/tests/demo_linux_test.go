@@ -136,6 +136,7 @@ func TestDemoScenes(t *testing.T) {
 		"leave":         {`We see node-b left\.`, `2 node-b -> node-a ` + took + ` 3 node-b -> node-c`, once},
 		"kill":          {`We see node-c died \(seen by the daemon on its host\)\.`, `5 node-c -> node-a ` + took, `Records skipped: 0`},
 		"slow":          {`is falling behind. Its lag is \d{3,}`, `is catching up`, `is (?:keeping|caught) up`},
+		"deploy":        {`Without a window, partitions moved 16 times\.`, once, `With the window, partitions moved 0 times\.`, once},
 		"eager":         {`We see node-c\S* joined\.`, `moved. 6 paused`},
 		"cooperative":   {`We see node-c\S* joined\.`, `2 of 6 partitions moved. 2 paused`},
 		"kip-848":       {`We see node-c\S* joined\.`, `2 of 6 partitions moved. 2 paused`},
@@ -151,7 +152,7 @@ func TestDemoScenes(t *testing.T) {
 		"migrate": {`0 old-zk -> old-m`, once, `0 old-m -> new`, once, `2 moves: 2 intact`},
 		"replace": {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
 	}
-	names := soak.Choose([]string{"share", "zombie", "lost-response", "replace", "commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
+	names := soak.Choose([]string{"share", "zombie", "lost-response", "replace", "commit-before", "commit-after", "cooperative", "deploy", "kill", "leave", "join", "join"}, nil)
 	scenes, err := demo.Choose(names)
 	if err != nil {
 		t.Fatal(err)

@@ -4,6 +4,7 @@
 //
 //	demo.go      the order of events
 //	scenes.go    what each scene does and says
+//	deploy.go    the scene of a rolling restart
 //	replace.go   the scene of a trial
 //	migrate.go   the scene of a whole migration
 //	daemon.go    the scene of a daemon's death

@@ -38,12 +38,14 @@ type outcome []partition
 
 type partition struct {
 	owner      string
+	latest     string    // the owner, or the last one if there is none
 	generation int32     // in which the owner began
 	first      int64     // the first offset that the owner has handled; -1 until then
 	next       int64     // the offset after the highest handled one; 0 if there is none
 	stopped    time.Time // when the last owner stopped
 
 	before            string        // the owner at the mark
+	moves             int           // how often it has gone to another member
 	pause             time.Duration // spent without an owner
 	flowing           bool          // the owner has handled a new record, so it repeats no more
 	repeated, skipped []int64
@@ -58,7 +60,7 @@ func (l *ledger) mark(group string, partitions int) {
 	}
 	marked := make(outcome, partitions)
 	for i, p := range l.groups[group] {
-		marked[i] = partition{owner: p.owner, before: p.owner, generation: p.generation, first: p.first, next: p.next, stopped: p.stopped}
+		marked[i] = partition{owner: p.owner, latest: p.latest, before: p.owner, generation: p.generation, first: p.first, next: p.next, stopped: p.stopped}
 	}
 	l.groups[group] = marked
 }
@@ -75,6 +77,10 @@ func (l *ledger) add(r report) {
 		if !p.stopped.IsZero() {
 			p.pause += max(r.Time.Sub(p.stopped), time.Nanosecond) // even if the clock was set back
 		}
+		if p.latest != "" && p.latest != r.Member {
+			p.moves++
+		}
+		p.latest = r.Member
 		p.owner, p.generation, p.first, p.flowing, p.stopped = r.Member, r.Generation, -1, false, time.Time{}
 	case r.Event == eventStopped && r.Member == p.owner:
 		p.owner, p.stopped = "", r.Time
@@ -112,6 +118,14 @@ func (o outcome) tally() (t tally) {
 		t.repeated, t.skipped = t.repeated+len(p.repeated), t.skipped+len(p.skipped)
 	}
 	return t
+}
+
+// moves counts each change of an owner, even one that was undone later.
+func (o outcome) moves() (n int) {
+	for _, p := range o {
+		n += p.moves
+	}
+	return n
 }
 
 func (o outcome) longestPause() (longest time.Duration) {

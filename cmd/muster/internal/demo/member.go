@@ -28,6 +28,9 @@ type role struct {
 	// Kafka makes it a Kafka client instead of one of Muster's own consumers.
 	Kafka, Cooperative, ConsumerProtocol, Static bool `json:",omitzero"`
 
+	// RestartWindow keeps the place of one of Muster's own consumers after it has stopped.
+	RestartWindow time.Duration `json:",omitzero"`
+
 	// These make it commit each batch of records by hand, instead of once a second.
 	CommitBefore, CommitAfter bool `json:",omitzero"`
 	// HangAt, unless zero, is the offset at which it stops working and waits to be killed.
@@ -112,7 +115,7 @@ func (m *member) runConsumer(ctx context.Context) error {
 	var c *consumer.Consumer
 	c, err = consumer.New(consumer.Config{
 		Store: store, Group: m.Group, ID: m.Name, Topics: map[string]int32{m.Topic: 1},
-		Reset: reset, SessionTimeout: sessionTimeout, ManualCommit: manual,
+		Reset: reset, SessionTimeout: sessionTimeout, ManualCommit: manual, RestartWindow: m.RestartWindow,
 		Listener: consumer.Listener{
 			Assigned: func(_ context.Context, a consumer.Assignment) {
 				m.report(report{Event: eventBegan, Partition: a.Partition.Number})

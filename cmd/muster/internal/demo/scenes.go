@@ -21,6 +21,7 @@ func Scenes() []Scene {
 		{"leave", "a member leaves", (*show).leave},
 		{"kill", "a member is killed", (*show).kill},
 		{"slow", "a member is slow", (*show).slow},
+		{"deploy", "a deploy restarts all members", (*show).deploy},
 		{"eager", "Kafka clients rebalance eagerly", (*show).eager},
 		{"cooperative", "Kafka clients rebalance cooperatively", (*show).cooperative},
 		{"kip-848", "the daemon assigns the partitions (KIP-848)", (*show).consumerProtocol},
