@@ -442,7 +442,7 @@ var cutoverCases = map[string]func(*estate, *app){
 		for _, b := range []*app{migrated, running} {
 			b.wantMarks("migrated offsets", func(m string) bool { return strings.HasPrefix(m, "muster:") })
 		}
-		e.wantFinish(false, "group migrated, shop has offsets in Kafka on which Kafka Streams up to 3.1 fails")
+		e.wantFinish(false, "each of the groups migrated, shop has offsets in Kafka on which Kafka Streams up to 3.1 fails")
 		copies, offsets := a.lastingOffsets(), migrated.lastingOffsets()
 
 		e.must(daemons.Forget(e.ctx, e.store, "", 3))

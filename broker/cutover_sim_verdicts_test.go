@@ -148,6 +148,48 @@ var verdictCases = map[string]func(*estate, *app){
 		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
 		e.want("its offset", a.keyAtStartOfGoMember(workerStore{e.store}), "0")
 	},
+	"rewind at Kafka before a migration": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		a.rewindAtKafka()
+		a.migrate(migrate.Migrate, nil)
+		a.wantPhaseAndKafkasOffset(registry.StorageTopic, 0)
+	},
+	"rewind at Kafka before an advance": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.migrate(migrate.Migrate, nil)
+		a.deploy(cutover.Kafka)
+		a.stop()
+		a.rewindAtKafka()
+		a.migrate(migrate.Advance, nil)
+		a.wantPhaseAndKafkasOffset(registry.StorageTopic, 0)
+	},
+	"rewind at Kafka before a migration, while no key can be lowered": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		e.faults.writesOfOffsets.Store(true)
+		a.rewindAtKafka()
+		a.migrate(migrate.Migrate, migrate.Force{migrate.ByAhead: true})
+		a.wantPhaseAndKafkasOffset(registry.StorageRegistry, 0)
+	},
+	"rewind at Kafka beyond the log before a migration": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		a.rewindAtKafka()
+		e.must(e.kafka.DeleteRecords("busy", 0, 1))
+		a.migrate(migrate.Migrate, nil)
+		a.wantPhaseAndKafkasOffset(registry.StorageRegistry, 0)
+	},
+	"rewind at Kafka before a copy to another name": func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		a.rewindAtKafka()
+		e.withMigrator(func(m *migrate.Migrator) {
+			_, err := m.Copy(e.ctx, a.group, "other", migrate.Options{Timeout: 30 * time.Second})
+			e.must(err)
+		})
+		e.want("the copy", e.kafka.GroupInfo("other").Commits["busy"][0].Offset, int64(0))
+	},
+	"a partition is added while the group rests in ZooKeeper": func(e *estate, a *app) {
+		a.loseOffset()
+		a.wantObstacles(survey.NoOffset)
+	},
 	"rewind at Kafka before a return": func(e *estate, a *app) {
 		a.deploy(cutover.Muster)
 		a.deploy(cutover.Kafka)
@@ -486,6 +528,13 @@ func (a *app) runAtKafkaAndStop() {
 	a.deploy(cutover.Muster)
 	a.deploy(cutover.Kafka)
 	a.stop()
+}
+
+// wantPhaseAndKafkasOffset checks the phase of the group's migration, and Kafka's offset of the first partition.
+func (a *app) wantPhaseAndKafkasOffset(phase string, offset int64) {
+	a.e.t.Helper()
+	a.e.want("Kafka's offset", a.e.kafka.GroupInfo(a.group).Commits["busy"][0].Offset, offset)
+	a.e.want("the phase", *cmp.Or(a.status().Phase, new(registry.StorageRegistry)), phase)
 }
 
 // wantNoOffsetButTheRewound fetches an offset from the registry as a consumer of 0.8 does. The fetch may fail.

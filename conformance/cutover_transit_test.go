@@ -79,7 +79,7 @@ func TestTransitOffsetsLast(t *testing.T) {
 			want("held", 1)
 
 			e.awaitOutput("cutover status", `^warning: broker \d+ of Kafka has offsets.retention.minutes=1;`)
-			e.awaitOutput("cutover finish", `^group held, resting has offsets from Muster that outlast.*muster cutover recommit .*--expire held`)
+			e.awaitOutput("cutover finish", `^each of the groups held, resting has offsets from Muster that outlast.*muster cutover recommit .*--expire held`)
 			k.commitPlainly("held", 0)
 			k.awaitExpiry("held")
 			e.awaitOutput("cutover status", `^held .* missing-at-kafka`)
@@ -163,9 +163,9 @@ func TestTransitWithPauses(t *testing.T) {
 	pause(`^billing +kafka .* - +-$`)
 	guide.do("muster cutover verify", ` 0 with a gap, 0 unknown`)
 	r.awaitOutput("groups history billing", `moved .*from zookeeper to muster, intact`, `moved .*from muster to kafka, intact`)
-	guide.doWithStatus(1, "muster cutover finish --exceptions", `^group .*monthly, unmigrated is known to rest for long`)
+	guide.doWithStatus(1, "muster cutover finish --exceptions", `^each of the groups .*monthly, unmigrated is known to rest for long`)
 	guide.do(acceptRetention, `^accepted: short-retention: broker \d+ of Kafka has offsets.retention.minutes=1$`)
-	guide.do("muster cutover finish --exceptions", `^note: group monthly, unmigrated has never run at Kafka`, `^Muster may be switched off`)
+	guide.do("muster cutover finish --exceptions", `^note: each of the groups monthly, unmigrated has never run at Kafka`, `^Muster may be switched off`)
 
 	r.daemons.stopAll()
 	r.behind.outlastRetention()

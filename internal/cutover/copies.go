@@ -64,6 +64,10 @@ type Copies struct {
 	// Doubts lists the partitions in which a consumer that started at Kafka now might skip records.
 	Doubts Findings   `json:"doubts,omitzero"`
 	Moves  []Handover `json:"moves,omitempty"`
+	// Empty lists the partitions that have neither records nor an offset. The group may skip their first records at its next start.
+	Empty Findings `json:"empty,omitzero"`
+	// Subscribed means that the copier has seen the subscriptions of the group's members at Muster, so that Filters is known.
+	Subscribed bool `json:"subscribed,omitempty"`
 	// Filters has the white lists and black lists of the group's last members at Muster. These lists also select topics that are created later.
 	Filters []TopicFilter `json:"filters,omitempty"`
 	// Topics has the topics in which the group has offsets or that its filters select, and the topics whose deletion has removed its offsets.
@@ -183,6 +187,16 @@ func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit
 		}
 		return nil
 	})
+}
+
+// ReadCurrentCopies is ReadCopies for a tool. It returns the zero Copies if the daemons do not copy
+// the group's offsets now, or if the user may not read the keys.
+func ReadCurrentCopies(ctx context.Context, st registry.Store, root registry.Root, group string) (Copies, error) {
+	e, err := readDetails(ctx, st, root, group)
+	if err != nil || !e.GetsCopies(group) {
+		return Copies{}, err
+	}
+	return e.Copies[group], nil
 }
 
 // errUnchecked means that a consumer must not start yet, and should call ReadToStart again.

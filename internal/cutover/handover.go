@@ -52,6 +52,7 @@ const (
 	StaleNode  Cause = "stale-node"
 	OneOffset  Cause = "one-offset"
 	NoMember   Cause = "no-member" // a client that never joined the group at Kafka has committed a larger offset
+	Overtaken  Cause = "overtaken" // the log's start passed the committed offset of a running group, which committed again soon
 )
 
 // Meaning returns a sentence that tells an operator why records may have been skipped.
@@ -63,6 +64,7 @@ func (c Cause) Meaning() string {
 		NoOffset:   "the partition had records and no offset, so its consumer began as its auto.offset.reset says",
 		Unseen:     "no daemon saw the offsets just before the first consumer came, so it is unknown where that consumer began",
 		NoMember:   "a client has committed at Kafka without joining the group; a consumer that assigns its partitions has read these records, but a tool or MirrorMaker has skipped them",
+		Overtaken:  "the log dropped records that a running group had not committed; a consumer that had fetched them lost nothing, but a stalled one went on as its auto.offset.reset says",
 		StaleNode:  "ZooKeeper had an offset that Muster had deleted, as after a topic was deleted and created again",
 		OneOffset:  "the log had dropped one offset, which was a record or only the end of a transaction",
 	}[c]
@@ -86,6 +88,9 @@ type Range struct {
 func (r Range) String() string {
 	if r.To <= r.From {
 		return fmt.Sprintf("%s/%d from offset %d (%s)", r.Topic, r.Partition, r.From, r.Cause)
+	}
+	if r.Cause == OutsideLog { // the consumer may also have skipped the records that the log still had
+		return fmt.Sprintf("%s/%d offsets %d to %d or beyond (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
 	}
 	return fmt.Sprintf("%s/%d offsets %d to %d (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
 }
@@ -207,12 +212,15 @@ type Handover struct {
 	Started bool  `json:"started,omitempty"`
 	Idle    bool  `json:"idle,omitempty"`
 	RestMs  int64 `json:"rest_ms,omitempty"` // the time from the group's last commit in ZooKeeper until the take
+	// Running means that the group neither moved nor rested: the log's start passed its committed offsets while it had members.
+	Running bool `json:"running,omitempty"`
 }
 
 // Suspect reports whether the move skipped records, or whether a consumer started without an offset after
 // the move. In the second case, the consumer's auto.offset.reset decided whether it skipped records.
+// A return to the old ZooKeeper counts as a start, because no daemon records what the group's consumers do afterwards.
 func (h Handover) Suspect() bool {
-	consumerStarted := h.Started || (h.From != ZooKeeper && h.To != ZooKeeper)
+	consumerStarted := h.Started || h.From != ZooKeeper
 	return h.Result() == Gap || h.Causes[NoCopy] > 0 || (h.Causes[NoOffset] > 0 && consumerStarted)
 }
 
@@ -224,7 +232,9 @@ func Unrecorded(from, to string) Handover {
 // Summary describes the move, and the records that it may have skipped, in one line.
 func (h Handover) Summary() string {
 	where := "from " + h.From + " to " + h.To
-	if h.From == h.To {
+	if h.Running {
+		where = "while it ran at " + h.To
+	} else if h.From == h.To {
 		where = "after a rest at " + h.To
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%s, %s: %s", where, h.Result(), h.Text(3)), ": ")
@@ -258,7 +268,7 @@ func ParseMoves(kv registry.KV) (list []Handover) {
 
 // Handovers returns a group's moves, oldest first, including takes that must have happened although no daemon
 // recorded them. From the skipped records of each move, it leaves out the topics that the group no longer reads. If
-// a reset has moved an offset back into the log, Handovers also leaves out the lost records that an earlier move already reports.
+// a reset or a commit has moved an offset back into the log, Handovers also leaves out the lost records that an earlier move already reports.
 func (e Estate) Handovers(group string) []Handover {
 	list, rec := slices.Clone(e.Moves[group]), e.Records[group]
 	switch wasHere := rec.State == Here || rec.Returned; {
@@ -289,7 +299,7 @@ func (e Estate) Handovers(group string) []Handover {
 // droppedBefore reports whether the earlier move h already reports the same loss as r: records that
 // retention deleted before the group read them, in the same partition and from the same offset.
 func (r Range) droppedBefore(h Handover) bool {
-	return r.Cause == OutsideLog && slices.ContainsFunc(h.Ranges, func(earlier Range) bool {
+	return (r.Cause == OutsideLog || r.Cause == Overtaken) && slices.ContainsFunc(h.Ranges, func(earlier Range) bool {
 		return earlier.Cause == OutsideLog && earlier.Topic == r.Topic && earlier.Partition == r.Partition && earlier.From == r.From
 	})
 }

@@ -35,6 +35,9 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 		if err == nil {
 			f.side, err = cutover.ReadGroup(ctx, m.Store, m.Root, group)
 		}
+		if err == nil && len(f.behindInKafka()) > 0 {
+			f.copies, err = cutover.ReadCurrentCopies(ctx, m.Store, m.Root, group)
+		}
 		return f, err
 	}
 	first, err := once()
@@ -60,6 +63,42 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 		}
 	}
 	return f, err
+}
+
+// behindInKafka returns the partitions in which the Kafka behind the daemons has a smaller offset than the registry.
+func (f Facts) behindInKafka() (list []registry.Partition) {
+	if f.hold == nil || f.coordinated() {
+		return nil
+	}
+	for _, r := range f.Rows {
+		if r.InTopic.present() && r.behind(registry.StorageTopic) {
+			list = append(list, r.Partition)
+		}
+	}
+	return list
+}
+
+// followRewind has the daemons lower the group's offset keys where the group was rewound at Kafka, and then reads the facts again.
+// The daemons would do that by themselves within a minute, but a copy of the larger offsets to Kafka would first undo the rewind.
+func (m *Migrator) followRewind(ctx context.Context, f Facts, o Options) (Facts, error) {
+	if o.DryRun || !f.copies.Inspected {
+		return f, nil
+	}
+	if _, err := cutover.Recopy(ctx, m.Store, m.Root, f.Group); err != nil {
+		return f, fmt.Errorf("find out whether group %s was rewound at Kafka: %w", f.Group, err)
+	}
+	return m.read(ctx, f.Group, registry.StorageTopic, false)
+}
+
+// rewindRefusals refuses to copy the registry's offsets while Kafka's own clients have had the group last and have left smaller ones.
+// After followRewind that is still so if Kafka's offsets are outside the log, or may belong to another group of the same name.
+func (f Facts) rewindRefusals(force Force) []Refusal {
+	rewound := f.behindInKafka()
+	if !f.copies.AtKafka || len(rewound) == 0 || force[ByAhead] {
+		return nil
+	}
+	return []Refusal{{ByAhead, fmt.Sprintf("the group last ran at Kafka, which has smaller offsets of %s, as after a rewind, so it would skip records at the registry's: "+
+		"try again, because the daemons follow a rewind within the log; or choose the offsets with muster offsets reset; if the registry's are right, add --force ahead", namesOf(rewound))}}
 }
 
 // findUncopied returns the partitions whose owners may write to etcd themselves, and ignore phase dual.

@@ -69,6 +69,9 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (Facts, []Refusal, error) {
 	force := o.Force
 	source, err := m.read(ctx, group, registry.StorageTopic, false)
+	if err == nil {
+		source, err = m.followRewind(ctx, source, o)
+	}
 	if err != nil {
 		return Facts{}, nil, err
 	}
@@ -76,7 +79,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 	if err != nil {
 		return Facts{}, nil, err
 	}
-	var list []Refusal
+	list := source.rewindRefusals(force)
 	refuse := func(name, format string, args ...any) {
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 	}

@@ -270,6 +270,9 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	if len(f.unread) > 0 && !force[ByAhead] && !force[Backwards] {
 		refuse(ByAhead, "%s", f.unread.describe(f.Group, f.Phase(), f.hold != nil))
 	}
+	if step.To == registry.StorageTopic {
+		list = append(list, f.rewindRefusals(force)...)
+	}
 	if f.TopicErr == nil {
 		if early := f.unsettled(); len(early) > 0 && !force[ByBehind] && !f.awaitsCoordinator(step) {
 			refuse(ByBehind, "the coordinator has not copied the registry's offsets of %s to the topic: try again, stop the Kafka clients so that it does, "+

@@ -78,6 +78,7 @@ type Facts struct {
 	keys         *keys.Group // without the offsets
 	side         *cutover.Group
 	uncopied     []registry.Partition // see findUncopied
+	copies       cutover.Copies       // the copier's state for the group; zero unless behindInKafka has partitions
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }

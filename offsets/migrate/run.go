@@ -121,6 +121,9 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 		to = registry.StorageRegistry
 	}
 	f, err := m.read(ctx, group, to, false)
+	if err == nil && to == registry.StorageTopic && f.Phase() != to {
+		f, err = m.followRewind(ctx, f, o)
+	}
 	if err != nil {
 		return nil, err
 	}

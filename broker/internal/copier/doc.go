@@ -7,6 +7,7 @@
 //
 //	facts.go     what the copier knows about a group, and the states that it derives from that knowledge
 //	moves.go     the group's moves to and from Kafka, and the records that a start at Kafka might skip
+//	overtaken.go the records that the log drops while a group runs
 //	usage.go     which topics a group reads, and for how long it stays unused
 //	topics.go    the topics that a group has had offsets in
 //	plan.go      which offsets are written to Kafka and to the registry
@@ -16,7 +17,7 @@
 //	withdraw.go  the removal of the copies after a group has returned to the old ZooKeeper
 //	copier.go    the election of the copier, and when it compares which groups
 //
-// The code in facts.go, moves.go, usage.go and plan.go does no I/O.
+// The code in facts.go, moves.go, overtaken.go, usage.go and plan.go does no I/O.
 //
 // A copy does not expire. Its metadata has a mark, which makes the daemons report the partition as having no offset in Kafka.
 // So a copy changes neither where a consumer at Muster starts nor what a migration does. Earlier releases wrote marks as plain
@@ -44,7 +45,8 @@
 //	ownCopy       Kafka has a copy. The copy follows the offset key up and down, and is deleted with the offset key.
 //	onlyInKafka   Only Kafka has an offset. It is made lasting if the group had it when Muster took the group.
 //	smaller       Kafka's offset is smaller. In phase registry it is raised after a new commit at Muster, or if retention
-//	              has passed it. Until then it is treated as equal, because the group may use offsets.storage=kafka.
+//	              has passed it and the group last ran at Muster. Until then it is treated as equal, because the group
+//	              may use offsets.storage=kafka.
 //	equal         Kafka's offset is made lasting if the offset key is due, unless the group's clients commit to Kafka.
 //	larger        Kafka's offset is larger. It is never lowered.
 //

@@ -63,6 +63,11 @@ func (r row) span(from, to int64, cause cutover.Cause) cutover.Range {
 	return cutover.Range{Topic: r.Topic, Partition: r.Number, From: from, To: to, Cause: cause}
 }
 
+// isIn reports whether span names the partition, or may count it among the further partitions of its topic.
+func (r row) isIn(span cutover.Range) bool {
+	return span.Topic == r.Topic && (span.Partition == r.Number || span.More > 0)
+}
+
 // there returns the partition's offset in Kafka, or the constant none if Kafka has no offset.
 func (r row) there() int64 {
 	if r.inKafka == nil {
@@ -102,6 +107,9 @@ type sighting struct {
 type sighted struct {
 	here, there int64
 	lasting     bool
+	// outsideSince is since when the running group's committed offset has been before the log's start. It is zero if the offset is not.
+	outsideSince time.Time
+	committed    int64
 }
 
 // sightingOf returns a snapshot of the offsets in rows, from which the copier's next comparison with Kafka can tell what has changed.
@@ -114,7 +122,13 @@ func (f facts) sightingOf(rows []row) *sighting {
 		rows:      make(map[client.Partition]sighted, len(rows)),
 	}
 	for _, r := range rows {
-		s.rows[r.Partition] = sighted{r.here, r.there(), r.lasts()}
+		s.rows[r.Partition] = sighted{
+			here:         r.here,
+			there:        r.there(),
+			lasting:      r.lasts(),
+			outsideSince: f.outsideSince(r),
+			committed:    f.committed(r),
+		}
 	}
 	return s
 }

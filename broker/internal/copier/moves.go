@@ -40,11 +40,16 @@ func (f facts) observe() cutover.Copies {
 	case returning:
 		c.AtKafka = false
 		c.Revision = 0 // copy all offset keys again, because the offsets that Kafka's own clients committed will expire
-		c.Moves = f.record(c.Moves, cutover.Kafka, cutover.Muster, f.judgeReturn)
+		if !f.cameThroughZooKeeper() {
+			c.Moves = f.record(c.Moves, cutover.Kafka, cutover.Muster, f.judgeReturn)
+		}
 	case atMuster, atKafka:
 		// The warning in Copies.Doubts that a stopped group may skip records disappears when the group runs again.
 		// Record what the group may then have skipped as an entry in Moves, so that the operator still sees it.
 		if h := f.resumption(); h.Count() > 0 {
+			c.Moves = cutover.AppendHandover(c.Moves, h)
+		}
+		if h := f.jump(); len(h.Ranges) > 0 {
 			c.Moves = cutover.AppendHandover(c.Moves, h)
 		}
 		if found := f.skippedBeforeTake(); found.Count() > 0 {
@@ -59,11 +64,31 @@ func (f facts) observe() cutover.Copies {
 		c.Answered = max(f.before.Answered, f.asked)
 	}
 	c.Doubts = f.doubts(c, f.rows)
+	c.Empty = f.emptyPartitions()
 	f.noteTopics(&c)
 	c.Namesake = f.born && f.inRegistry() && (c.Namesake || f.hasOthersOffsets(c))
 	c.Reading = f.nextReading(where == arriving || where == returning)
 	f.noteRest(&c)
 	return c
+}
+
+// cameThroughZooKeeper reports whether a group that last ran at Kafka has come back to Muster by a take from the old ZooKeeper.
+// The take has recorded that move. It has not checked for a rewind at Kafka, so after a rewind the copier must record a move too.
+func (f facts) cameThroughZooKeeper() bool {
+	return f.before.Withdrawn && !slices.ContainsFunc(f.rows, f.keyLeftBehind)
+}
+
+// emptyPartitions returns the partitions that have neither records nor an offset, unless Kafka's own clients read them now.
+func (f facts) emptyPartitions() (found cutover.Findings) {
+	if f.takenOver() {
+		return found
+	}
+	for _, r := range f.rows {
+		if r.here == none && r.inKafka == nil && r.log.known() && r.log.start == r.log.end {
+			found.Add(r.span(0, none, cutover.NoOffset))
+		}
+	}
+	return found
 }
 
 // hasOthersOffsets reports whether Kafka has offsets under the group's name that another group may
@@ -92,13 +117,18 @@ func (f facts) lackedOffset(r row) bool {
 // resumption returns the partitions in which a stopped group has just gone on at the same side,
 // although its offset was missing or outside the log.
 func (f facts) resumption() cutover.Handover {
-	side, started, causes := cutover.Muster, f.members || f.Held, []cutover.Cause{cutover.OutsideLog, cutover.NoOffset}
+	side, started, causes := cutover.Muster, f.members || f.Held, []cutover.Cause{cutover.NoOffset}
 	if f.before.AtKafka {
 		side, started, causes = cutover.Kafka, f.Taken, append(causes, cutover.NoCopy)
 	}
-	// Offsets outside the log are noted only for a stopped group. A missing offset is also noted for a
-	// running group, but counts as a possible loss only if the group was stopped.
+	// A missing offset counts as a possible loss only if the group was stopped. The method jump handles a running group's offsets outside the log.
 	rested := !f.before.RestingSince.IsZero()
+	if rested {
+		causes = append(causes, cutover.OutsideLog)
+	}
+	if f.before.Withdrawn && !f.before.AtKafka && !started { // the group has been in the old ZooKeeper, and its return has recorded these dangers
+		causes = nil
+	}
 	found := f.doubtsAtStart(started && rested).Of(causes...).Map(func(span cutover.Range) cutover.Range {
 		r, exists := f.rowOf(span)
 		// A reset, or a consumer that the copier has not seen as a member, shows only in the new offset.
@@ -176,11 +206,19 @@ func (f facts) newPartitionsAtStart(started bool) (found cutover.Findings) {
 	for _, r := range f.rows {
 		offset := max(r.here, r.there())
 		mayHaveSkipped := offset > r.log.start || (offset == none && started)
-		if f.isNew(r) && r.log.start < r.log.end && mayHaveSkipped && !f.lackedOffset(r) {
+		if f.isNew(r) && r.log.start < r.log.end && mayHaveSkipped && !f.lackedOffset(r) && !f.recordedAtStart(r) {
 			found.Add(r.span(r.log.start, none, cutover.NoOffset))
 		}
 	}
 	return found
+}
+
+// recordedAtStart reports whether a move at the group's latest start already says that the group had no offset in a partition.
+func (f facts) recordedAtStart(r row) bool {
+	listsIt := func(span cutover.Range) bool { return span.Cause == cutover.NoOffset && r.isIn(span) }
+	return f.last != nil && slices.ContainsFunc(f.before.Moves, func(h cutover.Handover) bool {
+		return !h.Time.Before(f.last.startedAt.Truncate(time.Millisecond)) && slices.ContainsFunc(h.Ranges, listsIt)
+	})
 }
 
 // skippedBeforeTake returns the records that a group may have skipped by running at Kafka before it came to Muster.
@@ -297,10 +335,7 @@ func (f facts) judgeArrival(r row) cutover.Range {
 // the copier's previous comparison of this group with Kafka.
 func (f facts) copyWasInDoubt(r row) bool {
 	uncopied := f.before.Problem != "" || (f.firstPass() && f.Joined)
-	ofPartition := func(span cutover.Range) bool {
-		return span.Topic == r.Topic && (span.Partition == r.Number || span.More > 0)
-	}
-	return (f.inRegistry() && uncopied) || slices.ContainsFunc(f.before.Doubts.Ranges, ofPartition)
+	return (f.inRegistry() && uncopied) || slices.ContainsFunc(f.before.Doubts.Ranges, r.isIn)
 }
 
 // mayHaveExpired reports whether an offset that the copier saw in Kafka at its previous comparison may
@@ -361,15 +396,16 @@ func (f facts) judgeReturn(r row) cutover.Range {
 // doubts returns the partitions in which a consumer that started at Kafka now might skip records. The result does not include the start
 // and end offsets of the logs. They keep moving, and each change would make the copier write its state to etcd even for a stopped group.
 func (f facts) doubts(c cutover.Copies, rows []row) (found cutover.Findings) {
-	if f.takenOver() {
-		return found
-	}
+	runsAtKafka := f.takenOver()
 	resting := !f.members && !f.Held
 	// Kafka's larger offsets are probably the group's own if it is migrating, has a hold, or has run at
 	// Kafka. Otherwise they may be another client's.
 	largerIsForeign := f.inRegistry() && !f.Held && !hasBeenAtKafka(c)
 	for _, r := range rows {
 		switch has := r.counterpart(); {
+		case f.staysOutsideLog(r, c.Moves):
+			found.Add(r.span(f.committed(r), none, cutover.OutsideLog))
+		case runsAtKafka:
 		case has == missing && r.here != none:
 			found.Add(r.span(r.here, none, cutover.NoCopy))
 		case has == missing && r.log.start < r.log.end:

@@ -95,7 +95,9 @@ func (f facts) chooseCommit(r row, c cutover.Copies) write {
 		// Raise Kafka's offset for a new commit at Muster, or if it has left the log. An older offset key may
 		// be out of date, because the group may use offsets.storage=kafka.
 		newCommit := r.key.ModRevision > max(c.Revision, c.Outdated, f.takenAt)
-		if newCommit || r.log.dropped(r.there()) {
+		// If the group last ran at Kafka, its offset outside the log may be a rewind, and raising it would hide skipped records.
+		leftLog := r.log.dropped(r.there()) && !c.AtKafka
+		if newCommit || leftLog {
 			return commitKey
 		}
 		fallthrough

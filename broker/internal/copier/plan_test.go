@@ -163,6 +163,26 @@ func doubted(cause cutover.Cause) fact {
 
 func hadNoPartitions(f *facts) { f.before.Topics = map[string]cutover.KnownTopic{"t": {ID: "id"}} }
 
+// outsideFor says that the preceding facts, in which the log has overtaken a running group, have lasted for the duration d.
+func outsideFor(d time.Duration) fact {
+	return func(f *facts) {
+		f.before.RestingSince = time.Time{}
+		f.last = nil
+		seen(f)
+		f.now = f.now.Add(d)
+		seen(f)
+	}
+}
+
+// recordedLoss says that the previous pass has recorded a move with a finding in the partition.
+func recordedLoss(from int64, cause cutover.Cause) fact {
+	return func(f *facts) {
+		var found cutover.Findings
+		found.Add(f.rows[0].span(from, none, cause))
+		f.before.Moves = append(f.before.Moves, f.handover(cutover.Muster, cutover.Kafka, found))
+	}
+}
+
 func outdated(f *facts) { f.before.Outdated = revLater }
 
 // describeWrites words the writes of a plan. "Over" names the offset that a commit expects.
@@ -254,6 +274,7 @@ func TestWrites(t *testing.T) {
 		{"a key stays while both sides read", given{copied, wasAtKafka, members, taken, ordinary(30)}, ""},
 		{"a key stays if it is newer", given{copied, wasAtKafka, dual, ordinary(30), committedHere(60)}, ""},
 		{"a key stays if the log has dropped Kafka's offset", given{copied, wasAtKafka, dual, ordinary(5)}, ""},
+		{"a rewind beyond the log is not undone", given{copied, wasAtKafka, ordinary(5)}, ""},
 		{"a key stays if Kafka has no offset", given{copied, wasAtKafka, dual, noOffset}, ""},
 		{"a key stays beside a namesake", given{copied, born, namesake, wasAtKafka, ordinary(30)}, ""},
 
@@ -384,6 +405,19 @@ func TestMoves(t *testing.T) {
 		{"a partition shows just after a start", given{inspected, noKey, members, seen, ran, hadNoPartitions}, false, "after a rest at muster, unknown: t/0 from offset 10 (no-offset)"},
 		{"a partition is added long after a start", given{inspected, ran, noKey, members, seen, hadNoPartitions}, false, ""},
 		{"a job has met a new partition at Kafka while no daemon ran", given{inspected, wasAtKafka, noKey, ordinary(70), hadNoPartitions}, true, "after a rest at kafka, unknown: t/0 from offset 10 (no-offset)"},
+		{"the loss of an arrival is not recorded again", given{inspected, noKey, taken, seen, ran, wasAtKafka, hadNoPartitions, recordedLoss(10, cutover.NoOffset)}, true, ""},
+		{"the loss of a return to ZooKeeper is not recorded again", given{inspected, withdrawn, doubted(cutover.NoOffset), committedHere(70)}, false, ""},
+		{"a take is no return from Kafka", given{copied, wasAtKafka, withdrawn, forgotten, ordinary(55), committedHere(60)}, false, ""},
+		{"a running group stays outside the log", given{copied, ran, members, logOf(60, 100), doubted(cutover.OutsideLog)}, false, ""},
+		{"a running group jumps after a long stall", given{copied, ran, members, logOf(60, 100), doubted(cutover.OutsideLog), committedHere(100)}, false,
+			"while it ran at muster, gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
+		{"a group at Kafka jumps after a long stall", given{copied, ran, wasAtKafka, taken, logOf(60, 100), doubted(cutover.OutsideLog), ordinary(100)}, true,
+			"while it ran at kafka, gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
+		{"a running group commits soon after the log has overtaken it", given{copied, members, logOf(60, 100), outsideFor(time.Second), committedHere(100)}, false,
+			"while it ran at muster, unknown: t/0 offsets 50 to 59 (overtaken)"},
+		{"a group that is always overtaken has one such move", given{copied, members, logOf(60, 100), recordedLoss(30, cutover.Overtaken), outsideFor(time.Second), committedHere(100)}, false, ""},
+		{"the jump after a start outside the log is on record", given{copied, members, logOf(60, 100), recordedLoss(50, cutover.OutsideLog), outsideFor(time.Second), committedHere(100)}, false, ""},
+		{"the log drops what a running group has committed", given{copied, ran, members, seen, logOf(60, 100), committedHere(70)}, false, ""},
 		{"clients at Kafka read other topics", given{takenFor("u")}, false, ""},
 		{"clients at Kafka read this topic too", given{copied, takenFor("t", "u")}, true, toKafka + "intact"},
 		{"clients at Kafka precede the first pass", given{taken, joined, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
@@ -394,7 +428,7 @@ func TestMoves(t *testing.T) {
 		{"arrival without any offset", given{inspected, noKey, taken}, true, toKafka + "unknown: t/0 from offset 10 (no-offset)"},
 		{"arrival without any offset at an empty log", given{inspected, noKey, taken, logOf(10, 10)}, true, toKafka + "intact"},
 		{"arrival at an unknown log", given{copied, taken, unknownLog}, true, toKafka + "unknown: t/0 from offset 50 (unseen)"},
-		{"arrival outside the log", given{copied, taken, logOf(60, 100)}, true, toKafka + "gap: t/0 offsets 50 to 59 (outside-log)"},
+		{"arrival outside the log", given{copied, taken, logOf(60, 100)}, true, toKafka + "gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
 		{"arrival at a smaller offset", given{copied, taken, committedHere(60)}, true, toKafka + "intact"},
 		{"arrival at a larger copy", given{copied, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
 		{"second arrival at a larger copy", given{copied, movedOnce, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
@@ -468,6 +502,12 @@ func TestDoubts(t *testing.T) {
 		{"the log has overtaken a resting group", given{copied, logOf(60, 100)}, outside, outside},
 		{"the log has overtaken the copy of a reset group", given{copied, committedHere(70), logOf(60, 100)}, outside, ""},
 		{"the log has overtaken a running group", given{copied, members, logOf(60, 100)}, "", ""},
+		{"a running group may not have committed yet", given{copied, members, logOf(60, 100), outsideFor(time.Minute)}, "", ""},
+		{"a running group stays outside the log", given{copied, members, logOf(60, 100), outsideFor(70 * time.Second)}, outside, outside},
+		{"a running group stays outside the log at Kafka", given{copied, wasAtKafka, taken, logOf(60, 100), outsideFor(70 * time.Second)}, outside, outside},
+		{"another daemon has seen it stay outside", given{copied, ran, forgotten, members, logOf(60, 100), doubted(cutover.OutsideLog)}, outside, outside},
+		{"a running group commits to Kafka alone", given{copied, members, held, ordinary(70), logOf(60, 100), outsideFor(70 * time.Second)}, "", ""},
+		{"a running group waits before the end of a transaction", given{copied, members, logOf(51, 51), outsideFor(70 * time.Second)}, "", ""},
 		{"the log has overtaken a held group", given{copied, held, logOf(60, 100)}, "", ""},
 		{"the log has overtaken a group at Kafka", given{copied, wasAtKafka, logOf(60, 100)}, outside, outside},
 	} {
@@ -564,6 +604,26 @@ func TestWithdrawals(t *testing.T) {
 	} {
 		if got := c.given.facts().withdrawals(); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestWhatFinishMustName(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		given      given
+		subscribed bool
+		empty      int
+	}{
+		{"a group is taken while it rests", given{copied}, false, 0},
+		{"members name their topics", given{copied, membersOf("t")}, true, 0},
+		{"members at Kafka do not show their patterns", given{copied, takenFor("t")}, false, 0},
+		{"an empty partition has no offset", given{inspected, noKey, logOf(10, 10)}, false, 1},
+		{"members at Kafka read that partition", given{inspected, noKey, taken, logOf(10, 10)}, false, 0},
+		{"an empty partition has an offset", given{copied, logOf(50, 50)}, false, 0},
+	} {
+		if after := c.given.plan().after; after.Subscribed != c.subscribed || after.Empty.Count() != c.empty {
+			t.Errorf("%s: got %v and %d empty partitions, want %v and %d", c.name, after.Subscribed, after.Empty.Count(), c.subscribed, c.empty)
 		}
 	}
 }

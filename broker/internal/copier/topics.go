@@ -147,6 +147,7 @@ func (f facts) noteTopics(c *cutover.Copies) {
 	topics, complete := f.nextTopics()
 	c.Topics = topics
 	c.Filters = f.filters[:min(len(f.filters), cutover.MaxFilters)]
+	c.Subscribed = c.Subscribed || f.subscribes != nil || len(f.filters) > 0
 	c.Untracked = c.Untracked || !complete || len(f.filters) > cutover.MaxFilters
 }
 

@@ -245,7 +245,7 @@ func (s subject) acceptance(d Decision) (a cutover.Acceptance, _ error) {
 	}
 	// A take turns a bypass into a recorded move, and the command that was printed before the take must still work.
 	for _, m := range s.suspectMoves() {
-		if len(a.Items) == 0 && d.Finding == Bypassed && m.From == cutover.ZooKeeper && m.To == cutover.Kafka {
+		if len(a.Items) == 0 && d.Finding == Bypassed && s.recordsBypass(m.Handover) {
 			a, err := s.chosenMoves([]string{MoveID(m.Handover)})
 			a.Finding = Skipped
 			return a, err
@@ -257,12 +257,24 @@ func (s subject) acceptance(d Decision) (a cutover.Acceptance, _ error) {
 	return a, nil
 }
 
+// recordsBypass reports whether the move h is a bypass that the copier has found after a take. If the group
+// had been at Muster before, the move names Muster as its origin, and only the stored bypass shows what it is.
+func (s standing) recordsBypass(h cutover.Handover) bool {
+	isStored := slices.ContainsFunc(s.estate.Bypasses[s.name], func(b cutover.Bypass) bool { return h.Includes(b.Findings) })
+	return h.To == cutover.Kafka && (h.From == cutover.ZooKeeper || isStored)
+}
+
 // chosenMoves returns the record that accepts the group's moves with the given ids. If ids is empty,
-// it accepts all moves that may have skipped records.
+// it accepts all moves that fail. An id may also name a move whose result is merely unknown.
 func (s subject) chosenMoves(ids []string) (a cutover.Acceptance, _ error) {
 	var texts []string
-	for _, m := range s.suspectMoves() {
-		if id := MoveID(m.Handover); len(ids) == 0 || slices.Contains(ids, id) {
+	for _, m := range slices.Backward(s.row.Moves) {
+		id := MoveID(m.Handover)
+		chosen := m.Fails && len(ids) == 0
+		if slices.Contains(ids, id) {
+			chosen = m.Fails || m.IsUnproven()
+		}
+		if chosen && !m.Time.IsZero() {
 			a.Items, texts = append(a.Items, id), append(texts, m.Summary())
 		}
 	}

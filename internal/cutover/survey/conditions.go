@@ -28,10 +28,13 @@ const copyGrace = 30 * time.Second
 func (s subject) usedInZooKeeper() bool { return s.row.ZooKeeper.inUse() }
 func (s subject) usedAtMuster() bool    { return s.row.Muster.inUse() }
 func (s subject) usedAtKafka() bool     { return s.row.Kafka.inUse() }
-func (s subject) isAtZooKeeper() bool   { return s.row.At == AtZooKeeper }
-func (s subject) isSplit() bool         { return s.row.At == Split }
-func (s subject) isAtKafka() bool       { return s.row.At == AtKafka }
-func (s subject) isHeld() bool          { return s.kafka.held }
+func (s subject) hasConsumers() bool {
+	return s.usedAtMuster() || (s.usedAtKafka() && !s.copies().Shared)
+}
+func (s subject) isAtZooKeeper() bool { return s.row.At == AtZooKeeper }
+func (s subject) isSplit() bool       { return s.row.At == Split }
+func (s subject) isAtKafka() bool     { return s.row.At == AtKafka }
+func (s subject) isHeld() bool        { return s.kafka.held }
 
 // leaving reports whether the group has yet to leave ZooKeeper.
 func (s subject) leaving() bool { return s.inOld && !s.taken() && !s.isAtKafka() }
@@ -98,12 +101,12 @@ func (s subject) findSecondAddress() string {
 	return "member " + kafkagroup.Names(stalled) + " is stalled; if it sends its commits to Kafka itself, they are refused"
 }
 
-// findCopiesOutsideLog reports the offsets that retention has passed, for a stopped group that Muster
-// has. findOldOffsetsOutsideLog does the same for a group that is still in the old ZooKeeper.
+// findCopiesOutsideLog reports the offsets that retention has passed, for a stopped or stalled group that
+// Muster has. findOldOffsetsOutsideLog does the same for a group that is still in the old ZooKeeper.
 func (s subject) findCopiesOutsideLog() string {
 	n := s.doubts().Causes[cutover.OutsideLog]
 	takeMayBringLaterOffsets := s.lateCommits() && !s.goesOnHere()
-	if n == 0 || s.usedAtMuster() || (s.usedAtKafka() && !s.copies().Shared) || takeMayBringLaterOffsets {
+	if n == 0 || takeMayBringLaterOffsets {
 		return ""
 	}
 	return "the offsets of " + s.partitionsOf(cutover.OutsideLog) + " have left the log, so the next consumer starts as its auto.offset.reset says"
@@ -179,7 +182,11 @@ func (s subject) findOldOffsetsOutsideLog() string {
 // partitionsOf returns a text such as "3 partitions of topic orders". It describes the partitions in
 // which the group's next consumer may skip records for the given cause.
 func (s subject) partitionsOf(cause cutover.Cause) string {
-	found, topics := s.doubts().Of(cause), []string(nil)
+	return partitionsText(s.doubts().Of(cause))
+}
+
+func partitionsText(found cutover.Findings) string {
+	var topics []string
 	for _, r := range found.Ranges {
 		topics = append(topics, r.Topic)
 	}
@@ -187,10 +194,52 @@ func (s subject) partitionsOf(cause cutover.Cause) string {
 }
 
 func (s subject) findPartitionsWithoutOffset() string {
-	if s.doubts().Causes[cutover.NoOffset] == 0 {
+	return noOffsetText(s.doubts().Of(cutover.NoOffset))
+}
+
+func (s subject) findOldPartitionsWithoutOffset() string {
+	return noOffsetText(s.oldPartitionsWithoutOffset())
+}
+
+func noOffsetText(found cutover.Findings) string {
+	if found.Count() == 0 {
 		return ""
 	}
-	return "it has no offset for the records in " + s.partitionsOf(cutover.NoOffset) + ", so the next consumer starts as its auto.offset.reset says"
+	return "it has no offset for the records in " + partitionsText(found) + ", so the next consumer starts as its auto.offset.reset says"
+}
+
+// oldPartitionsWithoutOffset returns the partitions with records for which a group that rests in the old ZooKeeper has no offset.
+func (s subject) oldPartitionsWithoutOffset() (found cutover.Findings) {
+	if !s.leaving() || s.usedInZooKeeper() || len(s.old.unreadable) > 0 {
+		return found
+	}
+	for _, p := range s.partitionsLackingOldOffset() {
+		start, hasStart := s.facts.kafka.starts[p]
+		if hasStart && start < s.facts.kafka.ends[p] && !s.isFormer(p.Topic) {
+			found.Add(cutover.Range{Topic: p.Topic, Partition: p.Number, Cause: cutover.NoOffset})
+		}
+	}
+	return found
+}
+
+// partitionsLackingOldOffset returns the partitions for which neither the old ZooKeeper nor Kafka has an
+// offset of the group, sorted. It looks only at the topics in which the group has other offsets in ZooKeeper.
+func (s standing) partitionsLackingOldOffset() (list []groupapi.Partition) {
+	topics := map[string]bool{}
+	for p := range s.old.offsets {
+		topics[p.Topic] = true
+	}
+	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		for number := range s.facts.kafka.topics[topic].partitions {
+			p := groupapi.Partition{Topic: topic, Number: number}
+			_, inZooKeeper := s.old.offsets[p]
+			_, inKafka := s.inKafka()[p]
+			if !inZooKeeper && !inKafka {
+				list = append(list, p)
+			}
+		}
+	}
+	return list
 }
 
 // resetToEarliest returns the command that resets the partitions in found.Ranges to the start of their
@@ -243,8 +292,12 @@ func (s subject) findKafkaAhead() string {
 		d.Partitions = slices.Clone(d.Partitions)
 		d.SetHold(*s.kafka.hold) // the hold decides whether the registry or Kafka has the group's effective offsets
 		for _, r := range d.Partitions {
-			if r.InTopic != nil && r.Offset != nil && !s.isFormer(r.Topic) {
-				records += max(*r.InTopic-*r.Offset, 0)
+			own := r.Offset
+			if !s.usedAtMuster() { // only running members show "muster offsets migrate" that Kafka's larger offsets are the group's
+				own = r.InRegistry
+			}
+			if r.InTopic != nil && own != nil && !s.isFormer(r.Topic) {
+				records += max(*r.InTopic-*own, 0)
 			}
 		}
 	}
@@ -551,3 +604,27 @@ func (s subject) mayBeForgotten() bool {
 	return s.fearsRetention() && s.hasOffsets() && s.restsForLong()
 }
 func (s subject) mayBeTrapped() bool { return s.fearsRetention() && s.hasLastingOffsets() }
+
+// The following methods are the conditions of the table risks.
+
+func (s subject) hasUnknownSubscription() bool { return s.copies().Inspected && !s.copies().Subscribed }
+
+func (s subject) emptyPartitions() cutover.Findings {
+	return s.estate.OfReadTopics(s.name, s.copies().Empty, time.Time{})
+}
+
+func (s subject) hasEmptyPartitions() bool { return s.emptyPartitions().Count() > 0 }
+
+// isJustOvertaken reports whether a group runs at Kafka with a committed offset before the start of a log, and the
+// copier has not reported that yet. The group's consumer may have read the dropped records without committing them.
+func (s subject) isJustOvertaken() bool {
+	if !s.usedAtKafka() || !s.copies().AtKafka || s.doubts().Causes[cutover.OutsideLog] > 0 {
+		return false
+	}
+	for p, offset := range s.atKafka() {
+		if offset < s.facts.kafka.starts[p] && !s.isFormer(p.Topic) {
+			return true
+		}
+	}
+	return false
+}

@@ -154,11 +154,38 @@ func (r *Result) ending() *Ending {
 // blindSpots names the losses that leave no trace which a survey could find. The guide's table of situations has the same losses.
 var blindSpots = []string{
 	"Muster cannot see that records were skipped because a partition was added, or a topic was created again, while a group ran or restarted; " +
+		"because a new topic matched the white list or pattern of a group while it ran, or matched a pattern that only its clients at Kafka have; " +
+		"because the log dropped records of a running group, which then committed again, between two checks of the daemons; " +
+		"because the log dropped records of a group that ran in ZooKeeper; " +
 		"because a topic was created again before its group came to Muster; " +
 		"because a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka; " +
-		"because a group that never came to Muster ran at Kafka, if its offsets in Kafka expired before a verify; " +
+		"because a group that never came to Muster ran at Kafka, if its offsets in Kafka expired before a verify, or if it is ignored and ZooKeeper was gone by then; " +
 		"or because a group restarted at Kafka while no daemon ran",
 	"once Muster is switched off, nothing tells you that a group has rested for longer than Kafka's retention, and skips records at its next start",
+}
+
+// groupsText names up to most groups, as the subject of a sentence whose verb is in the singular.
+func groupsText(names []string, most int) string {
+	if len(names) == 1 {
+		return "group " + safetext.List(names, most)
+	}
+	return "each of the groups " + safetext.List(names, most)
+}
+
+// describe returns the note that names all groups with the risk, or "" if no group has it. The note's command is for the first group.
+func (k risk) describe(r *Result) string {
+	var names []string
+	var text string
+	for i, g := range r.Groups {
+		if s := (subject{standing: r.facts.standingOf(g.Name), row: &r.Groups[i]}); k.when(s) {
+			names = append(names, g.Name)
+			text = cmp.Or(text, s.fill(k.text))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return groupsText(names, len(names)) + " " + text
 }
 
 // addUnseen adds to e the risks that no survey can rule out, such as a group that has never run at Kafka.
@@ -169,21 +196,26 @@ func (e *Ending) addUnseen(r *Result) {
 		if hasBeenAtMuster && !g.RanAtKafka {
 			e.NeverAtKafka = append(e.NeverAtKafka, g.Name)
 		}
-		if slices.ContainsFunc(g.Moves, func(m Move) bool { return m.Result == cutover.Unknown && !m.Possible && !m.Fails && !m.Accepted }) {
+		if slices.ContainsFunc(g.Moves, Move.IsUnproven) {
 			unproven = append(unproven, g.Name)
 		}
 	}
 	if n := len(e.NeverAtKafka); n > 0 {
-		e.Unseen = append(e.Unseen, "group "+safetext.List(e.NeverAtKafka, n)+" has never run at Kafka, as far as Muster has seen; check that its program can, because a consumer of 0.8 needs Muster")
+		e.Unseen = append(e.Unseen, groupsText(e.NeverAtKafka, n)+" has never run at Kafka, as far as Muster has seen; check that its program can, because a consumer of 0.8 needs Muster")
 	}
 	if len(unproven) > 0 {
-		e.Unseen = append(e.Unseen, "group "+safetext.List(unproven, 10)+" has a move that is neither known to be intact nor to have lost records")
+		e.Unseen = append(e.Unseen, groupsText(unproven, 10)+" has a move that is neither known to be intact nor to have lost records")
+	}
+	for _, risk := range risks {
+		if text := risk.describe(r); text != "" {
+			e.Unseen = append(e.Unseen, text)
+		}
 	}
 	if text := formerTopicsText(r.Groups); text != "" {
 		e.Unseen = append(e.Unseen, text)
 	}
 	if r.Ignored > 0 {
-		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+"; muster cutover ignore lists the patterns")
+		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+"; for the patterns, see: muster cutover ignore")
 	}
 	e.Unseen = append(e.Unseen, blindSpots...)
 }
@@ -202,7 +234,7 @@ func (e *Ending) addGroups(r *Result) {
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		e.Reasons = append(e.Reasons, "group "+safetext.List(byReason[reason], 10)+" "+reason+"; "+cures[reason])
+		e.Reasons = append(e.Reasons, groupsText(byReason[reason], 10)+" "+reason+"; "+cures[reason])
 	}
 	if n := r.spoutsInZooKeeper(); n > 0 {
 		e.Reasons = append(e.Reasons, safetext.Count(n, "spout")+" of Storm must still leave ZooKeeper; see: muster cutover status")
@@ -210,7 +242,7 @@ func (e *Ending) addGroups(r *Result) {
 		e.Warnings = append(e.Warnings, "the offsets of Storm's spouts reach Kafka only by muster offsets import --spout")
 	}
 	if len(suspects) > 0 {
-		e.Reasons = append(e.Reasons, "group "+safetext.List(suspects, 10)+" may have skipped records; see: muster cutover verify")
+		e.Reasons = append(e.Reasons, groupsText(suspects, 10)+" may have skipped records; see: muster cutover verify")
 	}
 	if r.NeededBy == nil {
 		e.Warnings = append(e.Warnings, "whether groups are left in ZooKeeper is unknown; see: muster cutover status --zookeeper")

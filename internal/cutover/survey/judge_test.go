@@ -192,6 +192,28 @@ func recordedReturn(w *world) {
 	w.estate.Moves["g"] = []cutover.Handover{{From: cutover.ZooKeeper, To: cutover.Muster}, {From: cutover.Muster, To: cutover.ZooKeeper}}
 }
 
+// returnedWithoutOffset is a return to ZooKeeper at which a partition had records and no offset.
+func returnedWithoutOffset(w *world) {
+	recordedReturn(w)
+	w.estate.Moves["g"][1].Time = w.now
+	w.estate.Moves["g"][1].Findings = findings(cutover.NoOffset)
+}
+
+// addedPartition gives the topic a second partition, whose log ends at end.
+func addedPartition(end int64) fact {
+	return func(w *world) {
+		added := groupapi.Partition{Topic: "t", Number: 1}
+		w.kafka.topics["t"] = kafkaTopic{partitions: 2}
+		w.kafka.starts[added] = 0
+		w.kafka.ends[added] = end
+	}
+}
+
+// readsFromKafka says that the group's last members had offsets.storage=kafka, and have come to the given offset.
+func readsFromKafka(offset int64) fact {
+	return all(kafkaOffset(offset), func(w *world) { w.atMuster().Description.Partitions[0].Offset = &offset })
+}
+
 func failedSince(revision int64) fact {
 	return all(failedCopy, copies(func(c *cutover.Copies) { c.ProblemSince = revision }))
 }
@@ -356,8 +378,17 @@ var eachObstacle = []verdict{
 		next: migrate, needs: consumers, moves: "intact unknown?"},
 	{name: "Kafka ahead of ZooKeeper", given: all(resting, kafkaOffset(70)), at: AtZooKeeper, kinds: KafkaAhead, says: "20 records ahead",
 		next: "find who commits to Kafka", needs: zookeeper, idle: true, moves: "unknown?"},
-	{name: "Kafka ahead of the registry", given: all(taken, kafkaOffset(70)), at: AtMuster, kinds: KafkaAhead, says: migrate + " refuses",
+	{name: "Kafka ahead of the registry", given: all(taken, kafkaOffset(70)), at: AtMuster, kinds: KafkaAhead, says: "which offsets count when you run " + migrate,
 		next: "find who commits to Kafka", idle: true, moves: "intact"},
+	{name: "a stopped group has committed to Kafka alone", given: all(taken, held, readsFromKafka(70)), at: AtMuster, kinds: KafkaAhead, says: "20 records ahead",
+		next: "find who commits to Kafka", idle: true, moves: "intact"},
+	{name: "a running group commits to Kafka alone", given: all(runningHere, held, readsFromKafka(70)), at: AtMuster, next: migrate, needs: consumers, moves: "intact"},
+	{name: "a partition is added in ZooKeeper", given: all(resting, addedPartition(7)), at: AtZooKeeper, kinds: NoOffset,
+		says: take + ", and then muster offsets reset --topic t:1 --to-earliest", next: take, needs: zookeeper, idle: true},
+	{name: "an empty partition is added in ZooKeeper", given: all(resting, addedPartition(0)), at: AtZooKeeper, next: take, needs: zookeeper, idle: true},
+	{name: "a partition is added beside consumers in ZooKeeper", given: all(running, addedPartition(7)), at: AtZooKeeper, next: "roll to Muster", needs: zookeeper},
+	{name: "a return without an offset", given: all(running, returnedWithoutOffset), at: AtZooKeeper, kinds: Skipped, says: "no-offset",
+		next: "roll to Muster", needs: zookeeper, moves: "intact unknown!"},
 	{name: "Kafka behind the registry", given: all(taken, kafkaOffset(30)), at: AtMuster, kinds: NotCopied, says: "smaller ones", next: migrate, needs: lasting, moves: "intact"},
 	{name: "two kinds of client", given: all(running, oldConsumer("pykafka", "t")), at: AtZooKeeper, kinds: CannotMix + " " + CannotRoll, says: "different rules",
 		next: "separate the clients", needs: zookeeper},
@@ -393,8 +424,10 @@ var eachObstacle = []verdict{
 
 var eachDoubt = []verdict{
 	{name: "larger offset", given: all(taken, doubt(cutover.Larger)), at: AtMuster, kinds: KafkaAhead, says: "10 records ahead", next: "find who commits to Kafka", needs: "has another client's", idle: true, moves: "intact unknown?"},
-	{name: "outside the log", given: all(taken, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster cutover ignore g",
+	{name: "outside the log", given: all(taken, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster groups delete g",
 		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
+	{name: "outside the log while it runs at Kafka", given: all(arrived, doubt(cutover.OutsideLog)), at: AtKafka, kinds: OutsideLog, says: "stop its consumers",
+		next: "stop all, then muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", moves: "intact intact gap?!"},
 	{name: "many partitions outside the log", given: all(taken, doubt(cutover.OutsideLog), copies(func(c *cutover.Copies) { c.Doubts.Causes[cutover.OutsideLog] = 30 })),
 		at: AtMuster, kinds: OutsideLog, next: "muster offsets reset --shift-by 0 --clamp --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
 	{name: "no copy", given: all(taken, doubt(cutover.NoCopy)), at: AtMuster, kinds: MissingAtKafka, says: "expired or deleted",
@@ -543,6 +576,8 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		"Its topic was deleted":       "before its group came to Muster",
 		"Its group has run at":        "longer than Kafka's retention",
 		"It starts at Kafka, and its": "never came to Muster",
+		"A new topic matches":         "white list",
+		"The log drops records while": "between two",
 	}
 	guide, err := os.ReadFile("../../../docs/migrate.md")
 	if err != nil {
@@ -656,5 +691,98 @@ func TestGroupNamesStayTextInCommands(t *testing.T) {
 	got := subject{standing: standing{name: "-{verify} x"}}.fill("run {take}, then {release}")
 	if want := "run muster cutover take -- '-{verify} x', then muster offsets release -- '-{verify} x'"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAnIgnoredGroupCountsAgainOnceItHasSkippedRecords(t *testing.T) {
+	bypass := all(resting, ignored, kafkaOffset(70), visited)
+	gapAtTake := func(w *world) { w.estate.Moves["g"][0].Findings = findings(cutover.OutsideLog) }
+	for name, c := range map[string]struct {
+		given fact
+		fails bool
+	}{
+		"dead":                          {all(resting, ignored), false},
+		"dead, with offsets in Kafka":   {all(resting, ignored, kafkaOffset(70)), false},
+		"dead, and overtaken by a log":  {all(taken, ignored, gapAtTake, doubt(cutover.OutsideLog)), false},
+		"has run at Kafka":              {bypass, true},
+		"has run at Kafka, accepted":    {all(bypass, accepting(Bypassed)), false},
+		"ignored after a gap in a move": {all(dual, movedToKafka(cutover.Larger), ignored), true},
+	} {
+		r, err := newWorld(c.given).result(Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if reasons := r.ending().Reasons; (len(reasons) > 0) != c.fails || (r.Ignored == 0) != c.fails || !r.Released() {
+			t.Errorf("%s: finish has the reasons %q; %d groups are left out, and %d need ZooKeeper", name, reasons, r.Ignored, *r.NeededBy)
+		}
+	}
+}
+
+func TestFinishNamesTheGroupsThatItCannotJudge(t *testing.T) {
+	subscribed := copies(func(c *cutover.Copies) { c.Subscribed = true })
+	emptyPartition := copies(func(c *cutover.Copies) { c.Empty = findings(cutover.NoOffset) })
+	const unknownTopics, empty, outside = "group g has not shown its subscription", "group g has no offset for an empty partition", "group g has a committed offset outside"
+	for _, c := range []struct {
+		name  string
+		given fact
+		note  string
+		want  bool
+	}{
+		{"taken while it rested", arrived, unknownTopics, true},
+		{"has run at Muster", all(arrived, subscribed), unknownTopics, false},
+		{"born at Kafka", all(kafkaOffset(50), kafkaClient), unknownTopics, false},
+		{"an empty partition", all(migrated, emptyPartition), empty, true},
+		{"the cure of an empty partition", all(migrated, emptyPartition), "muster offsets reset --topic t:0 --to-earliest --execute g", true},
+		{"an empty partition of a former topic", all(migrated, emptyPartition, formerTopic(time.Time{})), empty, false},
+		{"only just outside the log", all(arrived, kafkaOffset(5)), outside, true},
+		{"inside the log", arrived, outside, false},
+	} {
+		r, err := newWorld(c.given).result(Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e := r.ending(); strings.Contains(strings.Join(e.Unseen, "\n"), c.note) != c.want || len(e.Reasons) > 0 {
+			t.Errorf("%s: got the notes %q and the reasons %q; want %q: %v", c.name, e.Unseen, e.Reasons, c.note, c.want)
+		}
+	}
+}
+
+func TestAnUnknownMoveIsAcceptedByItsID(t *testing.T) {
+	w := newWorld(dual, movedToKafka(cutover.NoMember))
+	if w.standingOf("g").judge().Moves[1].Accepted {
+		t.Fatal("the move counts as accepted before the operator's decision")
+	}
+	r, err := w.result(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := MoveID(r.Groups[0].Moves[1].Handover)
+	if _, err := r.decide(Decision{Finding: Skipped, Items: []string{id}}, true); err != nil {
+		t.Fatal(err)
+	}
+	accepting(Skipped, id)(w)
+	if m := w.standingOf("g").judge().Moves[1]; !m.Accepted || m.Fails {
+		t.Errorf("got %+v, want an accepted move", m)
+	}
+}
+
+func TestTheAdviceForABypassAfterAReturnWorksAfterTheTake(t *testing.T) {
+	r, err := newWorld(taken, storedBypass, movedToKafka(cutover.NoCopy), unforeseenLoss).result(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if list, err := r.decide(Decision{Finding: Bypassed}, true); err != nil || list[0].Finding != Skipped {
+		t.Errorf("got %+v and %v, want that the recorded move is accepted", list, err)
+	}
+}
+
+// The command line adds its connection flags at a command's end, so a word of prose must not follow a command directly.
+func TestACommandInAdviceEndsItsClause(t *testing.T) {
+	for _, rule := range obstacleRules {
+		for _, c := range rule.cures {
+			if strings.Contains(c.do, "} ") {
+				t.Errorf("%s: prose follows a command in %q", rule.kind, c.do)
+			}
+		}
 	}
 }

@@ -178,6 +178,13 @@ func (f *facts) readLogs(ctx context.Context, upstream kafkaAsker) {
 	var err error
 	k.topics, err = upstream.describeTopics(ctx, slices.Sorted(maps.Keys(topics)))
 	f.noteGap("the rights on some topics are unknown", err)
+	for name := range k.groups {
+		if s := f.standingOf(name); s.untaken() {
+			for _, p := range s.partitionsLackingOldOffset() {
+				partitions[p] = true
+			}
+		}
+	}
 	maps.DeleteFunc(partitions, func(p groupapi.Partition, _ bool) bool { return p.Number >= k.topics[p.Topic].partitions })
 	list := slices.Collect(maps.Keys(partitions))
 	k.starts, err = upstream.ListOffsets(ctx, list, groupapi.Earliest)

@@ -70,7 +70,8 @@ var obstacleRules = []obstacleRule{
 		{subject.commitsToSecondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses},
 		{otherwise, "unless it hangs, " + kafkagroup.BothAddresses, kafkagroup.BothAddresses}}},
 	{OutsideLog, subject.findCopiesOutsideLog, []cure{
-		{otherwise, "to read what is left, run {clamp}; if the group no longer reads the topic, run {former}; if it is no longer used, run {ignore}", "{clamp}"}}},
+		{subject.hasConsumers, "to read what is left, stop its consumers and run {clamp}" + keepMissing, "stop all, then {clamp}"},
+		{otherwise, "to read what is left, run {clamp}" + keepMissing, "{clamp}"}}},
 	{LateCommits, subject.findLateCommits, []cure{
 		{subject.readsOnBothSides, "stop it, because it reads records twice; its offsets no longer count", "stop the reader in ZooKeeper"},
 		{subject.goesOnHere, "give it Muster's address before its next run, which repeats what it has read there", "start at Muster"},
@@ -89,10 +90,12 @@ var obstacleRules = []obstacleRule{
 	{NoOffset, subject.findPartitionsWithoutOffset, []cure{
 		{subject.usedAtMuster, "that ends with its first commit there; a stopped group needs {earliest}", ""},
 		{otherwise, "to read them, run {earliest}; if the group no longer reads the topic, run {former}; otherwise run {accept}", "{earliest}"}}},
+	{NoOffset, subject.findOldPartitionsWithoutOffset, []cure{
+		{otherwise, "to read them, run {take}, and then {earliest after take}", ""}}},
 	{StaleNode, subject.findStaleNodes, []cure{
 		{otherwise, "before it returns, give it offsets at Muster, which replace those in ZooKeeper: {replace stale}", ""}}},
 	{KafkaAhead, subject.findKafkaAhead, []cure{
-		{otherwise, "if they are the group's own, as with offsets.storage=kafka, run {accept}; {migrate} refuses until you choose which offsets count", "find who commits to Kafka"}}},
+		{otherwise, "if they are the group's own, as with offsets.storage=kafka, run {accept}; you must choose which offsets count when you run {migrate}", "find who commits to Kafka"}}},
 	{CannotMix, subject.findDifferentRules, []cure{
 		{otherwise, "give each kind of client its own group", "separate the clients"}}},
 	{CannotRoll, subject.findClientsThatCannotWait, []cure{
@@ -114,7 +117,7 @@ var obstacleRules = []obstacleRule{
 	{NotCopied, subject.findIgnoredGroup, []cure{
 		{otherwise, "if it is not dead, remove its pattern with muster cutover ignore --undo", ""}}},
 	{NotCopied, subject.findOthersOffsets, []cure{
-		{otherwise, "if another client uses the name at Kafka, give one of the two another name; otherwise {migrate} replaces them", ""}}},
+		{otherwise, "if another client uses the name at Kafka, give one of the two another name; otherwise replace them with {migrate}", ""}}},
 	{MissingAtKafka, subject.findMissingOffsets, []cure{
 		{subject.isHeld, oldOffsets + "stop all, then {recommit}" + keepMissing, "stop all, then {recommit}"},
 		{otherwise, oldOffsets + "{recommit}" + keepMissing, "{recommit}"}}},
@@ -199,6 +202,19 @@ var reasonsToStay = []reasonToStay{
 	{otherwise, "", ""},
 }
 
+// A risk is a way in which a group may skip records that the survey can neither confirm nor rule out.
+type risk struct {
+	when condition
+	text string // continues a sentence that starts with the group's name; may have placeholders in braces
+}
+
+// risks lists the notes in which "muster cutover finish" names groups. They do not make that command fail.
+var risks = []risk{
+	{subject.hasUnknownSubscription, "has not shown its subscription at Muster; if it has a white list or a pattern, check that it has an offset in each topic that matches"},
+	{subject.hasEmptyPartitions, "has no offset for an empty partition, so it may skip the records that arrive there before its next start; to prevent that, run {earliest in empty}"},
+	{subject.isJustOvertaken, "has a committed offset outside the log; its consumer may have stalled, so run this command again in two minutes"},
+}
+
 // addReasonToStay notes in the group's result the first entry of reasonsToStay that applies.
 func (s subject) addReasonToStay() {
 	reason := reasonsToStay[slices.IndexFunc(reasonsToStay, func(r reasonToStay) bool { return r.when(s) })]
@@ -259,6 +275,10 @@ func (s subject) expand(placeholder string) string {
 		return s.command("offsets migrate --force ahead")
 	case "earliest":
 		return s.resetToEarliest(s.doubts().Of(cutover.NoOffset))
+	case "earliest after take":
+		return s.resetToEarliest(s.oldPartitionsWithoutOffset())
+	case "earliest in empty":
+		return s.resetToEarliest(s.emptyPartitions())
 	case "replace stale":
 		return s.resetToEarliest(s.staleNodes())
 	case "accept":
@@ -267,8 +287,6 @@ func (s subject) expand(placeholder string) string {
 		return s.command("cutover accept --former-topic TOPIC")
 	case "reader's end":
 		return s.here.unregistered.Until.UTC().Add(time.Second).Format(time.RFC3339)
-	case "ignore":
-		return standing{name: cutover.PatternOf(s.name)}.command("cutover ignore")
 	case "cure":
 		return s.firstCure()
 	case "replay bypass":

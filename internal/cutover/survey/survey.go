@@ -5,8 +5,8 @@
 // offsets of the logs last. In this order, no group's offset can seem to be past the end of its log.
 //
 // The code that draws conclusions from these facts does no I/O. judge.go decides on which side a group is, and transit.go whether the
-// group's moves have skipped records. rules.go has three tables: the obstacles to a move with their remedies, the operator's next
-// steps, and the reasons why a group still needs Muster. conditions.go has the functions that decide which entries of these tables
+// group's moves have skipped records. rules.go has four tables: the obstacles to a move with their remedies, the operator's next steps, the
+// reasons why a group still needs Muster, and the risks that no survey can rule out. conditions.go decides which entries of these tables
 // apply to a group. retention.go checks whether Kafka keeps offsets for long enough, and finish.go whether Muster may be switched off.
 //
 // Run changes nothing. RunFresh, Finish and Accept first ask the daemons to copy offsets to Kafka, and store
@@ -59,7 +59,7 @@ type Options struct {
 
 	Groups []string // the groups to survey; empty means all groups
 	// Match limits a survey of all groups to the groups whose names match. Groups that "muster cutover
-	// ignore" excludes are left out even if they match.
+	// ignore" excludes are left out even if they match, unless their consumers may have skipped records.
 	Match cutover.Patterns
 	// IdleAfter is how long a group must have been without a commit to be idle.
 	IdleAfter time.Duration
@@ -372,7 +372,7 @@ func (f *facts) result(o Options) (*Result, error) {
 			continue
 		}
 		g := s.judge()
-		if s.leftBehind(&g) && len(o.Groups) == 0 {
+		if s.leftBehind(&g) && !g.hasConsumerSkipped() && len(o.Groups) == 0 {
 			r.Ignored++
 			continue
 		}

@@ -181,7 +181,10 @@ func (s standing) addMoves(g *Group) {
 	g.Moves = []Move{}
 	accepted := s.estate.Accepted[s.name]
 	addPast := func(h cutover.Handover, isAccepted bool) {
-		g.Moves = append(g.Moves, Move{Handover: h, Result: h.Result(), Fails: h.Suspect() && !isAccepted, Accepted: h.Suspect() && isAccepted})
+		if !h.Suspect() {
+			isAccepted = accepted.Cover(Skipped, MoveID(h))
+		}
+		g.Moves = append(g.Moves, Move{Handover: h, Result: h.Result(), Fails: h.Suspect() && !isAccepted, Accepted: isAccepted})
 	}
 	// The only records that are lost before a move has happened are those that retention has deleted.
 	addPossible := func(h cutover.Handover) {
@@ -216,6 +219,20 @@ func (s standing) addMoves(g *Group) {
 	case s.getsCopies() && hasOffsets && lacksCopies:
 		addPossible(cutover.Unrecorded(cutover.Muster, cutover.Kafka))
 	}
+}
+
+// hasConsumerSkipped reports whether a consumer of the group may have skipped records, and no operator has accepted that.
+// A failing take without consumers does not count, because the log may merely have overtaken a group that is dead.
+func (g *Group) hasConsumerSkipped() bool {
+	return slices.ContainsFunc(g.Moves, func(m Move) bool {
+		consumerRan := m.Started || m.Running || m.To == cutover.Kafka
+		return m.Fails && !m.Possible && consumerRan
+	})
+}
+
+// IsUnproven reports whether a move has happened, and is neither known to be intact, nor fails, nor is accepted.
+func (m Move) IsUnproven() bool {
+	return m.Result == cutover.Unknown && !m.Possible && !m.Fails && !m.Accepted
 }
 
 // Has reports whether g.BlockedBy lists an obstacle of any of the given kinds.
@@ -280,7 +297,7 @@ func formerTopicsText(list []Group) string {
 		return ""
 	}
 	return "topics are not checked if a group has last run without them, though a stopped application of that name may still need them: " +
-		safetext.More(strings.Join(texts[:min(len(texts), 10)], "; "), len(texts)-10) + "; -o json of muster cutover status has all"
+		safetext.More(strings.Join(texts[:min(len(texts), 10)], "; "), len(texts)-10) + "; for all of them, see: muster cutover status --all -o json"
 }
 
 func (f *facts) warnings(r *Result) []string {

@@ -170,7 +170,7 @@ func checkMatches(choice several.Choice, r *survey.Result) error {
 		text = "found no group that matches " + unmatched + ", but the survey is incomplete: " + strings.Join(r.Unknown, "; ")
 	}
 	if r.Ignored > 0 {
-		text += "; not counted: " + safetext.Count(r.Ignored, "ignored group") + "; muster cutover ignore lists the patterns"
+		text += "; not counted: " + safetext.Count(r.Ignored, "ignored group") + "; for the patterns, see: muster cutover ignore"
 	}
 	return errors.New(text)
 }
@@ -229,7 +229,7 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 		output.Say(w, "not shown: %s; --all lists them", safetext.Count(folded, "idle group"))
 	}
 	if r.Ignored > 0 {
-		output.Say(w, "not counted: %s; muster cutover ignore lists the patterns", safetext.Count(r.Ignored, "ignored group"))
+		output.Say(w, "not counted: %s; for the patterns, see: muster cutover ignore", safetext.Count(r.Ignored, "ignored group"))
 	}
 	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
 		output.Say(w, "an idle group may be a job that runs rarely; move those in ZooKeeper with muster cutover take --all-idle")

@@ -24,8 +24,9 @@ func verifyCommand() *cli.Command {
 		Name: "verify", ArgsUsage: "[GROUP…]", Usage: "show whether each move has kept the offsets; the exit status is 1 if one may have lost records",
 		Description: `A move is intact if the new side had each offset before its first consumer came, within the log and no larger than
 the old side's. It has a gap if an offset was larger, or had left the log. Otherwise it is unknown. The command fails for a gap,
-and for an unknown move in which a consumer started without an offset, until muster cutover accept ends that finding. It also
-fails if it cannot ask Kafka. The time not-yet marks a start at Kafka that has not happened, and that would not be intact.`,
+and for an unknown move in which a consumer started without an offset, until muster cutover accept ends that finding.
+A return to ZooKeeper counts as such a start. The command also fails if it cannot ask Kafka. The time not-yet marks a start at
+Kafka that has not happened, and that would not be intact; it fails only as a gap.`,
 		Flags:  connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag())...),
 		Action: verifyMoves,
 	}
@@ -133,6 +134,8 @@ func printFindings(w io.Writer, moves []survey.GroupMove) {
 		}
 		if m.Fails {
 			output.Say(w, "  to end this finding: %s", survey.AcceptCommand(m.Group, m.Move, failing[m.Group] == 1))
+		} else if m.IsUnproven() && !m.Time.IsZero() {
+			output.Say(w, "  to mark it as checked: %s", survey.AcceptCommand(m.Group, m.Move, false))
 		}
 	}
 	for _, cause := range slices.Sorted(maps.Keys(causes)) {
