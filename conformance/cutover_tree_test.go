@@ -159,7 +159,7 @@ func (e *oldTree) sparkJob() {
 		e.put(conn, dir+"/offsets/orders/0", header+offset)
 	}
 	run(e.old, "/kafka"+dir, "5")
-	e.says(1, "cutover status spark --idle-after 0s", `^spark +zookeeper +- .* - +muster cutover take spark`)
+	e.says(1, "cutover status spark --idle-after 0s", `^spark +zookeeper +- .* no-offset +muster cutover take spark`)
 	e.says(0, "offsets import --group spark --zookeeper "+e.behind.zookeeper, `1 offset written`)
 	if stats := e.readPrefix("/zookeeper/stats" + dir); len(stats) != 1 {
 		e.t.Errorf("the import has kept %d encodings", len(stats))
