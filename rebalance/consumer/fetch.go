@@ -27,6 +27,7 @@ import (
 type fetcher struct {
 	d      *driver
 	dialer client.Dialer
+	shelf  *rawfetch.Shelf
 	ready  chan struct{} // closed when client is set
 	wake   chan struct{} // holds a token when the loop should look at what is wanted
 
@@ -47,6 +48,8 @@ type source struct {
 	offset int64
 	epoch  int32  // a leader epoch in which the log had reached offset, or noEpoch
 	number uint64 // of the add
+	// gapped marks a source in reading.active whose client has moved past batches that were dropped.
+	gapped bool
 }
 
 const noEpoch = -1
@@ -56,7 +59,7 @@ func newFetcher(d *driver) *fetcher {
 	if d.c.cfg.FetchDialer != nil {
 		dialer = *d.c.cfg.FetchDialer
 	}
-	return &fetcher{d: d, dialer: dialer, ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
+	return &fetcher{d: d, dialer: dialer, shelf: rawfetch.NewShelf(), ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
 }
 
 const (
@@ -92,7 +95,7 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, brokerSilence, f.d.c.cfg.Isolation == ReadCommitted),
+	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, f.shelf, brokerSilence, f.d.c.cfg.Isolation == ReadCommitted),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(fetchMaxWait),
@@ -267,6 +270,7 @@ func (f *fetcher) run() {
 		fetches := client.PollFetches(poll)
 		cancel()
 		watcher.Wait()
+		f.shelf.Redeem(fetches)
 		r.dispatchAll(ctx, fetches)
 	}
 }
@@ -372,7 +376,11 @@ func detachSmall(fetches kgo.Fetches) {
 func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 	tn := topicNumber{p.Topic, p.Partition}
 	s, ok := r.active[tn]
-	if !ok {
+	if !ok || s.gapped {
+		return
+	}
+	if dropped, ok := errors.AsType[*rawfetch.DroppedError](p.Err); ok {
+		r.refetch(tn, s, max(dropped.First, s.offset))
 		return
 	}
 	if len(p.Records) > 0 && p.Records[0].Offset < s.offset {
@@ -414,6 +422,17 @@ func (r *reading) push(s source, batches []byte) {
 	if p := s.o.Partition; s.o.queue.push(b, r.f.d.c.cfg.MaxBufferedBytes) {
 		r.client.PauseFetchPartitions(map[string][]int32{p.Topic: {p.Number}})
 	}
+}
+
+// refetch reads again from offset, unless another source has replaced s. What is queued stays valid.
+func (r *reading) refetch(tn topicNumber, s source, offset int64) {
+	r.f.mu.Lock()
+	defer r.f.mu.Unlock()
+	if r.f.want[tn] == s {
+		r.f.addNow(s.o, offset, noEpoch)
+	}
+	s.gapped = true
+	r.active[tn] = s
 }
 
 // restart stops reading and lets the driver find where to go on.

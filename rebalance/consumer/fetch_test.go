@@ -8,9 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
@@ -352,4 +354,22 @@ func TestDeletedTopicsAreForgotten(t *testing.T) {
 	f.remove(o)
 	step(9, 9) // not read for now, but not deleted either
 	step(0, 0)
+}
+
+// The client has moved past batches that the shelf has dropped, so nothing that follows them may be delivered.
+func TestDroppedBatchesAreFetchedAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var h handed
+		b := newBenchOf(t, Config{}, h.handle, nil)
+		defer b.close()
+		o := b.startAt(0, 5)
+		r := newReading(b.d.fetch, nil)
+		r.active[o.number()] = b.d.fetch.want[o.number()]
+		later := &kgo.Record{Offset: 9, Value: encodeBatch(9, 1, 0, appendRecord(nil, kmsg.Record{}))}
+		for _, p := range []kgo.FetchPartition{{Err: &rawfetch.DroppedError{First: 7}}, {Records: []*kgo.Record{later}}} {
+			r.dispatch(t.Context(), kgo.FetchTopicPartition{Topic: "t", FetchPartition: p})
+		}
+		h.is(t, "[]")
+		b.fetchesFrom(o, 7)
+	})
 }

@@ -2,15 +2,15 @@
 //
 // franz-go decodes a whole response at once, and allocates by the counts that producers
 // claim. A few kilobytes can thus take gigabytes, and no option or hook bounds that. So
-// the connections of [Options] pack the batches of each partition into the value of one
-// record, the envelope. The client still tracks leaders, sessions, epochs and offsets. The
-// consumer splits an envelope with [Cut], and opens a batch when it has memory for it.
+// the connections of [Options] put the batches of each partition on a [Shelf], and give the client
+// one record for them, the envelope. The client still tracks leaders, sessions, epochs and offsets.
+// The consumer gets the batches with [Shelf.Redeem], splits them with [Cut], and opens a batch when
+// it has memory for it.
 package rawfetch
 
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -38,8 +38,7 @@ const maxResponse = 100 << 20
 //
 // With committed, the client fetches with read_committed, and aborted batches have no records.
 // franz-go's own option would also move a start beyond the last stable offset back to it.
-func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.Opt {
-	frames := &sync.Pool{New: func() any { return new([]byte) }}
+func Options(d client.Dialer, shelf *Shelf, dialTimeout time.Duration, committed bool) []kgo.Opt {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -47,9 +46,9 @@ func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.O
 		if err != nil {
 			return nil, err
 		}
-		return &conn{Conn: nc, committed: committed, frames: frames, placeholder: []byte(rand.Text())}, nil
+		return &conn{Conn: nc, committed: committed, shelf: shelf, broker: address}, nil
 	}
-	// Envelopes have no CRC, and add to the size of a response.
+	// The envelope of a very small batch is larger than that batch. The consumer checks the CRCs itself.
 	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
 }
 
@@ -60,12 +59,9 @@ type conn struct {
 	fetches   sync.Map // correlation ID -> version, of unanswered Fetch requests
 	committed bool
 
-	unread net.Buffers // the rest of the current response; it refers to frame
-	frame  *[]byte     // goes back to frames when the client has copied the response
-	frames *sync.Pool
-	// placeholder stands for a partition's batches while a response is encoded, so that only
-	// Read copies them. It is random, and so occurs nowhere else.
-	placeholder []byte
+	shelf  *Shelf
+	broker string // its address
+	unread []byte // the rest of the current response
 }
 
 func (c *conn) Write(request []byte) (int, error) {
@@ -109,15 +105,12 @@ func (c *conn) Read(p []byte) (n int, err error) {
 			return 0, err
 		}
 	}
-	n, _ = c.unread.Read(p) // its only error is the end of this response
-	if len(c.unread) == 0 {
-		c.frames.Put(c.frame)
-		c.unread, c.frame = nil, nil
-	}
+	n = copy(p, c.unread)
+	c.unread = c.unread[n:]
 	return n, nil
 }
 
-func (c *conn) readResponse() (net.Buffers, error) {
+func (c *conn) readResponse() ([]byte, error) {
 	var prefix [4]byte
 	if _, err := io.ReadFull(c.Conn, prefix[:]); err != nil {
 		return nil, err
@@ -126,11 +119,7 @@ func (c *conn) readResponse() (net.Buffers, error) {
 	if size > maxResponse {
 		return nil, fmt.Errorf("response of %d bytes: the limit is %d", size, maxResponse)
 	}
-	c.frame = c.frames.Get().(*[]byte)
-	if len(*c.frame) < int(4+size) {
-		*c.frame = make([]byte, 4+size+size/8) // the next response may be a little larger
-	}
-	frame := (*c.frame)[:4+size]
+	frame := make([]byte, 4+size)
 	copy(frame, prefix[:])
 	if _, err := io.ReadFull(c.Conn, frame[4:]); err != nil {
 		return nil, err
@@ -138,7 +127,7 @@ func (c *conn) readResponse() (net.Buffers, error) {
 	r := kbin.Reader{Src: frame[4:]}
 	version, ok := c.fetches.LoadAndDelete(r.Int32())
 	if !ok {
-		return net.Buffers{frame}, nil
+		return frame, nil
 	}
 	res := kmsg.FetchResponse{Version: version.(int16)}
 	if res.IsFlexible() {
@@ -147,7 +136,8 @@ func (c *conn) readResponse() (net.Buffers, error) {
 	if err := res.ReadFrom(r.Src); err != nil {
 		return nil, fmt.Errorf("decode a fetch response: %w", err)
 	}
-	var envelopes []net.Buffers
+	var filled []*kmsg.FetchResponseTopicPartition
+	var batches [][]byte
 	for _, t := range res.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -157,42 +147,18 @@ func (c *conn) readResponse() (net.Buffers, error) {
 			if c.committed && len(p.AbortedTransactions) > 0 {
 				p.RecordBatches = emptyAborted(p.RecordBatches, client.NewAborts(p.AbortedTransactions))
 			}
-			if e := envelope(p.RecordBatches); e != nil {
-				envelopes = append(envelopes, e)
-				p.RecordBatches = c.placeholder
+			if whole := wholeBatches(p.RecordBatches); len(whole) > 0 {
+				filled, batches = append(filled, p), append(batches, whole)
+				p.RecordBatches = whole
 			}
 		}
 	}
-	header := bytes.Clone(frame[:len(frame)-len(r.Src)])
-	return c.insertEnvelopes(res.AppendTo(header), res.IsFlexible(), envelopes), nil
-}
-
-// insertEnvelopes replaces the placeholders in an encoded response, and corrects its size.
-func (c *conn) insertEnvelopes(rest []byte, flexible bool, envelopes []net.Buffers) (out net.Buffers) {
-	length := func(n int) []byte {
-		if flexible {
-			return kbin.AppendCompactArrayLen(nil, n)
-		}
-		return kbin.AppendArrayLen(nil, n)
+	for i, receipt := range c.shelf.keep(c.broker, batches) {
+		filled[i].RecordBatches = envelope(filled[i].RecordBatches, receipt)
 	}
-	field := append(length(len(c.placeholder)), c.placeholder...)
-	for _, e := range envelopes {
-		var before []byte
-		before, rest, _ = bytes.Cut(rest, field)
-		out = append(append(out, before, length(sizeOf(e))), e...)
-	}
-	if len(rest) > 0 {
-		out = append(out, rest)
-	}
-	binary.BigEndian.PutUint32(out[0], uint32(sizeOf(out)-4))
-	return out
-}
-
-func sizeOf(parts net.Buffers) (n int) {
-	for _, part := range parts {
-		n += len(part)
-	}
-	return n
+	frame = res.AppendTo(bytes.Clone(frame[:len(frame)-len(r.Src)]))
+	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
+	return frame, nil
 }
 
 // emptyAborted removes the records of the aborted batches, in place. Their headers stay, so that
@@ -212,29 +178,31 @@ func emptyAborted(data []byte, aborts *client.Aborts) []byte {
 	return append(out, rest...)
 }
 
-// envelope packs the whole batches in data. It returns nil if there is none.
-func envelope(data []byte) (out net.Buffers) {
-	first, rest := Cut(data)
-	if first == nil {
-		return nil
-	}
-	last := first
+// wholeBatches returns data without the batch that the broker has cut off at its end.
+func wholeBatches(data []byte) []byte {
+	rest := data
 	for b, after := Cut(rest); b != nil; b, after = Cut(after) {
-		last, rest = b, after
+		rest = after
+	}
+	return data[:len(data)-len(rest)]
+}
+
+// envelope returns what the client gets in place of one or more whole batches.
+func envelope(batches, receipt []byte) (out []byte) {
+	first, rest := Cut(batches)
+	last := first
+	for len(rest) > 0 {
+		last, rest = Cut(rest)
 	}
 	if first.First() < last.Next()-1 {
 		out = appendBatch(out, first.First(), first.header().LeaderEpoch, nil)
 	}
-	return appendBatch(out, last.Next()-1, last.header().LeaderEpoch, data[:len(data)-len(rest)])
+	return appendBatch(out, last.Next()-1, last.header().LeaderEpoch, receipt)
 }
 
-// appendBatch appends a batch of one record, without a CRC. It does not copy the value.
-func appendBatch(out net.Buffers, offset int64, epoch int32, value []byte) net.Buffers {
-	fields := kbin.AppendVarint([]byte{0, 0, 0, 1}, int32(len(value))) // no attributes, deltas or key
-	record := net.Buffers{fields, value, {0}}                          // no headers
-	head := kbin.AppendVarint(make([]byte, recordbatch.HeaderSize), int32(sizeOf(record)))
-	h := recordbatch.Header{BaseOffset: offset, LeaderEpoch: epoch, NumRecords: 1}
-	h.Put(head)
-	binary.BigEndian.PutUint32(head[recordbatch.LengthPrefix-4:], uint32(int(h.Length)+sizeOf(record)))
-	return append(append(out, head), record...)
+// appendBatch appends a batch of one record.
+func appendBatch(out []byte, offset int64, epoch int32, value []byte) []byte {
+	b := (&recordbatch.Record{Value: value}).Append(make([]byte, recordbatch.HeaderSize))
+	(&recordbatch.Header{BaseOffset: offset, LeaderEpoch: epoch, NumRecords: 1}).Seal(b)
+	return append(out, b...)
 }

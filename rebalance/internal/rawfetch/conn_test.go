@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -105,7 +104,7 @@ func TestDamagedBatchDoesNotPassForAborted(t *testing.T) {
 
 func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
 	var broker recorder
-	c := &conn{Conn: &broker, frames: &sync.Pool{New: func() any { return new([]byte) }}, placeholder: []byte("placeholder")}
+	c := &conn{Conn: &broker, shelf: NewShelf()}
 	sent := [][]byte{slices.Concat(batchOf(0, 0, 0), batchOf(1, 0, 0)), nil, batchOf(5, 0, 0)}
 	for version := range new(kmsg.FetchResponse).MaxVersion() + 1 {
 		res := kmsg.FetchResponse{Version: version, Topics: make([]kmsg.FetchResponseTopic, 1)}
@@ -126,11 +125,42 @@ func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
 		}
 		for i, want := range sent {
 			p, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{DisableCRCValidation: true}, &res.Topics[0].Partitions[i], nil, nil)
+			p = redeemed(c.shelf, p)
 			var got []byte
 			p.EachRecord(func(r *kgo.Record) { got = append(got, r.Value...) })
 			if p.Err != nil || !bytes.Equal(got, want) {
 				t.Errorf("version %d, partition %d: %x, error %v; want %x", version, i, got, p.Err, want)
 			}
+		}
+	}
+}
+
+func redeemed(s *Shelf, p kgo.FetchPartition) kgo.FetchPartition {
+	list := []kgo.FetchPartition{p}
+	s.Redeem(kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: list}}}})
+	return list[0]
+}
+
+func TestShelfKeepsTheNewestResponsesOfEachBroker(t *testing.T) {
+	s := NewShelf()
+	keep := func(broker string, offset int64) kgo.FetchPartition {
+		return kgo.FetchPartition{Records: []*kgo.Record{{Value: s.keep(broker, [][]byte{batchOf(offset, 0, 0)})[0]}}}
+	}
+	other, oldest, older := keep("b", 1), keep("a", 2), keep("a", 3)
+	s.keep("a", nil) // a response without records takes no place
+	newest := keep("a", 4)
+	for offset, p := range map[int64]kgo.FetchPartition{1: other, 3: older, 4: newest} {
+		if p = redeemed(s, p); p.Err != nil || !bytes.Equal(p.Records[0].Value, batchOf(offset, 0, 0)) {
+			t.Errorf("offset %d: %+v", offset, p)
+		}
+	}
+	p := redeemed(s, oldest)
+	if dropped, ok := p.Err.(*DroppedError); !ok || dropped.First != 2 || len(p.Records) > 0 {
+		t.Errorf("the dropped response gives %+v", p)
+	}
+	for serial, batches := range s.responses {
+		if batches[0] != nil {
+			t.Errorf("response %d is kept after it was taken", serial)
 		}
 	}
 }
