@@ -8,6 +8,8 @@
 //	start.go       start to ready; memory
 //	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
+//	deploys.go     rolling restarts, a partition that keeps failing, and lookups of owners
+//	deploys_kafka.go  the same restarts of static members at Kafka 4.4
 //	leaves.go      leaves and joins in a large group, by the probe of package rebalance
 //	offsets.go     commits of offsets, in the topic and in the registry
 //	reload.go      a million offsets: until they are there again, and their memory
@@ -69,6 +71,14 @@
 // session. Otherwise the lease has to expire; it was renewed up to a third of its length earlier,
 // and the runs are spread over that time. The command also prints the times of Kafka 0.8.2.2's
 // consumers in the same setup. They are constants from another two-core machine.
+//
+// # Deploys
+//
+// Six processes of muster consume share 60 partitions, and the group settles after each step of a roll.
+// A successor that starts first runs for 1 s before its predecessor gets SIGTERM. A pause runs from the
+// deletion of an owner key to its next creation, as an etcdctl watch sees them. Kafka's members are
+// franz-go clients in the benchmark's own process, so their pauses include no start of a process. Such a
+// pause runs from the predecessor's callback for its last partitions to the successor's for its first.
 //
 // # Commits
 //

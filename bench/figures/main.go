@@ -32,6 +32,7 @@ type options struct {
 	joins     int
 	rate      int
 	idle      time.Duration
+	failing   time.Duration
 	limit     time.Duration
 	keep      bool
 	kafkas    bool
@@ -66,6 +67,7 @@ var sections = []part{
 	{"start", (*bench).measureStart},
 	{"memory", (*bench).measureMemory},
 	{"takeover", (*bench).measureTakeover},
+	{"deploys", (*bench).measureDeploys},
 	{"leaves", (*bench).measureLeaves},
 	{"commits", (*bench).measureCommits},
 	{"dual", (*bench).measureDual},
@@ -121,7 +123,8 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
+	flag.DurationVar(&o.failing, "failing", 5*time.Minute, "how long one partition keeps failing in section deploys")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in deploys, commits, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
