@@ -46,7 +46,8 @@
 // returned [Action] values in order. The driver must:
 //
 //  1. Watch the group's registrations, its target record and its topics, and pass a
-//     [Snapshot] at the start and after each change.
+//     [Snapshot] at the start and after each change. To obey pauses, add them with
+//     [Reader.ReadPauses], and make each claim conditional on Claim.Paused.
 //  2. Open a session, register, and pass [Registered]. Register again after [Reregister].
 //  3. Answer each [Claim], [Release] and [Propose] exactly once, even if the outcome is
 //     unknown. [registry.Claim], [registry.Release] and [registry.WriteTarget] make the writes.

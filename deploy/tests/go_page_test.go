@@ -48,9 +48,10 @@ func buildGoPage(t *testing.T) (programs []string) {
 func TestGoPage(t *testing.T) {
 	need(t, "ip", "curl")
 	programs := buildGoPage(t)
-	if len(programs) != 3 {
-		t.Fatalf("the page has %d programs, and this test knows 3", len(programs))
+	if len(programs) != 4 {
+		t.Fatalf("the page has %d programs, and this test knows 4", len(programs))
 	}
+	// TestCounterService in conformance/ runs the fourth one.
 	worker, reader, owner := programs[0], programs[1], programs[2]
 	launch := func(program string) *process { return start(t, filepath.Base(program), exec.Command(program)) }
 	muster := func(args ...string) string {

@@ -21,6 +21,10 @@
 // session timeout. [Config.Logger] receives the warnings; without it a member waits silently
 // for a misspelled topic.
 //
+// With [Config.Retry], an error in one partition does not end the member. With
+// [Config.RestartWindow], a restart moves no partition. Callers find a partition's owner with
+// [OpenOwners]. Every member obeys muster groups pause and muster groups drain.
+//
 // # The caller's duties
 //
 // Return from the work function soon after its context ends. The partition's next owner
