@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// measureStaticRolls restarts static members of franz-go at Kafka 4.4, under both of its protocols.
+// measureStaticRolls restarts static members of franz-go at Kafka 4.4, with the classic protocol. With
+// the consumer protocol, Kafka refuses franz-go's successor until the session of its predecessor has ended.
 func (b *bench) measureStaticRolls(ctx context.Context) error {
 	k, err := b.startKafka44(ctx, deployPartitions, false)
 	if err != nil {
@@ -24,25 +25,21 @@ func (b *bench) measureStaticRolls(ctx context.Context) error {
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: deployTopic}).FirstErr(); err != nil {
 		return fmt.Errorf("create a topic in Kafka: %w", err)
 	}
-	for _, protocol := range []string{"classic", "consumer"} {
-		b.progress("deploys: Kafka 4.4, %s protocol …", protocol)
-		g := &staticGroup{b: b, address: k.address, protocol: protocol}
-		err := g.measure(ctx)
+	b.progress("deploys: Kafka 4.4 …")
+	g := &staticGroup{b: b, address: k.address}
+	defer func() {
 		for _, m := range g.members {
 			m.close()
 		}
-		if err != nil {
-			return fmt.Errorf("Kafka's %s protocol: %w", protocol, err)
-		}
-	}
-	return nil
+	}()
+	return g.measure(ctx)
 }
 
 // staticGroup is a group of franz-go clients with instance ids, and otherwise stock settings.
 type staticGroup struct {
-	b                 *bench
-	address, protocol string
-	members           [deployMembers]*staticMember
+	b       *bench
+	address string
+	members [deployMembers]*staticMember
 
 	mu     sync.Mutex // also for the fields of the members
 	claims int
@@ -83,11 +80,8 @@ func (g *staticGroup) start(ctx context.Context, i int) (_ *staticMember, err er
 			}
 		}
 	}
-	options := []kgo.Opt{kgo.SeedBrokers(g.address), kgo.ConsumerGroup(g.protocol), kgo.ConsumeTopics(deployTopic), kgo.InstanceID(deployedID(i)),
+	options := []kgo.Opt{kgo.SeedBrokers(g.address), kgo.ConsumerGroup("static"), kgo.ConsumeTopics(deployTopic), kgo.InstanceID(deployedID(i)),
 		kgo.OnPartitionsAssigned(change(1)), kgo.OnPartitionsRevoked(change(-1)), kgo.OnPartitionsLost(change(-1))}
-	if g.protocol == "consumer" {
-		options = append(options, kgo.ServerSideBalancer())
-	}
 	if m.client, err = kgo.NewClient(options...); err != nil {
 		return nil, err
 	}
@@ -121,7 +115,7 @@ func (g *staticGroup) measure(ctx context.Context) (err error) {
 		return err
 	}
 	for _, successorFirst := range []bool{false, true} {
-		name := "Kafka 4.4, " + g.protocol + ", " + rollOrders[successorFirst]
+		name := "Kafka 4.4, " + rollOrders[successorFirst]
 		g.mu.Lock()
 		g.claims = 0
 		g.mu.Unlock()
