@@ -150,7 +150,9 @@ func (f facts) resumption() cutover.Handover {
 		}
 		return span
 	})
-	if found.Count() == 0 {
+	// Map keeps the partitions that are only counted. They are a loss at a start, and not at each comparison.
+	justStarted := started && rested
+	if found.Count() == 0 || (len(found.Ranges) == 0 && !justStarted) {
 		found = f.newPartitionsAtStart(started)
 	}
 	h := f.handover(side, side, found)

@@ -161,6 +161,8 @@ func doubted(cause cutover.Cause) fact {
 	return func(f *facts) { f.before.Doubts.Add(f.rows[0].span(50, none, cause)) }
 }
 
+func unlistedDoubt(f *facts) { f.before.Doubts.Add(cutover.Range{Cause: cutover.NoOffset}) }
+
 func hadNoPartitions(f *facts) { f.before.Topics = map[string]cutover.KnownTopic{"t": {ID: "id"}} }
 
 // outsideFor says that the preceding facts, in which the log has overtaken a running group, have lasted for the duration d.
@@ -364,6 +366,7 @@ func TestMoves(t *testing.T) {
 	}{
 		// Whether the group has moved.
 		{"a group rests", given{copied}, false, ""},
+		{"a group rests with more doubts than are listed", given{copied, unlistedDoubt}, false, ""},
 		{"a group runs at Muster", given{copied, members, committedHere(60)}, false, ""},
 		{"members come at Kafka", given{copied, taken}, true, toKafka + "intact"},
 		{"members come at Kafka beside those at Muster", given{copied, members, taken}, true, toKafka + "intact"},
