@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestHoldsAndReads(t *testing.T) {
@@ -56,6 +57,31 @@ func TestHoldsAndReads(t *testing.T) {
 		r.fetch(1, "t")
 		r.want("held", r.hold().Held, true)
 	})
+	// Kafka lets the offsets of a topic expire if no member of the group subscribes to it.
+	for name, registration := range map[string]string{
+		"paused-topics":  `"subscription":{"t":1,"u":1},"pattern":"static"`,
+		"drained-member": `"subscription":{},"pattern":"static","drained":{"subscription":{"[tu]":1},"pattern":"white_list"}`,
+	} {
+		r.run(name, func(r *holdsRig) {
+			st, paths := r.daemon.Registry(), registry.Root("").Group(r.group)
+			lease, err := st.Grant(r.Context(), time.Hour)
+			r.must(err)
+			_, err = st.Txn(r.Context(), registry.Txn{Then: []registry.Op{
+				registry.Put(paths.Migration(), []byte(`{"version":1,"phase":"topic","timestamp":"1"}`), 0),
+				registry.Put(paths.Paused(), []byte(`{"version":1,"pauses":[{"by":"me","timestamp":"1"}]}`), 0),
+				registry.Put(paths.ID("m"), []byte(`{"version":1,"timestamp":"1","strategy":["range"],"obeys":true,`+registration+`}`), lease.ID),
+			}})
+			r.must(err)
+			wait.Until(r, "the holder subscribes to t and u", func() bool {
+				resp, err := (&kmsg.DescribeGroupsRequest{Groups: []string{r.group}}).RequestWith(r.Context(), r.direct)
+				if err != nil || len(resp.Groups[0].Members) == 0 {
+					return false
+				}
+				subscription, _ := consumerproto.ParseSubscription(resp.Groups[0].Members[0].ProtocolMetadata)
+				return fmt.Sprint(subscription.Topics) == "[t u]"
+			})
+		})
+	}
 	r.run("partition-left-out", func(r *holdsRig) {
 		r.kafka.ControlKey(int16(kmsg.OffsetFetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			r.kafka.KeepControl()

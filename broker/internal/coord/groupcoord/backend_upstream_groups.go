@@ -34,7 +34,7 @@ const (
 // run tells the holder which groups have members, until ctx ends. While the registry cannot
 // be read it tells nothing, and every hold stays.
 func (b upstreamBackend) run(ctx context.Context) {
-	stopped := map[string]bool{}
+	stopped, covered := map[string]bool{}, map[string]time.Time{}
 	for b.awaitSurvey(ctx) {
 		s, err := b.survey(ctx)
 		if err != nil {
@@ -45,6 +45,7 @@ func (b upstreamBackend) run(ctx context.Context) {
 		for _, name := range b.holds.Surveyed(s) {
 			stopped[name] = before[name] || b.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
 		}
+		covered = b.coverUnreadTopics(s, covered)
 	}
 }
 

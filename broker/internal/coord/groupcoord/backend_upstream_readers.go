@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // A member must get its offsets only under the hold, and nobody else's read may take or widen one.
@@ -116,4 +118,37 @@ func zooKeeperMemberMayStart(g *keys.Group, p *groups.Picture, clientID string) 
 		}
 	}
 	return false
+}
+
+// coverInterval is the time between two searches for the topics of a group with a pause or a drain.
+const coverInterval = 10 * time.Second
+
+// coverUnreadTopics adds all subscribed topics to the hold of each group that has a pause or a drain.
+// Nobody may fetch the offsets of such a topic, and Kafka lets them expire unless the holder subscribes
+// to it. before has the time of each group's last search, and the result replaces it.
+func (b upstreamBackend) coverUnreadTopics(s holds.Survey, before map[string]time.Time) map[string]time.Time {
+	searched := map[string]time.Time{}
+	for name, members := range s.Groups {
+		paths := b.opts.Root.Group(name)
+		if !members.InKafka || len(b.opts.Roster.Peek(paths.Paused())) == 0 {
+			continue
+		}
+		if s.Began.Sub(before[name]) < coverInterval {
+			searched[name] = before[name]
+			continue
+		}
+		searched[name] = s.Began
+		subscription, _ := keys.SubscriptionOf(b.opts.Roster.Peek(paths.IDs()))
+		subscribes := subscription.Matcher()
+		var list []holds.Offset
+		for topic := range b.opts.Cluster.Snapshot().Topics.All() {
+			if subscribes(topic.Name) && !registry.InternalTopic(topic.Name) {
+				list = append(list, holds.Offset{Partition: holds.Partition{Topic: topic.Name}})
+			}
+		}
+		if _, taken := b.holds.State(name); len(list) > 0 && !taken && !b.holds.Covers(name, list) {
+			b.holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: members.Shard, Sender: holds.Member, Offsets: list})
+		}
+	}
+	return searched
 }

@@ -44,6 +44,7 @@
 // consumer that assigns its own partitions is held from its first commit. ZooKeeper members do not
 // name themselves in a fetch: one of version 1 or 2 counts as theirs during their rebalance (with
 // pykafka, if it has that client id), unless it names other topics or its connection has listed or described groups.
+// The hold of a group with a pause or a drain has all subscribed topics, because nobody may fetch theirs.
 //
 // The holder's session is 60 s, or a time that Kafka's group.min.session.timeout.ms and
 // group.max.session.timeout.ms allow. Without DescribeConfigs on the cluster it finds one by trial.
