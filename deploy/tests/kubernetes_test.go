@@ -112,6 +112,9 @@ func TestManifests(t *testing.T) {
 			if time.Duration(set.Spec.MinReadySeconds)*time.Second <= staleFor {
 				t.Errorf("a roll goes on after %d s, while clients may still have a pod's old address", set.Spec.MinReadySeconds)
 			}
+			if delay := set.Spec.Template.Spec.Containers[0].ReadinessProbe.InitialDelaySeconds; time.Duration(delay)*time.Second <= staleFor {
+				t.Errorf("a pod is ready after %d s, and a roll of parallel pods may ignore minReadySeconds", delay)
+			}
 			if got := budget.Spec.MaxUnavailable; got == nil || *got != intstr.FromInt32(1) {
 				t.Errorf("the budget lets %v pods be away, want 1", got)
 			}

@@ -115,6 +115,8 @@ spec:
             failureThreshold: 90
           readinessProbe:
             httpGet: {path: /readyz, port: http}
+            # With Parallel, Kubernetes 1.28 ignores minReadySeconds in a roll, and so does each drain.
+            initialDelaySeconds: 35
             periodSeconds: 5
           livenessProbe:
             httpGet: {path: /healthz, port: http}
