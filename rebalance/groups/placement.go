@@ -79,7 +79,8 @@ func (p *Picture) placements(topics *keys.Topics) (list []Placement) {
 	}
 	outlived := func(s placement.Scope) bool {
 		id := topics.ID(s.Topic)
-		return s.TopicID != "" && (!topics.Exists[s.Topic] || id != "" && id != s.TopicID)
+		recreated := id != "" && id != s.TopicID
+		return s.TopicID != "" && (recreated || !topics.Exists[s.Topic])
 	}
 	for _, pause := range p.orders.Pauses {
 		if outlived(pause.Scope) {
@@ -92,7 +93,8 @@ func (p *Picture) placements(topics *keys.Topics) (list []Placement) {
 	}
 	for _, drain := range p.orders.Drains {
 		namesNobody := drain.Member == "" && drain.Host == ""
-		if namesNobody || drain.Generated && !p.registered(drain.Member) {
+		goneForGood := drain.Generated && !p.registered(drain.Member)
+		if namesNobody || goneForGood {
 			continue
 		}
 		pl := ordered(placementDrained, drain.Order)
@@ -113,7 +115,8 @@ func unite(scopes []placement.Scope) map[string][]int32 {
 	all := map[string][]int32{}
 	for _, s := range scopes {
 		known, seen := all[s.Topic]
-		if len(s.Partitions) == 0 || seen && len(known) == 0 {
+		wholeAlready := seen && len(known) == 0
+		if wholeAlready || len(s.Partitions) == 0 {
 			all[s.Topic] = []int32{}
 		} else {
 			all[s.Topic] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(known, s.Partitions))))
@@ -142,7 +145,8 @@ func (pr *Painter) readPlacement(p *Picture, g *keys.Group, topics []registry.KV
 			filtered = append(filtered, former)
 		}
 	}
-	if len(drained) == 0 || len(filtered) > 0 && rebalance.CheckFilters(filtered, countTopics(pr.root, topics)) != nil {
+	tooCostly := len(filtered) > 0 && rebalance.CheckFilters(filtered, countTopics(pr.root, topics)) != nil
+	if tooCostly || len(drained) == 0 {
 		return
 	}
 	slices.SortFunc(drained, func(a, b registry.KV) int { return strings.Compare(a.Key, b.Key) })

@@ -189,7 +189,8 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
-		return listed || !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+		told := !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+		return listed || told
 	})
 	word := "healthy"
 	if !r.Healthy {
