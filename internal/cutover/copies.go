@@ -58,6 +58,8 @@ type Copies struct {
 	Inspected bool `json:"inspected,omitempty"`
 	AtKafka   bool `json:"at_kafka,omitempty"` // the group's last consumers were Kafka's own clients
 	Ahead     bool `json:"ahead,omitempty"`    // Kafka's own clients have committed larger offsets than the registry has
+	// Behind means that the group rests, and that Kafka's own clients have left smaller offsets than the registry has.
+	Behind bool `json:"behind,omitempty"`
 	// Answered is the etcd revision of the group's newest key in wanted/ after which the copier has compared the group's offsets with
 	// Kafka's. It is zero unless AtKafka is set. A consumer that may not write a Request waits for Answered; see ReadToStart.
 	Answered int64 `json:"answered,omitempty,string"`
@@ -104,9 +106,11 @@ type TopicFilter struct {
 type KnownTopic struct {
 	ID         string `json:"id,omitempty"`
 	Partitions int    `json:"partitions,omitempty"`
-	Deleted    bool   `json:"deleted,omitempty"` // the topic was deleted, and the group has had no offsets in a topic of that name since
+	Deleted    bool   `json:"deleted,omitempty"` // the topic or its only offsets were deleted, and the group has had no offsets in it since
 	// NoOffsets means that the group has no offsets in the topic, and that only one of the group's filters selects the topic.
 	NoOffsets bool `json:"no_offsets,omitempty"`
+	// NoKeys means that the registry has no offset of the group in the topic. Kafka may have some.
+	NoKeys bool `json:"no_keys,omitempty"`
 }
 
 // GetsCopies reports whether the daemons copy a group's offsets to Kafka. They do if Muster has taken the group,

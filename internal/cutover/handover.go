@@ -55,6 +55,9 @@ const (
 	Overtaken  Cause = "overtaken" // the log's start passed the committed offset of a running group, which committed again soon
 )
 
+// gapCauses are the causes for which records are known to be skipped.
+var gapCauses = []Cause{Larger, OutsideLog, StaleNode}
+
 // Meaning returns a sentence that tells an operator why records may have been skipped.
 func (c Cause) Meaning() string {
 	return map[Cause]string{
@@ -89,7 +92,7 @@ func (r Range) String() string {
 	if r.To <= r.From {
 		return fmt.Sprintf("%s/%d from offset %d (%s)", r.Topic, r.Partition, r.From, r.Cause)
 	}
-	if r.Cause == OutsideLog { // the consumer may also have skipped the records that the log still had
+	if r.Cause == OutsideLog || r.Cause == Overtaken { // the consumer may also have skipped the records that the log still had
 		return fmt.Sprintf("%s/%d offsets %d to %d or beyond (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
 	}
 	return fmt.Sprintf("%s/%d offsets %d to %d (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
@@ -174,7 +177,7 @@ func (f Findings) Unlisted() int {
 // Result returns Gap if records are skipped in any partition, Unknown if they only may be, and Intact if f has no partitions.
 func (f Findings) Result() Result {
 	switch {
-	case f.Causes[Larger]+f.Causes[OutsideLog]+f.Causes[StaleNode] > 0:
+	case slices.ContainsFunc(gapCauses, func(c Cause) bool { return f.Causes[c] > 0 }):
 		return Gap
 	case len(f.Causes) > 0:
 		return Unknown
@@ -236,6 +239,11 @@ func (h Handover) Summary() string {
 		where = "while it ran at " + h.To
 	} else if h.From == h.To {
 		where = "after a rest at " + h.To
+	}
+	if gaps := h.Of(gapCauses...); gaps.Count() > 0 && gaps.Count() < h.Count() {
+		others := h.Without(func(r Range) bool { return slices.Contains(gapCauses, r.Cause) })
+		maps.DeleteFunc(others.Causes, func(c Cause, _ int) bool { return slices.Contains(gapCauses, c) })
+		return fmt.Sprintf("%s, %s: %s; %s: %s", where, Gap, gaps.Text(3), Unknown, others.Text(3))
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%s, %s: %s", where, h.Result(), h.Text(3)), ": ")
 }

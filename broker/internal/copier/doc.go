@@ -62,7 +62,8 @@
 //   - In phase registry, retention has passed the registry's offset, while Kafka has an offset within the log
 //     that is a copy or a commit of the group's own clients.
 //   - Kafka's clients or Kafka's reset tool have rewound the group to a smaller offset, and nothing has written
-//     the offset key since. If Kafka has no offset at all, the offset key stays, because Kafka's may have expired.
+//     the offset key since. After a time without daemons, Copies.Behind shows whether the smaller offset is new.
+//     If Kafka has no offset at all, the offset key stays, because Kafka's may have expired.
 //
 // A consumer of a group that last ran at Kafka gets no offset until the offset keys have been compared with Kafka's offsets.
 // If etcd or Kafka fails during that comparison, the consumer waits; see Copier.Rescue and cutover.ReadToStart.

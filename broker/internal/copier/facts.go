@@ -32,7 +32,8 @@ type facts struct {
 	unserved   bool          // some offset keys are missing from rows, because the daemons do not see their partitions in Kafka
 
 	filters []cutover.TopicFilter // the white lists and black lists of the members at Muster, or else of the last members at Muster
-	deleted []string              // the topics whose deletion has removed the group's offsets; these topics may exist again
+	deleted []string              // the topics in which a deletion has removed the group's offsets; these topics may exist again
+	atKafka []string              // the topics that the group may read at Kafka, even if it has never read them at Muster
 	// idOf returns the id that a topic has in Kafka now, or "" if Kafka has no such topic.
 	idOf func(topic string) string
 
@@ -211,7 +212,11 @@ func (f facts) whereabouts() whereabouts {
 // usedAtMuster reports whether the group has members at Muster or a hold, or whether a commit at
 // Muster has overtaken Kafka's offset since the previous comparison with Kafka.
 func (f facts) usedAtMuster() bool {
-	committed := func(r row) bool { return r.key.ModRevision > f.before.Seen && r.here > r.there() }
+	committed := func(r row) bool {
+		// The daemons themselves set an offset key to the log's start if its topic may have been created again.
+		startsAnew := r.here <= r.log.start && f.hasNewID(r.Topic)
+		return f.keyWritten(r) && r.here > r.there() && !startsAnew
+	}
 	return f.members || f.Held || slices.ContainsFunc(f.rows, committed)
 }
 
@@ -249,8 +254,20 @@ func (f facts) keyLeftBehind(r row) bool {
 		return false
 	}
 	last, seen := f.lastSeen(r)
-	resetByKafkasTool := seen && last.there != r.there() && !r.lasts() && !f.Held && !f.wasHeld() && !f.hadMembers()
+	changed := last.there != r.there() && !f.wasHeld() && !f.hadMembers()
+	if !seen {
+		changed = f.restedWithoutSmallerOffset(r)
+	}
+	resetByKafkasTool := changed && !r.lasts() && !f.Held
 	return f.before.AtKafka || resetByKafkasTool
+}
+
+// restedWithoutSmallerOffset reports whether the stored state shows that the group rested, that the partition's offset key had been
+// copied, and that no client had left a smaller offset in Kafka. A smaller offset that lacks Muster's mark has then come later.
+func (f facts) restedWithoutSmallerOffset(r row) bool {
+	c := f.before
+	copied := !f.firstPass() && c.Problem == "" && r.key.ModRevision <= c.Revision
+	return copied && !c.RestingSince.IsZero() && !c.Behind
 }
 
 var errUnknownLog = errors.New("Kafka has not told the start and end of a log in which the group was rewound")
@@ -292,5 +309,8 @@ func (r row) counterpart() counterpart {
 	}
 	return equal
 }
+
+// behind reports whether a client has left a smaller offset in Kafka than the registry has.
+func (r row) behind() bool { return r.counterpart() == smaller && !r.lasts() }
 
 func (r row) ahead() bool { return r.counterpart() == larger }

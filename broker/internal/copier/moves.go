@@ -52,6 +52,9 @@ func (f facts) observe() cutover.Copies {
 		if h := f.jump(); len(h.Ranges) > 0 {
 			c.Moves = cutover.AppendHandover(c.Moves, h)
 		}
+		if found := f.missedRewind(); found.Count() > 0 {
+			c.Moves = cutover.AppendHandover(c.Moves, f.handover(cutover.Kafka, cutover.Muster, found))
+		}
 		if found := f.skippedBeforeTake(); found.Count() > 0 {
 			c.Moves = cutover.AppendHandover(c.Moves, f.handover(cutover.ZooKeeper, cutover.Kafka, found))
 		}
@@ -238,26 +241,45 @@ func (f facts) skippedBeforeTake() (found cutover.Findings) {
 	return found
 }
 
-// earlierWarning returns the Warning of the danger in span if the previous comparison with Kafka has listed that danger, and otherwise 0.
-func (f facts) earlierWarning(span cutover.Range) int64 {
-	for _, doubt := range f.before.Doubts.Ranges {
-		if doubt.Topic == span.Topic && doubt.Partition == span.Partition && doubt.Cause == span.Cause {
-			return doubt.Warning
+// missedRewind returns the records that a rewind at Kafka was meant to repeat, if members
+// have started at Muster before the copier saw that rewind. They may have read the larger offsets.
+func (f facts) missedRewind() (found cutover.Findings) {
+	if !f.members || f.before.AtKafka || f.before.Namesake || f.phase == registry.StorageTopic {
+		return found
+	}
+	for _, r := range f.rows {
+		if f.keyLeftBehind(r) {
+			found.Add(r.span(r.there(), r.here, cutover.Unseen))
 		}
 	}
-	return 0
+	return found
+}
+
+// earlierDoubt returns the danger in span as the previous comparison with Kafka has listed it, or the zero Range.
+// A danger in a topic that has been created again concerns other records, so it is a new danger.
+func (f facts) earlierDoubt(span cutover.Range) cutover.Range {
+	if f.before.Topics[span.Topic].NoKeys && f.hasNewID(span.Topic) {
+		return cutover.Range{}
+	}
+	for _, doubt := range f.before.Doubts.Ranges {
+		if doubt.Topic == span.Topic && doubt.Partition == span.Partition && doubt.Cause == span.Cause {
+			return doubt
+		}
+	}
+	return cutover.Range{}
 }
 
 // withWarnings returns a copy of doubts in which each danger has its Warning. A danger keeps its Warning
-// until the danger ends, or until one of the moves has made it come true. After that it counts as a new danger.
+// until the danger ends or grows, or until one of the moves has made it come true. After that it counts as a new danger.
 func (f facts) withWarnings(doubts cutover.Findings, moves []cutover.Handover) cutover.Findings {
 	return doubts.Map(func(span cutover.Range) cutover.Range {
-		span.Warning = f.earlierWarning(span)
+		earlier := f.earlierDoubt(span)
+		span.Warning = earlier.Warning
 		isThisDanger := func(r cutover.Range) bool {
 			return r.Warning == span.Warning && r.Topic == span.Topic && r.Partition == span.Partition
 		}
 		cameTrue := slices.ContainsFunc(moves, func(h cutover.Handover) bool { return slices.ContainsFunc(h.Ranges, isThisDanger) })
-		if span.Warning == 0 || cameTrue {
+		if span.Warning == 0 || cameTrue || span.To > earlier.To {
 			span.Warning = f.revision
 		}
 		return span
@@ -266,9 +288,9 @@ func (f facts) withWarnings(doubts cutover.Findings, moves []cutover.Handover) c
 
 func (f facts) handover(from, to string, found cutover.Findings) cutover.Handover {
 	found = found.Map(func(span cutover.Range) cutover.Range {
-		span.Warning = f.earlierWarning(span)
+		span.Warning = f.earlierDoubt(span).Warning
 		if span.Warning == 0 && span.Cause == cutover.NoCopy { // Kafka has no copy while it has another client's larger offset
-			span.Warning = f.earlierWarning(cutover.Range{Topic: span.Topic, Partition: span.Partition, Cause: cutover.Larger})
+			span.Warning = f.earlierDoubt(cutover.Range{Topic: span.Topic, Partition: span.Partition, Cause: cutover.Larger}).Warning
 		}
 		return span
 	})
@@ -380,7 +402,11 @@ func (f facts) judgeReturn(r row) cutover.Range {
 	}
 	emptyLog := r.log.known() && r.log.start == r.log.end
 	startsAtLargerKey := f.keyLeftBehind(r) && f.phase != registry.StorageTopic && !f.readsBesideKafka()
+	subscribed := f.subscribes != nil && f.subscribes(r.Topic)
+	readOnlyAtKafka := f.before.Topics[r.Topic].NoKeys && len(f.keys) > 0 && r.inKafka != nil && !subscribed
 	switch {
+	case readOnlyAtKafka:
+		return intact
 	case startsAtLargerKey && r.log.known() && !f.mayLowerKey(r):
 		return r.span(r.there(), r.here, cutover.Larger)
 	// The consumer may have read the larger offset before the copier lowers it. That is unknown, because

@@ -77,12 +77,12 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 		}
 		for _, o := range f.Offsets {
 			// If the group has offset keys, skip the topics in which it has only ordinary, expiring offsets in
-			// Kafka. Only Kafka's own clients read those topics.
+			// Kafka. They may be another application's, unless f.atKafka lists them.
 			if o.Lasting || len(f.keys) == 0 {
 				topics[i] = append(topics[i], o.Topic)
 			}
 		}
-		topics[i] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(topics[i], f.deleted, c.filteredTopics(f)))))
+		topics[i] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(topics[i], f.deleted, f.atKafka, c.filteredTopics(f)))))
 	}
 	logs := c.logs.read(ctx, slices.Concat(topics...), since)
 	for i, f := range list {
@@ -148,6 +148,7 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 		t.readTopicIDs(ctx, list)
 		for _, f := range list {
 			f.deleted = f.deletedTopics()
+			f.atKafka = f.topicsAtKafka()
 		}
 		t.addRows(ctx, list, time.Now())
 	}

@@ -224,6 +224,7 @@ func (f facts) stateAfter(c cutover.Copies, rows []row) cutover.Copies {
 	c.Problem = ""
 	c.Passing = false
 	c.Doubts = f.doubts(c, rows)
+	c.Behind = !c.RestingSince.IsZero() && slices.ContainsFunc(rows, row.behind)
 	c.Lasting = f.anyLasts(rows)
 	c.PlainMarks = slices.ContainsFunc(rows, func(r row) bool { return r.inKafka != nil && r.inKafka.PlainMark })
 	if c.Shared && f.inRegistry() && slices.ContainsFunc(rows, row.lacksGoodCopy) {

@@ -137,6 +137,13 @@ func copied(f *facts) {
 	f.before.Topics = map[string]cutover.KnownTopic{"t": {ID: "id", Partitions: 1}}
 }
 
+// passed says that an earlier pass has stored its state for the facts that precede it in the list.
+func passed(f *facts) {
+	f.before = given{func(earlier *facts) { *earlier = *f }}.plan().after
+}
+
+func recreated(f *facts) { f.idOf = func(string) string { return "new" } }
+
 func forgotten(f *facts)  { f.last = nil }
 func wasHeld(f *facts)    { f.last.held = true }
 func wasAhead(f *facts)   { f.before.Ahead = true }
@@ -271,6 +278,10 @@ func TestWrites(t *testing.T) {
 		{"a key follows a rewind before the first claim", given{copied, wasAtKafka, dual, members, ordinary(30)}, "lower the key to 30"},
 		{"a key follows a rewind while its owner waits", given{copied, wasAtKafka, dual, owned, taken, ordinary(30)}, "lower the key to 30"},
 		{"a key follows Kafka's tool", given{copied, dual, ordinary(30)}, "lower the key to 30"},
+		{"a key follows a rewind that no daemon saw", given{copied, forgotten, ordinary(30)}, "lower the key to 30"},
+		{"a key follows such a rewind in phase dual", given{copied, forgotten, dual, ordinary(30)}, "lower the key to 30"},
+		{"a key stays if Kafka's offset was smaller before the daemons stopped", given{copied, dual, ordinary(30), seen, passed, forgotten}, ""},
+		{"a key stays if its members ran when the daemons stopped", given{copied, ran, forgotten, dual, ordinary(30)}, ""},
 		{"a key follows a rewind after its claim", given{copied, wasAtKafka, dual, owned, ordinary(30)}, "lower the key to 30"},
 		{"a key stays if its owner has read all along", given{copied, wasAtKafka, owned, ordinary(30), seen}, "commit 30 over 30 own"},
 		{"a key stays while both sides read", given{copied, wasAtKafka, members, taken, ordinary(30)}, ""},
@@ -386,6 +397,8 @@ func TestMoves(t *testing.T) {
 		{"members come back", given{copied, wasAtKafka, members}, false, toMuster + "intact"},
 		{"a hold brings the group back", given{copied, wasAtKafka, held}, false, toMuster + "intact"},
 		{"a commit brings the group back", given{copied, wasAtKafka, committedHere(60)}, false, toMuster + "intact"},
+		{"the key of a topic that is created again does not", given{copied, wasAtKafka, noOffset, recreated, committedHere(10)}, true, ""},
+		{"members start before the copier has seen a rewind", given{copied, forgotten, ordinary(30), members}, false, toMuster + "unknown: t/0 offsets 30 to 49 (unseen)"},
 		{"a commit behind Kafka's offset does not", given{copied, wasAtKafka, ordinary(70), committedHere(60)}, true, ""},
 		{"a group rests outside the log", given{copied, doubted(cutover.OutsideLog)}, false, ""},
 		{"a group starts outside the log", given{copied, doubted(cutover.OutsideLog), members}, false, "after a rest at muster, gap: t/0 from offset 50 (outside-log)"},
@@ -417,7 +430,7 @@ func TestMoves(t *testing.T) {
 		{"a group at Kafka jumps after a long stall", given{copied, ran, wasAtKafka, taken, logOf(60, 100), doubted(cutover.OutsideLog), ordinary(100)}, true,
 			"while it ran at kafka, gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
 		{"a running group commits soon after the log has overtaken it", given{copied, members, logOf(60, 100), outsideFor(time.Second), committedHere(100)}, false,
-			"while it ran at muster, unknown: t/0 offsets 50 to 59 (overtaken)"},
+			"while it ran at muster, unknown: t/0 offsets 50 to 59 or beyond (overtaken)"},
 		{"a group that is always overtaken has one such move", given{copied, members, logOf(60, 100), recordedLoss(30, cutover.Overtaken), outsideFor(time.Second), committedHere(100)}, false, ""},
 		{"the jump after a start outside the log is on record", given{copied, members, logOf(60, 100), recordedLoss(50, cutover.OutsideLog), outsideFor(time.Second), committedHere(100)}, false, ""},
 		{"the log drops what a running group has committed", given{copied, ran, members, seen, logOf(60, 100), committedHere(70)}, false, ""},

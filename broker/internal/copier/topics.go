@@ -27,6 +27,30 @@ func (c *Copier) filteredTopics(f *facts) (topics []string) {
 	return topics
 }
 
+// topicsWithOffsetsInKafka returns the topics of the group's offsets in Kafka, sorted.
+func (f facts) topicsWithOffsetsInKafka() (topics []string) {
+	for _, o := range f.Offsets {
+		topics = append(topics, o.Topic)
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+// topicsAtKafka returns the value of f.atKafka. Until a group has run at Kafka, Kafka's
+// offsets in further topics may belong to another application that uses the same name.
+func (f facts) topicsAtKafka() []string {
+	if !f.before.AtKafka && !hasBeenAtKafka(f.before) {
+		return nil
+	}
+	return f.topicsWithOffsetsInKafka()
+}
+
+// hasNewID reports whether a topic has been created again since the copier noted its id.
+func (f facts) hasNewID(topic string) bool {
+	id := f.before.Topics[topic].ID
+	return id != "" && id != f.idOf(topic)
+}
+
 // hasOffsetsOf reports whether the registry or Kafka has an offset of the group in a topic.
 func (f facts) hasOffsetsOf(topic string) bool {
 	for _, o := range f.Offsets {
@@ -48,13 +72,18 @@ func (f facts) topicsThatLostOffsets() (topics []string) {
 }
 
 // deletedTopics returns the value of f.deleted. It tells a deleted topic from offsets that an operator has deleted by the topic's id.
-// It leaves out a topic that does not exist now if the copier may forget the topic. That is so if the group has finished a run
+// That fails for a topic without offset keys: Kafka may delete its offsets before its metadata shows the deletion, and it also lets them
+// expire. So such a topic counts as deleted whenever its offsets vanish, unless an operator has just deleted the whole group.
+//
+// deletedTopics leaves out a topic that does not exist now if the copier may forget the topic. That is so if the group has finished a run
 // without the topic, or if one of the group's filters will select the topic anyway when the topic is created again.
 func (f facts) deletedTopics() (topics []string) {
 	reading := f.before.Reading
 	runEnds := !reading.Since.IsZero() && !f.members && !f.Taken
+	groupDeleted := f.before.Keys > 0 && len(f.keys) == 0
 	for topic, known := range f.before.Topics {
-		wasDeleted := known.Deleted || known.ID != f.idOf(topic)
+		wasOnlyInKafka := known.NoKeys && !known.NoOffsets && !groupDeleted
+		wasDeleted := known.Deleted || known.ID != f.idOf(topic) || wasOnlyInKafka
 		givenUp := runEnds && f.idOf(topic) == "" && !reading.InRun(topic)
 		if f.Err == nil && wasDeleted && !givenUp && !f.hasOffsetsOf(topic) {
 			topics = append(topics, topic)
@@ -112,16 +141,26 @@ func (f facts) nextTopics() (topics map[string]cutover.KnownTopic, complete bool
 		if !seen {
 			known.ID = f.before.Topics[r.Topic].ID
 			known.NoOffsets = true
+			known.NoKeys = true
+		}
+		if r.key.ModRevision != 0 || r.counterpart() == ownCopy { // the copier itself deletes a copy whose offset key is gone
+			known.NoKeys = false
 		}
 		if r.key.ModRevision != 0 || r.inKafka != nil {
 			known.NoOffsets = false
 		}
-		// Offsets that nothing has written since the previous comparison may belong to a deleted topic, so the topic keeps its old id.
+		// Offset keys that nothing has written since the previous comparison may belong to a deleted topic, so the topic keeps its old id.
 		if known.ID == "" || f.keyWritten(r) {
 			known.ID = f.idOf(r.Topic)
 		}
 		known.Partitions++
 		topics[r.Topic] = known
+	}
+	for topic, known := range topics {
+		if known.NoKeys {
+			known.ID = f.idOf(topic)
+			topics[topic] = known
+		}
 	}
 	// Keep a topic that has no rows while the group still has offsets in it. Such a topic is not served, or has only just been deleted.
 	for topic, known := range f.before.Topics {
@@ -130,7 +169,7 @@ func (f facts) nextTopics() (topics map[string]cutover.KnownTopic, complete bool
 		}
 	}
 	for _, topic := range f.deleted {
-		topics[topic] = cutover.KnownTopic{Deleted: true}
+		topics[topic] = cutover.KnownTopic{ID: f.idOf(topic), Deleted: true, NoKeys: true}
 	}
 	complete = len(topics) <= cutover.MaxTopics
 	if !complete {

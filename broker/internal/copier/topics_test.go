@@ -137,3 +137,41 @@ func TestEachDangerHasItsOwnWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestATopicWhoseOnlyOffsetsKafkaLosesIsRemembered(t *testing.T) {
+	onlyInKafka := given{inspected, neverKeyed, wasAtKafka, noKey, ordinary(70), passed}
+	lost := func(f *facts) { f.rows = nil }
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"Kafka has the offset", onlyInKafka, "[]"},
+		{"the offset vanishes before the topic's id changes", append(onlyInKafka, lost), "[t]"},
+		{"the topic's id has changed too", append(onlyInKafka, lost, recreated), "[t]"},
+		{"an operator deletes the offset key", given{copied, passed, lost}, "[]"},
+	} {
+		if got := fmt.Sprint(c.given.facts().deletedTopics()); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestADangerThatGrowsGetsANewWarning(t *testing.T) {
+	later := func(f *facts) { f.revision++ }
+	ahead, offsetless := given{ordinary(70), passed, later}, given{inspected, neverKeyed, noKey, filtersOf("t"), passed, later}
+	for _, c := range []struct {
+		name  string
+		given given
+		want  int64
+	}{
+		{"Kafka's larger offset stays", ahead, revNow},
+		{"Kafka's larger offset rises", append(ahead, ordinary(80)), revNow + 1},
+		{"a partition stays without an offset", offsetless, revNow},
+		{"its topic is created again", append(offsetless, recreated), revNow + 1},
+	} {
+		if got := c.given.plan().after.Doubts.Ranges[0].Warning; got != c.want {
+			t.Errorf("%s: got the warning %d, want %d", c.name, got, c.want)
+		}
+	}
+}

@@ -50,6 +50,9 @@ func (f facts) nextReading(moved bool) cutover.Reading {
 	if f.knowsTopics() {
 		// Note whether members subscribe to a deleted topic too, because deletedTopics forgets the topic otherwise.
 		wanted := slices.DeleteFunc(slices.Clone(f.deleted), func(topic string) bool { return !f.reads(topic) && !r.InRun(topic) })
+		if f.takenOver() { // the rows lack some of these topics until the move to Kafka is stored, and the members may stop before then
+			wanted = append(wanted, f.topicsWithOffsetsInKafka()...)
+		}
 		return r.With(f.storedTime(), slices.Concat(f.topics(), wanted), f.reads)
 	}
 	// No subscriptions are known, so go by the commits: a new commit in a topic shows that the group reads that topic again.
