@@ -219,6 +219,8 @@ func (a *app) followNext() bool {
 		a.request(cutover.ActionTake)
 	case "muster offsets migrate":
 		a.migrate(migrate.Migrate, nil)
+	case "muster offsets migrate --force ahead":
+		a.migrate(migrate.Migrate, migrate.Force{migrate.ByAhead: true})
 	case "muster cutover recommit":
 		a.e.note("recommit: %v", cutover.AskCopier(a.e.ctx, a.e.store, "", time.Minute, cutover.ActionRecommit, a.group))
 	case "muster cutover verify":

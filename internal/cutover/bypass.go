@@ -37,6 +37,18 @@ func (f Findings) Includes(other Findings) bool {
 	})
 }
 
+// extendedBy returns a copy of f in which each range ends no earlier than the range of other that begins with the same record.
+func (f Findings) extendedBy(other Findings) Findings {
+	return f.Map(func(r Range) Range {
+		for _, o := range other.Ranges {
+			if o.Topic == r.Topic && o.Partition == r.Partition && o.From == r.From {
+				r.To = max(r.To, o.To)
+			}
+		}
+		return r
+	})
+}
+
 // MergeBypass returns a copy of list that has all records of b. A bypass that is found again gets no second
 // entry, even if some of Kafka's offsets have expired since. If the list is full, b replaces the last entry.
 func MergeBypass(list []Bypass, b Bypass) []Bypass {
@@ -44,9 +56,11 @@ func MergeBypass(list []Bypass, b Bypass) []Bypass {
 	for i, stored := range list {
 		if b.Includes(stored.Findings) {
 			list[i] = b
+			list[i].Findings = b.extendedBy(stored.Findings)
 			return list
 		}
 		if stored.After == b.After && stored.Includes(b.Findings) {
+			list[i].Findings = stored.extendedBy(b.Findings)
 			return list
 		}
 	}

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/offsets/groupapi"
 )
 
 // This file implements "muster cutover accept". It identifies each finding exactly, so that accepting
@@ -23,15 +25,15 @@ import (
 var acceptable = map[string]func(subject) []string{
 	Skipped:        subject.suspectMoveItems,
 	Bypassed:       subject.bypassItems,
-	OutsideLog:     doubtItems(cutover.OutsideLog),
-	NoOffset:       doubtItems(cutover.NoOffset),
+	OutsideLog:     subject.outsideLogItems,
+	NoOffset:       subject.noOffsetItems,
 	KafkaAhead:     doubtItems(cutover.Larger),
 	MissingAtKafka: doubtItems(cutover.NoCopy),
 	NotCopied:      nil,
 	Untracked:      nil,
 	PlainMarks:     nil,
 	MayExpire:      nil,
-	StaleNode:      nil,
+	StaleNode:      subject.staleNodeItems,
 	HiddenTopic:    nil,
 	GroupDenied:    nil,
 }
@@ -97,6 +99,56 @@ func (s standing) itemsOfDoubts(cause cutover.Cause) []string {
 	return rangeItems(s.doubts().Of(cause), revisionSuffix(newest))
 }
 
+func (s subject) outsideLogItems() []string {
+	return append(s.itemsOfDroppedRecords(), s.oldOffsetsOutsideLog()...)
+}
+
+// itemsOfDroppedRecords identifies the offsets that have left the log. Each item has the log's start, so that it is a new
+// finding when the log drops more records. The copier does not store that start, because it would have to write too often.
+func (s standing) itemsOfDroppedRecords() []string {
+	items := s.itemsOfDoubts(cutover.OutsideLog)
+	for i, r := range s.doubts().Of(cutover.OutsideLog).Ranges {
+		items[i] = itemUpTo(items[i], s.facts.kafka.starts[groupapi.Partition{Topic: r.Topic, Number: r.Partition}])
+	}
+	return items
+}
+
+func (s subject) noOffsetItems() []string {
+	return append(s.itemsOfDoubts(cutover.NoOffset), rangeItems(s.oldPartitionsWithoutOffset(), "")...)
+}
+
+func (s subject) staleNodeItems() []string { return itemsWithEnds(s.staleNodes(), "") }
+
+const upTo = " up to "
+
+// itemUpTo adds to an item the offset at which its records end.
+func itemUpTo(item string, end int64) string { return item + upTo + strconv.FormatInt(end, 10) }
+
+// itemsWithEnds is rangeItems for ranges that may grow. An acceptance of these items does not cover the added records.
+func itemsWithEnds(found cutover.Findings, since string) []string {
+	items := rangeItems(found, since)
+	for i, r := range found.Ranges {
+		items[i] = itemUpTo(items[i], r.To)
+	}
+	return items
+}
+
+// acceptedEnd returns up to which offset the operator has accepted a bypass that begins as r does, or 0 if there is no such acceptance.
+func (s standing) acceptedEnd(r cutover.Range) (end int64) {
+	r.More = 0
+	prefix := rangeItem(r)
+	for _, a := range s.estate.Accepted[s.name] {
+		for _, item := range a.Items {
+			records, text, _ := strings.Cut(item, upTo)
+			records, _, _ = strings.Cut(records, " +")
+			if n, err := strconv.ParseInt(text, 10, 64); err == nil && a.Finding == Bypassed && records == prefix {
+				end = max(end, n)
+			}
+		}
+	}
+	return end
+}
+
 func (s subject) bypassItems() (items []string) {
 	for _, b := range s.bypasses(s.row) {
 		items = append(items, itemsOfBypass(b)...)
@@ -111,7 +163,7 @@ func itemsOfBypass(b cutover.Bypass) []string {
 	if len(b.Ranges) == 0 {
 		return []string{whole}
 	}
-	return append(rangeItems(b.Findings, " "+whole), whole)
+	return append(itemsWithEnds(b.Findings, " "+whole), whole)
 }
 
 // MoveID returns the id by which an operator names a recorded move of a group. The id is the time of the move.
@@ -155,7 +207,8 @@ func (s standing) acceptsMove(h cutover.Handover) bool {
 	// that danger, and a consumer that starts outside the log skips the remaining records too.
 	isOpen := func(r cutover.Range) bool {
 		if r.Warning == 0 {
-			return !mayBeBypass || !accepted.Cover(Bypassed, rangeItem(r))
+			end := s.acceptedEnd(r)
+			return !mayBeBypass || end == 0 || end < r.To
 		}
 		return !slices.ContainsFunc(warnedBy[r.Cause], func(kind string) bool { return accepted.Cover(kind, rangeItem(r)) })
 	}

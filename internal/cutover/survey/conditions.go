@@ -151,21 +151,32 @@ func (s subject) findBypass() string {
 
 func (s subject) hasUnseenExtra() bool { return len(s.unseenExtra()) > 0 }
 
+func (s subject) lastBypass() Move {
+	list := s.bypasses(s.row)
+	return Move{Handover: list[len(list)-1].Handover()}
+}
+
+// outgrowsAcceptedBypass reports whether Kafka's offsets have risen since the operator accepted a bypass, and a take can end that.
+func (s subject) outgrowsAcceptedBypass() bool {
+	return s.canBeTaken() && slices.ContainsFunc(s.lastBypass().Ranges, func(r cutover.Range) bool { return s.acceptedEnd(r) > 0 })
+}
+
 // replayBypass tells the operator how to read the records that the group may have skipped when it last went to Kafka without its offsets.
 func (s subject) replayBypass() string {
-	list := s.bypasses(s.row)
-	move := Move{Handover: list[len(list)-1].Handover()}
+	move := s.lastBypass()
 	if !s.untaken() {
 		return s.replay(move)
 	}
 	return s.replay(move) + s.fill(", but first run {take}; to move a group straight to Kafka, stop it, take it, and then start it there")
 }
 
-func (s subject) findOldOffsetsOutsideLog() string {
+func (s subject) findOldOffsetsOutsideLog() string { return some(s.oldOffsetsOutsideLog()) }
+
+// oldOffsetsOutsideLog describes each offset outside its log that a group has in the old ZooKeeper.
+func (s subject) oldOffsetsOutsideLog() (texts []string) {
 	if !s.leaving() {
-		return ""
+		return nil
 	}
-	var texts []string
 	positions := s.oldPositions()
 	for _, p := range slices.SortedFunc(maps.Keys(positions), groupapi.ComparePartitions) {
 		start, hasStart := s.facts.kafka.starts[p]
@@ -176,7 +187,19 @@ func (s subject) findOldOffsetsOutsideLog() string {
 			texts = append(texts, fmt.Sprintf("%s is at %d, and its log ends at %d", p, offset, end))
 		}
 	}
-	return some(texts)
+	return texts
+}
+
+// firstEndangeredTopic returns a topic that has the obstacle for which fill is writing advice.
+func (s subject) firstEndangeredTopic() string {
+	cause := map[string]cutover.Cause{OutsideLog: cutover.OutsideLog, NoOffset: cutover.NoOffset, MissingAtKafka: cutover.NoCopy}[s.kind]
+	if ranges := s.doubts().Of(cause).Ranges; len(ranges) > 0 {
+		return ranges[0].Topic
+	}
+	if missing := s.partitionsMissingAtKafka(); len(missing) > 0 {
+		return missing[0].Topic
+	}
+	return "TOPIC" // the partitions are too many to list
 }
 
 // partitionsOf returns a text such as "3 partitions of topic orders". It describes the partitions in
@@ -309,8 +332,25 @@ func (s subject) findKafkaAhead() string {
 	if records == 0 {
 		return ""
 	}
-	return "Kafka's offsets are " + safetext.Count(records, "record") + " ahead, and may be another client's"
+	text := "Kafka's offsets are " + safetext.Count(records, "record") + " ahead"
+	if s.isAheadByAcceptedBypass() {
+		return text + ", and come from its own run at Kafka"
+	}
+	return text + ", and may be another client's"
 }
+
+// isAheadByAcceptedBypass reports whether Kafka's offsets are still those at which an accepted bypass has ended.
+func (s subject) isAheadByAcceptedBypass() bool {
+	hasMoved := func(r cutover.Range) bool {
+		return s.inKafka()[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] != r.To
+	}
+	return slices.ContainsFunc(s.row.Moves, func(m Move) bool {
+		bypassed := m.Of(cutover.NoCopy).Ranges
+		return m.Accepted && !m.Possible && len(bypassed) > 0 && !slices.ContainsFunc(bypassed, hasMoved)
+	})
+}
+
+func (s subject) awaitsTakeAfterBypass() bool { return s.untaken() && s.isAheadByAcceptedBypass() }
 
 // oldClients returns the kinds of client that the group's members in the old ZooKeeper use, sorted.
 func (s subject) oldClients() (clients []string) {
@@ -428,26 +468,35 @@ func (s subject) findOthersOffsets() string {
 	if recordsAhead(inKafka, s.inRegistry()) == 0 {
 		return ""
 	}
+	if s.hasRunAtKafka() {
+		return "its offsets are not copied to Kafka, which has smaller ones from its earlier run there"
+	}
 	return "its offsets are not copied to Kafka, which has smaller ones that may be another client's"
+}
+
+func (s subject) hasRunAtKafka() bool { return s.row.RanAtKafka }
+
+// partitionsMissingAtKafka returns the partitions that have an offset in the registry and none that the daemons report in Kafka, sorted.
+func (s subject) partitionsMissingAtKafka() []groupapi.Partition {
+	own := slices.SortedFunc(maps.Keys(s.inRegistry()), groupapi.ComparePartitions)
+	return slices.DeleteFunc(own, func(p groupapi.Partition) bool {
+		_, has := s.inKafka()[p]
+		return has || s.isFormer(p.Topic) || s.isGone(p)
+	})
 }
 
 func (s subject) findMissingOffsets() string {
 	c := s.copies()
 	missing := s.doubts().Causes[cutover.NoCopy]
 	if _, known := s.facts.kafka.offsets[s.name]; known && s.here != nil && s.here.Migration != "" && !s.inPhaseRegistry() {
-		own := s.inRegistry()
-		maps.DeleteFunc(own, func(p groupapi.Partition, _ int64) bool {
-			_, has := s.inKafka()[p]
-			return has || s.isFormer(p.Topic) || s.isGone(p)
-		})
-		missing = len(own)
+		missing = len(s.partitionsMissingAtKafka())
 	} else if c.Problem != "" || c.Passing || s.ignored() {
 		missing = 0
 	}
 	if arrived := s.usedAtKafka() && !s.isHeld(); missing == 0 || arrived {
 		return ""
 	}
-	return "Kafka has expired or deleted the offsets of " + safetext.Count(missing, "partition") + ", so a consumer there may skip records"
+	return "Kafka has expired or deleted the offsets of " + safetext.Count(missing, "partition") + ", perhaps together with their topic, so a consumer there may skip records"
 }
 
 func (s subject) findIdleHold() string {
@@ -608,6 +657,8 @@ func (s subject) mayBeTrapped() bool { return s.fearsRetention() && s.hasLasting
 // The following methods are the conditions of the table risks.
 
 func (s subject) hasUnknownSubscription() bool { return s.copies().Inspected && !s.copies().Subscribed }
+
+func (s subject) isUnwatchedAfterBypass() bool { return s.accepts(Bypassed) && !s.getsCopies() }
 
 func (s subject) emptyPartitions() cutover.Findings {
 	return s.estate.OfReadTopics(s.name, s.copies().Empty, time.Time{})

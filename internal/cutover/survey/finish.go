@@ -151,16 +151,20 @@ func (r *Result) ending() *Ending {
 	return e
 }
 
+const cannotSee = "Muster cannot see a loss if "
+
 // blindSpots names the losses that leave no trace which a survey could find. The guide's table of situations has the same losses.
 var blindSpots = []string{
-	"Muster cannot see that records were skipped because a partition was added, or a topic was created again, while a group ran or restarted; " +
-		"because a new topic matched the white list or pattern of a group while it ran, or matched a pattern that only its clients at Kafka have; " +
-		"because the log dropped records of a running group, which then committed again, between two checks of the daemons; " +
-		"because the log dropped records of a group that ran in ZooKeeper; " +
-		"because a topic was created again before its group came to Muster; " +
-		"because a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka; " +
-		"because a group that never came to Muster ran at Kafka, if its offsets in Kafka expired before a verify, or if it is ignored and ZooKeeper was gone by then; " +
-		"or because a group restarted at Kafka while no daemon ran",
+	cannotSee + "a partition was added, or a topic was created again, while a group ran or restarted",
+	cannotSee + "a new topic matched the white list or pattern of a group while it ran, or a pattern that only its clients at Kafka have",
+	cannotSee + "the log dropped records of a running group, which then committed again, between two checks of the daemons",
+	cannotSee + "the log dropped records of a group that ran in ZooKeeper",
+	cannotSee + "a topic was created again before its group came to Muster",
+	cannotSee + "a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka",
+	cannotSee + "a group that never came to Muster ran at Kafka, and its offsets there expired before a verify",
+	cannotSee + "an ignored group that never came to Muster ran at Kafka, and ZooKeeper was gone before a verify",
+	cannotSee + "a group restarted at Kafka while no daemon ran",
+	cannotSee + "a group was rewound at Kafka, and committed at Muster before the daemons had checked it again",
 	"once Muster is switched off, nothing tells you that a group has rested for longer than Kafka's retention, and skips records at its next start",
 }
 

@@ -578,6 +578,7 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		"It starts at Kafka, and its": "never came to Muster",
 		"A new topic matches":         "white list",
 		"The log drops records while": "between two",
+		"It starts at Muster within":  "rewound at Kafka",
 	}
 	guide, err := os.ReadFile("../../../docs/migrate.md")
 	if err != nil {
@@ -783,6 +784,124 @@ func TestACommandInAdviceEndsItsClause(t *testing.T) {
 			if strings.Contains(c.do, "} ") {
 				t.Errorf("%s: prose follows a command in %q", rule.kind, c.do)
 			}
+		}
+	}
+}
+
+func logStart(offset int64) fact { return func(w *world) { w.kafka.starts[partition] = offset } }
+
+// The copier gives a danger a new Warning if its topic is created again, or if Kafka's offset changes. The
+// tests of the copier and of the daemons check that, so laterDoubt stands for these losses here.
+func TestASecondLossFailsAfterAnAcceptance(t *testing.T) {
+	bypass := all(resting, visited, kafkaOffset(70))
+	recordedUpTo := func(to int64) fact {
+		return all(taken, movedToKafka(cutover.NoCopy), unforeseenLoss, copies(func(c *cutover.Copies) { c.Moves[0].Ranges[0].To = to }))
+	}
+	fourOutside := func(w *world) {
+		w.kafka.topics["t"] = kafkaTopic{partitions: 4}
+		for number := range int32(4) {
+			p := groupapi.Partition{Topic: "t", Number: number}
+			w.inZooKeeper().offsets[p] = 5
+			w.kafka.starts[p] = 10
+		}
+	}
+	fourthDropsMore := func(w *world) { w.kafka.starts[groupapi.Partition{Topic: "t", Number: 3}] = 20 }
+	otherPartitionLacksOffset := func(w *world) {
+		w.inZooKeeper().offsets = map[groupapi.Partition]int64{{Topic: "t", Number: 1}: 7}
+	}
+	for _, c := range []struct {
+		name           string
+		first          fact
+		accepted       string
+		second         fact
+		wantedObstacle string
+	}{
+		{"a bypass grows", bypass, Bypassed, kafkaOffset(90), Bypassed},
+		{"a bypass grows while the group runs", all(bypass, kafkaClient), Bypassed, kafkaOffset(90), Bypassed},
+		{"a bypass grows before the take", bypass, Bypassed, recordedUpTo(90), Skipped},
+		{"the log drops records after a bypass", bypass, Bypassed, logStart(80), OutsideLog},
+		{"a partition is added after a bypass", bypass, Bypassed, addedPartition(7), NoOffset},
+		{"the log drops more in ZooKeeper", oldOffset(5), OutsideLog, logStart(20), OutsideLog},
+		{"the log drops more in a partition that the text omits", all(oldOffset(5), fourOutside), OutsideLog, fourthDropsMore, OutsideLog},
+		{"the log drops more at Muster", all(taken, logStart(60), doubt(cutover.OutsideLog)), OutsideLog, logStart(70), OutsideLog},
+		{"the log drops more at Kafka", all(arrived, logStart(60), doubt(cutover.OutsideLog)), OutsideLog, logStart(70), OutsideLog},
+		{"the log overtakes the group again", all(taken, doubt(cutover.OutsideLog)), OutsideLog, laterDoubt, OutsideLog},
+		{"another partition lacks its offset in ZooKeeper", all(resting, addedPartition(7)), NoOffset, otherPartitionLacksOffset, NoOffset},
+		{"a partition loses its offset again", all(taken, doubt(cutover.NoOffset)), NoOffset, laterDoubt, NoOffset},
+		{"Kafka's offset rises above ZooKeeper's again", all(resting, kafkaOffset(70)), KafkaAhead, kafkaOffset(90), KafkaAhead},
+		{"Kafka's offset rises above the registry's again", all(taken, doubt(cutover.Larger)), KafkaAhead, laterDoubt, KafkaAhead},
+		{"Kafka loses the offset again", all(taken, doubt(cutover.NoCopy)), MissingAtKafka, laterDoubt, MissingAtKafka},
+		{"a stale node changes", all(resting, recordedTake, brokerInZooKeeper, copies(func(*cutover.Copies) {})), StaleNode, oldOffset(60), StaleNode},
+		{"the copy fails again", all(taken, failedSince(firstWarning)), NotCopied, failedSince(laterWarning), NotCopied},
+		{"a move loses records again", all(dual, movedToKafka(cutover.NoOffset)), Skipped, movedToKafka(cutover.NoOffset), Skipped},
+		{"a danger follows a move", all(dual, movedToKafka(cutover.NoOffset)), Skipped, doubt(cutover.NoOffset), NoOffset},
+	} {
+		w := newWorld(c.first, accepting(c.accepted))
+		if g := w.standingOf("g").judge(); g.Has(c.accepted, c.wantedObstacle) {
+			t.Errorf("%s: the acceptance leaves %v", c.name, g.BlockedBy)
+		}
+		c.second(w)
+		if g := w.standingOf("g").judge(); !g.Has(c.wantedObstacle) {
+			t.Errorf("%s: got %v, want %s", c.name, g.BlockedBy, c.wantedObstacle)
+		}
+	}
+}
+
+func TestAdviceFitsWhatTheGroupHasDone(t *testing.T) {
+	bypass := all(resting, visited, kafkaOffset(70), accepting(Bypassed))
+	bypassInTwoPartitions := func(w *world) { w.estate.Bypasses["g"][0].AddBypassed("t", 1, 5, 9) }
+	checkVerdicts(t, []verdict{
+		{name: "an accepted bypass", given: bypass, at: AtZooKeeper, kinds: KafkaAhead, says: "its own run at Kafka", next: take, needs: zookeeper, idle: true, moves: "unknown"},
+		{name: "an accepted bypass after the take", given: all(bypass, storedBypass, taken, kafkaOffset(70)), at: AtMuster, kinds: KafkaAhead, says: "its own run at Kafka",
+			next: "muster offsets migrate --force ahead g", idle: true, moves: "intact unknown"},
+		{name: "a bypass has grown", given: all(bypass, kafkaClient, kafkaOffset(90)), at: AtKafka, kinds: Bypassed, says: "50 to 89", next: take, moves: "unknown!"},
+		{name: "a bypass that a move records in part", given: all(taken, storedBypass, bypassInTwoPartitions, kafkaClient, movedToKafka(cutover.NoCopy), unforeseenLoss),
+			at: AtKafka, kinds: Bypassed + " " + Skipped, says: "skipped t/1 offsets 5 to 8 (no-copy);", next: verify, moves: "intact unknown! unknown!"},
+		{name: "smaller offsets may be a rewind", given: all(taken, kafkaOffset(30)), at: AtMuster, kinds: NotCopied, says: "undoes a rewind", next: migrate, needs: lasting, moves: "intact"},
+		{name: "smaller offsets of an earlier run", given: all(taken, kafkaOffset(30), movedToKafka(""), copies(func(c *cutover.Copies) { c.AtKafka = false })),
+			at: AtMuster, kinds: NotCopied, says: "its earlier run", next: migrate, needs: lasting, moves: "intact intact"},
+		{name: "the command names the former topic", given: all(taken, doubt(cutover.NoOffset)), at: AtMuster, kinds: NoOffset, says: "--former-topic t g",
+			next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has partitions", idle: true, moves: "intact unknown?"},
+	})
+}
+
+func TestABypassThatNoTakeCanEndKeepsItsAcceptedRange(t *testing.T) {
+	r, err := newWorld(registryOffset(50), withoutFlag, kafkaClient, kafkaOffset(70), accepting(Bypassed), kafkaOffset(90)).result(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if e := r.ending(); len(e.Reasons) > 0 || e.Moves[0].Ranges[0].To != 70 || !strings.Contains(fmt.Sprint(e.Unseen), "group g has gone to Kafka") {
+		t.Errorf("got %+v, want the accepted range and a note", e)
+	}
+}
+
+// The log may drop the first skipped record before the operator runs the command.
+func TestNoReplayIsRefusedForAnOffsetOutsideTheLog(t *testing.T) {
+	for _, cause := range []cutover.Cause{cutover.Larger, cutover.OutsideLog, cutover.NoCopy, cutover.NoOffset, cutover.Unseen, cutover.StaleNode, cutover.NoMember, cutover.Overtaken} {
+		command := ReplayCommand("g", findings(cause).Ranges[0])
+		if !strings.Contains(command, "--to-earliest") && !strings.Contains(command, "--out-of-range earliest") {
+			t.Errorf("%s: got %q", cause, command)
+		}
+	}
+}
+
+func TestASummarySaysWhatIsKnown(t *testing.T) {
+	mixed := cutover.Handover{From: cutover.Muster, To: cutover.Kafka, Findings: findings(cutover.OutsideLog)}
+	mixed.Add(cutover.Range{Topic: "t", Partition: 1, From: 5, To: 9, Cause: cutover.NoMember})
+	for want, m := range map[string]Move{
+		"gap: t/0 offsets 50 to 59 or beyond (outside-log); unknown: t/1": {Handover: mixed},
+		"its consumer may skip t/0":                                       {Handover: cutover.Handover{Findings: findings(cutover.OutsideLog)}, Possible: true},
+	} {
+		if got := m.Summary(); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	}
+}
+
+func TestFinishListsOneBlindSpotInEachNote(t *testing.T) {
+	for _, note := range blindSpots {
+		if words := len(strings.Fields(note)); words > 40 {
+			t.Errorf("%d words: %s", words, note)
 		}
 	}
 }

@@ -42,14 +42,15 @@ type cure struct {
 }
 
 const (
-	stopAndStart = "stop all, then start at Muster"
-	openACLs     = "as its owner, run setAcl -R on the group's node with world:anyone:cdrwa in ZooKeeper's shell; when a consumer with SASL moves, " + zkport.RemoveSASL
-	copyOwnNodes = "stop their program, run {take}, which copies them unchanged, and start it at Muster"
-	oneSideReads = cutover.MoveTogether + ", because only one side reads"
-	awaitCopies  = "until the cause is gone, a consumer that starts at Kafka may skip records"
-	replayBypass = "{replay bypass}; to end this finding, run {accept}"
-	oldOffsets   = "to go on at the registry's offsets, which repeats all that was read since they were written: "
-	keepMissing  = "; if it no longer reads the topic, run {former}; if it is no longer used, run {delete}; to leave it as it is, run {accept}"
+	stopAndStart   = "stop all, then start at Muster"
+	openACLs       = "as its owner, run setAcl -R on the group's node with world:anyone:cdrwa in ZooKeeper's shell; when a consumer with SASL moves, " + zkport.RemoveSASL
+	copyOwnNodes   = "stop their program, run {take}, which copies them unchanged, and start it at Muster"
+	oneSideReads   = cutover.MoveTogether + ", because only one side reads"
+	awaitCopies    = "until the cause is gone, a consumer that starts at Kafka may skip records"
+	replayBypass   = "{replay bypass}; to end this finding, run {accept}"
+	oldOffsets     = "to go on at the registry's offsets, which repeats all that was read since they were written: "
+	keepMissing    = "; if it no longer reads the topic, run {former}; if it is no longer used, run {delete}; to leave it as it is, run {accept}"
+	replaceSmaller = "if they come from a rewind at Kafka, repeat that rewind with muster offsets reset, because a migration undoes a rewind; otherwise replace them with {migrate}"
 )
 
 // obstacleRules lists all obstacles to a move, the gravest first. The next step that is shown for a
@@ -83,6 +84,7 @@ var obstacleRules = []obstacleRule{
 	// If Muster lacks some of the group's nodes outside Kafka's layout, "muster cutover verify" is not
 	// offered as the next step, because the group would still need ZooKeeper afterwards.
 	{Bypassed, subject.findBypass, []cure{
+		{subject.outgrowsAcceptedBypass, "its range grows until the daemons watch the group, so run {take}; then {replay after take}; to end this finding, run {accept}", "{take}"},
 		{subject.hasUnseenExtra, replayBypass, ""},
 		{otherwise, replayBypass, "{verify}"}}},
 	{OutsideLog, subject.findOldOffsetsOutsideLog, []cure{
@@ -95,6 +97,8 @@ var obstacleRules = []obstacleRule{
 	{StaleNode, subject.findStaleNodes, []cure{
 		{otherwise, "before it returns, give it offsets at Muster, which replace those in ZooKeeper: {replace stale}", ""}}},
 	{KafkaAhead, subject.findKafkaAhead, []cure{
+		{subject.awaitsTakeAfterBypass, "so that the daemons watch it there, run {take}", "{take}"},
+		{subject.isAheadByAcceptedBypass, "to go on at them, run {migrate ahead}", "{migrate ahead}"},
 		{otherwise, "if they are the group's own, as with offsets.storage=kafka, run {accept}; you must choose which offsets count when you run {migrate}", "find who commits to Kafka"}}},
 	{CannotMix, subject.findDifferentRules, []cure{
 		{otherwise, "give each kind of client its own group", "separate the clients"}}},
@@ -117,7 +121,8 @@ var obstacleRules = []obstacleRule{
 	{NotCopied, subject.findIgnoredGroup, []cure{
 		{otherwise, "if it is not dead, remove its pattern with muster cutover ignore --undo", ""}}},
 	{NotCopied, subject.findOthersOffsets, []cure{
-		{otherwise, "if another client uses the name at Kafka, give one of the two another name; otherwise replace them with {migrate}", ""}}},
+		{subject.hasRunAtKafka, replaceSmaller, ""},
+		{otherwise, "if another client uses the name at Kafka, give one of the two another name; " + replaceSmaller, ""}}},
 	{MissingAtKafka, subject.findMissingOffsets, []cure{
 		{subject.isHeld, oldOffsets + "stop all, then {recommit}" + keepMissing, "stop all, then {recommit}"},
 		{otherwise, oldOffsets + "{recommit}" + keepMissing, "{recommit}"}}},
@@ -212,6 +217,7 @@ type risk struct {
 var risks = []risk{
 	{subject.hasUnknownSubscription, "has not shown its subscription at Muster; if it has a white list or a pattern, check that it has an offset in each topic that matches"},
 	{subject.hasEmptyPartitions, "has no offset for an empty partition, so it may skip the records that arrive there before its next start; to prevent that, run {earliest in empty}"},
+	{subject.isUnwatchedAfterBypass, "has gone to Kafka without its offsets, and the daemons do not watch it there, so it may have skipped more than you have accepted"},
 	{subject.isJustOvertaken, "has a committed offset outside the log; its consumer may have stalled, so run this command again in two minutes"},
 }
 
@@ -284,13 +290,15 @@ func (s subject) expand(placeholder string) string {
 	case "accept":
 		return s.acceptCommand(s.kind)
 	case "former":
-		return s.command("cutover accept --former-topic TOPIC")
+		return FormerTopicCommand(s.name, s.firstEndangeredTopic())
 	case "reader's end":
 		return s.here.unregistered.Until.UTC().Add(time.Second).Format(time.RFC3339)
 	case "cure":
 		return s.firstCure()
 	case "replay bypass":
 		return s.replayBypass()
+	case "replay after take":
+		return s.replay(s.lastBypass())
 	case "replay move":
 		return s.replay(s.suspectMoves()[0])
 	}

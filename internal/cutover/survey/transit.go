@@ -34,6 +34,8 @@ func (m Move) Summary() string {
 	switch {
 	case m.Possible && len(m.Ranges) == 0:
 		return "a start at Kafka may skip records, because the offsets are not copied"
+	case m.Possible && m.Causes[cutover.OutsideLog] > 0: // that concerns a consumer on any side, also a stalled one
+		return "its consumer may skip " + m.Text(named)
 	case m.Possible:
 		return "a start at Kafka may skip " + m.Text(named)
 	}
@@ -133,12 +135,21 @@ func (s standing) currentBypass(g *Group) (b cutover.Bypass, happened bool) {
 		if !committed && g.Kafka.inUse() {
 			reached = s.facts.kafka.ends[p]
 		}
+		// Kafka's offsets rise while the group reads, and they rise with each further loss. Only a take lets the daemons tell
+		// these apart. If no take is possible, an accepted range stays as it is, and a note of finish names the group.
+		end := s.acceptedEnd(cutover.Range{Topic: p.Topic, Partition: p.Number, From: own[p], Cause: cutover.NoCopy})
+		if end > 0 && !s.canBeTaken() {
+			reached = min(reached, end)
+		}
 		if !s.isFormer(p.Topic) {
 			b.AddBypassed(p.Topic, p.Number, own[p], reached)
 		}
 	}
 	return b, happened
 }
+
+// canBeTaken reports whether "muster cutover take" can bring the group from the old ZooKeeper to Muster.
+func (s standing) canBeTaken() bool { return s.untaken() && s.facts.old != nil && s.estate.Active() }
 
 // bypasses returns the bypasses that have happened: those that earlier surveys have stored, and the one that Kafka's
 // offsets show now. It leaves out the topics that the group no longer reads, and a bypass that the copier has recorded as a move.
@@ -151,8 +162,13 @@ func (s standing) bypasses(g *Group) (list []cutover.Bypass) {
 	for _, b := range known {
 		b.Findings = s.estate.OfReadTopics(s.name, b.Findings, time.Time{})
 		beforeTake := b.After != s.record.Timestamp || s.copies().Inspected
-		isRecorded := recorded && beforeTake && first.Suspect() && first.Includes(b.Findings)
-		if b.Count() > 0 && !isRecorded {
+		if recorded && beforeTake && first.Suspect() {
+			if first.Includes(b.Findings) {
+				continue
+			}
+			b.Findings = b.Without(func(r cutover.Range) bool { return first.Includes(cutover.Findings{Ranges: []cutover.Range{r}}) })
+		}
+		if b.Count() > 0 {
 			list = append(list, b)
 		}
 	}
@@ -191,7 +207,7 @@ func (s standing) addMoves(g *Group) {
 		m := Move{Handover: h, Result: cutover.Unknown, Possible: true}
 		if h.Causes[cutover.OutsideLog] > 0 {
 			m.Result = h.Result()
-			m.Accepted = accepted.Cover(OutsideLog, s.itemsOfDoubts(cutover.OutsideLog)...)
+			m.Accepted = accepted.Cover(OutsideLog, s.itemsOfDroppedRecords()...)
 			m.Fails = !m.Accepted
 		}
 		g.Moves = append(g.Moves, m)
@@ -277,11 +293,18 @@ func (s standing) acceptCommand(finding string) string {
 
 // ReplayCommand returns the command that resets a group's offset to the first of the skipped records that r describes.
 func ReplayCommand(group string, r cutover.Range) string {
-	to := fmt.Sprint("--to-offset ", r.From)
-	if r.Cause == cutover.OutsideLog || r.Cause == cutover.NoOffset { // the log has dropped that record, or may soon
-		to = "--to-earliest"
+	only := fmt.Sprintf("--topic %s:%d", r.Topic, r.Partition)
+	// The log may drop the first skipped record before the operator runs the command, which would then be refused.
+	aim := fmt.Sprintf("--out-of-range earliest %s --to-offset %d", only, r.From)
+	if r.Cause == cutover.OutsideLog || r.Cause == cutover.Overtaken || r.Cause == cutover.NoOffset {
+		aim = only + " --to-earliest"
 	}
-	return standing{name: group}.command(fmt.Sprintf("offsets reset --store both --topic %s:%d %s --execute", r.Topic, r.Partition, to))
+	return standing{name: group}.command("offsets reset --store both " + aim + " --execute")
+}
+
+// FormerTopicCommand returns the command with which an operator states that a group no longer reads a topic.
+func FormerTopicCommand(group, topic string) string {
+	return standing{name: group}.command("cutover accept --former-topic " + topic)
 }
 
 // formerTopicsText names the topics that count as no longer read because members were seen without them, or returns "".

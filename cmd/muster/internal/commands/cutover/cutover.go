@@ -170,7 +170,7 @@ func checkMatches(choice several.Choice, r *survey.Result) error {
 		text = "found no group that matches " + unmatched + ", but the survey is incomplete: " + strings.Join(r.Unknown, "; ")
 	}
 	if r.Ignored > 0 {
-		text += "; not counted: " + safetext.Count(r.Ignored, "ignored group") + "; for the patterns, see: muster cutover ignore"
+		text += "; not counted: " + safetext.Count(r.Ignored, "ignored group") + "; for the patterns, see: muster cutover ignore; to see an ignored group, name it without --match"
 	}
 	return errors.New(text)
 }

@@ -54,13 +54,20 @@ func verifyMoves(c *cli.Context) error {
 		}
 		moves := r.Moves()
 		err = output.Show(c, shownMoves(c, moves), func(w io.Writer) { printMoves(w, shownMoves(c, moves), moves) })
-		gaps, others := 0, 0
+		overtaken, gaps, others := 0, 0, 0
 		for _, m := range moves {
-			if m.Fails && m.Result == cutover.Gap {
+			switch {
+			case !m.Fails:
+			case m.Possible:
+				overtaken++
+			case m.Result == cutover.Gap:
 				gaps++
-			} else if m.Fails {
+			default:
 				others++
 			}
+		}
+		if overtaken > 0 {
+			err = errors.Join(err, fmt.Errorf("the log has dropped records that are unread by %s", safetext.Count(overtaken, "group")))
 		}
 		if gaps > 0 {
 			err = errors.Join(err, fmt.Errorf("records are skipped in %s", safetext.Count(gaps, "move")))
@@ -78,7 +85,7 @@ func verifyMoves(c *cli.Context) error {
 // printMoves prints some moves with their findings, and counts all.
 func printMoves(w io.Writer, shown, all []survey.GroupMove) {
 	if len(shown) > 0 {
-		output.Row(w, "GROUP", "TIME", "FROM", "TO", "RESULT")
+		output.Row(w, "GROUP", "TIME", "FROM", "TO", "RESULT", "FAILS")
 		for _, m := range shown {
 			at := "-"
 			if m.Possible {
@@ -86,7 +93,7 @@ func printMoves(w io.Writer, shown, all []survey.GroupMove) {
 			} else if !m.Time.IsZero() {
 				at = m.Time.Format(time.RFC3339)
 			}
-			output.Row(w, output.Cell(m.Group), at, m.From, m.To, m.Result)
+			output.Row(w, output.Cell(m.Group), at, m.From, m.To, m.Result, failsText(m.Move))
 		}
 		fmt.Fprintln(w)
 		printFindings(w, shown)
@@ -108,6 +115,16 @@ func printMoves(w io.Writer, shown, all []survey.GroupMove) {
 	output.Say(w, "%s", text)
 }
 
+func failsText(m survey.Move) string {
+	switch {
+	case m.Fails:
+		return "yes"
+	case m.Accepted:
+		return "accepted"
+	}
+	return "no"
+}
+
 // printFindings says what each move may have skipped and what to do, and then explains the causes.
 func printFindings(w io.Writer, moves []survey.GroupMove) {
 	failing, causes := map[string]int{}, map[cutover.Cause]bool{}
@@ -124,13 +141,16 @@ func printFindings(w io.Writer, moves []survey.GroupMove) {
 			output.Say(w, "%s: %s", safetext.Name(m.Group), m.Summary())
 		}
 		if m.Untaken && !m.Possible && !m.Accepted && len(m.Ranges) > 0 {
-			output.Say(w, "  before a reset, stop the group and run: %s", survey.TakeCommand(m.Group))
+			output.Say(w, "  before you reset the group or accept this, stop the group and run: %s", survey.TakeCommand(m.Group))
 		}
 		for _, r := range m.Ranges {
 			causes[r.Cause] = true
 			if survey.CanReplay(r) && !m.Possible && !m.Accepted {
 				output.Say(w, "  to read what the log has of %s: %s", r, survey.ReplayCommand(m.Group, r))
 			}
+		}
+		for _, topic := range topicsThatMayBeFormer(m.Move) {
+			output.Say(w, "  if the group no longer reads topic %s: %s", topic, survey.FormerTopicCommand(m.Group, topic))
 		}
 		if m.Fails {
 			output.Say(w, "  to end this finding: %s", survey.AcceptCommand(m.Group, m.Move, failing[m.Group] == 1))
@@ -141,9 +161,18 @@ func printFindings(w io.Writer, moves []survey.GroupMove) {
 	for _, cause := range slices.Sorted(maps.Keys(causes)) {
 		output.Say(w, "%s means that %s", cause, cause.Meaning())
 	}
-	if causes[cutover.OutsideLog] || causes[cutover.NoOffset] {
-		output.Say(w, "if a group no longer reads such a topic: muster cutover accept --former-topic TOPIC GROUP")
+}
+
+// topicsThatMayBeFormer returns the topics of a move whose findings would also arise if the group no longer read them.
+// It returns none for a loss of a running group, whose commits show that it reads the topic.
+func topicsThatMayBeFormer(m survey.Move) (topics []string) {
+	if m.Accepted || m.Running {
+		return nil
 	}
+	for _, r := range m.Of(cutover.OutsideLog, cutover.NoOffset).Ranges {
+		topics = append(topics, r.Topic)
+	}
+	return slices.Compact(topics)
 }
 
 // withSurvey calls f with the options for a survey of the cluster.

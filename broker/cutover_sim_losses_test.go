@@ -1,0 +1,174 @@
+package broker
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/migrate"
+)
+
+// losses has the ways in which a resting group can lose its place in a topic with one partition.
+var losses = map[string]func(a *app, topic string){
+	"a topic is created again": func(a *app, topic string) {
+		a.deleteOffsetAtKafka(topic) // Kafka does this first, and the daemons may see it before the topic's new id
+		time.Sleep(6 * time.Second)
+		a.e.must(a.e.kafka.DeleteTopic(topic))
+		a.e.must(a.e.kafka.CreateTopic(topic, 1, nil))
+		a.e.produceAnew(groupapi.Partition{Topic: topic})
+	},
+	"a partition is added": func(a *app, topic string) {
+		count := int32(len(a.e.kafka.PartitionInfos(topic)))
+		_, err := a.e.direct.Request(a.e.ctx, &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: count + 1}}})
+		a.e.must(err)
+		a.e.produceAnew(groupapi.Partition{Topic: topic, Number: count})
+	},
+	"the log drops records": func(a *app, topic string) {
+		a.e.produceAnew(groupapi.Partition{Topic: topic})
+		a.e.must(a.e.kafka.DeleteRecords(topic, 0, a.e.kafka.PartitionInfo(topic, 0).HighWatermark-1))
+	},
+	"Kafka deletes the offset": func(a *app, topic string) {
+		a.deleteOffsetAtKafka(topic)
+		a.e.produceAnew(groupapi.Partition{Topic: topic})
+	},
+}
+
+func (a *app) deleteOffsetAtKafka(topic string) {
+	partitions := []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}
+	_, err := a.e.direct.Request(a.e.ctx, &kmsg.OffsetDeleteRequest{Group: a.group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: partitions}}})
+	a.e.must(err)
+}
+
+// produceAnew writes three records to a partition that the estate's producer may not know yet.
+func (e *estate) produceAnew(p groupapi.Partition) {
+	e.direct.PurgeTopicsFromClient(p.Topic)
+	e.produce(p, p, p)
+}
+
+// suffer lets a loss happen, and waits until the daemons have read Kafka's metadata again.
+func (a *app) suffer(loss, topic string) {
+	a.e.note("%s: %s", topic, loss)
+	losses[loss](a, topic)
+	time.Sleep(40 * time.Second)
+}
+
+func (a *app) acceptAllFindings() {
+	a.verifyMoves()
+	for _, o := range a.status().BlockedBy {
+		a.e.must(a.e.accept(a.group, o.Kind))
+	}
+	a.wantObstacles()
+}
+
+func TestCutoverFailsAgainAfterAnAcceptedLoss(t *testing.T) {
+	cases := map[string]func(*estate, *app){}
+	for _, at := range []string{cutover.Muster, cutover.Kafka} {
+		for first := range losses {
+			for second := range losses {
+				if soak.Choose(first != "a topic is created again", false) {
+					continue
+				}
+				cases[fmt.Sprintf("at %s, %s, then %s", at, first, second)] = func(e *estate, a *app) {
+					e.raiseRetention()
+					e.acceptsRetention = false
+					a.unprotected = true
+					a.deploy(cutover.Muster)
+					a.deploy(at)
+					a.stop()
+					a.suffer(first, "quiet")
+					a.deploy(at)
+					a.stop()
+					time.Sleep(10 * time.Second)
+					a.acceptAllFindings()
+					e.wantFinish(true, "")
+					a.suffer(second, "quiet")
+					e.wantFinish(false, "shop")
+				}
+			}
+		}
+	}
+	playCases(t, cases)
+}
+
+func TestCutoverWatchesATopicThatIsFirstReadAtKafka(t *testing.T) {
+	cases := map[string]func(*estate, *app){}
+	for loss := range losses {
+		cases[loss] = func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.migrate(migrate.Migrate, nil)
+			a.deploy(cutover.Kafka)
+			a.stop()
+			later := groupapi.Partition{Topic: "later"}
+			e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
+			e.produceAnew(later)
+			_, err := e.direct.Request(e.ctx, kafkaCommit(a.group, "", -1, later, 3))
+			e.must(err)
+			time.Sleep(40 * time.Second)
+			e.wantFinish(true, "")
+			a.suffer(loss, later.Topic)
+			e.wantFinish(false, "shop")
+			a.deploy(cutover.Kafka) // its members do not subscribe to the topic
+			a.stop()
+			e.wantFinish(true, "shop without later")
+		}
+	}
+	playCases(t, cases)
+}
+
+func TestCutoverUnwatchedGroups(t *testing.T) {
+	playCases(t, map[string]func(*estate, *app){
+		"a second loss follows an accepted bypass": func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Kafka)
+			a.stop()
+			e.must(e.accept(a.group, survey.Bypassed))
+			a.suffer("Kafka deletes the offset", "quiet")
+			a.deploy(cutover.Kafka)
+			e.want("verify fails", a.verifyFails(), true)
+			a.request(cutover.ActionTake)
+			e.want("verify fails after the take", a.verifyFails(), true)
+			e.finishByNext()
+		},
+		"a group runs on after an accepted bypass": func(e *estate, a *app) {
+			a.deploy(cutover.Kafka)
+			e.finishByNext()
+		},
+		"a run and a rewind at Kafka while no daemon runs": func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.stop()
+			time.Sleep(10 * time.Second)
+			e.killAll()
+			a.deploy(cutover.Kafka)
+			a.stop()
+			a.rewindAtKafka()
+			e.restartAll()
+			time.Sleep(20 * time.Second)
+			e.want("the key", a.key(), "0")
+			a.wantObstacles()
+			a.deploy(cutover.Muster)
+		},
+		"a topic is created again while no daemon runs": func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.migrate(migrate.Migrate, nil)
+			a.deploy(cutover.Kafka)
+			a.stop()
+			time.Sleep(10 * time.Second)
+			e.killAll()
+			a.suffer("a topic is created again", "quiet")
+			e.restartAll()
+			time.Sleep(40 * time.Second)
+			a.wantMoves(cutover.Intact, cutover.Intact, cutover.Unknown)
+			e.want("the place", a.status().At, survey.AtKafka)
+			e.wantFinish(false, "shop")
+		},
+	})
+}

@@ -1,0 +1,27 @@
+package cutover
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/cutover/survey"
+)
+
+func TestVerifyShowsWhichMovesFailAndPrintsWholeCommands(t *testing.T) {
+	move := func(group string, cause cutover.Cause, fails bool) survey.GroupMove {
+		h := cutover.Handover{Time: time.Unix(1, 0), From: cutover.Muster, To: cutover.Kafka}
+		h.Add(cutover.Range{Topic: "orders", Cause: cause})
+		return survey.GroupMove{Group: group, Move: survey.Move{Handover: h, Result: h.Result(), Fails: fails}}
+	}
+	moves := []survey.GroupMove{move("shop", cutover.NoOffset, true), move("job", cutover.Unseen, false)}
+	var out strings.Builder
+	printMoves(&out, moves, moves)
+	for _, want := range []string{`shop.*unknown\s+yes`, `job.*unknown\s+no`, `muster cutover accept --former-topic orders shop`} {
+		if !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("%q is not in:\n%s", want, &out)
+		}
+	}
+}
