@@ -286,7 +286,7 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 		return c.driver.Load().prepare(ctx, lease)
 	}
 	group.Listener.Rebalanced = func(r rebalance.Rebalanced) {
-		c.driver.Load().share.Store(&r.Share)
+		c.driver.Load().rebalanced(r)
 		if f := cfg.Listener.Rebalanced; f != nil {
 			f(r)
 		}
@@ -402,6 +402,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	d.work.Go(d.fetch.run)
 	d.work.Go(d.commits.run)
 	d.work.Go(d.follow)
+	d.work.Go(d.fixStarts)
 	err := c.member.Run(ctx, d)
 	if f := c.cfg.Listener.Left; f != nil {
 		f(err)

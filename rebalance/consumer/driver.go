@@ -48,7 +48,9 @@ type driver struct {
 	commits    *committer                        // likewise
 	buffered   budget                            // likewise
 	opener     *rawfetch.Opener                  // likewise
-	share      atomic.Pointer[int]               // how many partitions are due; nil before the first rebalance
+	share      atomic.Pointer[share]             // nil before the first rebalance
+	shared     chan struct{}                     // holds a token when share has changed
+	group      rebalance.Snapshot                // the newest
 	ignored    atomic.Int64                      // how many are owned and not read
 	turns      map[streamID]chan struct{}
 	overdrafts map[streamID]chan struct{}
@@ -74,6 +76,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
 		stop: stop, table: newTable(), turns: map[streamID]chan struct{}{}, overdrafts: map[streamID]chan struct{}{},
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
+	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
 	if c.cfg.Retry {
 		d.failing = retry.NewBoard()
@@ -192,6 +195,7 @@ func (*driver) Narrow() {}
 
 // Snapshot tells the fetcher where the brokers are and what the topics are.
 func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
+	d.group = s
 	d.view.Store(&view)
 	d.fetch.seed(client.SeedsOf(d.parseBrokers(view.Under(membership.ViewBrokers))))
 	d.fetch.topics(s.Incarnations)
@@ -260,10 +264,8 @@ func (d *driver) Begin(list []*membership.Ownership) {
 // withoutLog reports whether the partition's topic has no log, for which the brokers would be
 // asked forever. That stops the consumer, unless a filter selected the topic.
 func (d *driver) withoutLog(own *membership.Ownership) bool {
-	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(own.Partition.Topic))
-	_, rec, ok, err := d.c.cfg.Root.ParseTopic(kv)
 	switch {
-	case !ok || err != nil || !rec.NoLog:
+	case !d.lacksLog(own.Partition.Topic):
 		return false
 	case d.c.filtered:
 		d.ignore(own)
@@ -272,6 +274,12 @@ func (d *driver) withoutLog(own *membership.Ownership) bool {
 		d.fail(fmt.Errorf("topic %s: %w", own.Partition.Topic, ErrNoLog))
 	}
 	return true
+}
+
+func (d *driver) lacksLog(topic string) bool {
+	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(topic))
+	_, rec, ok, err := d.c.cfg.Root.ParseTopic(kv)
+	return ok && err == nil && rec.NoLog
 }
 
 // ignore counts a partition that is owned and not read.

@@ -16,12 +16,12 @@ const endPoll = 20 * time.Millisecond
 
 // WaitEnd waits until the consumer owns its whole share of the partitions and has consumed
 // each one to the end of its log. It asks for each end once, so it also returns while
-// producers keep writing. The share may be empty, and has no partition that an operator has paused.
-// The consumer keeps running.
+// producers keep writing. The share may be empty. The consumer keeps running.
 // A batch that is not full counts as consumed only after Batching.Wait has delivered it.
 //
 // If partitions have stopped at unreadable batches, WaitEnd waits for the others and returns
-// a [*BatchError] for each. It returns [context.Canceled] if Run ends first.
+// a [*BatchError] for each. It likewise returns an error if partitions of its share are paused,
+// or if it is drained and no other member reads its topics. It returns [context.Canceled] if Run ends first.
 func (c *Consumer) WaitEnd(ctx context.Context) error {
 	ends := map[logVersion]int64{}
 	for pause.Sleep(ctx, endPoll) {
@@ -49,7 +49,10 @@ type logVersion struct {
 // atEnd makes one check for WaitEnd. It adds to ends what it learns from the brokers.
 func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done bool, err error) {
 	list := d.table.all()
-	done = d.ownsShare(list)
+	share := d.share.Load()
+	if done = d.ownsShare(share, list); done {
+		err = share.unread()
+	}
 	var unknown []*delivery
 	var versions []logVersion
 	for _, o := range list {
@@ -77,9 +80,8 @@ func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done boo
 }
 
 // ownsShare reports whether list has a delivery for each partition that is due and read.
-func (d *driver) ownsShare(list []*delivery) bool {
-	share := d.share.Load()
-	return share != nil && len(list)+int(d.ignored.Load()) == *share
+func (d *driver) ownsShare(s *share, list []*delivery) bool {
+	return s != nil && len(list)+int(d.ignored.Load()) == s.due
 }
 
 // A Position says how far the consumer has read a partition.
@@ -103,5 +105,5 @@ func (c *Consumer) Positions() (list []Position, whole bool) {
 		list = append(list, Position{o.Partition, o.next.Load(), end, end != offsets.None && o.reached(end)})
 	}
 	slices.SortFunc(list, func(a, b Position) int { return registry.ComparePartitions(a.Partition, b.Partition) })
-	return list, d.ownsShare(deliveries)
+	return list, d.ownsShare(d.share.Load(), deliveries)
 }

@@ -16,8 +16,9 @@ import (
 
 // aroundFragments declares what the guide's single functions leave to the reader.
 const aroundFragments = `package fragment
-import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/registry")
+import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/rebalance/membership"; "github.com/muster-io/muster/registry")
 var _ registry.Store
+var _ membership.Config
 var save func(context.Context, int64, []*consumer.Record) error
 var write func(context.Context, []*consumer.Record) error
 var isBadData func(error) bool

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
+	"github.com/muster-io/muster/registry"
 )
 
 // start finds the start offsets of newly claimed partitions. It reads the committed offsets
@@ -355,9 +356,18 @@ type logOffset struct {
 // brokers wait for the slowest. Slow brokers are asked again later.
 const listLimit = 3 * time.Second
 
-// listOffsets asks the brokers for one offset of each partition. Each partition has its own
-// error, so a silent broker does not fail the partitions of the others.
+// listOffsets is askOffsets for the partitions of deliveries.
 func (d *driver) listOffsets(ctx context.Context, level Isolation, list []*delivery, timestamps []int64) []logOffset {
+	partitions := make([]registry.Partition, len(list))
+	for i, o := range list {
+		partitions[i] = o.Partition
+	}
+	return d.askOffsets(ctx, level, partitions, timestamps)
+}
+
+// askOffsets asks the brokers for one offset of each partition. Each partition has its own
+// error, so a silent broker does not fail the partitions of the others.
+func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registry.Partition, timestamps []int64) []logOffset {
 	out := make([]logOffset, len(list))
 	if len(list) == 0 {
 		return out
@@ -376,15 +386,15 @@ func (d *driver) listOffsets(ctx context.Context, level Isolation, list []*deliv
 	defer cancel()
 	index := map[topicNumber]int{}
 	byTopic := map[string]*kmsg.ListOffsetsRequestTopic{}
-	for i, o := range list {
-		index[o.number()] = i
-		t := byTopic[o.Partition.Topic]
+	for i, partition := range list {
+		index[topicNumber{partition.Topic, partition.Number}] = i
+		t := byTopic[partition.Topic]
 		if t == nil {
-			t = &kmsg.ListOffsetsRequestTopic{Topic: o.Partition.Topic}
-			byTopic[o.Partition.Topic] = t
+			t = &kmsg.ListOffsetsRequestTopic{Topic: partition.Topic}
+			byTopic[partition.Topic] = t
 		}
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = o.Partition.Number, timestamps[i]
+		p.Partition, p.Timestamp = partition.Number, timestamps[i]
 		t.Partitions = append(t.Partitions, p)
 	}
 	req := kmsg.NewPtrListOffsetsRequest()
@@ -419,8 +429,8 @@ func (d *driver) listOffsets(ctx context.Context, level Isolation, list []*deliv
 			}
 		}
 	}
-	for i, o := range list {
-		d.reportDenial(o.Partition.Topic, out[i].err)
+	for i, partition := range list {
+		d.reportDenial(partition.Topic, out[i].err)
 	}
 	return out
 }
