@@ -155,7 +155,7 @@ func (m *Membership) takeSnapshot() {
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
 	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
-	if len(snapshot.Paused) != len(m.snapshot.Paused) {
+	if len(snapshot.Paused) != len(m.snapshot.Paused) && !m.leaving {
 		m.log.Info("the group's pauses have changed", "paused", len(snapshot.Paused))
 	}
 	resized := !maps.EqualFunc(snapshot.Topology, m.snapshot.Topology, func(a, b []registry.Partition) bool { return len(a) == len(b) })

@@ -192,6 +192,10 @@ type Membership struct {
 	snapshotTaken chan struct{}
 	// succession is set while the member waits for another process to give up its id.
 	succession *succession
+	// succeeded is the lease under which the member has last tried to take a reserved place.
+	succeeded atomic.Int64
+	// registering is held during each attempt to register.
+	registering sync.Mutex
 	// failing lists the partitions whose work keeps failing; safe for concurrent use. reporting is
 	// the session under which that list is written to the registry.
 	failing   *retry.Board

@@ -113,6 +113,7 @@ func reservationIn(err error) (kv registry.KV, rec registry.ConsumerRecord, ok b
 // replaceReservation moves the reservation kv to the session, or deletes it. In both cases the
 // caller registers again, and so learns whether another process was faster.
 func (m *Membership) replaceReservation(ctx context.Context, s *registry.Session, kv registry.KV, reserved registry.ConsumerRecord, value []byte) error {
+	m.succeeded.Store(int64(s.Lease()))
 	op := registry.Put(kv.Key, value, s.Lease())
 	if rec, _ := registry.ParseConsumer(registry.KV{Value: value}); !sameSubscription(rec, reserved) {
 		// A consumer of Kafka 0.8 watches only the list of ids, and would miss a change in place.
@@ -123,6 +124,18 @@ func (m *Membership) replaceReservation(ctx context.Context, s *registry.Session
 		return fmt.Errorf("take the reserved place: %w", err)
 	}
 	return nil
+}
+
+// returnReservation reserves the place again for a successor that stops before it has entered the
+// group. The end of its session would otherwise delete the registration that it has taken.
+func (m *Membership) returnReservation(s *registry.Session) {
+	if m.succeeded.Load() != int64(s.Lease()) {
+		return
+	}
+	// An attempt that is under way could take the new reservation too.
+	m.registering.Lock()
+	defer m.registering.Unlock()
+	m.reserve(s, nil)
 }
 
 func sameSubscription(a, b registry.ConsumerRecord) bool {

@@ -270,3 +270,24 @@ func TestPlaceSettingsAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestSuccessorThatStopsAtOnceKeepsThePlace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 2)
+		first, other := a.join(membership.Config{ID: "a", RestartWindow: window}, nil), a.join(membership.Config{ID: "b"}, nil)
+		a.ownedAs(time.Second, "t/0:a-0 t/1:b-0")
+		first.leave()
+		// The successor has taken the reservation, but has not entered the group when it stops.
+		slow := membership.Listener{Registered: func(string, registry.LeaseID) { time.Sleep(time.Second) }}
+		next := a.join(membership.Config{ID: "a", RestartWindow: window, Listener: slow}, nil)
+		time.Sleep(time.Second / 2)
+		if _, rec := a.registration("a"); rec.Reserved != "" {
+			t.Fatal("the successor has not taken the reservation")
+		}
+		next.leave()
+		time.Sleep(window / 2)
+		a.ownedAs(0, "t/1:b-0")
+		a.endAll(other)
+	})
+}

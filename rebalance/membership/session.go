@@ -164,7 +164,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 			})
 			return
 		}
-		if m.ctx.Err() != nil {
+		if m.ctx.Err() != nil || errors.Is(err, registry.ErrSessionClosed) {
 			return
 		}
 		if errors.Is(err, registry.ErrPermission) {
@@ -242,6 +242,11 @@ func (m *Membership) awaitCutover(s *registry.Session) bool {
 }
 
 func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, value []byte) (reg registry.Registration, err error) {
+	m.registering.Lock()
+	defer m.registering.Unlock()
+	if err := s.Err(); err != nil {
+		return reg, err
+	}
 	key := m.group.ID(m.cfg.ID)
 	known, exists := m.seat.view.Snapshot().Get(ViewIDs, key)
 	contested := exists && known.Lease != s.Lease()
@@ -345,11 +350,15 @@ func (m *Membership) sessionLost() {
 	case !m.leaving && m.wasRegistered.Load():
 		departure = m.departure(history.LostSession)
 	}
+	stopsEarly := m.leaving && !m.registered && m.mayReserve()
 	m.session, m.registered, m.succession = nil, false, nil
 	clear(m.waits)
 	m.step(rebalance.SessionLost{})
 	if m.leaving {
 		m.tasks.Go(func() {
+			if stopsEarly {
+				m.returnReservation(former)
+			}
 			err := m.drop(former, departure...)
 			m.post(func() { m.finish(err) })
 		})
