@@ -164,6 +164,7 @@ type Row struct {
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
 	endUnknown bool          // it has a log, whose broker did not answer
 	expired    bool          // its log has no records left
+	overtaken  bool          // its log starts after Offset
 	inKafka    bool
 	ahead      int64 // how far InTopic is past InRegistry, if a client of Kafka may have committed it
 	absent     bool  // the daemons do not know its topic

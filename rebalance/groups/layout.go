@@ -301,12 +301,13 @@ func (d *Description) setEnds(topics *keys.Topics, ends groupapi.Ends, pending g
 	}
 }
 
-// setStarts marks the rows whose logs have no records left.
+// setStarts marks the rows whose logs have dropped unread records, or have no records left.
 func (d *Description) setStarts(starts map[registry.Partition]int64) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
 		start, known := starts[r.partition()]
 		r.expired = known && r.LogEnd != nil && r.recordsEnd() <= start && start <= *r.LogEnd
+		r.overtaken = known && r.Offset != nil && *r.Offset < start
 	}
 }
 

@@ -481,8 +481,8 @@ func (d *Description) sameAs(o *Description) bool {
 		return false
 	}
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
-		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && a.expired == b.expired && equal(a.Offset, b.Offset) &&
-			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry) &&
+		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && a.expired == b.expired && a.overtaken == b.overtaken &&
+			equal(a.Offset, b.Offset) && equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry) &&
 			equal(a.Lag, b.Lag) && equal(a.TopicLag, b.TopicLag) && a.trailing == b.trailing && a.drained == b.drained && sameWait(a.Transaction, b.Transaction) &&
 			(a.Share == b.Share || reflect.DeepEqual(a.Share, b.Share))
 	})

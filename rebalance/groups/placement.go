@@ -373,6 +373,14 @@ func findPausedButOwned(f *Facts) (what, why string) {
 	return "has partitions that are paused, but owned", names + " at " + kafkagroup.Names(slices.Compact(owners))
 }
 
+func findPausedRecordsLost(f *Facts) (what, why string) {
+	names := rowNames(f, func(r *Row) bool { return r.Paused && r.overtaken })
+	if names == "" {
+		return "", ""
+	}
+	return "loses records during a pause", "the log has dropped unread records of " + names + "; reset the offset to the earliest, and resume"
+}
+
 // isSetAside reports whether nobody is to read the partition now, so that its lag is no trouble.
 func (r *Row) isSetAside() bool {
 	return r.Standing == StandingPaused || r.Standing == StandingReserved

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -385,6 +386,43 @@ func TestTroublesOfPlacements(t *testing.T) {
 	}
 }
 
+// shortLogs tells that each log has the offsets from 15 to 20.
+type shortLogs struct{ slowBrokers }
+
+func (shortLogs) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+	bounds := map[groupapi.Partition]int64{}
+	for _, p := range partitions {
+		bounds[p] = map[int64]int64{groupapi.Earliest: 15, groupapi.Latest: 20}[timestamp]
+	}
+	return bounds, nil
+}
+
+func TestRetentionThatPassesAPausedOffsetIsATrouble(t *testing.T) {
+	for offset, want := range map[string]string{"15": "[]", "14": "[paused_records_lost]"} {
+		bubble.Test(t, func(t *testing.T) {
+			s := newStage(t)
+			s.put(root.Topic("t"), `{"version":1,"partitions":{"0":[1],"1":[1]}}`, 0)
+			s.put(root.Broker(1), `{"version":1,"host":"h","port":1}`, 0)
+			s.register("a", reading("t"))
+			s.own("a", 0, "t", 0)
+			s.put(s.paths.Offset(registry.Partition{Topic: "t", Home: 1}), "20", 0)
+			s.put(s.paths.Offset(registry.Partition{Topic: "t", Home: 1, Number: 1}), offset, 0)
+			s.orders(pauseOfOne)
+			o := groups.NewObserver()
+			o.AskInstead(shortLogs{slowBrokers{churn.New(0)}})
+			runObserver(t, o, groups.ObserverOptions{Store: s.st, Root: root})
+			time.Sleep(time.Minute)
+			var got []groups.TroubleKind
+			for _, trouble := range o.Latest().Groups[0].Troubles {
+				got = append(got, trouble.Kind)
+			}
+			if fmt.Sprint(got) != want {
+				t.Errorf("at offset %s the troubles are %v, want %s", offset, got, want)
+			}
+		})
+	}
+}
+
 func TestKafkaMembersIgnoreAPause(t *testing.T) {
 	s := newStage(t)
 	s.orders(pauseOfOne)
@@ -472,4 +510,18 @@ func TestHistoryOfRealMembers(t *testing.T) {
 			a released: a left and reserved its place
 			b claimed: the reservation of a ended`)
 	})
+}
+
+func TestPlanMovesNoPartitionThatReturnsToItsReservedPlace(t *testing.T) {
+	s := newStage(t)
+	s.put(root.Topic("t"), `{"version":1,"partitions":{"0":[1],"1":[1]}}`, 0)
+	s.register("a", reading("t"))
+	s.own("a", 0, "t", 0)
+	s.register("b", reserved(reading("t")))
+	for without, want := range map[string]int{"": 0, "a": 1, "b": 1} {
+		plan, _, err := groups.MakePlan(t.Context(), s.st, root, "g", groups.Change{Without: strings.Fields(without)})
+		if err != nil || len(plan.Moves) != want {
+			t.Errorf("without %q: %+v, %v; want %d moves", without, plan, err, want)
+		}
+	}
 }

@@ -251,6 +251,9 @@ func (plan *Plan) move(p *Picture, s rebalance.Snapshot, after *rebalance.Assign
 		if m.From == nil && m.To == nil || m.From != nil && m.To != nil && *m.From == *m.To {
 			continue
 		}
+		if place := p.Place(partition); m.To != nil && place.Standing == StandingReserved && place.Due == *m.To {
+			continue
+		}
 		plan.Moves = append(plan.Moves, m)
 	}
 }

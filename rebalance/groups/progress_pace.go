@@ -14,6 +14,7 @@ type pace struct {
 	uncommitted     bool // offset is where the log ended when the partition was first owned
 	unread          bool // the last members did not subscribe to it, and nobody has committed since
 	dropped         bool // it is unread because a job commits only other topics
+	paused          bool // it is paused, and has lag
 	expired         bool // it has lag, and its log has no records left
 	vacated         bool // it is uncommitted, and all members have left since
 	trailing        bool // its offset may be that of the last record read, and not of the next
@@ -107,6 +108,7 @@ func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
 		p.offset, p.vacated, p.idleSince = *r.LogEnd, false, now
 	}
 	p.seenAt, p.expired = now, r.expired && r.recordsEnd() > p.offset
+	p.paused = r.Paused && r.Lag != nil && *r.Lag > 0
 	lag := p.lag(r)
 	waiting := r.Owner != nil && lag != nil && *lag > 0 && r.Transaction == nil
 	if p.waiting && (waiting || moved) {

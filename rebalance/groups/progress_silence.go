@@ -118,7 +118,8 @@ func stillBehind(stalls []Stall, d *Description) (list []Stall) {
 // addUnmoved adds the partitions that have had lag and no commit for a while. Their records may be deleted.
 func (g *progress) addUnmoved(set map[registry.Partition]bool) {
 	for partition, p := range g.partitions {
-		if p.expired || p.waited >= stillAfter || p.counts && g.at.Sub(p.backlogAt) >= stillAfter {
+		oldBacklog := p.counts && g.at.Sub(p.backlogAt) >= stillAfter
+		if p.expired || p.paused || p.waited >= stillAfter || oldBacklog {
 			set[partition] = true
 		}
 	}

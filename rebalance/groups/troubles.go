@@ -34,6 +34,7 @@ func symptoms() []symptom {
 		{TroubleOrdersUnreadable, 0, findUnreadableOrders},
 		{TroubleOrderIgnored, 10 * time.Second, findIgnoredOrders},
 		{TroublePausedButOwned, 30 * time.Second, findPausedButOwned},
+		{TroublePausedRecordsLost, 0, findPausedRecordsLost},
 		{TroubleOnlyDrained, 10 * time.Second, findOnlyDrained},
 		shareSymptom(TroubleDeadLettersStuck, 10*time.Second),
 		shareSymptom(TroubleWindowFull, 0),

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -69,6 +70,8 @@ func planGroup(c *cli.Context) error {
 func printPlan(w io.Writer, p *groups.Plan) {
 	if p.Refusal != nil {
 		output.Say(w, "group %s, strategy %s: refused, nothing would move: %s", p.Group, output.Or(p.Strategy, "none"), *p.Refusal)
+	} else if p.Total == 0 && len(p.Moves) > 0 {
+		output.Say(w, "group %s would have no reader: %s would have no owner", p.Group, safetext.Count(len(p.Moves), "partition"))
 	} else {
 		output.Say(w, "group %s, strategy %s: %d of %d partitions would move", p.Group, output.Or(p.Strategy, "none"), len(p.Moves), p.Total)
 	}
