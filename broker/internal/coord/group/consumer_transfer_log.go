@@ -63,6 +63,16 @@ func (s *step) startGrants(mb *consumer, list []grant) {
 	}
 }
 
+// startUnowned starts a partition that a downgrade gives to mb, if the transfer log has not seen it
+// stop. A partition that has stopped resumes when the member gets its assignment.
+func (s *step) startUnowned(mb *consumer, added grant) {
+	for _, p := range s.g.consumer.named([]grant{added}) {
+		if _, stopped := s.transferLog().stopped[p]; !stopped {
+			s.start(p, mb.id)
+		}
+	}
+}
+
 // restartConsumer notes that a process with that id takes the place of the static member mb.
 func (s *step) restartConsumer(mb *consumer, id string) {
 	c := s.g.consumer

@@ -201,6 +201,7 @@ func (s *step) downgrade(rebalance bool) {
 		for _, p := range in.target {
 			if c.owners[p] == nil {
 				c.owners[p], has = in, append(has, grant{partition: p})
+				s.startUnowned(in, grant{partition: p})
 			}
 		}
 		mb := &member{id: in.id, instance: in.instance, clientID: in.clientID, host: in.host, sessionMs: in.classic.SessionTimeoutMs,

@@ -90,6 +90,11 @@ func TestPartitionsThatAConversionDropsStop(t *testing.T) {
 	runMixedSchedule(t, 23568216365133, map[string]int{})
 }
 
+// In this schedule a downgrade gives a member partitions without an owner, and an upgrade follows at once.
+func TestPartitionsThatADowngradeAddsStart(t *testing.T) {
+	runMixedSchedule(t, 33675048589067, map[string]int{})
+}
+
 const second = "c-00002"
 
 // enter sends the join of a consumer that keeps some partitions, a second later.
