@@ -73,7 +73,7 @@ type HistoryRecord struct {
 
 // HistoryOrder says who has begun or ended a pause or a drain, and why.
 type HistoryOrder struct {
-	Event   string `json:"event"`   // "paused", "resumed", "drained" or "undrained"
+	Event   string `json:"event"`   // "paused", "resumed", "drained", "undrained" or "unreserved"
 	Subject string `json:"subject"` // such as "orders:7", "all topics", "member a" or "host node-b"
 	By      string `json:"by"`
 	Reason  string `json:"reason,omitempty"`

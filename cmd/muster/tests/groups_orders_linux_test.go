@@ -59,7 +59,8 @@ func TestRunIsPausedDrainedAndFound(t *testing.T) {
 	g.muster(0, "groups owner g --topic shards:3 -o json", `"m2"`, `"address": null`)
 
 	g.muster(0, "groups pause g --topic shards:1 --reason bad-row", "paused shards:1 in group g")
-	g.muster(1, "groups owner g --topic shards:1", "shards:1 has no owner")
+	g.muster(1, "groups owner g --topic shards:1", "shards:1 has no owner", "it is paused")
+	g.muster(1, "groups owner nosuch --topic shards:1", "the group does not exist")
 	g.muster(0, "groups pause g --topic shards:1", "already")
 	g.muster(0, "groups resume g", "resumed all topics in group g")
 	g.muster(0, "groups owner g --topic shards:1 --wait 1m", "m1")

@@ -45,7 +45,7 @@ const operator = "(operator)"
 const maxInOrder = 1024
 
 // Order returns the write of the entry which says who has begun or ended a pause or a drain. event is
-// Paused, Resumed, Drained or Undrained, and subject is a text such as "orders:7" or "host node-b".
+// Paused, Resumed, Drained, Undrained or Unreserved, and subject is a text such as "orders:7" or "host node-b".
 func Order(group registry.GroupPaths, event string, subject, by, reason string, at time.Time) registry.Op {
 	bound := func(text string) string { return safetext.Abridge(Valid(text), maxInOrder) }
 	order := registry.HistoryOrder{Event: event, Subject: bound(subject), By: bound(by), Reason: bound(reason)}

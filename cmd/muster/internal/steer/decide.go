@@ -138,6 +138,8 @@ func (g *group) drain(d placement.Drain, older []int32) (change, error) {
 		switch {
 		case len(c.reservations) > 0:
 			// No drain is stored and none is refused, or the last member's place could not be freed.
+			c.event = history.Unreserved
+			c.notices = append(c.notices, fmt.Sprintf("member %s is not drained, because it does not run; if it starts again, it gets partitions until you repeat this command", safetext.Name(d.Member)))
 			return c, nil
 		case m == nil && g.record.DrainOf(d.Member, "") != nil:
 			return c, nil

@@ -202,7 +202,13 @@ func TestDrainEndsEvenTheLastReservation(t *testing.T) {
 		g := s.Root.Group("g")
 		s.put(g.Storage("a"), `{"version":1,"offsets":"registry"}`, s.join("g", "a", "t", reserved))
 		s.put(s.Root.Broker(1), `{"version":1,"host":"h","port":1,"format":4}`, 0)
-		s.must(s.drain("g", placement.Drain{Member: "a"}))
+		r, err := s.Drain(s.Context(), []string{"g"}, placement.Drain{Member: "a"}, false)
+		if err != nil || !strings.Contains(fmt.Sprint(r[0].Notices), "a is not drained") {
+			s.Errorf("%+v, %v", r, err)
+		}
+		if entries, _, _ := registry.ReadHistory(s.Context(), s.Store, g); len(entries) != 1 || entries[0].Order.Event != "unreserved" {
+			s.Errorf("the history has %+v", entries)
+		}
 		if s.has(g.ID("a")) || s.has(g.Storage("a")) || s.has(g.Paused()) {
 			s.Error("want no reservation, no record of its store, and no drain")
 		}

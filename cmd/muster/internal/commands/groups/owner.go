@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -130,5 +131,22 @@ func explainNoOwner(ctx context.Context, cl *connect.Client, p partitionOwner) e
 	case protocol != nil:
 		return fmt.Errorf("the members of group %s use Kafka's group protocol, and have no owner keys; %s", safetext.Name(p.Group), see)
 	}
+	if reason := whyUnowned(ctx, cl, p); reason != "" {
+		return fmt.Errorf("%s:%d has no owner in group %s, because %s; %s", p.Topic, p.Partition, safetext.Name(p.Group), reason, see)
+	}
 	return fmt.Errorf("%s:%d has no owner in the registry for group %s; %s", p.Topic, p.Partition, safetext.Name(p.Group), see)
+}
+
+// whyUnowned returns the reason that an operator can act on, or "" if it finds none.
+func whyUnowned(ctx context.Context, cl *connect.Client, p partitionOwner) string {
+	group := cl.Root.Group(p.Group)
+	first, err := cl.Store.Range(ctx, registry.RangeRequest{Key: group.Prefix(), Prefix: true, KeysOnly: true, Limit: 1})
+	if err == nil && len(first.KVs) == 0 {
+		return "the group does not exist"
+	}
+	kv, _, _ := registry.GetKey(ctx, cl.Store, group.Paused())
+	if orders, _ := placement.Parse(kv); orders.PauseOf(registry.Partition{Topic: p.Topic, Number: p.Partition}, "") != nil {
+		return "it is paused"
+	}
+	return ""
 }
