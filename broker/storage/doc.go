@@ -51,7 +51,7 @@
 // A marker is Kafka's control batch. Its field for the coordinator's epoch holds the transaction's
 // number, or -1 if a tool wrote it.
 //
-// A log written by 214069f may hold compressed batches whose header has -1 as the largest
+// A log written by release 0.1 may hold compressed batches whose header has -1 as the largest
 // timestamp. When the daemon opens a log without times-checked, it reads all batch headers once,
 // which lengthens that start. Where the largest timestamp is below the first, it indexes the
 // timestamps of the records instead. Lookups by time and retention use those. The batches stay

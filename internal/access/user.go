@@ -119,7 +119,7 @@ func (u *User) SetPassword(password string) error {
 func (u *User) RevokePassword(m Mechanism) {
 	delete(u.Credentials, m)
 	maps.DeleteFunc(u.Credentials, func(_ Mechanism, c Credential) bool {
-		// The records of release 07b6245b are never Explicit, but kafka-configs makes longer salts.
+		// The records of release 0.3 are never Explicit, but kafka-configs makes longer salts.
 		return !c.Explicit && len(c.Salt) == saltSize && c.Iterations == MinIterations
 	})
 }
