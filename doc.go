@@ -8,7 +8,26 @@
 // Each ownership comes with a fencing token, by which a database can refuse a former owner. For tests,
 // [github.com/muster-io/muster/broker/brokertest] starts a daemon. docs/workers.md has whole programs.
 //
-// To learn how it works, read these files in order:
+// # A worker
+//
+// This worker calls crawl for each partition that it owns. The context of a call ends when the worker
+// must give that partition up. If crawl fails, the worker keeps the partition and calls crawl again.
+// If the worker stops cleanly and is back within 30 s, no partition moves.
+//
+//	err = membership.Run(ctx, membership.Config{
+//		Store:         store,
+//		Group:         "crawl",
+//		Subscription:  membership.Subscription{Topics: map[string]int32{"shards": 1}},
+//		Retry:         true,             // an error restarts only that partition's work
+//		ID:            "web-1",          // the same after each restart
+//		RestartWindow: 30 * time.Second, // the partitions wait that long for the next web-1
+//	}, crawl)
+//
+// The example "Worker" has the whole program.
+//
+// # How it works
+//
+// To learn how Muster works, read these files in order:
 //
 //	registry/doc.go               the keys, and the leases that end them
 //	rebalance/doc.go              the steps of registration and of the rebalance

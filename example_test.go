@@ -2,13 +2,16 @@ package muster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/broker/brokertest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
@@ -51,6 +54,51 @@ func Example() {
 	// Output:
 	// 0 tea
 	// 1 milk
+}
+
+// This worker tries failed work again, and keeps its partitions across a restart.
+func Example_worker() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	srv, err := brokertest.Open(ctx) // stands in for "muster server"
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer srv.Close()
+	if err := srv.CreateTopic(ctx, "shards", 1); err != nil {
+		log.Fatal(err)
+	}
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{srv.Endpoint}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer store.Close()
+
+	var attempts atomic.Int32
+	crawl := func(ctx context.Context, o *membership.Ownership) error {
+		if attempts.Add(1) == 1 {
+			fmt.Println("shard", o.Partition.Number, "fails")
+			return errors.New("the database is down")
+		}
+		fmt.Println("shard", o.Partition.Number, "works")
+		stop()       // as SIGTERM would
+		<-ctx.Done() // a service would work until ctx ends
+		return nil
+	}
+	err = membership.Run(ctx, membership.Config{
+		Store:         store,
+		Group:         "crawl",
+		Subscription:  membership.Subscription{Topics: map[string]int32{"shards": 1}},
+		Retry:         true,             // an error restarts only that partition's work
+		ID:            "web-1",          // the same after each restart
+		RestartWindow: 30 * time.Second, // the partitions wait that long for the next web-1
+	}, crawl)
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// shard 0 fails
+	// shard 0 works
 }
 
 // The offsets of a running group move from the registry to __consumer_offsets, by dual commit.

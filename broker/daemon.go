@@ -1,6 +1,7 @@
 // Package broker is the daemon. It checks the configuration, assembles the parts below
 // broker/internal, and starts and stops them in order. No part refers back to this
-// package. docs/architecture.md describes the parts.
+// package. docs/architecture.md describes the parts. Only a program that runs a daemon needs this
+// package; a test can use broker/brokertest.
 //
 // Importing the package sets the WAL segment size of every etcd in the process to 8 MB. etcd's
 // imports also add /debug/pprof/ and other pages below /debug/ to http.DefaultServeMux, so serve

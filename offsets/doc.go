@@ -1,6 +1,14 @@
 // Package offsets stores how far a group has read each partition. An offset is always that of
 // the next record to read.
 //
+// Most programs need only these names:
+//
+//   - [NewManual] returns a [Manual], which fetches and commits a group's offsets.
+//   - [Claim] names a partition, and carries the token of the partition's owner.
+//   - [Manual.Resume] tells where to start reading, or [None] if nothing is committed.
+//   - [Manual.Commit] stores an offset.
+//   - [ErrFenced] means that another process may own the partition now.
+//
 // A group keeps its offsets in the registry ([InRegistry]), in the topic __consumer_offsets
 // ([InTopic]), or in both while it migrates ([InBoth]). The registry needs only etcd. The
 // topic needs a daemon, and is where Kafka groups commit.

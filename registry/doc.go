@@ -1,6 +1,16 @@
 // Package registry records in etcd which processes are alive and which keys they own.
 // Muster's daemons and groups are built on it, and any program can use it for its own keys.
 //
+// Most programs need only these names:
+//
+//   - [Store] is the connection to etcd.
+//   - [Announce] tells other processes that this process is alive.
+//   - [OpenView] follows the keys of other processes, and a [View] shows those keys.
+//   - [OpenSession] starts a [Session], which keeps a lease alive.
+//   - [Own] waits until this process owns a key, and returns an [Ownership].
+//
+// Most other names serve Muster's daemons and tools.
+//
 // # Usage
 //
 // First open a [Store]. Package registry/etcdclient connects to an etcd cluster. For tests,

@@ -1,7 +1,8 @@
 // Package vigil lets a daemon notice at once that a member on its host has died. The daemon
 // watches the member's process, and revokes the lease of its session when it exits. The
 // member's partitions are then free within milliseconds. On a host without a daemon, they
-// are free when the lease expires.
+// are free when the lease expires. Only the daemon and package rebalance/membership need this
+// package; a worker sets membership.Config.Watched.
 //
 // Most programs do not need this package: rebalance/consumer always uses it, and
 // rebalance/membership does if Config.Watched is set.

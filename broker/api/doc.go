@@ -1,6 +1,6 @@
 // Package api handles Kafka's requests. Each request has a file that is named by its key, opens
 // with its behaviour and its notes per version, and registers its own version range. not_served.go
-// lists the rest.
+// lists the rest. Only the daemon needs this package.
 //
 // # Rights
 //

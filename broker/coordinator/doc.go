@@ -1,5 +1,6 @@
 // Package coordinator runs a state machine on each partition of a compacted topic, such as the one
-// with the offsets of groups. It knows nothing about the machine's state.
+// with the offsets of groups. It knows nothing about the machine's state. Only the daemon needs
+// this package.
 //
 // A request is a function that looks at the machine of its partition and returns
 // records, and the answer of the request leaves when the high watermark has passed

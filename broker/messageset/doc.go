@@ -1,5 +1,6 @@
 // Package messageset converts between the message formats 0 and 1, which clients
-// before Kafka 0.11 speak, and record batches (magic 2), the only format that is stored.
+// before Kafka 0.11 speak, and record batches (magic 2), the only format that is stored. Only the
+// daemon needs this package.
 //
 // An old message set is a list of messages, each with an offset, a CRC, a key and a
 // value. A compressed one holds a single message, the wrapper, whose value is

@@ -1,7 +1,7 @@
 // Package partition defines a partition of a topic for the rest of the daemon: it appends record
 // batches, reads them up to the high watermark, and waits for more. Local keeps a partition in a
 // log of this daemon; other homes (a replicated log, a topic of another Kafka cluster) fit behind
-// the same interface.
+// the same interface. Only the daemon needs this package.
 package partition
 
 import (

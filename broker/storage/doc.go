@@ -1,6 +1,6 @@
 // Package storage is the log of one partition on disk. It has record batches in segments
 // with Kafka's file layout, sparse indexes by offset and by time, the state of idempotent
-// producers and their transactions, and recovery after a crash.
+// producers and their transactions, and recovery after a crash. Only the daemon needs this package.
 //
 // A caller may rely on the following:
 //

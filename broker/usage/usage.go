@@ -1,5 +1,5 @@
 // Package usage records which request versions each client sends. Operators use it to find the
-// clients that Kafka 4 would refuse.
+// clients that Kafka 4 would refuse. Only the daemon and its tools need this package.
 package usage
 
 import (

@@ -1,6 +1,6 @@
 // Package wire speaks Kafka's protocol on a socket: frames, headers, the version
 // table, and the order of answers. What a request means is the handlers' business
-// (package api); the codec is kmsg.
+// (package api); the codec is kmsg. Only the daemon needs this package.
 //
 // A connection has two goroutines:
 //

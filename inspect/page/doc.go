@@ -1,5 +1,5 @@
 // Package page serves the web page that shows who owns what, who is behind, and why it
-// moved. The page only reads. docs/inspect.md describes it.
+// moved. The page only reads. docs/inspect.md describes it. Only the daemon needs this package.
 //
 // Create a Handler with New, give it to the daemon as broker.Config.Page, call Start once the
 // daemon has started, and Close before it stops. The daemon decides who may see the page.

@@ -1,6 +1,7 @@
 // Package etcd runs an etcd server inside this process. It also has the names needed
 // to open a [Store] on it. A program that only connects to etcd should import
-// [etcdclient] instead, which does not link the server.
+// [etcdclient] instead, which does not link the server. Only the daemon, its tools and tests need
+// this package.
 package etcd
 
 import (
