@@ -285,8 +285,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		ready, epochs = append(ready, o), append(epochs, resolved[i].epoch)
 		commits = append(commits, offsets.Commit{Partition: o.Partition, Offset: resolved[i].offset, Token: o.Token})
 	}
-	nextStartsHere := d.c.cfg.Reset == Smallest
-	if d.c.cfg.ManualCommit && (nextStartsHere || d.c.cfg.NoStartCommit) {
+	if !d.c.cfg.commitsStart() {
 		for i, o := range ready {
 			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}}
 		}
@@ -314,6 +313,12 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		}
 	}
 	return again
+}
+
+// commitsStart reports whether the consumer commits the start of a partition that has no offset.
+func (c *Config) commitsStart() bool {
+	nextStartsHere := c.Reset == Smallest
+	return !c.ManualCommit || !(nextStartsHere || c.NoStartCommit)
 }
 
 // groupSince returns the earliest revision at which the registry shows the group: that of its

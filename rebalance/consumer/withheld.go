@@ -23,7 +23,7 @@ import (
 // A partition is withheld if nobody reads it, and the consumer would but for a pause or a drain.
 // Without an offset, such a partition would start at the end of its log when the order ends, and
 // skip all records that have arrived since the consumer joined. So the consumer commits the start
-// that it would have committed as the owner.
+// that it would have committed as the owner. That offset also shows when retention deletes unread records.
 
 // share is the consumer's part of the group after a rebalance.
 type share struct {
@@ -103,8 +103,7 @@ func (d *driver) findAbandoned() (list []registry.Partition) {
 
 // fixStarts commits the starts of withheld partitions until the driver closes.
 func (d *driver) fixStarts() {
-	neverCommits := d.c.cfg.ManualCommit && d.c.cfg.NoStartCommit
-	if neverCommits || d.c.cfg.Reset == Smallest {
+	if !d.c.cfg.commitsStart() {
 		return
 	}
 	for {

@@ -58,6 +58,17 @@ func TestWithheldPartitionStartsWhereItsLogEndedAtTheJoin(t *testing.T) {
 	}
 }
 
+// Without this offset, nothing would tell that the log drops records during the pause.
+func TestWithheldPartitionThatStartsAtTheBeginningGetsAnOffset(t *testing.T) {
+	t.Parallel()
+	topic, group := name(t, "t"), name(t, "g")
+	ps := createTopic(t, topic, 1)
+	produce(t, topic, 1, 0, 3)
+	order(t, group, withholdingOrders()["paused"])
+	start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest}, newJournal(t).handler("c", nil))
+	committedAs(t, group, ps, "0")
+}
+
 func TestPauseKeepsAnOffsetOfTheOtherStore(t *testing.T) {
 	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
