@@ -8,6 +8,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -207,4 +210,25 @@ func TestOwnerOfAKeyIsThatOfItsRecords(t *testing.T) {
 	if len(records) != 4 {
 		t.Errorf("read %q", records)
 	}
+}
+
+func TestUnreadPartitionsAreNamed(t *testing.T) {
+	parallel(t)
+	s := newClassicStage(t, func(*broker.Config) {})
+	at := " --etcd-endpoints " + s.daemon.(*broker.Daemon).EtcdEndpoints()[0]
+	s.createTopic("unread", 2)
+	mustCall(t, 0, "consume unread -g g --id a --restart-window 60s -e"+at)
+	mustCall(t, 0, "consume unread -g g --id b -e"+at, "member a has stopped, and its partitions are reserved")
+	mustCall(t, 0, "groups drain g a"+at)
+
+	mustCall(t, 0, "groups pause g"+at)
+	mustCall(t, 1, "consume unread -g g -e"+at, "paused partitions were not read: unread:0, unread:1")
+	for range 2 {
+		mustCall(t, 0, "produce unread -p 1"+at)
+	}
+	deletion := kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "unread", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: 1, Offset: 1}}}}}
+	_, err := deletion.RequestWith(t.Context(), s.client())
+	s.must(err)
+	mustCall(t, 0, "groups resume g"+at, "muster offsets reset g --topic unread:1 --to-earliest --execute")
+	mustCall(t, 0, "offsets reset g --topic unread:1 --to-earliest --execute"+at)
 }

@@ -237,6 +237,9 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	if err == nil && len(ends) > 0 {
 		noticeOpen(c.Context, c, w.Client.Load(), ends)
 	}
+	if err == nil && c.Bool("exit-at-end") && c.String("group") != "" {
+		noticeReserved(c.Context, c, w.Client.Load(), cfg.Group)
+	}
 	if n := skipped.Load(); n > 0 {
 		incomplete = fmt.Errorf("unreadable batches skipped: %d", n)
 	}

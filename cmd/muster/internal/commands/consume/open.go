@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -47,5 +48,19 @@ func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positio
 		brokers.Identify(ctx, oldest)
 		output.Notice(c, "stopped at an open transaction in %s (%s, for %v); --isolation-level read_uncommitted reads on",
 			safetext.List(held, reading.ShownUnread), oldest.Producer(), oldest.Age.Round(time.Second))
+	}
+}
+
+// noticeReserved says that -e has left out the partitions of stopped members, which nobody reads now.
+func noticeReserved(ctx context.Context, c *cli.Context, cl *connect.Client, group string) {
+	ctx, cancel := context.WithTimeout(ctx, waits.ProbeLimit)
+	defer cancel()
+	prefix := cl.Root.Group(group).IDs()
+	members, _, _ := registry.List(ctx, cl.Store, prefix, 0) // the reading has succeeded, so a failure only costs the notice
+	for _, kv := range members {
+		id := strings.TrimPrefix(kv.Key, prefix)
+		if rec, err := registry.ParseConsumer(kv); err == nil && rec.Reserved != "" && id != c.String("id") {
+			output.Notice(c, "member %s has stopped, and its partitions are reserved, so this command has not read them", safetext.Name(id))
+		}
 	}
 }

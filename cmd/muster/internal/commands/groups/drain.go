@@ -60,7 +60,10 @@ func drainMembers(c *cli.Context) error {
 		return err
 	}
 	undo := c.Bool("undo")
-	return withSteerer(c, func(ctx context.Context, s steer.Steerer) error {
+	return withSteerer(c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+		if undo && len(names) == 1 {
+			noticeDropped(ctx, c, cl, names[0])
+		}
 		results, err := s.Drain(ctx, names, d, undo)
 		if results == nil {
 			return err

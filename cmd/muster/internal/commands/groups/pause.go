@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -16,6 +19,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/steer"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/placement"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 func pauseCommand() *cli.Command {
@@ -44,7 +49,7 @@ func orderWaitFlag() cli.Flag {
 }
 
 // withSteerer checks the flags that all orders share, and connects.
-func withSteerer(c *cli.Context, f func(context.Context, steer.Steerer) error) error {
+func withSteerer(c *cli.Context, f func(context.Context, *connect.Client, steer.Steerer) error) error {
 	reason, wait := c.String("reason"), c.Duration("wait")
 	if len(reason) > maxReason || !utf8.ValidString(reason) {
 		return cmdline.WrongUse("--reason has %d bytes: want up to %d bytes of UTF-8", len(reason), maxReason)
@@ -62,7 +67,7 @@ func withSteerer(c *cli.Context, f func(context.Context, steer.Steerer) error) e
 			return err
 		}
 		order := placement.Order{By: connect.Operator(), Reason: reason, Time: time.Now().UnixMilli()}
-		return f(ctx, steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
+		return f(ctx, cl, steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
 	})
 }
 
@@ -82,7 +87,7 @@ func pauseGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(c, func(ctx context.Context, s steer.Steerer) error {
+	return withSteerer(c, func(ctx context.Context, _ *connect.Client, s steer.Steerer) error {
 		r, err := s.Pause(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -102,7 +107,8 @@ func resumeGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(c, func(ctx context.Context, s steer.Steerer) error {
+	return withSteerer(c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+		noticeDropped(ctx, c, cl, name)
 		r, err := s.Resume(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -118,6 +124,49 @@ func resumeGroup(c *cli.Context) error {
 			}
 		}))
 	})
+}
+
+// droppedLimit bounds noticeDropped, which must leave time for the order itself.
+const droppedLimit = connect.CallLimit / 3
+
+// noticeDropped names the partitions without an owner whose logs start after the group's offset. It
+// must look before the order ends, because the next owner replaces such an offset.
+func noticeDropped(ctx context.Context, c *cli.Context, cl *connect.Client, name string) {
+	ctx, cancel := context.WithTimeout(ctx, droppedLimit)
+	defer cancel()
+	live, _, _ := registry.LiveBrokers(ctx, cl.Store, cl.Root)
+	if len(live) == 0 {
+		return
+	}
+	committed := map[registry.Partition]int64{}
+	err := cl.WithBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
+		d, _, err := groups.DescribeWith(ctx, cl.Store, cl.Root, name, nil, topic)
+		if err != nil {
+			return err
+		}
+		for _, r := range d.Partitions {
+			if r.Owner == nil && r.Offset != nil && !r.NoLog {
+				committed[registry.Partition{Topic: r.Topic, Home: r.Broker, Number: r.Partition}] = *r.Offset
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return // the order reports a group or an etcd that cannot be read
+	}
+	partitions := slices.SortedFunc(maps.Keys(committed), registry.ComparePartitions)
+	starts, _ := groups.AskLogsWith(ctx, cl.Dialer, live, partitions)
+	dropped := map[string][]string{}
+	for _, p := range partitions {
+		if start, known := starts[p]; known && committed[p] < start {
+			dropped[p.Topic] = append(dropped[p.Topic], strconv.Itoa(int(p.Number)))
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(dropped)) {
+		scope := topic + ":" + strings.Join(dropped[topic], ",")
+		output.Notice(c, "the log has dropped unread records of %s, so a consumer follows its auto.offset.reset; to read the remaining records, run: muster offsets reset %s --topic %s --to-earliest --execute",
+			scope, safetext.ShellWord(name), scope)
+	}
 }
 
 // showOrder prints the notices and the result of an order. A refused order has no table.
