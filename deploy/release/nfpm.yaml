@@ -34,6 +34,6 @@ contents:
   - {dst: /usr/share/muster/alerts.yaml, src: deploy/prometheus/alerts.yaml, file_info: *plain}
   - {dst: /usr/share/muster/prometheus.yaml, src: deploy/prometheus/prometheus.yaml, file_info: *plain}
   - {dst: /usr/share/muster/dashboard.json, src: deploy/grafana/dashboard.json, file_info: *plain}
-  - {dst: /usr/share/doc/muster/README.md, src: README.md, file_info: *plain}
-  - {dst: /usr/share/doc/muster/docs/, src: "${WORK}/files/docs/*", expand: true, file_info: *plain}
+  # With a slash at the end of dst, nfpm would put the files of all folders into one.
+  - {dst: /usr/share/doc/muster, src: "${WORK}/manual/*", expand: true, file_info: *plain}
   - {dst: /usr/share/doc/muster/copyright, src: LICENSE, file_info: *plain}

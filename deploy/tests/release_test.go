@@ -5,11 +5,14 @@ package deploy
 import (
 	"debug/buildinfo"
 	"debug/elf"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,10 +76,93 @@ func TestDist(t *testing.T) {
 	}
 
 	untagged := makeDist(t, first, host)
-	version := regexp.MustCompile(`0\.0\.0\+20270102030405\.[0-9a-f]{8}`).FindString(sums(untagged))
+	version := regexp.MustCompile(`\d+\.\d+\.\d+-dev\.20270102030405\+[0-9a-f]{12}`).FindString(sums(untagged))
 	checkRelease(t, untagged, version, "linux_"+runtime.GOARCH)
 	if changed := run(t, toolLimit, "git", "-C", first, "status", "--porcelain"); changed != "" {
 		t.Errorf("make dist has changed the checkout:\n%s", changed)
+	}
+}
+
+// debianVersion is a version as its package spells it. Debian sorts a tilde before the end of a version.
+func debianVersion(version string) string { return strings.Replace(version, "-", "~", 1) }
+
+// TestDistWithoutTag checks the version and the manual of a release of this checkout.
+func TestDistWithoutTag(t *testing.T) {
+	soakOnly(t, "compiles nfpm and builds a package")
+	need(t, "dpkg")
+	dist := makeDist(t, in.Repo, "QUICK=1", "PLATFORMS=linux/"+runtime.GOARCH)
+	archive, installed := t.TempDir(), t.TempDir()
+	run(t, patience, "sh", "-ec", `tar -x --strip-components 1 -C "$1" -f "$0"/*.tar.gz; dpkg-deb --extract "$0"/*.deb "$2"`, dist, archive, installed)
+
+	t.Run("the archive has no dead link", func(t *testing.T) { checkLinks(t, archive) })
+	t.Run("the package has no dead link", func(t *testing.T) { checkLinks(t, filepath.Join(installed, "usr/share/doc/muster")) })
+	t.Run("the archive has the files that Install copies", func(t *testing.T) {
+		_, install, _ := strings.Cut(run(t, toolLimit, "cat", filepath.Join(archive, "docs/deploy.md")), "\n### Install\n")
+		pattern := regexp.MustCompile(`\S*systemd/\S+`).FindString(markdownFence.FindString(install))
+		wantSaid(t, run(t, toolLimit, "env", "-C", archive, "sh", "-c", "ls "+pattern), "muster.service", "muster.sysusers", "muster.env")
+	})
+	t.Run("the version sorts between earlier builds and the release", func(t *testing.T) {
+		version := strings.Fields(run(t, toolLimit, filepath.Join(archive, "muster"), "version"))[1]
+		release, _, isDevelopment := strings.Cut(version, "-dev.")
+		if exec.CommandContext(t.Context(), "git", "-C", in.Repo, "describe", "--tags", "--exact-match").Run() == nil {
+			t.Skip("this commit has a tag")
+		}
+		if !isDevelopment {
+			t.Fatalf("%s is no development version", version)
+		}
+		packaged := debianVersion(version)
+		wantSaid(t, run(t, toolLimit, "sh", "-c", `dpkg-deb --field "$0"/*.deb`, dist), "Version: "+packaged+"\n")
+		run(t, toolLimit, "dpkg", "--compare-versions", packaged, "lt", release)
+		for _, earlier := range []string{"0.0.0+20270101235828.ba9f04ac", release + "~dev.20270101235828+ffffffffffff"} {
+			run(t, toolLimit, "dpkg", "--compare-versions", packaged, "gt", earlier)
+		}
+	})
+}
+
+var (
+	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	markdownHeading = regexp.MustCompile(`(?m)^#+ +(.+)$`)
+	markdownFence   = regexp.MustCompile("(?ms)^```.*?^```$")
+	notInAnchor     = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+)
+
+// checkLinks requires that each link on the pages below dir leads to a file below dir, and to a heading if it names one.
+func checkLinks(t *testing.T, dir string) {
+	t.Helper()
+	manual := os.DirFS(dir)
+	prose := func(page string) string {
+		text, err := fs.ReadFile(manual, page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return markdownFence.ReplaceAllString(string(text), "")
+	}
+	hasHeading := func(page, anchor string) bool {
+		return slices.ContainsFunc(markdownHeading.FindAllStringSubmatch(prose(page), -1), func(m []string) bool {
+			return strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor
+		})
+	}
+	links := 0
+	for page := range strings.FieldsSeq(run(t, toolLimit, "find", dir, "-name", "*.md", "-printf", "%P\n")) {
+		for _, m := range markdownLink.FindAllStringSubmatch(prose(page), -1) {
+			if strings.Contains(m[1], "://") {
+				continue
+			}
+			links++
+			file, anchor, _ := strings.Cut(m[1], "#")
+			target := page
+			if file != "" {
+				target = path.Join(path.Dir(page), file)
+			}
+			if _, err := fs.Stat(manual, target); err != nil {
+				t.Errorf("%s links to %s, which is not shipped", page, m[1])
+			} else if anchor != "" && !hasHeading(target, anchor) {
+				t.Errorf("%s links to %s, and there is no such heading", page, m[1])
+			}
+		}
+	}
+	if links < 100 {
+		t.Errorf("the manual has only %d links", links)
 	}
 }
 
@@ -106,8 +192,8 @@ func checkRelease(t *testing.T, dist, version, platform string) {
 	if program.Section(".interp") != nil {
 		t.Errorf("%s is not static", name)
 	}
-	deb := filepath.Join(dist, "muster_"+version+"_"+arch+".deb")
-	wantSaid(t, run(t, toolLimit, "dpkg-deb", "--field", deb), "Architecture: "+arch+"\n", "Version: "+version+"\n")
+	deb := filepath.Join(dist, "muster_"+debianVersion(version)+"_"+arch+".deb")
+	wantSaid(t, run(t, toolLimit, "dpkg-deb", "--field", deb), "Architecture: "+arch+"\n", "Version: "+debianVersion(version)+"\n")
 	run(t, patience, "dpkg-deb", "--extract", deb, dir)
 	run(t, toolLimit, "cmp", binary, filepath.Join(dir, "usr/bin/muster"))
 	if arch == runtime.GOARCH {
