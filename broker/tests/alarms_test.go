@@ -66,7 +66,7 @@ func TestNotReadyWhileGroupsCannotCommit(t *testing.T) {
 	disk.set(storage.OpCreate, "__consumer_offsets", syscall.EMFILE)
 	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.FS, c.OffsetsTopicPartitions = disk.fs(), 1 }))
 	dial(t, d).ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g"})
-	probed(t, d.HTTPAddress(), "/readyz", http.StatusServiceUnavailable, "offsets: groups cannot commit to __consumer_offsets-0")
+	probed(t, d.HTTPAddress(), "/readyz", http.StatusServiceUnavailable, "offsets: groups cannot commit to __consumer_offsets:0")
 	disk.set("", "", nil)
 	probed(t, d.HTTPAddress(), "/readyz", http.StatusOK, "ready")
 }

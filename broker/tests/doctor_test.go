@@ -47,8 +47,8 @@ func TestDoctorFindsUnusableLogs(t *testing.T) {
 		for _, f := range r.Findings {
 			got += fmt.Sprintln(f.Code, f.What)
 		}
-		if got == "false\ncoordinator-offline daemon 1 cannot use the log of __consumer_offsets/0 and 2 more\n"+
-			"log-offline daemon 1 cannot use the log of orders/0 and 1 more\n" {
+		if got == "false\ncoordinator-offline daemon 1 cannot use the log of __consumer_offsets:0 and 2 more\n"+
+			"log-offline daemon 1 cannot use the log of orders:0 and 1 more\n" {
 			return ""
 		}
 		return got

@@ -43,7 +43,7 @@ func (c *Client) Times(ctx context.Context, offsets map[Partition][]int64) (map[
 			for _, offset := range slices.Compact(slices.Sorted(slices.Values(offsets[p]))) {
 				at, err := log.timeOf(ctx, offset)
 				if err != nil {
-					return false, fmt.Errorf("read %s at offset %d: %w", p, offset, err)
+					return false, fmt.Errorf("read %s:%d at offset %d: %w", p.Topic, p.Number, offset, err)
 				}
 				times[p][offset] = at
 			}

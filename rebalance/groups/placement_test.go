@@ -353,7 +353,7 @@ func TestTroublesOfPlacements(t *testing.T) {
 			s.register("b", reserved(reading("t")))
 			s.orders(pauseOfOne + "," + drainOfA)
 		},
-		"paused_but_owned: t/1 at a": func(s *stage) {
+		"paused_but_owned: t:1 at a": func(s *stage) {
 			s.register("a", reading("t"))
 			s.own("a", 0, "t", 0, 1)
 			s.orders(pauseOfOne)

@@ -183,7 +183,7 @@ func TestAStallNeeds30Seconds(t *testing.T) {
 	g.expect(t, 1, "standing still")
 	g.expect(t, 19, "standing still")
 	g.expect(t, 1, "standing still stalled")
-	want := Trouble{TroubleStalled, "is stalled", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second), nil}
+	want := Trouble{TroubleStalled, "is stalled", "no commit from a for t:0; lag 3,100,000", g.now().Add(-30 * time.Second), nil}
 	if got := g.facts; got.Troubles[0] != want || len(got.Stalls) != 1 || !got.LastCommit.Equal(g.now().Add(-31*time.Second)) {
 		t.Errorf("%+v", got)
 	}
@@ -298,7 +298,7 @@ func TestAPartitionWithoutACommit(t *testing.T) {
 	f.produce = 5
 	g.expect(t, 90, "caught up")
 	g.expect(t, 1, " stalled")
-	if s := g.facts.Stalls[0]; s.Offset != 700 || s.Lag != 455 || g.facts.Troubles[0].Why != "a never committed t/0; lag 455 or more" {
+	if s := g.facts.Stalls[0]; s.Offset != 700 || s.Lag != 455 || g.facts.Troubles[0].Why != "a never committed t:0; lag 455 or more" {
 		t.Errorf("%+v", g.facts)
 	}
 	look := g.facts.Description.Facts()
@@ -403,7 +403,7 @@ func TestAJobStopsCommittingSomePartitions(t *testing.T) {
 		other.consume = 0
 		if topic == "t" { // one of its tasks has died
 			g.expect(t, 200, "falling behind falling_behind")
-			if why := g.facts.Troubles[0].Why; why != "nobody commits t/1; lag 2,000" {
+			if why := g.facts.Troubles[0].Why; why != "nobody commits t:1; lag 2,000" {
 				t.Error(why)
 			}
 			continue
@@ -488,13 +488,13 @@ func TestTroublesOfADescription(t *testing.T) {
 	}{
 		{Description{State: StateUnknown, Classic: &Classic{Error: new("down")}}, 10, "has a coordinator that does not answer: down"},
 		{Description{Members: members, TopicError: new("down"), Partitions: []Row{{OffsetUnknown: true}}}, 10, "has a coordinator that does not answer: down"},
-		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a daemon that does not answer: the end of t/0 is unknown"},
-		{Description{State: StateShared, Partitions: row(StandingShared)}, 10, "has partitions with several owners: t/0: because"},
+		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a daemon that does not answer: the end of t:0 is unknown"},
+		{Description{State: StateShared, Partitions: row(StandingShared)}, 10, "has partitions with several owners: t:0: because"},
 		{Description{State: StateRefused, Refusal: new("because")}, 0, "cannot assign its partitions: because"},
-		{Description{State: StateOwnerless, Partitions: row(StandingOwnerless)}, 10, "has partitions without an owner: t/0: because"},
-		{Description{State: StateMoving, Partitions: row(StandingMoving)}, 30, "is stuck in a rebalance: t/0: because"},
+		{Description{State: StateOwnerless, Partitions: row(StandingOwnerless)}, 10, "has partitions without an owner: t:0: because"},
+		{Description{State: StateMoving, Partitions: row(StandingMoving)}, 30, "is stuck in a rebalance: t:0: because"},
 		{Description{State: StateMoving, Consumer: &Consumer{Rebalance: new("waiting")}}, 30, "is stuck in a rebalance: waiting"},
-		{Description{Partitions: []Row{{Topic: "t", Lag: new(int64(-1))}}}, 10, "has an offset past the end of the log: t/0: the log has lost records, or the offset is from another log"},
+		{Description{Partitions: []Row{{Topic: "t", Lag: new(int64(-1))}}}, 10, "has an offset past the end of the log: t:0: the log has lost records, or the offset is from another log"},
 		{Description{Waiting: []string{"topic odrers does not exist"}}, 0, "waits for a topic that does not exist: topic odrers does not exist"},
 	} {
 		var seen troubles

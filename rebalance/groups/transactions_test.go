@@ -36,7 +36,7 @@ func TestOpenTransactionReplacesAStall(t *testing.T) {
 		for range 200 {
 			g.expect(t, 1, "standing still transaction")
 		}
-		want := `producer "bank" has ` + has + ` t/0; restart that producer, or wait for its timeout of 10m0s`
+		want := `producer "bank" has ` + has + ` t:0; restart that producer, or wait for its timeout of 10m0s`
 		if got := g.facts.Troubles[0]; got.Why != want || !got.Since.Equal(began) {
 			t.Errorf("%+v, want %s since %v", got, want, began)
 		}

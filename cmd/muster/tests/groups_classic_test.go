@@ -221,7 +221,7 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/g/protocol .*odd", " 1 finding$")
 	s.lead(k, leader, assignment)
 	s.expect("groups verify g", 1, `Partition \[orders,0\] has 2 owners: odd.*, web-`, `No owner for partition \[orders,1\]`)
-	s.expect("groups describe g", 0, ", shared$", "^shared: orders/0: owned by odd", "^ownerless: orders/1")
+	s.expect("groups describe g", 0, ", shared$", "^shared: orders:0: owned by odd", "^ownerless: orders:1")
 
 	old := &stage{t, s.st, root, root.Group("junk"), keptAlive(t, s.st).Lease()}
 	old.member("node:1", "range", `{"orders":1}`)

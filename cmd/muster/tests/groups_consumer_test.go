@@ -153,7 +153,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("groups verify cart", 0, "successful")
 
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
-	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items/2-3: b waits for a, which has not been notified yet$")
+	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items:2-3: b waits for a, which has not been notified yet$")
 	a.listen()
 	await("rebalancing: b joined; waiting", "waiting for a to revoke partitions")
 	s.expectOnPage("groups describe cart")
@@ -172,7 +172,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 
 	a.obey()
 	await("partition=3 released by a")
-	s.expect("groups describe cart", 0, ", moving$", "^ownerless: items/2-3: b is assigned but", "waiting for b to send a heartbeat$")
+	s.expect("groups describe cart", 0, ", moving$", "^ownerless: items:2-3: b is assigned but", "waiting for b to send a heartbeat$")
 	s.expect("groups verify cart", 1, "for 1 reason$")
 	s.expectMetrics(`_partitions_ownerless{group="cart"} 2`, `_partitions_revoking{group="cart"} 0`, `_revocation_age_seconds{group="cart"} 0`)
 	b.obey()

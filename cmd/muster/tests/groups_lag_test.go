@@ -81,7 +81,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 	}
 	s.awaitText(stalled, "^kafka own $")
 	s.expect("groups list", 0, `^kafka needs-you 1 8 standing-still \d`, `^own needs-you 1 7 standing-still >\d`,
-		`^group own is stalled, for \S+: no commit from node:1 for orders/0; lag 7$`)
+		`^group own is stalled, for \S+: no commit from node:1 for orders:0; lag 7$`)
 	s.expect("groups describe kafka", 0, `^lag 8, standing still, last commit \S+ ago$`, "stalled, .* no commit from web-")
 	s.expect("groups verify own", 0, "successful", "^group own is stalled")
 	s.expect("groups verify kafka -o json", 0, `"right": true`, `"lag": 8`)

@@ -56,6 +56,7 @@ var corrections = []substitution{
 	{`1 more partitions have no owner or several`, "the assignment has 1 more fault"},
 	{`suspicions; looking again`, "possible problems; checking again"},
 	{`give back`, "revoke"},
+	{`^((?:ownerless|moving|shared)[^:\n]*: \w+)/`, "$1:"},
 	{`is due it and has not claimed`, "is assigned but has not claimed"},
 	{`is due it and has not taken`, "is assigned but has not acknowledged"},
 	{`is due it`, "is assigned to it"},

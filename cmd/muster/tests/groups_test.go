@@ -261,7 +261,7 @@ func TestRefusedGroup(t *testing.T) {
 	s.member("b", "roundrobin", `{"t":1,"u":1}`)
 	_, out, _ := s.groups("describe", "g")
 	for _, want := range []string{"strategy roundrobin, refused\n", "refused: roundrobin needs",
-		"ownerless: u/0: the group cannot be assigned; the previous owner is unknown\n"} {
+		"ownerless: u:0: the group cannot be assigned; the previous owner is unknown\n"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}

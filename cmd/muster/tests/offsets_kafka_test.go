@@ -589,7 +589,7 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 	}
 
 	g.offsets(0, from+"/other --skip-missing --dry-run", "belongs to Kafka cluster another", "skips 11 records")
-	out := g.offsets(0, from+"/same --skip-missing", "2 offsets written", "still run at this ZooKeeper", "larger offsets in Kafka for orders/1.")
+	out := g.offsets(0, from+"/same --skip-missing", "2 offsets written", "still run at this ZooKeeper", "larger offsets in Kafka for orders:1.")
 	if strings.Contains(out, "--to-earliest") {
 		g.Errorf("the import advises to read the same records again:\n%s", out)
 	}

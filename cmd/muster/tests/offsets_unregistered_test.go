@@ -107,7 +107,7 @@ func TestPositionsAreNamedAndAdopted(t *testing.T) {
 	j.commit(6)
 	j.stop()
 
-	const differs = "its own position in orders-0, which differs from the group's offset"
+	const differs = "its own position in orders:0, which differs from the group's offset"
 	g.describe(differs, "POSITION")
 	g.offsets(0, "show G -o json", `"position": 6`)
 	g.offsets(0, "lag G", differs)

@@ -120,7 +120,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	c.awaitText(watched, "empty")
 	first := c.shareMember("first\x1b<b>")
 	poison := c.work(first, 3)
-	c.awaitFrame("offset 1 of orders/0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders/0 was rejected by ")
+	c.awaitFrame("offset 1 of orders:0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders:0 was rejected by ")
 	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 redelivered, 1 dead-lettered",
 		"HOLDER orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
@@ -140,7 +140,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	poison.Ack(kgo.AckRelease)
 	c.work(first, 5).Ack(kgo.AckRelease)
 	members := []*kgo.Client{first, c.shareMember("b"), c.shareMember("c"), c.shareMember("d")}
-	c.awaitFrame("offset 1 of orders/0 has failed in 5 deliveries")
+	c.awaitFrame("offset 1 of orders:0 has failed in 5 deliveries")
 	c.await("groups describe jobs", "4 members, share group, stable lag 0, caught up")
 	c.want(0, "groups verify jobs --wait 1m")
 	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeDeadLetters)
@@ -253,7 +253,7 @@ func TestShareGroupIsBlocked(t *testing.T) {
 		_, out := c.call("", "groups describe jobs")
 		return err == nil && strings.Contains(out, "has reached its limit of in-flight records"), out
 	})
-	c.paste(c.want(1, "registry doctor --settle 1ms", "window-full", "offset 0 of orders/0 is held by "), "poison")
+	c.paste(c.want(1, "registry doctor --settle 1ms", "window-full", "offset 0 of orders:0 is held by "), "poison")
 	poison.Ack(kgo.AckReject)
 	c.awaitFindings(inspect.CodeDeadLettersStuck, inspect.CodeRegistryOpen)
 	c.paste(c.want(1, "status", "cannot copy its dead letters", "dlq.jobs"), "poison")

@@ -119,7 +119,7 @@ func TestTransactionsInKafka(t *testing.T) {
 	if soak.Enabled() { // a trouble takes 30 s
 		f.start("consume", "orders", "-g", "done", "--set", "auto.commit.enable=false", "--set", "session.timeout.ms=60000")
 		p := f.payer("slow").write(0, "open")
-		f.await("status", "has uncommitted records in orders/0")
+		f.await("status", "has uncommitted records in orders:0")
 		p.end(kgo.TryAbort)
 		f.await("groups list", "done stable 1 0 caught-up")
 	}
@@ -229,7 +229,7 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 	defer brokers.Close()
 	var tools sync.WaitGroup
 	for _, args := range []string{"offsets reset shop --to-earliest", "offsets migrate advance shop"} {
-		tools.Go(func() { c.want(1, args, `orders/0 is still pending in an open transaction of producer "copier"`) })
+		tools.Go(func() { c.want(1, args, `orders:0 is still pending in an open transaction of producer "copier"`) })
 	}
 	limited, cancel := context.WithTimeout(t.Context(), 14*time.Second)
 	defer cancel()
@@ -238,12 +238,12 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 	}
 	tools.Wait()
 
-	c.await("groups describe shop", `producer "copier" has pending offsets for orders/0`)
-	c.await("groups describe done", `producer "bank\x1b<b>" has uncommitted records in orders/0; restart that producer, or wait for its timeout of 10m0s`)
+	c.await("groups describe shop", `producer "copier" has pending offsets for orders:0`)
+	c.await("groups describe done", `producer "bank\x1b<b>" has uncommitted records in orders:0; restart that producer, or wait for its timeout of 10m0s`)
 	if out := c.want(0, "groups describe behind"); strings.Contains(out, "waits") {
 		t.Errorf("a group with a record to read: %s", out)
 	}
-	c.await("consume orders -p 0 -e", `stopped at an open transaction in orders/0 (producer "bank`)
+	c.await("consume orders -p 0 -e", `stopped at an open transaction in orders:0 (producer "bank`)
 	c.awaitPage("/events?group=shop", `copier`)
 	c.await("registry doctor", "transaction-awaited /consumers/shop/")
 	c.want(1, "status", "group shop waits for an open transaction")

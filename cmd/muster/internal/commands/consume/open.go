@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -38,7 +39,7 @@ func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positio
 	var oldest *groupapi.OpenTransaction
 	for i, p := range partitions {
 		if t, first := ends.Open(p); t != nil && first == positions[i].End {
-			held = append(held, p.String())
+			held = append(held, fmt.Sprintf("%s:%d", p.Topic, p.Number))
 			if oldest == nil || t.Age > oldest.Age {
 				oldest = t
 			}

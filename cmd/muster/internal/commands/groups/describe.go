@@ -322,7 +322,7 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 			output.Say(w, "and %s; see the column DUE", safetext.Count(len(order)-i, "more such line"))
 			break
 		}
-		output.Say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, safetext.Ranges(numbers[t]), t.why)
+		output.Say(w, "%s%s: %s:%s: %s", t.standing, t.since, t.topic, safetext.Ranges(numbers[t]), t.why)
 	}
 }
 
@@ -338,8 +338,14 @@ func subscriptionText(m groups.Member) string {
 	return strings.ReplaceAll(text, " ", "_")
 }
 
-// partitionsText abbreviates partitions: orders/0-3,7 audit/0.
-func partitionsText(list []groups.PartitionName) string {
+// These separate a topic from its partitions. Scripts read table cells, so cells keep the released spelling.
+const (
+	inSentence = ":"
+	inCell     = "/"
+)
+
+// partitionsText abbreviates partitions: orders:0-3,7 audit:0.
+func partitionsText(list []groups.PartitionName, separator string) string {
 	var parts []string
 	for len(list) > 0 {
 		topic := list[0].Topic
@@ -348,7 +354,7 @@ func partitionsText(list []groups.PartitionName) string {
 			numbers = append(numbers, list[0].Partition)
 			list = list[1:]
 		}
-		parts = append(parts, topic+"/"+safetext.Ranges(numbers))
+		parts = append(parts, topic+separator+safetext.Ranges(numbers))
 	}
 	return strings.Join(parts, " ")
 }

@@ -106,7 +106,7 @@ func printTransactions(w io.Writer, f *groups.Facts, now time.Time) {
 		}
 	}
 	for _, t := range waits {
-		output.Say(w, "waits for an open transaction, for %s: %s", output.Age(&t.Since, now), t.Explain(partitionsText(held[key{t.ProducerID, t.Pending}])))
+		output.Say(w, "waits for an open transaction, for %s: %s", output.Age(&t.Since, now), t.Explain(partitionsText(held[key{t.ProducerID, t.Pending}], inSentence)))
 	}
 	for _, t := range f.Troubles {
 		if t.Kind == groups.TroubleTransaction && len(waits) == 0 { // one look cannot tell its age in Kafka
@@ -124,7 +124,7 @@ func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Ro
 		}
 	}
 	if len(list) > 0 {
-		output.Say(w, "%s: %s", label, partitionsText(list))
+		output.Say(w, "%s: %s", label, partitionsText(list, inSentence))
 	}
 }
 

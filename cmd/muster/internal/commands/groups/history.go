@@ -91,7 +91,7 @@ func groupHistory(c *cli.Context) error {
 				} else if e.Action == groups.ActionRebalanced {
 					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
 				}
-				output.Row(w, at, e.Revision, output.Cell(e.Member), e.Action, partitionsText(e.Partitions), reason)
+				output.Row(w, at, e.Revision, output.Cell(e.Member), e.Action, partitionsText(e.Partitions, inCell), reason)
 			}
 		})
 	})
