@@ -21,7 +21,7 @@ import (
 
 // A simulated operator migrates a service and a job. At each step it follows the NEXT column of the
 // survey, or slips. It calls the packages that the commands call. No record may be skipped outside the
-// exceptions of docs/migrate.md, the survey must tell of each wait, verify must fail after each skip
+// exceptions of docs/migrate-guarantees.md, the survey must tell of each wait, verify must fail after each skip
 // and for no clean move, and following the advice must end where Muster can be switched off.
 func TestCutoverByAnOperator(t *testing.T) {
 	t.Parallel()

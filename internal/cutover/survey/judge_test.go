@@ -571,16 +571,16 @@ func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
 // The guide's table of situations has the word "nothing" where no command can tell of a loss.
 func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 	notes := map[string]string{ // by the beginning of the table's row
-		"A tool, MirrorMaker":         "MirrorMaker",
-		"A partition is added":        "while a group ran",
-		"Its topic was deleted":       "before its group came to Muster",
-		"Its group has run at":        "longer than Kafka's retention",
-		"It starts at Kafka, and its": "never came to Muster",
-		"A new topic matches":         "white list",
-		"The log drops records while": "between two",
-		"It starts at Muster within":  "rewound at Kafka",
+		"A tool, MirrorMaker":                "MirrorMaker",
+		"A partition is added":               "while a group ran",
+		"The group's topic was deleted":      "before its group came to Muster",
+		"The group has run at":               "longer than Kafka's retention",
+		"A consumer starts at Kafka, but":    "never came to Muster",
+		"A new topic matches":                "white list",
+		"The log drops records while":        "between two",
+		"A consumer starts at Muster within": "rewound at Kafka",
 	}
-	guide, err := os.ReadFile("../../../docs/migrate.md")
+	guide, err := os.ReadFile("../../../docs/migrate-guarantees.md")
 	if err != nil {
 		t.Fatal(err)
 	}
