@@ -45,7 +45,7 @@ func TestCommandsShowPlacements(t *testing.T) {
 			`\nb .* reserved\n`, `\nc +t:1 .* drained\n`, `\nt +1 .* - +paused\n`, `\nt +2 .* b-0 +reserved\n`},
 		"verify g":                  {pausedLine, `Consumer b has stopped, and its place is reserved\n`, `for 1 reason`},
 		"plan g --without b":        {pausedLine, `1 of 3 partitions would move`},
-		"history g --partition t/1": {`paused .* t:1 paused by ops: bad\\nrecord\n`},
+		"history g --partition t:1": {`paused .* t:1 paused by ops: bad\\nrecord\n`},
 		"list --state paused":       {`\ng +reserved `},
 	} {
 		_, stdout, stderr := s.groups(strings.Fields(command)...)

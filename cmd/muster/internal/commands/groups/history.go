@@ -21,9 +21,9 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// parsePartition reads TOPIC, TOPIC/NUMBER or TOPIC/HOME-NUMBER.
+// parsePartition reads TOPIC, TOPIC:NUMBER as messages spell it, or TOPIC/NUMBER and TOPIC/HOME-NUMBER as tables and keys do.
 func parsePartition(text string) (topic string, number *int32, err error) {
-	topic, rest, given := strings.Cut(text, "/")
+	topic, rest, given := strings.Cut(strings.Replace(text, ":", "/", 1), "/")
 	if err := registry.ValidateTopicName(topic); err != nil {
 		return "", nil, err
 	}
@@ -35,7 +35,7 @@ func parsePartition(text string) (topic string, number *int32, err error) {
 	}
 	n, err := strconv.ParseInt(rest, 10, 32)
 	if err != nil || n < 0 {
-		return "", nil, fmt.Errorf("%q: want TOPIC or TOPIC/NUMBER", text)
+		return "", nil, fmt.Errorf("%q: want TOPIC or TOPIC:NUMBER", text)
 	}
 	p := int32(n)
 	return topic, &p, nil
@@ -45,7 +45,7 @@ func historyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "history", Usage: "print who owned what when, and why it moved, oldest first", ArgsUsage: "NAME",
 		Flags: connect.Flags(
-			&cli.StringFlag{Name: "partition", Usage: "print only the entries about this `TOPIC[/NUMBER]`"},
+			&cli.StringFlag{Name: "partition", Usage: "print only the entries about this `TOPIC[:NUMBER]`"},
 			&cli.IntFlag{Name: "limit", Usage: "print only this many of the newest entries"},
 			&cli.StringFlag{Name: "since", Usage: "print only later entries: a duration before now such as 10m, or a time such as 2026-11-30T15:04:05Z"},
 		),
