@@ -172,3 +172,80 @@ func TestCutoverUnwatchedGroups(t *testing.T) {
 		},
 	})
 }
+
+// shortenLog makes Kafka say that the log of the topic quiet ends at offset 1, for as long as lasts reports true.
+func (e *estate) shortenLog(lasts func() bool) {
+	e.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		e.kafka.KeepControl()
+		r := req.(*kmsg.ListOffsetsRequest)
+		if len(r.Topics) == 0 || r.Topics[0].Partitions[0].Timestamp != groupapi.Latest || !lasts() {
+			return nil, nil, false
+		}
+		resp := r.ResponseKind().(*kmsg.ListOffsetsResponse)
+		for _, t := range r.Topics {
+			topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
+			for _, p := range t.Partitions {
+				offset := e.kafka.PartitionInfo(t.Topic, p.Partition).HighWatermark
+				if t.Topic == "quiet" {
+					offset = 1
+				}
+				topic.Partitions = append(topic.Partitions, kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Offset: offset})
+			}
+			resp.Topics = append(resp.Topics, topic)
+		}
+		return resp, nil, true
+	})
+}
+
+func TestCutoverWithAnOffsetPastTheEndOfTheLog(t *testing.T) {
+	cases := map[string]func(*estate, *app){}
+	for _, at := range []string{cutover.Muster, cutover.Kafka} {
+		rest := func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.deploy(at)
+			a.stop()
+			time.Sleep(10 * time.Second)
+			e.wantFinish(true, "")
+		}
+		// The log loses its tail, and has grown over the group's offset again when the operator looks.
+		loseTail := func(e *estate, a *app) {
+			rest(e, a)
+			lostAt := time.Now()
+			e.shortenLog(func() bool { return time.Since(lostAt) < 12*time.Second })
+			time.Sleep(20 * time.Second)
+			a.wantObstacles(survey.OutsideLog)
+			e.wantFinish(false, "shop")
+		}
+		cases["a former leader answers first, at "+at] = func(e *estate, a *app) {
+			rest(e, a)
+			var last time.Time
+			e.shortenLog(func() bool { // the answer to a question that is repeated at once comes from the new leader
+				repeated := time.Since(last) < 2*time.Second
+				last = time.Now()
+				return !repeated
+			})
+			time.Sleep(20 * time.Second)
+			e.wantFinish(true, "")
+		}
+		cases["the printed reset, at "+at] = func(e *estate, a *app) {
+			loseTail(e, a)
+			a.followNext()
+			e.wantFinish(true, "")
+			a.deploy(at)
+			e.want("verify fails", a.verifyFails(), false)
+		}
+		for _, next := range []string{cutover.Muster, cutover.Kafka} {
+			cases[fmt.Sprintf("a rest at %s and a start at %s", at, next)] = func(e *estate, a *app) {
+				loseTail(e, a)
+				a.deploy(next)
+				a.stop()
+				time.Sleep(10 * time.Second)
+				a.wantObstacles(survey.Skipped)
+				a.acceptAllFindings()
+				e.wantFinish(true, "")
+			}
+		}
+	}
+	playCases(t, cases)
+}

@@ -62,7 +62,7 @@ var gapCauses = []Cause{Larger, OutsideLog, StaleNode}
 func (c Cause) Meaning() string {
 	return map[Cause]string{
 		Larger:     "the new side had a larger offset than the old side",
-		OutsideLog: "the log drops records that the group has not read; a consumer then begins as its auto.offset.reset says, and may skip the others too",
+		OutsideLog: "the log drops records that the group has not read, or has ended before the group's offset; a consumer then begins as its auto.offset.reset says, and may skip the others too",
 		NoCopy:     "Kafka lacked the group's offset, so its consumers began as their auto.offset.reset says",
 		NoOffset:   "the partition had records and no offset, so its consumer began as its auto.offset.reset says",
 		Unseen:     "no daemon saw the offsets just before the first consumer came, so it is unknown where that consumer began",
@@ -86,9 +86,15 @@ type Range struct {
 	// Warning tells apart two dangers that concern the same records at different times. It is the etcd revision at which the copier
 	// first listed the danger in Copies.Doubts. A move that makes the danger come true has the same Warning, and other moves have none.
 	Warning int64 `json:"warning,omitempty"`
+	// PastEnd means that the group's offset From has been past the end of the log. The endangered records then
+	// come before From: the log has given their offsets to new records. It is set only with the cause OutsideLog.
+	PastEnd bool `json:"past_end,omitempty"`
 }
 
 func (r Range) String() string {
+	if r.PastEnd {
+		return fmt.Sprintf("%s/%d before offset %d, which was past the end of the log (%s)", r.Topic, r.Partition, r.From, r.Cause)
+	}
 	if r.To <= r.From {
 		return fmt.Sprintf("%s/%d from offset %d (%s)", r.Topic, r.Partition, r.From, r.Cause)
 	}
@@ -307,7 +313,8 @@ func (e Estate) Handovers(group string) []Handover {
 // droppedBefore reports whether the earlier move h already reports the same loss as r: records that
 // retention deleted before the group read them, in the same partition and from the same offset.
 func (r Range) droppedBefore(h Handover) bool {
-	return (r.Cause == OutsideLog || r.Cause == Overtaken) && slices.ContainsFunc(h.Ranges, func(earlier Range) bool {
+	dropped := r.Cause == OutsideLog || r.Cause == Overtaken
+	return dropped && !r.PastEnd && slices.ContainsFunc(h.Ranges, func(earlier Range) bool {
 		return earlier.Cause == OutsideLog && earlier.Topic == r.Topic && earlier.Partition == r.Partition && earlier.From == r.From
 	})
 }

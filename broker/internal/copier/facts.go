@@ -88,6 +88,9 @@ func (r row) needsRescue() bool {
 
 // outsideLog describes the records that a consumer skips if it starts at an offset that is outside the partition's log.
 func (r row) outsideLog(offset int64) cutover.Range {
+	if r.log.endsBefore(offset) {
+		return r.pastEnd(offset)
+	}
 	// A consumer of Kafka 0.8 never gets past the marker that ends a transaction, unless a record follows. So if
 	// the log is empty and only one offset is missing, that offset may have been such a marker and not a record.
 	if r.log.start == offset+1 && r.log.start == r.log.end {

@@ -34,6 +34,8 @@ func (b bounds) known() bool               { return b.start != none }
 func (b bounds) has(offset int64) bool     { return b.known() && b.start <= offset && offset <= b.end }
 func (b bounds) dropped(offset int64) bool { return offset < b.start }
 
+func (b bounds) endsBefore(offset int64) bool { return b.known() && b.end < offset }
+
 // logs caches the start and end offsets of Kafka's partitions. All groups share the cache, so
 // thousands of groups need only a few requests to Kafka.
 type logs struct {
@@ -200,6 +202,8 @@ func (c *Copier) audit(ctx context.Context, group string) (found cutover.Finding
 			found.Add(r.span(max(r.here, 0), none, cutover.Unseen))
 		case r.here == none && r.log.start < r.log.end:
 			found.Add(r.span(r.log.start, r.log.end, cutover.NoOffset))
+		case f.isPastEnd(r, r.here):
+			found.Add(r.pastEnd(r.here))
 		case r.here == none || r.log.has(r.here):
 		case !r.needsRescue():
 			found.Add(r.outsideLog(r.here))

@@ -1,6 +1,7 @@
 package copier
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -140,6 +141,8 @@ func (f facts) resumption() cutover.Handover {
 			offset, written = r.there(), r.inKafka != nil && !r.lasts() && r.there() != span.From
 		}
 		switch {
+		case exists && span.PastEnd:
+			return f.judgePastEnd(r, span.From, started)
 		case !exists, !started && !written:
 			return intact
 		case span.Cause == cutover.NoCopy && (span.From == r.log.end || (offset != none && offset <= span.From)):
@@ -315,7 +318,8 @@ func (f facts) record(moves []cutover.Handover, from, to string, judge func(row)
 	}
 	var found cutover.Findings
 	for _, r := range f.rows {
-		if span := judge(r); span.Cause != "" {
+		// The consumers may have replaced an offset past the end already, and the log may have grown over it.
+		if span := cmp.Or(f.judgePastEnd(r, f.warnedPastEnd(r), true), judge(r)); span.Cause != "" {
 			found.Add(span)
 		}
 	}
@@ -413,6 +417,8 @@ func (f facts) judgeReturn(r row) cutover.Range {
 	// some clients read their offsets before they claim a partition, and some afterwards.
 	case startsAtLargerKey && (r.owned || !r.log.known()):
 		return r.span(r.there(), r.here, cutover.Unseen)
+	case seen && r.log.endsBefore(began) && began == f.resumesAt(r):
+		return r.pastEnd(began)
 	case seen && r.log.has(began), seen && began == none && emptyLog:
 		return intact
 	case seen && began == none:
@@ -430,16 +436,19 @@ func (f facts) doubts(c cutover.Copies, rows []row) (found cutover.Findings) {
 	// Kafka. Otherwise they may be another client's.
 	largerIsForeign := f.inRegistry() && !f.Held && !hasBeenAtKafka(c)
 	for _, r := range rows {
+		pastEnd := f.staysPastEnd(r, c.Moves)
 		switch has := r.counterpart(); {
 		case f.staysOutsideLog(r, c.Moves):
 			found.Add(r.span(f.committed(r), none, cutover.OutsideLog))
-		case runsAtKafka:
+		case runsAtKafka && !pastEnd:
 		case has == missing && r.here != none:
 			found.Add(r.span(r.here, none, cutover.NoCopy))
 		case has == missing && r.log.start < r.log.end:
 			found.Add(r.span(0, none, cutover.NoOffset))
 		case has == larger && largerIsForeign:
 			found.Add(r.span(r.here, r.there(), cutover.Larger))
+		case pastEnd:
+			found.Add(r.pastEnd(f.resumesAt(r)))
 		case has != missing && resting && r.log.dropped(r.there()):
 			found.Add(r.span(r.there(), none, cutover.OutsideLog))
 		}

@@ -57,14 +57,18 @@ func (r row) lossIsIn(offset int64, moves ...cutover.Handover) bool {
 	return slices.ContainsFunc(moves, func(h cutover.Handover) bool { return slices.ContainsFunc(h.Ranges, isThisLoss) })
 }
 
-// jump returns the partitions in which a running group has just left a committed offset before the log's start.
+// jump returns the partitions in which a running group has just left a committed offset outside the log.
 // After a stall, the group has skipped records. Otherwise the group may have fetched them in time, and the cause is Overtaken.
 func (f facts) jump() cutover.Handover {
 	if !f.before.RestingSince.IsZero() {
 		return cutover.Handover{}
 	}
 	found := f.before.Doubts.Of(cutover.OutsideLog).Map(func(span cutover.Range) cutover.Range {
-		if r, exists := f.rowOf(span); exists && f.committed(r) > span.From {
+		switch r, exists := f.rowOf(span); {
+		case !exists:
+		case span.PastEnd:
+			return f.judgePastEnd(r, span.From, false)
+		case f.committed(r) > span.From:
 			return r.span(span.From, r.log.start, cutover.OutsideLog)
 		}
 		return intact

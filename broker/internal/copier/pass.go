@@ -151,6 +151,7 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 			f.atKafka = f.topicsAtKafka()
 		}
 		t.addRows(ctx, list, time.Now())
+		t.confirmEnds(ctx, list)
 	}
 	for _, f := range list {
 		if f.before.AtKafka && f.members { // the copier does not watch owner keys, because it needs them for few groups

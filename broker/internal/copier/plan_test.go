@@ -643,3 +643,53 @@ func TestWhatFinishMustName(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOffsetPastTheEndOfTheLog(t *testing.T) {
+	const past = "t/0 before offset 50, which was past the end of the log (outside-log)"
+	cut, regrown := logOf(10, 20), logOf(10, 100)
+	warned := func(earlier ...fact) fact {
+		return func(f *facts) {
+			for _, change := range slices.Concat(given{copied}, earlier, given{cut, seen, passed}) {
+				change(f)
+			}
+		}
+	}
+	for _, c := range []struct {
+		name        string
+		given       given
+		doubt, move string
+	}{
+		{"the offset is the log's end", given{copied, logOf(10, 50)}, "", ""},
+		{"the log is unknown, as during an election", given{copied, unknownLog}, "", ""},
+		{"a group rests at Muster", given{copied, cut}, past, ""},
+		{"a group rests at Kafka", given{copied, wasAtKafka, ordinary(50), cut}, past, ""},
+		{"only a key that no longer counts is past the end", given{inspected, topic, ordinary(15), seen, cut}, "", ""},
+		{"a group runs at Muster", given{copied, ran, members, cut}, past, ""},
+		{"a group runs at Kafka", given{copied, ran, wasAtKafka, taken, cut}, past, ""},
+		{"the log grows over the offset", given{warned(), regrown}, past, ""},
+		{"the log is unknown for a while", given{warned(), unknownLog}, past, ""},
+		{"a reset to the log's start", given{warned(), committedHere(10)}, "", ""},
+		{"such a reset at Kafka", given{warned(wasAtKafka), ordinary(10)}, "", ""},
+		{"members follow that reset at once", given{warned(), committedHere(10), members}, "", ""},
+		{"members start at Muster", given{warned(), members}, "", "after a rest at muster, gap: " + past},
+		{"members start before the warning", given{copied, cut, members}, "", "after a rest at muster, gap: " + past},
+		{"members start at Kafka again", given{warned(wasAtKafka), taken}, "", "after a rest at kafka, gap: " + past},
+		{"members move to Kafka", given{warned(), regrown, taken}, "", "from muster to kafka, gap: " + past},
+		{"members move to Kafka and commit", given{warned(), taken, ordinary(20)}, "", "from muster to kafka, gap: " + past},
+		{"members come back", given{warned(wasAtKafka), regrown, members}, "", "from kafka to muster, gap: " + past},
+		{"members come back before the warning", given{copied, wasAtKafka, cut, members}, "", "from kafka to muster, gap: " + past},
+		{"an unseen job commits at Muster", given{warned(), committedHere(20)}, "", "after a rest at muster, gap: " + past},
+		{"an unseen job commits at Kafka", given{warned(), ordinary(20)}, "", "after a rest at muster, gap: " + past},
+		{"a running group goes on at the end", given{warned(ran, members), committedHere(20)}, "", "while it ran at muster, gap: " + past},
+	} {
+		f := c.given.facts()
+		after := f.decide(f.observe()).after
+		var moves []string
+		for _, h := range after.Moves[len(f.before.Moves):] {
+			moves = append(moves, h.Summary())
+		}
+		if doubt, move := after.Doubts.Text(3), strings.Join(moves, "; "); doubt != c.doubt || move != c.move {
+			t.Errorf("%s: got the doubt %q and the move %q, want %q and %q", c.name, doubt, move, c.doubt, c.move)
+		}
+	}
+}

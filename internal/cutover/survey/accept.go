@@ -108,7 +108,9 @@ func (s subject) outsideLogItems() []string {
 func (s standing) itemsOfDroppedRecords() []string {
 	items := s.itemsOfDoubts(cutover.OutsideLog)
 	for i, r := range s.doubts().Of(cutover.OutsideLog).Ranges {
-		items[i] = itemUpTo(items[i], s.facts.kafka.starts[groupapi.Partition{Topic: r.Topic, Number: r.Partition}])
+		if !r.PastEnd { // the records before an offset past the end do not become more when the log's start moves
+			items[i] = itemUpTo(items[i], s.facts.kafka.starts[groupapi.Partition{Topic: r.Topic, Number: r.Partition}])
+		}
 	}
 	return items
 }

@@ -101,7 +101,7 @@ func (s subject) findSecondAddress() string {
 	return "member " + kafkagroup.Names(stalled) + " is stalled; if it sends its commits to Kafka itself, they are refused"
 }
 
-// findCopiesOutsideLog reports the offsets that retention has passed, for a stopped or stalled group that
+// findCopiesOutsideLog reports the offsets that retention has passed, or that are past the end of their log, for a group that
 // Muster has. findOldOffsetsOutsideLog does the same for a group that is still in the old ZooKeeper.
 func (s subject) findCopiesOutsideLog() string {
 	n := s.doubts().Causes[cutover.OutsideLog]
@@ -109,7 +109,28 @@ func (s subject) findCopiesOutsideLog() string {
 	if n == 0 || takeMayBringLaterOffsets {
 		return ""
 	}
-	return "the offsets of " + s.partitionsOf(cutover.OutsideLog) + " have left the log, so the next consumer starts as its auto.offset.reset says"
+	var texts []string
+	found, pastEnd := s.doubts().Of(cutover.OutsideLog), s.offsetsPastEnd()
+	if dropped := found.Without(isPastEnd); len(dropped.Ranges) > 0 || len(pastEnd.Ranges) == 0 {
+		texts = append(texts, "the offsets of "+partitionsText(dropped)+" have left the log, so the next consumer starts as its auto.offset.reset says")
+	}
+	if len(pastEnd.Ranges) > 0 {
+		texts = append(texts, "the offsets of "+partitionsText(pastEnd)+" are or have been past the end of the log, so the next consumer may skip the records that were written since")
+	}
+	return strings.Join(texts, "; ")
+}
+
+func isPastEnd(r cutover.Range) bool { return r.PastEnd }
+
+// offsetsPastEnd returns the listed partitions in which the group's offset is or has been past the end of the log.
+func (s subject) offsetsPastEnd() (found cutover.Findings) {
+	for _, r := range s.doubts().Ranges {
+		if r.PastEnd {
+			found.Ranges = append(found.Ranges, r)
+			found.Causes = map[cutover.Cause]int{r.Cause: found.Count() + 1 + r.More}
+		}
+	}
+	return found
 }
 
 func (s subject) findLateCommits() string {

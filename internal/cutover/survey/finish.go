@@ -159,6 +159,7 @@ var blindSpots = []string{
 	cannotSee + "a new topic matched the white list or pattern of a group while it ran, or a pattern that only its clients at Kafka have",
 	cannotSee + "the log dropped records of a running group, which then committed again, between two checks of the daemons",
 	cannotSee + "the log dropped records of a group that ran in ZooKeeper",
+	cannotSee + "a log lost its tail, and grew over a group's offset again before the daemons had checked the group, or while the group was in ZooKeeper",
 	cannotSee + "a topic was created again before its group came to Muster",
 	cannotSee + "a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka",
 	cannotSee + "a group that never came to Muster ran at Kafka, and its offsets there expired before a verify",

@@ -177,6 +177,9 @@ var (
 	unforeseenLoss = copies(func(c *cutover.Copies) { c.Moves[len(c.Moves)-1].Ranges[0].Warning = 0 })
 )
 
+// pastEnd is the doubt about an offset past the end of the log.
+var pastEnd = all(doubt(cutover.OutsideLog), copies(func(c *cutover.Copies) { c.Doubts.Ranges[0].PastEnd = true }))
+
 // unlisted adds partitions that are only counted.
 func unlisted(cause cutover.Cause, of func(*cutover.Copies) *cutover.Findings) fact {
 	return copies(func(c *cutover.Copies) { of(c).Causes[cause] += 5 })
@@ -426,6 +429,10 @@ var eachDoubt = []verdict{
 	{name: "larger offset", given: all(taken, doubt(cutover.Larger)), at: AtMuster, kinds: KafkaAhead, says: "10 records ahead", next: "find who commits to Kafka", needs: "has another client's", idle: true, moves: "intact unknown?"},
 	{name: "outside the log", given: all(taken, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster groups delete g",
 		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
+	{name: "past the end of the log", given: all(taken, pastEnd), at: AtMuster, kinds: OutsideLog, says: "past the end of the log",
+		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
+	{name: "many partitions past the end of the log", given: all(taken, pastEnd, unlisted(cutover.OutsideLog, ofDoubts)), at: AtMuster, kinds: OutsideLog,
+		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
 	{name: "outside the log while it runs at Kafka", given: all(arrived, doubt(cutover.OutsideLog)), at: AtKafka, kinds: OutsideLog, says: "stop its consumers",
 		next: "stop all, then muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", moves: "intact intact gap?!"},
 	{name: "many partitions outside the log", given: all(taken, doubt(cutover.OutsideLog), copies(func(c *cutover.Copies) { c.Doubts.Causes[cutover.OutsideLog] = 30 })),
@@ -475,6 +482,7 @@ var eachAcceptance = []verdict{
 	{name: "larger offsets, and the start at them", given: all(taken, kafkaOffset(60), doubt(cutover.Larger), accepting(KafkaAhead), noDoubt, kafkaClient, movedToKafka(cutover.Larger)),
 		at: AtKafka, moves: "intact gap"},
 	{name: "offsets outside the log", given: all(taken, doubt(cutover.OutsideLog), accepting(OutsideLog)), at: AtMuster, next: migrate, idle: true, moves: "intact gap?"},
+	{name: "an offset past the end of a log whose start moves", given: all(taken, pastEnd, accepting(OutsideLog), logStart(20)), at: AtMuster, next: migrate, idle: true, moves: "intact gap?"},
 	{name: "offsets outside the log, and the start at them", given: all(taken, doubt(cutover.OutsideLog), accepting(OutsideLog), noDoubt, kafkaClient, movedToKafka(cutover.OutsideLog)),
 		at: AtKafka, kinds: Skipped, says: "--topic t:0 --to-earliest", next: verify, moves: "intact gap!"},
 	{name: "a partition without an offset", given: all(taken, doubt(cutover.NoOffset), accepting(NoOffset)), at: AtMuster, next: migrate, idle: true, moves: "intact unknown?"},
@@ -737,6 +745,7 @@ func TestFinishNamesTheGroupsThatItCannotJudge(t *testing.T) {
 		{"an empty partition of a former topic", all(migrated, emptyPartition, formerTopic(time.Time{})), empty, false},
 		{"only just outside the log", all(arrived, kafkaOffset(5)), outside, true},
 		{"inside the log", arrived, outside, false},
+		{"a log that grows again", arrived, "a log lost its tail", true},
 	} {
 		r, err := newWorld(c.given).result(Options{})
 		if err != nil {

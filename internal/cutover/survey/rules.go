@@ -269,7 +269,8 @@ func (s subject) expand(placeholder string) string {
 		return s.command("offsets " + placeholder)
 	case "clamp":
 		// A reset with --shift-by is refused for a partition without an offset, so advise it only if the partitions are too many to name.
-		if found := s.doubts().Of(cutover.OutsideLog); found.Count() == len(found.Ranges) {
+		// It would also move an offset past the end to the log's end, and so skip the records before that end.
+		if found := s.doubts().Of(cutover.OutsideLog); found.Count() == len(found.Ranges) || slices.ContainsFunc(found.Ranges, isPastEnd) {
 			return s.resetToEarliest(found)
 		}
 		return s.command("offsets reset --shift-by 0 --clamp --execute")
