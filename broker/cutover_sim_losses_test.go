@@ -2,9 +2,12 @@ package broker
 
 import (
 	"fmt"
+	"net"
 	"testing"
 	"time"
 
+	"github.com/go-zookeeper/zk"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/cutover"
@@ -245,6 +248,51 @@ func TestCutoverWithAnOffsetPastTheEndOfTheLog(t *testing.T) {
 				a.acceptAllFindings()
 				e.wantFinish(true, "")
 			}
+		}
+	}
+	playCases(t, cases)
+}
+
+func TestCutoverWatchesASubscribedTopicWithoutCommits(t *testing.T) {
+	later := groupapi.Partition{Topic: "later"}
+	kafkaClientAt := func(address string) func(*estate, *app) func() {
+		return func(e *estate, a *app) (stop func()) {
+			a.migrate(migrate.Migrate, nil)
+			c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{address}, kgo.ConsumerGroup(a.group), kgo.ConsumeTopics("busy", "quiet", later.Topic),
+				kgo.DisableAutoCommit(), kgo.DisableClientMetrics())
+			e.must(err)
+			return c.Close
+		}
+	}
+	cases := map[string]func(*estate, *app){}
+	for name, start := range map[string]func(*estate, *app) (stop func()){
+		"a Kafka client at Kafka":  kafkaClientAt(kafkaAddress),
+		"a Kafka client at Muster": kafkaClientAt("127.0.0.1:1"),
+		"an old consumer at Muster": func(e *estate, a *app) func() {
+			conn := connectOld(func(string, string, time.Duration) (net.Conn, error) {
+				return e.dial(e.ctx, fmt.Sprint("127.0.0.1:", zooKeeperPorts+1))
+			})
+			const registration = `{"version":1,"subscription":{"busy":1,"quiet":1,"later":1},"pattern":"static","timestamp":"1"}`
+			e.must(createNode(conn, "/consumers/shop/ids/web-1", registration, zk.FlagEphemeral))
+			return conn.Close
+		},
+	} {
+		cases[name] = func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.stop()
+			e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
+			time.Sleep(40 * time.Second)
+			stop := start(e, a)
+			time.Sleep(30 * time.Second)
+			stop()
+			time.Sleep(40 * time.Second)
+			e.wantFinish(true, "--topic later:0 --to-earliest")
+			e.produceAnew(later)
+			e.wantFinish(false, "records and no offset")
+			a.wantObstacles(survey.NoOffset)
+			a.followNext()
+			e.wantFinish(true, "")
 		}
 	}
 	playCases(t, cases)

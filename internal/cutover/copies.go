@@ -72,7 +72,10 @@ type Copies struct {
 	Subscribed bool `json:"subscribed,omitempty"`
 	// Filters has the white lists and black lists of the group's last members at Muster. These lists also select topics that are created later.
 	Filters []TopicFilter `json:"filters,omitempty"`
-	// Topics has the topics in which the group has offsets or that its filters select, and the topics whose deletion has removed its offsets.
+	// Named lists, sorted, the topics to which the group's last members subscribed by name, and in which the group has no offsets.
+	Named []string `json:"named,omitempty"`
+	// Topics has the topics in which the group has offsets, those in Named, those that its filters select,
+	// and the topics whose deletion has removed its offsets.
 	Topics map[string]KnownTopic `json:"topics,omitempty"`
 	// Untracked means that the group has had more than MaxTopics topics or MaxFilters filters, so that Topics or Filters has been incomplete.
 	Untracked bool `json:"untracked,omitempty"`
@@ -107,7 +110,7 @@ type KnownTopic struct {
 	ID         string `json:"id,omitempty"`
 	Partitions int    `json:"partitions,omitempty"`
 	Deleted    bool   `json:"deleted,omitempty"` // the topic or its only offsets were deleted, and the group has had no offsets in it since
-	// NoOffsets means that the group has no offsets in the topic, and that only one of the group's filters selects the topic.
+	// NoOffsets means that the group has no offsets in the topic, and that only a filter or Copies.Named selects the topic.
 	NoOffsets bool `json:"no_offsets,omitempty"`
 	// NoKeys means that the registry has no offset of the group in the topic. Kafka may have some.
 	NoKeys bool `json:"no_keys,omitempty"`

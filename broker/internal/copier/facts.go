@@ -34,6 +34,7 @@ type facts struct {
 	filters []cutover.TopicFilter // the white lists and black lists of the members at Muster, or else of the last members at Muster
 	deleted []string              // the topics in which a deletion has removed the group's offsets; these topics may exist again
 	atKafka []string              // the topics that the group may read at Kafka, even if it has never read them at Muster
+	named   []string              // the topics to which the members at Muster subscribe by name, as far as they are known
 	// idOf returns the id that a topic has in Kafka now, or "" if Kafka has no such topic.
 	idOf func(topic string) string
 

@@ -69,9 +69,9 @@ func (f facts) observe() cutover.Copies {
 	}
 	c.Doubts = f.doubts(c, f.rows)
 	c.Empty = f.emptyPartitions()
-	f.noteTopics(&c)
 	c.Namesake = f.born && f.inRegistry() && (c.Namesake || f.hasOthersOffsets(c))
 	c.Reading = f.nextReading(where == arriving || where == returning)
+	f.noteTopics(&c)
 	f.noteRest(&c)
 	return c
 }

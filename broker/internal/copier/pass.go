@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -82,7 +83,7 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 				topics[i] = append(topics[i], o.Topic)
 			}
 		}
-		topics[i] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(topics[i], f.deleted, f.atKafka, c.filteredTopics(f)))))
+		topics[i] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(topics[i], f.deleted, f.atKafka, f.before.Named, c.filteredTopics(f)))))
 	}
 	logs := c.logs.read(ctx, slices.Concat(topics...), since)
 	for i, f := range list {
@@ -146,6 +147,7 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 	}
 	if refusal == nil {
 		t.readTopicIDs(ctx, list)
+		t.readKafkaMembersTopics(ctx, list)
 		for _, f := range list {
 			f.deleted = f.deletedTopics()
 			f.atKafka = f.topicsAtKafka()
@@ -167,7 +169,9 @@ func (f *facts) addUsers(g *keys.Group) {
 	f.kafkaGroup = users.KafkaGroup
 	f.members = len(users.Members) > 0 || users.KafkaGroup
 	f.filters = f.before.Filters
-	if s, known := keys.SubscriptionOf(g.IDs); known && f.members && !f.kafkaGroup {
+	s, known := keys.SubscriptionOf(g.IDs)
+	f.named = slices.Collect(maps.Keys(s.Named))
+	if known && f.members && !f.kafkaGroup {
 		f.subscribes = s.Matcher()
 		f.filters = s.Filters
 	}

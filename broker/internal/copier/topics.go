@@ -27,6 +27,61 @@ func (c *Copier) filteredTopics(f *facts) (topics []string) {
 	return topics
 }
 
+// readKafkaMembersTopics adds to f.named the topics of the Kafka clients that are members at Muster. Only their
+// coordinator knows these topics. If it does not answer, the next comparison with Kafka asks again.
+func (t *term) readKafkaMembersTopics(ctx context.Context, list []*facts) {
+	var names []string
+	for _, f := range list {
+		if f.kafkaGroup {
+			names = append(names, f.name)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, consumerLimit)
+	defer cancel()
+	described := t.tool.DescribeClassic(ctx, names...)
+	for _, f := range list {
+		if g := described[f.name]; !g.Share { // a share group commits no offsets
+			for _, m := range g.Members {
+				f.named = append(f.named, m.Topics...)
+			}
+		}
+	}
+}
+
+// namedNow returns the topics to which the group's members subscribe by name, at Muster or at Kafka.
+func (f facts) namedNow() []string {
+	if f.takenOver() {
+		return slices.Concat(f.named, f.Topics)
+	}
+	return f.named
+}
+
+// namedWithoutOffsets returns the topics that the group's present or earlier members have named, and of which no offset reminds
+// the copier, sorted. Many clients commit nothing in an empty topic, and then skip the records that arrive there while they rest.
+//
+// A topic gets its rows only at the comparison after the one that has stored its name. So the records
+// that a topic had before the group first subscribed to it do not make that start a failing move.
+func (f facts) namedWithoutOffsets() []string {
+	topics := f.namedNow()
+	groupDeleted := f.before.Keys > 0 && len(f.keys) == 0 && len(f.deleted) == 0
+	if !groupDeleted {
+		topics = slices.Concat(topics, f.before.Named)
+	}
+	hasOffsets := map[string]bool{}
+	for _, r := range f.rows {
+		hasOffsets[r.Topic] = hasOffsets[r.Topic] || r.key.ModRevision != 0
+	}
+	for _, topic := range f.atKafka {
+		hasOffsets[topic] = true
+	}
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(topics))), func(topic string) bool {
+		return hasOffsets[topic] || registry.InternalTopic(topic) || registry.ValidateTopicName(topic) != nil
+	})
+}
+
 // topicsWithOffsetsInKafka returns the topics of the group's offsets in Kafka, sorted.
 func (f facts) topicsWithOffsetsInKafka() (topics []string) {
 	for _, o := range f.Offsets {
@@ -182,12 +237,15 @@ func (f facts) nextTopics() (topics map[string]cutover.KnownTopic, complete bool
 }
 
 // noteTopics updates in c the topics and filters that the copier remembers for the group, and marks a group that has too many.
+// c.Reading must be up to date.
 func (f facts) noteTopics(c *cutover.Copies) {
+	named := slices.DeleteFunc(f.namedWithoutOffsets(), func(topic string) bool { return slices.Contains(c.Reading.Former, topic) })
+	c.Named = append([]string(nil), named[:min(len(named), cutover.MaxTopics)]...) // nil if empty, as the stored state is
 	topics, complete := f.nextTopics()
 	c.Topics = topics
 	c.Filters = f.filters[:min(len(f.filters), cutover.MaxFilters)]
 	c.Subscribed = c.Subscribed || f.subscribes != nil || len(f.filters) > 0
-	c.Untracked = c.Untracked || !complete || len(f.filters) > cutover.MaxFilters
+	c.Untracked = c.Untracked || !complete || len(f.filters) > cutover.MaxFilters || len(named) > cutover.MaxTopics
 }
 
 // isNew reports whether a partition was added, or its topic created again, after the copier's previous comparison of the group with Kafka.

@@ -175,3 +175,39 @@ func TestADangerThatGrowsGetsANewWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestATopicThatMembersNameIsRemembered(t *testing.T) {
+	naming := func(topics ...string) fact {
+		return func(f *facts) {
+			membersOf(topics...)(f)
+			f.named = topics
+		}
+	}
+	namedBefore := func(f *facts) { f.before.Named = []string{"u"} }
+	kafkaClientsName := func(f *facts) { f.named = []string{"u"} }
+	wasFormer := func(f *facts) { f.before.Reading.Former = []string{"u"} }
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"members at Muster name it", given{naming("t", "u")}, "[u]"},
+		{"members at Kafka name it", given{takenFor("t", "u")}, "[u]"},
+		{"Kafka clients at Muster name it", given{kafkaMembers, kafkaClientsName}, "[u]"},
+		{"they name a topic that the group had given up", given{wasFormer, kafkaMembers, kafkaClientsName}, "[u]"},
+		{"another application at Kafka names it", given{takenFor("u")}, "[]"},
+		{"the group rests", given{namedBefore}, "[u]"},
+		{"the members' topics are unknown", given{namedBefore, members}, "[u]"},
+		{"the group runs without it", given{namedBefore, naming("t")}, "[]"},
+		{"the group has an offset in it at Kafka", given{namedBefore, func(f *facts) { f.atKafka = []string{"u"} }}, "[]"},
+		{"an operator deletes the group", given{namedBefore, noKey}, "[]"},
+	} {
+		if got := fmt.Sprint(append(given{copied}, c.given...).plan().after.Named); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+	after := given{copied, naming(numbered(cutover.MaxTopics + 1)...)}.plan().after
+	if !after.Untracked || len(after.Named) > cutover.MaxTopics {
+		t.Errorf("too many names: Untracked is %v with %d names", after.Untracked, len(after.Named))
+	}
+}

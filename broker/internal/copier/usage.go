@@ -53,7 +53,7 @@ func (f facts) nextReading(moved bool) cutover.Reading {
 		if f.takenOver() { // the rows lack some of these topics until the move to Kafka is stored, and the members may stop before then
 			wanted = append(wanted, f.topicsWithOffsetsInKafka()...)
 		}
-		return r.With(f.storedTime(), slices.Concat(f.topics(), wanted), f.reads)
+		return r.With(f.storedTime(), slices.Concat(f.topics(), wanted, f.namedWithoutOffsets()), f.reads)
 	}
 	// No subscriptions are known, so go by the commits: a new commit in a topic shows that the group reads that topic again.
 	for _, row := range f.rows {
@@ -63,6 +63,8 @@ func (f facts) nextReading(moved bool) cutover.Reading {
 			r.Former = slices.Delete(slices.Clone(r.Former), i, i+1)
 		}
 	}
+	// The subscriptions of some members may be known.
+	r.Former = slices.DeleteFunc(slices.Clone(r.Former), func(topic string) bool { return slices.Contains(f.named, topic) })
 	if len(r.Former) == 0 {
 		r.Former = nil
 	}

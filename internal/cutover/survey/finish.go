@@ -157,6 +157,8 @@ const cannotSee = "Muster cannot see a loss if "
 var blindSpots = []string{
 	cannotSee + "a partition was added, or a topic was created again, while a group ran or restarted",
 	cannotSee + "a new topic matched the white list or pattern of a group while it ran, or a pattern that only its clients at Kafka have",
+	cannotSee + "a group reads a topic in which it has never committed, and no daemon saw a member subscribe to that topic",
+	cannotSee + "a group has no offsets at all, or has none in a topic that the daemons do not serve",
 	cannotSee + "the log dropped records of a running group, which then committed again, between two checks of the daemons",
 	cannotSee + "the log dropped records of a group that ran in ZooKeeper",
 	cannotSee + "a log lost its tail, and grew over a group's offset again before the daemons had checked the group, or while the group was in ZooKeeper",

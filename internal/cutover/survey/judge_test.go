@@ -745,6 +745,7 @@ func TestFinishNamesTheGroupsThatItCannotJudge(t *testing.T) {
 		{"an empty partition of a former topic", all(migrated, emptyPartition, formerTopic(time.Time{})), empty, false},
 		{"only just outside the log", all(arrived, kafkaOffset(5)), outside, true},
 		{"inside the log", arrived, outside, false},
+		{"members that no daemon sees", arrived, "a topic in which it has never committed", true},
 		{"a log that grows again", arrived, "a log lost its tail", true},
 	} {
 		r, err := newWorld(c.given).result(Options{})
