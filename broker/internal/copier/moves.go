@@ -391,10 +391,25 @@ func (f facts) judgeStart(r row, began int64) cutover.Range {
 		return intact
 	case hasBeenAtKafka(f.before) && r.counterpart() != ownCopy: // the group ran at Kafka before, and Kafka's clients continue from their own commits
 		return intact
+	case f.lastMoveBypassed(r, began):
+		return intact
 	case f.wasHeld(): // the members at Muster may have committed the larger offset themselves, to Kafka only
 		return r.span(r.here, began, cutover.Unseen)
 	}
 	return r.span(r.here, began, cutover.Larger)
+}
+
+// lastMoveBypassed reports whether the group's latest move is a bypass that already
+// lists the records of a partition from the registry's offset up to the offset began.
+func (f facts) lastMoveBypassed(r row, began int64) bool {
+	if len(f.before.Moves) == 0 {
+		return false
+	}
+	last := f.before.Moves[len(f.before.Moves)-1]
+	listsThem := func(span cutover.Range) bool {
+		return span.Topic == r.Topic && span.Partition == r.Number && span.From == r.here && span.To == began
+	}
+	return last.From == cutover.ZooKeeper && slices.ContainsFunc(last.Ranges, listsThem)
 }
 
 // judgeReturn returns the records of a partition that consumers at Muster may have skipped when the group moved from Kafka back to Muster.

@@ -192,6 +192,15 @@ func recordedLoss(from int64, cause cutover.Cause) fact {
 	}
 }
 
+// bypassedUpTo says that the first pass has recorded a run at Kafka before the take, from the offset 50 up to the given one.
+func bypassedUpTo(offset int64) fact {
+	return func(f *facts) {
+		var found cutover.Findings
+		found.AddBypassed("t", 0, 50, offset)
+		f.before.Moves = []cutover.Handover{f.handover(cutover.ZooKeeper, cutover.Kafka, found)}
+	}
+}
+
 func outdated(f *facts) { f.before.Outdated = revLater }
 
 // describeWrites words the writes of a plan. "Over" names the offset that a commit expects.
@@ -690,6 +699,15 @@ func TestAnOffsetPastTheEndOfTheLog(t *testing.T) {
 		}
 		if doubt, move := after.Doubts.Text(3), strings.Join(moves, "; "); doubt != c.doubt || move != c.move {
 			t.Errorf("%s: got the doubt %q and the move %q, want %q and %q", c.name, doubt, move, c.doubt, c.move)
+		}
+	}
+}
+
+func TestTheRecordsOfABypassAreReportedOnce(t *testing.T) {
+	for offset, want := range map[int64]string{70: "", 80: "t/0 offsets 50 to 79 (larger-offset)"} {
+		moves := given{copied, ordinary(offset), seen, bypassedUpTo(70), taken}.plan().after.Moves
+		if got := moves[1].Text(3); got != want {
+			t.Errorf("a start at %d: got %q, want %q", offset, got, want)
 		}
 	}
 }
