@@ -524,7 +524,7 @@ func (s subject) findIdleHold() string {
 	if !s.isHeld() || !s.usedAtKafka() || s.usedAtMuster() || s.row.Muster.Members == nil {
 		return ""
 	}
-	return "its consumers at Kafka wait, because the daemons hold it for up to 10 minutes after a reader that is no member"
+	return "its consumers at Kafka wait, because the daemons still hold it, as after a daemon's restart, or for up to 10 minutes after a reader that is no member"
 }
 
 func (s subject) findOrdinaryCopies() string {

@@ -414,6 +414,7 @@ var eachObstacle = []verdict{
 	{name: "expired offsets under a hold", given: all(runningHere, phase(registry.StorageDual), held), at: AtMuster, kinds: MissingAtKafka, says: "written: stop all, then",
 		next: "stop all, then muster cutover recommit g", needs: consumers, moves: "intact"},
 	{name: "hold without consumers", given: all(dual, held, kafkaClient), at: AtKafka, kinds: StillHeld, says: "and run " + release, next: release, moves: "intact"},
+	{name: "hold after a daemon's restart", given: all(dual, held, kafkaClient), at: AtKafka, kinds: StillHeld, says: "after a daemon's restart", next: release, moves: "intact"},
 	{name: "ordinary copies", given: all(taken, ordinaryCopies, retentionOf(60)), at: AtMuster, kinds: MayExpire, says: "version 4",
 		next: migrate, needs: lasting, moves: "intact"},
 	{name: "plain marks", given: all(taken, copies(func(c *cutover.Copies) { c.PlainMarks = true })), at: AtMuster, kinds: PlainMarks, says: "when all are upgraded",

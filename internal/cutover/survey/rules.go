@@ -127,7 +127,7 @@ var obstacleRules = []obstacleRule{
 		{subject.isHeld, oldOffsets + "stop all, then {recommit}" + keepMissing, "stop all, then {recommit}"},
 		{otherwise, oldOffsets + "{recommit}" + keepMissing, "{recommit}"}}},
 	{StillHeld, subject.findIdleHold, []cure{
-		{otherwise, "stop that reader, and run {release}", "{release}"}}},
+		{otherwise, "stop such a reader if there is one, and run {release}", "{release}"}}},
 	{MayExpire, subject.findOrdinaryCopies, []cure{
 		{otherwise, "raise that setting to a year, or start the group at Kafka before then", ""}}},
 	{PlainMarks, subject.findPlainMarks, []cure{
