@@ -585,6 +585,8 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		"The group's topic was deleted":      "before its group came to Muster",
 		"The group has run at":               "longer than Kafka's retention",
 		"A consumer starts at Kafka, but":    "never came to Muster",
+		"The group's consumers subscribe":    "a topic in which it has never committed",
+		"A log loses its newest":             "a log lost its tail",
 		"A new topic matches":                "white list",
 		"The log drops records while":        "between two",
 		"A consumer starts at Muster within": "rewound at Kafka",
