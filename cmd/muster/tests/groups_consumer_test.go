@@ -220,7 +220,7 @@ func TestPlanOfAConsumerGroupComesTrue(t *testing.T) {
 	a, b, z := s.join("g", "a", wide), s.join("g", "b"), s.join("g", "z", wide, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = new("pod") })
 	reconcile(a, b, z)
 	s.expect("groups plan g", 0, "0 of 17 partitions would move")
-	s.expect("groups plan g --without a --without b --without z", 0, "strategy none: 17 of 0 ")
+	s.expect("groups plan g --without a --without b --without z", 0, "would have no reader: 17 partitions would have no owner")
 	s.expect("groups plan g --strategy sticky", 2, "uniform or range")
 	s.expect("groups plan g --without x", 2, "no such member")
 	epoch := a.req.MemberEpoch

@@ -149,6 +149,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	try(0, "offsets migrate status --match mov*", "group moved, phase topic")
 	try(0, "groups verify shop", "no members")
 	try(1, "groups plan shop --add 1", "no members")
+	try(1, "groups owner shop --topic orders:0", "has no owner")
 
 	admin := n.open(t, "admin")
 	plant(t, admin, "/old-app", "x", 0)
