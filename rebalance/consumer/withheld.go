@@ -56,7 +56,7 @@ func (d *driver) rebalanced(r rebalance.Rebalanced) {
 	} else {
 		s.withheld = d.findPaused()
 	}
-	s.withheld = slices.DeleteFunc(s.withheld, d.isUnread)
+	s.withheld = d.withoutUnread(s.withheld)
 	slices.SortFunc(s.withheld, registry.ComparePartitions)
 	d.share.Store(s)
 	pause.Signal(d.shared)
@@ -64,10 +64,16 @@ func (d *driver) rebalanced(r rebalance.Rebalanced) {
 
 func (d *driver) isDrainedSelf(m rebalance.MemberInfo) bool { return m.Drained && m.ID == d.c.ID() }
 
-// isUnread reports whether the consumer would not read the partition even as its owner.
-func (d *driver) isUnread(p registry.Partition) bool {
-	ignored := d.c.cfg.Ignore != nil && d.c.cfg.Ignore(p)
-	return ignored || d.lacksLog(p.Topic)
+// withoutUnread removes the partitions that the consumer would not read even as their owner.
+func (d *driver) withoutUnread(list []registry.Partition) []registry.Partition {
+	lacksLog := map[string]bool{} // a topic's record is too large to parse for each partition
+	return slices.DeleteFunc(list, func(p registry.Partition) bool {
+		if _, known := lacksLog[p.Topic]; !known {
+			lacksLog[p.Topic] = d.lacksLog(p.Topic)
+		}
+		ignored := d.c.cfg.Ignore != nil && d.c.cfg.Ignore(p)
+		return ignored || lacksLog[p.Topic]
+	})
 }
 
 // findPaused returns the paused partitions that are assigned to the consumer.
