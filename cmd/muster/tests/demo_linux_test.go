@@ -164,7 +164,7 @@ func TestDemoScenes(t *testing.T) {
 	d := startDemo(t, false, env, append(names, "--pause", "0")...)
 	for i, s := range scenes {
 		d.await(fmt.Sprintf("Scene %d of %d: %s", i+1, len(scenes), regexp.QuoteMeta(s.Title)))
-		d.await(`We do (?s:.*)Watch http://127.0.0.1:\d+/\?(?:group=\w|view=cutover)`)
+		d.await(`We do (?s:.*?)Watch http://127.0.0.1:\d+/\?(?:group=\w|view=cutover)`)
 		for _, pattern := range want[s.Name] {
 			d.await(pattern)
 		}
