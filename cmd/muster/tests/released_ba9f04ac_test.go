@@ -47,8 +47,11 @@ func TestReleasedCopiesAndMoves(t *testing.T) {
 
 	// The command has the copier compare all groups first, so it would also show a move that is recorded twice.
 	moves := parse[[]releasedMove](t, mustCall(t, 1, "cutover verify -o json"+etcd))
-	if recorded := parse[[]releasedMove](t, a.readFile("moves.json")); !reflect.DeepEqual(moves, recorded) {
-		t.Errorf("the moves are\n%+v\nand the release has shown\n%+v", moves, recorded)
+	// The release has overlooked that the offset of this group is still past the end of the log.
+	overlooked := func(m releasedMove) bool { return m.Group == "beyond" && m.Possible }
+	known := slices.DeleteFunc(slices.Clone(moves), overlooked)
+	if recorded := parse[[]releasedMove](t, a.readFile("moves.json")); !reflect.DeepEqual(known, recorded) {
+		t.Errorf("the moves are\n%+v\nand the release has shown\n%+v", known, recorded)
 	}
 	a.wantMoves(moves,
 		"ahead: zookeeper to muster, intact []",
@@ -56,6 +59,7 @@ func TestReleasedCopiesAndMoves(t *testing.T) {
 		"arrived: zookeeper to muster, intact []",
 		"arrived: muster to kafka, intact []",
 		"beyond: zookeeper to muster, gap [{orders 0 15 0 outside-log}]",
+		"beyond: muster to kafka, gap [{orders 0 15 -1 outside-log}]",
 		"copied: zookeeper to muster, intact []",
 		"migrated: zookeeper to muster, intact []",
 		"returned: zookeeper to muster, intact []",
@@ -120,9 +124,11 @@ func TestAcceptEndsOneFinding(t *testing.T) {
 	mustCall(t, 1, "cutover verify"+etcd) // A refused command has accepted nothing.
 
 	mustCall(t, 0, accept+" --reason replayed --match *"+etcd, "accepted: group beyond")
-	mustCall(t, 0, "cutover verify"+etcd, "beyond: accepted", "1 of them accepted")
+	mustCall(t, 1, "cutover verify"+etcd, "beyond: accepted", "1 of them accepted", "--finding offset-outside-log beyond")
+	mustCall(t, 0, "cutover accept --finding offset-outside-log beyond"+etcd)
+	mustCall(t, 0, "cutover verify"+etcd, "2 of them accepted")
 	mustCall(t, 0, "cutover accept"+etcd, "beyond", "replayed")
-	mustCall(t, 1, "cutover finish"+etcd, "group ahead has another client's offsets", "an operator has accepted 1 finding")
+	mustCall(t, 1, "cutover finish"+etcd, "group ahead has another client's offsets", "an operator has accepted 2 findings")
 	mustCall(t, 0, accept+" --undo beyond"+etcd, "no longer accepted")
 	mustCall(t, 1, "cutover verify"+etcd)
 

@@ -67,7 +67,7 @@ func verifyMoves(c *cli.Context) error {
 			}
 		}
 		if overtaken > 0 {
-			err = errors.Join(err, fmt.Errorf("the log has dropped records that are unread by %s", safetext.Count(overtaken, "group")))
+			err = errors.Join(err, fmt.Errorf("the offsets of %s are outside the log", safetext.Count(overtaken, "group")))
 		}
 		if gaps > 0 {
 			err = errors.Join(err, fmt.Errorf("records are skipped in %s", safetext.Count(gaps, "move")))
