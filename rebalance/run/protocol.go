@@ -157,6 +157,11 @@ func readLines[T any](r io.Reader, to chan<- T, stop <-chan struct{}) {
 			return // treat it as the end: a peer that writes garbage cannot be trusted with processes
 		}
 		select {
+		case to <- v: // a select with both cases could drop the last lines of a peer that has ended
+			continue
+		default:
+		}
+		select {
 		case to <- v:
 		case <-stop:
 			return
