@@ -216,7 +216,7 @@ func (c *treeCheck) broker(id int, address string) (lease int64) {
 	}
 	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n), "knows_copies": true, "knows_encoded_marks": true})
 	return c.record("/brokers/ids/"+strconv.Itoa(id), true, map[string]any{"version": 1.0, "host": host, "port": float64(n),
-		"jmx_port": -1.0, "timestamp": millis, "format": 4.0, "muster_version": matches(regexp.MustCompile(`^\S+$`))}).Lease
+		"jmx_port": -1.0, "timestamp": millis, "format": 5.0, "muster_version": matches(regexp.MustCompile(`^\S+$`))}).Lease
 }
 
 // topic checks the keys of a topic, given the leases of the brokers.
@@ -249,7 +249,7 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 	leases := map[string]int64{}
 	for _, id := range consumers {
 		want := map[string]any{"version": 1.0, "subscription": map[string]any{topic: 1.0},
-			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text)}
+			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text), "obeys": true}
 		if !strings.Contains(id, ":") { // a chosen id does not name the host
 			want["host"] = matches(anyText)
 		}

@@ -49,10 +49,10 @@ func TestRetryRepeatsTheFailedRecord(t *testing.T) {
 			if listed := strings.Contains(b.d.failing.Record(), `["t/0"],"failure":"at offset 1: bad record"`); listed != (i == 2) {
 				t.Errorf("after %d failures the record is %q", i+1, b.d.failing.Record())
 			}
-			time.Sleep(delay - 1)
+			time.Sleep(delay - time.Nanosecond)
 			b.fetchesFrom(bad, parkedOffset)
 			b.commitsAt(bad, 1)
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			b.fetchesFrom(bad, 1)
 			mended.Store(i == 2)
 			b.fetched(bad, 0, 3)

@@ -274,7 +274,7 @@ func (f facts) restedWithoutSmallerOffset(r row) bool {
 	return copied && !c.RestingSince.IsZero() && !c.Behind
 }
 
-var errUnknownLog = errors.New("Kafka has not told the start and end of a log in which the group was rewound")
+var errUnknownLog = errors.New("the group was rewound in a log whose start and end Kafka has not told")
 
 // failure returns the reason why the copier cannot compare the group's offsets with Kafka's, or nil. After a rewind
 // at Kafka, an unknown log is such a reason, because the copier lowers an offset key only to an offset within the log.

@@ -223,12 +223,7 @@ func (s subject) firstEndangeredTopic() string {
 	return "TOPIC" // the partitions are too many to list
 }
 
-// partitionsOf returns a text such as "3 partitions of topic orders". It describes the partitions in
-// which the group's next consumer may skip records for the given cause.
-func (s subject) partitionsOf(cause cutover.Cause) string {
-	return partitionsText(s.doubts().Of(cause))
-}
-
+// partitionsText returns a text such as "3 partitions of topic orders".
 func partitionsText(found cutover.Findings) string {
 	var topics []string
 	for _, r := range found.Ranges {
