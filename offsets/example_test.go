@@ -54,5 +54,5 @@ func Example() {
 	// Output:
 	// nothing committed: true
 	// <nil>
-	// commit orders/1-0: another owner has the partition
+	// commit orders:0: another owner has the partition
 }

@@ -215,7 +215,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		}
 		// Report the error. A consumer that took it for "nothing committed" would start at
 		// another offset, and skip or repeat records.
-		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, client.ExplainDenial(t.channel.Dialer, err))}
+		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s:%d: %w", claims[i].Partition.Topic, claims[i].Partition.Number, client.ExplainDenial(t.channel.Dialer, err))}
 	}
 	return nil
 }
@@ -252,7 +252,7 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 		case errors.Is(err, kerr.IllegalGeneration):
 			outcomes[i] = Outcome{Fenced: true, Now: Position{Offset: None}}
 		default:
-			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s: %w", c.Partition, client.ExplainDenial(t.channel.Dialer, err))}
+			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s:%d: %w", c.Partition.Topic, c.Partition.Number, client.ExplainDenial(t.channel.Dialer, err))}
 		}
 	}
 	return outcomes, nil

@@ -87,7 +87,7 @@ func TestDaemonCommitsToBothStores(t *testing.T) {
 	s.both(st, "g", "topic, committed by version 0", 70, 70, "60")
 	s.commits(2, "g", 80)
 	s.both(st, "g", "topic, committed by version 2", 80, 80, "60")
-	if r := move(t, m, "g", migrate.Migrate, registry.StorageTopic); r.Partitions[0].Text() != "orders-0 kept (80 >= 60)" {
+	if r := move(t, m, "g", migrate.Migrate, registry.StorageTopic); r.Partitions[0].Text() != "orders:0 kept (80 >= 60)" {
 		t.Errorf("run again: %s", r.Partitions[0].Text())
 	}
 	move(t, m, "g", migrate.Rollback, registry.StorageDual)

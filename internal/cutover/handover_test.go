@@ -14,7 +14,7 @@ func TestFindingsOfManyPartitionsKeepTheirTopics(t *testing.T) {
 		}
 	}
 	left := found.Without(func(r Range) bool { return r.Topic == "former" })
-	if got, want := left.Text(1), "read/0 offsets 5 to 8 or beyond (outside-log) and 59 more"; got != want {
+	if got, want := left.Text(1), "read:0 offsets 5 to 8 or beyond (outside-log) and 59 more"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if none := left.Without(func(Range) bool { return true }); none.Result() != Intact || found.Count() != 6*maxRanges {

@@ -349,12 +349,14 @@ const shownNames = 5
 func namesOf(list []registry.Partition) string {
 	names := make([]string, len(list))
 	for i, p := range list {
-		names[i] = NameOf(p)
+		names[i] = nameInMessage(p)
 	}
 	return some(names)
 }
 
-// NameOf returns a partition's name in reports, such as orders-0.
+func nameInMessage(p registry.Partition) string { return fmt.Sprintf("%s:%d", p.Topic, p.Number) }
+
+// NameOf returns a partition's name as Kafka writes it, such as orders-0. Muster's messages write orders:0.
 func NameOf(p registry.Partition) string { return fmt.Sprintf("%s-%d", p.Topic, p.Number) }
 
 // some names the first few of a list.

@@ -109,7 +109,7 @@ func TestKeysCountUntilTheCoordinatorHasSettled(t *testing.T) {
 		w.setRegistry(0, 90)
 		w.ack(0, 90)
 		w.claim()
-		w.leads(m, c, nil, phase, "has not copied the registry's offsets of orders-0")
+		w.leads(m, c, nil, phase, "has not copied the registry's offsets of orders:0")
 		if _, err := m.Run(t.Context(), group, c, migrate.Options{DryRun: true, Force: migrate.Force{migrate.ByBehind: true}}); err != nil {
 			t.Errorf("forced %s: %v", c, err)
 		}

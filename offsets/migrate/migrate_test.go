@@ -57,7 +57,7 @@ func TestNothingStaysNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{})
-	if !errors.Is(err, migrate.ErrRefused) || !strings.Contains(err.Error(), "orders-3, orders-4, orders-5") {
+	if !errors.Is(err, migrate.ErrRefused) || !strings.Contains(err.Error(), "orders:3, orders:4, orders:5") {
 		t.Errorf("got %v", err)
 	}
 	if want := map[int32]int64{0: 42}; !maps.Equal(w.topic[group], want) {
@@ -95,12 +95,12 @@ func TestRunTwiceAndRename(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "first run", texts(r), []string{"orders-0 copied (none -> 100)", "orders-1 copied (none -> 200)"})
+	equal(t, "first run", texts(r), []string{"orders:0 copied (none -> 100)", "orders:1 copied (none -> 200)"})
 	w.setTopic(group, 0, 150)
 	if r, err = m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "second run", texts(r), []string{"orders-0 kept (150 >= 100)", "orders-1 kept (200 >= 200)"})
+	equal(t, "second run", texts(r), []string{"orders:0 kept (150 >= 100)", "orders:1 kept (200 >= 200)"})
 	if w.inTopic(group, 0) != 150 || w.inTopic(group, 1) != 200 {
 		t.Errorf("the topic has %v", w.topic[group])
 	}
@@ -115,7 +115,7 @@ func TestRunTwiceAndRename(t *testing.T) {
 	if r, err = m.Copy(t.Context(), group, "g2", migrate.Options{DryRun: true}); err != nil || w.st.Revision() != revision || len(w.topic["g2"]) > 0 {
 		t.Errorf("dry run: %v, revision %d after %d, %v", err, w.st.Revision(), revision, w.topic["g2"])
 	}
-	equal(t, "dry run", texts(r), []string{"orders-0 copied (none -> 100)", "orders-1 copied (none -> 200)"})
+	equal(t, "dry run", texts(r), []string{"orders:0 copied (none -> 100)", "orders:1 copied (none -> 200)"})
 	for range 2 {
 		if _, err = m.Copy(t.Context(), group, "g2", migrate.Options{}); err != nil {
 			t.Fatal(err)
@@ -181,7 +181,7 @@ func TestRefusals(t *testing.T) {
 		}, migrate.ByMembers, "member m1", true},
 		{"a reset that nobody has obeyed", migrate.Advance, func(w *world) {
 			w.put(w.paths.Reset(w.partition(2)), registry.ResetRecord{Version: 1, Offset: 3})
-		}, migrate.ByResets, "orders-2", true},
+		}, migrate.ByResets, "orders:2", true},
 		{"a record that cannot be read", migrate.Advance, func(w *world) { w.putText(w.paths.Migration(), "abc") }, migrate.ByPhase, "migration", true},
 		{"a record that leads nowhere", migrate.Advance, func(w *world) { w.declareDual("") }, migrate.ByPhase, "goes to", true},
 		{"being rolled back", migrate.Migrate, func(w *world) { w.declareDual(registry.StorageRegistry) }, migrate.ByPhase, "being rolled back", false},
@@ -317,7 +317,7 @@ func TestCarriedByMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "texts", texts(r), []string{"orders-0 copied (none -> 5)"})
+	equal(t, "texts", texts(r), []string{"orders:0 copied (none -> 5)"})
 }
 
 // A run that is interrupted says that it can be run again, and for whom it was waiting.
@@ -376,7 +376,7 @@ func TestBackwards(t *testing.T) {
 	w, m := still(t)
 	w.setRegistry(0, 100)
 	w.setTopic(group, 0, 150)
-	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil || texts(r)[0] != "orders-0 kept (150 >= 100)" {
+	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil || texts(r)[0] != "orders:0 kept (150 >= 100)" {
 		t.Errorf("got %v, %v", texts(r), err)
 	}
 	w.put(w.paths.Migration(), registry.MigrationRecord{Version: 1, Phase: registry.StorageRegistry, From: registry.StorageDual, Time: "1"})
@@ -387,7 +387,7 @@ func TestBackwards(t *testing.T) {
 		t.Errorf("with a member: %v", err)
 	}
 	w.die()
-	if r, err := m.Run(t.Context(), group, migrate.Migrate, force); err != nil || texts(r)[0] != "orders-0 copied (150 -> 100)" {
+	if r, err := m.Run(t.Context(), group, migrate.Migrate, force); err != nil || texts(r)[0] != "orders:0 copied (150 -> 100)" {
 		t.Errorf("got %v, %v", texts(r), err)
 	}
 	if w.inTopic(group, 0) != 100 {
@@ -408,7 +408,7 @@ func TestRegistryOfThePastIsNotCarried(t *testing.T) {
 	if err != nil || w.inTopic(group, 0) != 50 {
 		t.Errorf("got %v, the topic has %d", err, w.inTopic(group, 0))
 	}
-	equal(t, "texts", texts(r), []string{"orders-0 skipped (50 < 100): the group no longer uses that offset"})
+	equal(t, "texts", texts(r), []string{"orders:0 skipped (50 < 100): the group no longer uses that offset"})
 }
 
 // What was read of a topic is not carried to another one of its name.
@@ -443,8 +443,8 @@ func TestPartitionsThatAreGone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "texts", texts(r), []string{"gone-0 skipped: there is no such partition", "orders-0 copied (none -> 5)", "orders-1 skipped: there is no such partition",
-		"orders-77 skipped: there is no such partition", "orders-88 skipped: there is no such partition"})
+	equal(t, "texts", texts(r), []string{"gone:0 skipped: there is no such partition", "orders:0 copied (none -> 5)", "orders:1 skipped: there is no such partition",
+		"orders:77 skipped: there is no such partition", "orders:88 skipped: there is no such partition"})
 	if w.inTopic(group, 1) != offsets.None || w.inTopic(group, 77) != offsets.None {
 		t.Errorf("the topic has %v", w.topic[group])
 	}
@@ -479,7 +479,7 @@ func TestDocumentedStepsOf082(t *testing.T) {
 	says("restart with offsets.storage=kafka and dual.commit.enabled=true: member m2")
 	set("m2", registry.StorageDual)
 	w.setTopic(group, 0, 5)
-	says("the topic is behind on orders-7: do not continue")
+	says("the topic is behind on orders:7: do not continue")
 	if _, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil {
 		t.Fatal(err) // it carries what is idle, and members that are set to both fit
 	}
@@ -500,7 +500,7 @@ func TestLookingDoesNotCreateTheTopic(t *testing.T) {
 	w.setRegistry(0, 5)
 	w.txn(registry.Txn{Then: []registry.Op{registry.Delete(w.root.Topic("__consumer_offsets"))}})
 	w.unreachable = errors.New("asked for")
-	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{DryRun: true}); err != nil || texts(r)[0] != "orders-0 copied (none -> 5)" {
+	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{DryRun: true}); err != nil || texts(r)[0] != "orders:0 copied (none -> 5)" {
 		t.Errorf("dry run: %v", err)
 	}
 	if s, err := m.Status(t.Context(), group); err != nil || !s.Next[0].Ready {

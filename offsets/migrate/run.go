@@ -299,7 +299,7 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 		case errors.Is(err, ErrChanged):
 			changed++
 		default:
-			failed = append(failed, fmt.Errorf("%s: %w", NameOf(writes[i].Partition), err))
+			failed = append(failed, fmt.Errorf("%s: %w", nameInMessage(writes[i].Partition), err))
 		}
 	}
 	if carried > 0 {
@@ -365,7 +365,7 @@ type Moved struct {
 
 // Text describes the outcome in one line.
 func (v Moved) Text() string {
-	name := NameOf(v.at)
+	name := nameInMessage(v.at)
 	number := func(n *int64) string {
 		if n == nil {
 			return "none"

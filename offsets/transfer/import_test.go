@@ -76,7 +76,7 @@ func TestImportRefusesAsAWhole(t *testing.T) {
 	}{
 		good + "/consumers/g/offsets/gone/0:1\n":      {transfer.ErrRefused, "line 2: topic gone does not exist"},
 		good + "/consumers/g/offsets/orders/3:1\n":    {transfer.ErrRefused, "line 2: topic orders has 3 partitions"},
-		good + "/consumers/g/offsets/orders/0:2\n":    {transfer.ErrRefused, "line 2: group g orders/0 is 2, and 1 in line 1"},
+		good + "/consumers/g/offsets/orders/0:2\n":    {transfer.ErrRefused, "line 2: group g orders:0 is 2, and 1 in line 1"},
 		good + "/consumers/live/offsets/orders/0:2\n": {transfer.ErrLive, "c1 in group live"},
 	} {
 		before := w.st.Revision()

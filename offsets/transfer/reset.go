@@ -544,6 +544,12 @@ func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker) (*Plan, 
 	return s.PlanUndoWith(ctx, group, logs, UseAsGiven)
 }
 
+// noResetError is ErrNotFound for callers. It has its own text, because the group may well have offsets.
+type noResetError struct{}
+
+func (noResetError) Error() string { return "no reset is recorded" }
+func (noResetError) Unwrap() error { return ErrNotFound }
+
 // PlanUndoWith works out how the last reset of a group is undone; nothing is written.
 func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choice OutOfRange) (*Plan, *registry.LastReset, error) {
 	g, err := s.loadStable(ctx, group)
@@ -551,7 +557,7 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 		return nil, nil, err
 	}
 	if g.last == nil {
-		return nil, nil, fmt.Errorf("undo the last reset of group %s: %w: it has no record of one", group, ErrNotFound)
+		return nil, nil, fmt.Errorf("undo the last reset of group %s: %w", group, noResetError{})
 	}
 	if len(g.last.Topic) > 0 && s.Topic == nil {
 		return nil, nil, fmt.Errorf("undo the last reset of group %s: %w", group, ErrNoTopic)

@@ -341,7 +341,7 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 		case out.Fenced:
 			l.err = ErrNotOwned
 		case out.Err != nil:
-			l.err = fmt.Errorf("commit %s: %w", l.o.Partition, out.Err)
+			l.err = fmt.Errorf("commit %s:%d: %w", l.o.Partition.Topic, l.o.Partition.Number, out.Err)
 			l.retries++
 			if l.retries <= c.d.c.cfg.CommitRetries && mayPass(out.Err) {
 				again = append(again, l)

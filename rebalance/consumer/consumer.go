@@ -230,7 +230,7 @@ type HandlerError struct {
 }
 
 func (e *HandlerError) Error() string {
-	return fmt.Sprintf("handler failed on %s offset %d: %v", e.Partition, e.Offset, e.Err)
+	return fmt.Sprintf("handler failed on %s:%d offset %d: %v", e.Partition.Topic, e.Partition.Number, e.Offset, e.Err)
 }
 
 // describe words the error for a list that already names the partition.

@@ -482,7 +482,7 @@ func TestSameIDTwice(t *testing.T) {
 	cfg.Logger = warningsTo(&log)
 	second := start(t, cfg, quiet)
 	wait.For(t, func() string {
-		if !log.HasLine("another process has this consumer id") {
+		if !log.HasLine("another process has this consumer id", "give each process its own id") {
 			return "the second does not say why it cannot register"
 		}
 		return ""

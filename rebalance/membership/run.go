@@ -52,7 +52,7 @@ func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Owne
 	if f == nil {
 		return err
 	}
-	return errors.Join(fmt.Errorf("work on %s: %w", f.partition, f.err), err)
+	return errors.Join(fmt.Errorf("work on %s:%d: %w", f.partition.Topic, f.partition.Number, f.err), err)
 }
 
 // workers is the Work of Run.

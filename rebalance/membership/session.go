@@ -177,7 +177,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		}
 		var held *registry.HeldError
 		if errors.As(err, &held) {
-			err = fmt.Errorf("another process has this consumer id: %w", err)
+			err = idInUseError{held}
 			if lost != 0 && held.KV.Lease != 0 {
 				m.post(func() { m.displaced(s, err) })
 				return
@@ -195,6 +195,20 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		m.doubt(s, err)
 		backoff.Wait(m.ctx)
 	}
+}
+
+// An idInUseError reports that another process is registered under the member's id.
+type idInUseError struct{ held *registry.HeldError }
+
+func (e idInUseError) Unwrap() error { return e.held }
+
+// Error leaves out the other registration's JSON, which does not help to find its process.
+func (e idInUseError) Error() string {
+	const what = "another process has this consumer id"
+	if e.held.KV.Lease == 0 {
+		return fmt.Sprintf("%s: %v", what, e.held)
+	}
+	return fmt.Sprintf("%s (key %s, lease %s); stop that process, or give each process its own id", what, e.held.KV.Key, registry.LeaseText(e.held.KV.Lease))
 }
 
 // enter starts the member's part in the group under a new registration.

@@ -398,7 +398,7 @@ func TestMoves(t *testing.T) {
 		{"a larger offset is Muster's own", given{copied, lasting(70)}, false, ""},
 		{"a larger offset is not new", given{copied, wasAhead, ordinary(70)}, false, ""},
 		{"a namesake precedes the first pass", given{ordinary(70)}, false, ""},
-		{"a migrated group has left before the first pass", given{dual, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
+		{"a migrated group has left before the first pass", given{dual, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
 		{"a migrated group is held at the first pass", given{dual, held, ordinary(70)}, false, ""},
 		{"a group without offsets hands nothing over", given{noKey, taken}, true, ""},
 		{"a group rests at Kafka", given{copied, wasAtKafka, ordinary(70)}, true, ""},
@@ -407,84 +407,84 @@ func TestMoves(t *testing.T) {
 		{"a hold brings the group back", given{copied, wasAtKafka, held}, false, toMuster + "intact"},
 		{"a commit brings the group back", given{copied, wasAtKafka, committedHere(60)}, false, toMuster + "intact"},
 		{"the key of a topic that is created again does not", given{copied, wasAtKafka, noOffset, recreated, committedHere(10)}, true, ""},
-		{"members start before the copier has seen a rewind", given{copied, forgotten, ordinary(30), members}, false, toMuster + "unknown: t/0 offsets 30 to 49 (unseen)"},
+		{"members start before the copier has seen a rewind", given{copied, forgotten, ordinary(30), members}, false, toMuster + "unknown: t:0 offsets 30 to 49 (unseen)"},
 		{"a commit behind Kafka's offset does not", given{copied, wasAtKafka, ordinary(70), committedHere(60)}, true, ""},
 		{"a group rests outside the log", given{copied, doubted(cutover.OutsideLog)}, false, ""},
-		{"a group starts outside the log", given{copied, doubted(cutover.OutsideLog), members}, false, "after a rest at muster, gap: t/0 from offset 50 (outside-log)"},
-		{"a key outside the log is written", given{copied, doubted(cutover.OutsideLog), committedHere(20)}, false, "after a rest at muster, gap: t/0 from offset 50 (outside-log)"},
+		{"a group starts outside the log", given{copied, doubted(cutover.OutsideLog), members}, false, "after a rest at muster, gap: t:0 from offset 50 (outside-log)"},
+		{"a key outside the log is written", given{copied, doubted(cutover.OutsideLog), committedHere(20)}, false, "after a rest at muster, gap: t:0 from offset 50 (outside-log)"},
 
-		{"one offset has left an empty log", given{copied, doubted(cutover.OutsideLog), members, logOf(51, 51)}, false, "after a rest at muster, unknown: t/0 offsets 50 to 50 (one-offset)"},
-		{"one offset has left a log with records", given{copied, doubted(cutover.OutsideLog), members, logOf(51, 60)}, false, "after a rest at muster, gap: t/0 from offset 50 (outside-log)"},
-		{"a group starts without an offset", given{inspected, noKey, doubted(cutover.NoOffset), members}, false, "after a rest at muster, unknown: t/0 from offset 10 (no-offset)"},
+		{"one offset has left an empty log", given{copied, doubted(cutover.OutsideLog), members, logOf(51, 51)}, false, "after a rest at muster, unknown: t:0 offsets 50 to 50 (one-offset)"},
+		{"one offset has left a log with records", given{copied, doubted(cutover.OutsideLog), members, logOf(51, 60)}, false, "after a rest at muster, gap: t:0 from offset 50 (outside-log)"},
+		{"a group starts without an offset", given{inspected, noKey, doubted(cutover.NoOffset), members}, false, "after a rest at muster, unknown: t:0 from offset 10 (no-offset)"},
 		{"a group runs on without an offset", given{inspected, ran, noKey, doubted(cutover.NoOffset), members}, false, ""},
 		{"a partition is reset to its start", given{inspected, doubted(cutover.NoOffset), committedHere(10)}, false, ""},
-		{"members at Kafka have preceded the take", given{joined, ordinary(70)}, false, "from zookeeper to kafka, unknown: t/0 offsets 50 to 69 (no-copy)"},
-		{"a client commits without ever joining", given{copied, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-member)"},
-		{"a job commits to a partition without an offset", given{inspected, noKey, doubted(cutover.NoOffset), seen, joined, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 10 to 69 (no-offset)"},
-		{"a job commits to a new partition while no daemon runs", given{inspected, noKey, taken, ordinary(70), hadNoPartitions}, true, toKafka + "unknown: t/0 offsets 10 to 69 (no-offset)"},
-		{"members start at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), taken}, true, "after a rest at kafka, unknown: t/0 from offset 50 (no-copy)"},
-		{"a job has run at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), ordinary(90)}, true, "after a rest at kafka, unknown: t/0 from offset 50 (no-copy)"},
+		{"members at Kafka have preceded the take", given{joined, ordinary(70)}, false, "from zookeeper to kafka, unknown: t:0 offsets 50 to 69 (no-copy)"},
+		{"a client commits without ever joining", given{copied, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (no-member)"},
+		{"a job commits to a partition without an offset", given{inspected, noKey, doubted(cutover.NoOffset), seen, joined, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 10 to 69 (no-offset)"},
+		{"a job commits to a new partition while no daemon runs", given{inspected, noKey, taken, ordinary(70), hadNoPartitions}, true, toKafka + "unknown: t:0 offsets 10 to 69 (no-offset)"},
+		{"members start at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), taken}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
+		{"a job has run at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), ordinary(90)}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
 		{"a recommit restores an expired offset", given{inspected, wasAtKafka, doubted(cutover.NoCopy), lasting(50), taken}, true, ""},
-		{"members start just after the log has overtaken them", given{copied, members, logOf(60, 100)}, false, "after a rest at muster, gap: t/0 from offset 50 (outside-log)"},
-		{"members start at Kafka just after a deletion", given{copied, wasAtKafka, noOffset, taken}, true, "after a rest at kafka, unknown: t/0 from offset 50 (no-copy)"},
-		{"a partition shows just after a start", given{inspected, noKey, members, seen, ran, hadNoPartitions}, false, "after a rest at muster, unknown: t/0 from offset 10 (no-offset)"},
+		{"members start just after the log has overtaken them", given{copied, members, logOf(60, 100)}, false, "after a rest at muster, gap: t:0 from offset 50 (outside-log)"},
+		{"members start at Kafka just after a deletion", given{copied, wasAtKafka, noOffset, taken}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
+		{"a partition shows just after a start", given{inspected, noKey, members, seen, ran, hadNoPartitions}, false, "after a rest at muster, unknown: t:0 from offset 10 (no-offset)"},
 		{"a partition is added long after a start", given{inspected, ran, noKey, members, seen, hadNoPartitions}, false, ""},
-		{"a job has met a new partition at Kafka while no daemon ran", given{inspected, wasAtKafka, noKey, ordinary(70), hadNoPartitions}, true, "after a rest at kafka, unknown: t/0 from offset 10 (no-offset)"},
+		{"a job has met a new partition at Kafka while no daemon ran", given{inspected, wasAtKafka, noKey, ordinary(70), hadNoPartitions}, true, "after a rest at kafka, unknown: t:0 from offset 10 (no-offset)"},
 		{"the loss of an arrival is not recorded again", given{inspected, noKey, taken, seen, ran, wasAtKafka, hadNoPartitions, recordedLoss(10, cutover.NoOffset)}, true, ""},
 		{"the loss of a return to ZooKeeper is not recorded again", given{inspected, withdrawn, doubted(cutover.NoOffset), committedHere(70)}, false, ""},
 		{"a take is no return from Kafka", given{copied, wasAtKafka, withdrawn, forgotten, ordinary(55), committedHere(60)}, false, ""},
 		{"a running group stays outside the log", given{copied, ran, members, logOf(60, 100), doubted(cutover.OutsideLog)}, false, ""},
 		{"a running group jumps after a long stall", given{copied, ran, members, logOf(60, 100), doubted(cutover.OutsideLog), committedHere(100)}, false,
-			"while it ran at muster, gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
+			"while it ran at muster, gap: t:0 offsets 50 to 59 or beyond (outside-log)"},
 		{"a group at Kafka jumps after a long stall", given{copied, ran, wasAtKafka, taken, logOf(60, 100), doubted(cutover.OutsideLog), ordinary(100)}, true,
-			"while it ran at kafka, gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
+			"while it ran at kafka, gap: t:0 offsets 50 to 59 or beyond (outside-log)"},
 		{"a running group commits soon after the log has overtaken it", given{copied, members, logOf(60, 100), outsideFor(time.Second), committedHere(100)}, false,
-			"while it ran at muster, unknown: t/0 offsets 50 to 59 or beyond (overtaken)"},
+			"while it ran at muster, unknown: t:0 offsets 50 to 59 or beyond (overtaken)"},
 		{"a group that is always overtaken has one such move", given{copied, members, logOf(60, 100), recordedLoss(30, cutover.Overtaken), outsideFor(time.Second), committedHere(100)}, false, ""},
 		{"the jump after a start outside the log is on record", given{copied, members, logOf(60, 100), recordedLoss(50, cutover.OutsideLog), outsideFor(time.Second), committedHere(100)}, false, ""},
 		{"the log drops what a running group has committed", given{copied, ran, members, seen, logOf(60, 100), committedHere(70)}, false, ""},
 		{"clients at Kafka read other topics", given{takenFor("u")}, false, ""},
 		{"clients at Kafka read this topic too", given{copied, takenFor("t", "u")}, true, toKafka + "intact"},
-		{"clients at Kafka precede the first pass", given{taken, joined, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
+		{"clients at Kafka precede the first pass", given{taken, joined, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (no-copy)"},
 
 		// What Kafka's clients may have skipped, if they have not committed yet.
-		{"arrival without a copy", given{taken}, true, toKafka + "unknown: t/0 from offset 50 (no-copy)"},
+		{"arrival without a copy", given{taken}, true, toKafka + "unknown: t:0 from offset 50 (no-copy)"},
 		{"arrival without a copy at the log's end", given{taken, logOf(10, 50)}, true, toKafka + "intact"},
-		{"arrival without any offset", given{inspected, noKey, taken}, true, toKafka + "unknown: t/0 from offset 10 (no-offset)"},
+		{"arrival without any offset", given{inspected, noKey, taken}, true, toKafka + "unknown: t:0 from offset 10 (no-offset)"},
 		{"arrival without any offset at an empty log", given{inspected, noKey, taken, logOf(10, 10)}, true, toKafka + "intact"},
-		{"arrival at an unknown log", given{copied, taken, unknownLog}, true, toKafka + "unknown: t/0 from offset 50 (unseen)"},
-		{"arrival outside the log", given{copied, taken, logOf(60, 100)}, true, toKafka + "gap: t/0 offsets 50 to 59 or beyond (outside-log)"},
+		{"arrival at an unknown log", given{copied, taken, unknownLog}, true, toKafka + "unknown: t:0 from offset 50 (unseen)"},
+		{"arrival outside the log", given{copied, taken, logOf(60, 100)}, true, toKafka + "gap: t:0 offsets 50 to 59 or beyond (outside-log)"},
 		{"arrival at a smaller offset", given{copied, taken, committedHere(60)}, true, toKafka + "intact"},
-		{"arrival at a larger copy", given{copied, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
-		{"second arrival at a larger copy", given{copied, movedOnce, taken, committedHere(20)}, true, toKafka + "gap: t/0 offsets 20 to 49 (larger-offset)"},
+		{"arrival at a larger copy", given{copied, taken, committedHere(20)}, true, toKafka + "gap: t:0 offsets 20 to 49 (larger-offset)"},
+		{"second arrival at a larger copy", given{copied, movedOnce, taken, committedHere(20)}, true, toKafka + "gap: t:0 offsets 20 to 49 (larger-offset)"},
 		{"second arrival at the offset of the first stay", given{inspected, movedOnce, ordinary(70), seen, taken}, true, toKafka + "intact"},
 		{"arrival at a larger offset in phase topic", given{inspected, topic, lasting(70), taken}, true, toKafka + "intact"},
 		{"arrival at an offset that only Kafka has", given{inspected, noKey, lasting(70), taken}, true, toKafka + "intact"},
-		{"arrival at a larger offset after a hold", given{inspected, lasting(70), seen, wasHeld, taken}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
-		{"arrival at a namesake's offset", given{inspected, ordinary(70), seen, taken}, true, toKafka + "gap: t/0 offsets 50 to 69 (larger-offset)"},
+		{"arrival at a larger offset after a hold", given{inspected, lasting(70), seen, wasHeld, taken}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
+		{"arrival at a namesake's offset", given{inspected, ordinary(70), seen, taken}, true, toKafka + "gap: t:0 offsets 50 to 69 (larger-offset)"},
 
 		// What they may have skipped, if they have committed since.
-		{"commits follow a copy that another daemon saw", given{copied, forgotten, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
-		{"commits follow a failure", given{inspected, failed, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
-		{"commits follow a failure in phase dual", given{inspected, dual, failed, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
-		{"commits follow a doubt", given{inspected, doubted(cutover.NoCopy), ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
-		{"commits follow a missing copy", given{inspected, seen, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (no-copy)"},
-		{"commits follow a copy that has left the log", given{copied, ordinary(70), logOf(60, 100)}, true, toKafka + "unknown: t/0 offsets 50 to 69 (unseen)"},
-		{"commits follow an offset that may have expired", given{inspected, ordinary(40), seen, ordinary(70)}, true, toKafka + "unknown: t/0 offsets 40 to 69 (unseen)"},
+		{"commits follow a copy that another daemon saw", given{copied, forgotten, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
+		{"commits follow a failure", given{inspected, failed, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a failure in phase dual", given{inspected, dual, failed, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
+		{"commits follow a doubt", given{inspected, doubted(cutover.NoCopy), ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a missing copy", given{inspected, seen, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (no-copy)"},
+		{"commits follow a copy that has left the log", given{copied, ordinary(70), logOf(60, 100)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
+		{"commits follow an offset that may have expired", given{inspected, ordinary(40), seen, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 40 to 69 (unseen)"},
 		{"commits follow an offset that was held", given{inspected, dual, ordinary(50), seen, wasHeld, joined, ordinary(70)}, true, toKafka + "intact"},
-		{"commits follow a namesake's offset", given{inspected, doubted(cutover.Larger), ordinary(60), seen, taken, ordinary(70)}, true, toKafka + "gap: t/0 offsets 50 to 59 (larger-offset)"},
+		{"commits follow a namesake's offset", given{inspected, doubted(cutover.Larger), ordinary(60), seen, taken, ordinary(70)}, true, toKafka + "gap: t:0 offsets 50 to 59 (larger-offset)"},
 
 		// What consumers at Muster may have skipped.
 		{"return after a rewind", given{copied, wasAtKafka, dual, members, ordinary(30)}, false, toMuster + "intact"},
-		{"a claim precedes the lower key", given{copied, wasAtKafka, dual, owned, ordinary(30)}, false, toMuster + "unknown: t/0 offsets 30 to 49 (unseen)"},
-		{"return after a rewind beyond the log", given{copied, wasAtKafka, dual, members, ordinary(5)}, false, toMuster + "gap: t/0 offsets 5 to 49 (larger-offset)"},
-		{"return after what may be a namesake", given{copied, born, namesake, wasAtKafka, members, ordinary(30)}, false, toMuster + "gap: t/0 offsets 30 to 49 (larger-offset)"},
+		{"a claim precedes the lower key", given{copied, wasAtKafka, dual, owned, ordinary(30)}, false, toMuster + "unknown: t:0 offsets 30 to 49 (unseen)"},
+		{"return after a rewind beyond the log", given{copied, wasAtKafka, dual, members, ordinary(5)}, false, toMuster + "gap: t:0 offsets 5 to 49 (larger-offset)"},
+		{"return after what may be a namesake", given{copied, born, namesake, wasAtKafka, members, ordinary(30)}, false, toMuster + "gap: t:0 offsets 30 to 49 (larger-offset)"},
 		{"return of members that have read all along", given{copied, wasAtKafka, owned, ordinary(30), seen}, false, toMuster + "intact"},
-		{"return that no daemon saw", given{copied, wasAtKafka, forgotten, members}, false, toMuster + "unknown: t/0 from offset 0 (unseen)"},
-		{"return outside the log", given{inspected, wasAtKafka, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "unknown: t/0 from offset 70 (unseen)"},
+		{"return that no daemon saw", given{copied, wasAtKafka, forgotten, members}, false, toMuster + "unknown: t:0 from offset 0 (unseen)"},
+		{"return outside the log", given{inspected, wasAtKafka, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "unknown: t:0 from offset 70 (unseen)"},
 		{"return at Kafka's offset in phase dual", given{inspected, wasAtKafka, dual, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "intact"},
 		{"return at the key in phase dual", given{inspected, wasAtKafka, dual, seen, members}, false, toMuster + "intact"},
-		{"return without any offset", given{inspected, wasAtKafka, noKey, seen, members}, false, toMuster + "unknown: t/0 from offset 10 (no-offset)"},
+		{"return without any offset", given{inspected, wasAtKafka, noKey, seen, members}, false, toMuster + "unknown: t:0 from offset 10 (no-offset)"},
 		{"return without any offset at an empty log", given{inspected, wasAtKafka, noKey, seen, members, logOf(10, 10)}, false, toMuster + "intact"},
 	} {
 		after := c.given.plan().after
@@ -500,10 +500,10 @@ func TestMoves(t *testing.T) {
 
 func TestDoubts(t *testing.T) {
 	const (
-		missing    = "t/0 from offset 50 (no-copy)"
-		larger     = "t/0 offsets 50 to 69 (larger-offset)"
-		offsetless = "t/0 from offset 0 (no-offset)"
-		outside    = "t/0 from offset 50 (outside-log)"
+		missing    = "t:0 from offset 50 (no-copy)"
+		larger     = "t:0 offsets 50 to 69 (larger-offset)"
+		offsetless = "t:0 from offset 0 (no-offset)"
+		outside    = "t:0 from offset 50 (outside-log)"
 	)
 	for _, c := range []struct {
 		name  string
@@ -654,7 +654,7 @@ func TestWhatFinishMustName(t *testing.T) {
 }
 
 func TestAnOffsetPastTheEndOfTheLog(t *testing.T) {
-	const past = "t/0 before offset 50, which was past the end of the log (outside-log)"
+	const past = "t:0 before offset 50, which was past the end of the log (outside-log)"
 	cut, regrown := logOf(10, 20), logOf(10, 100)
 	warned := func(earlier ...fact) fact {
 		return func(f *facts) {
@@ -704,7 +704,7 @@ func TestAnOffsetPastTheEndOfTheLog(t *testing.T) {
 }
 
 func TestTheRecordsOfABypassAreReportedOnce(t *testing.T) {
-	for offset, want := range map[int64]string{70: "", 80: "t/0 offsets 50 to 79 (larger-offset)"} {
+	for offset, want := range map[int64]string{70: "", 80: "t:0 offsets 50 to 79 (larger-offset)"} {
 		moves := given{copied, ordinary(offset), seen, bypassedUpTo(70), taken}.plan().after.Moves
 		if got := moves[1].Text(3); got != want {
 			t.Errorf("a start at %d: got %q, want %q", offset, got, want)

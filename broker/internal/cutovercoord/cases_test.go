@@ -376,7 +376,7 @@ func TestTakeNamesWhatItKeeps(t *testing.T) {
 			t.Errorf("a look has cleared the obstacle: %v, %+v", err, w.record())
 		}
 		w.do(func() { w.old.put(offsetPath(2), "500", 0) })
-		for _, want := range []string{"orders/1 at 101 (ZooKeeper has 20)", ""} {
+		for _, want := range []string{"orders:1 at 101 (ZooKeeper has 20)", ""} {
 			w.wantRefusal(cutover.ActionTake, "")
 			if rec := w.record(); rec.Kept != want || rec.Unseen {
 				t.Errorf("record %+v, want one that keeps %q", rec, want)

@@ -213,3 +213,8 @@ func TestBrokenPipeIsQuiet(t *testing.T) {
 		t.Errorf("%v, %q", err, &stderr)
 	}
 }
+
+func TestStatusOfAGroupNamesTheCommandThatWaits(t *testing.T) {
+	parallel(t)
+	mustCall(t, 2, "status shop --wait 5s", "muster groups verify NAME --wait")
+}

@@ -106,7 +106,7 @@ func TestSpoutsMoveToMusterAndOnToKafka(t *testing.T) {
 	e.muster(2, "offsets import --spout "+clicks+" ETCD", "needs one --group")
 	e.muster(0, "offsets import --spout "+clicks+" --group clicks ETCD", "2 offsets written")
 	e.group("clicks").inKafka("[5 6], 0 members")
-	e.muster(0, "offsets import --spout "+inChroot+" --group audit ETCD", "committed nothing for orders/0")
+	e.muster(0, "offsets import --spout "+inChroot+" --group audit ETCD", "committed nothing for orders:0")
 	e.group("audit").inKafka("[0 7], 0 members")
 
 	setNode(t, old.Conn, clicks+"/partition_1", "damaged")

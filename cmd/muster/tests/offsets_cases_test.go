@@ -146,8 +146,8 @@ func TestCase27(t *testing.T) {
 	}
 	before := p.keysOf("g")
 	out := p.ends(1, "offsets migrate g")
-	says(t, out, "gaps-0 copied (none -> 42)\n", "gaps-3 unusable", "gaps-4 unusable", "gaps-5 unusable")
-	if strings.Contains(out, "gaps-1") || strings.Contains(out, "gaps-2") {
+	says(t, out, "gaps:0 copied (none -> 42)\n", "gaps:3 unusable", "gaps:4 unusable", "gaps:5 unusable")
+	if strings.Contains(out, "gaps:1") || strings.Contains(out, "gaps:2") {
 		t.Errorf("what is not there was migrated:\n%s", out)
 	}
 	wants(t, "in the topic", strings.Split(strings.TrimSpace(p.ends(0, "offsets export g --store topic")), "\n"), "/consumers/g/offsets/gaps/1-0:42")
@@ -164,9 +164,9 @@ func TestCase28(t *testing.T) {
 	p := newMigrationStage(t)
 	p.sets("g", "orders", 0, "100")
 	p.sets("g", "orders", 1, "200")
-	says(t, p.ends(0, "offsets migrate g"), "orders-0 copied (none -> 100)\n", "orders-1 copied (none -> 200)\n")
+	says(t, p.ends(0, "offsets migrate g"), "orders:0 copied (none -> 100)\n", "orders:1 copied (none -> 200)\n")
 	p.imports("topic", "/consumers/g/offsets/orders/0:150\n")
-	says(t, p.ends(0, "offsets migrate g"), "orders-0 kept (150 >= 100)\n")
+	says(t, p.ends(0, "offsets migrate g"), "orders:0 kept (150 >= 100)\n")
 	// A copy of what the group has is of the store that it goes by.
 	says(t, p.ends(0, "offsets export g"), "/1-0:150\n", "/1-1:200\n")
 	says(t, p.ends(0, "offsets export"), "/1-0:150\n", "/1-1:200\n")
@@ -180,7 +180,7 @@ func TestCase28(t *testing.T) {
 	if _, err := p.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(member)}}); err != nil {
 		t.Fatal(err)
 	}
-	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders-0 copied (none -> 100)\n")
+	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders:0 copied (none -> 100)\n")
 	says(t, p.ends(1, "offsets show g2"), "nothing is committed")
 	p.ends(0, "offsets migrate g --to g2")
 	wants(t, "the other name", p.inBoth("g2"), "orders-0 none 100", "orders-1 none 200", "orders-2 none none")
@@ -192,7 +192,11 @@ func TestMigrateNobody(t *testing.T) {
 	parallel(t)
 	p := newMigrationStage(t)
 	for _, command := range []string{"migrate nobody", "migrate advance nobody", "migrate rollback nobody", "migrate nobody --dry-run", "migrate rollback nobody --dry-run"} {
-		says(t, p.ends(1, "offsets "+command), "there is no such group")
+		out := p.ends(1, "offsets "+command)
+		says(t, out, "there is no such group")
+		if strings.Contains(out, "stopped in") {
+			t.Errorf("%s names a phase of a group that does not exist:\n%s", command, out)
+		}
 	}
 	// Asked for by status it is shown, since a group may be about to come.
 	says(t, p.ends(0, "offsets migrate status nobody"), "not ready", "there is no such group")

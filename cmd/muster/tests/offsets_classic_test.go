@@ -73,8 +73,8 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 		status  int
 		want    string
 	}{
-		{"rollback switcher --dry-run", 0, "switched-0 copied (4 -> 5)"},
-		{"rollback switcher", 0, "switched-0 copied (4 -> 5)\ngroup switcher: phase topic -> dual"},
+		{"rollback switcher --dry-run", 0, "switched:0 copied (4 -> 5)"},
+		{"rollback switcher", 0, "switched:0 copied (4 -> 5)\ngroup switcher: phase topic -> dual"},
 		{"rollback switcher --force members", 1, "still has Kafka clients: " + member},
 		{"advance switcher", 0, "phase dual -> topic"},
 	} {

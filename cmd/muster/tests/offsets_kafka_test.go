@@ -234,7 +234,7 @@ func releaseAfterMigration(g frontedGroup) {
 	g.setInRegistry(3, 4)
 	leave := g.register("old-1")
 	g.offsets(1, "release G", "members here: old-1; stop them first", "run muster offsets migrate release (phase)", "is not released")
-	g.offsets(0, "migrate G", "orders-0 copied (none -> 3)")
+	g.offsets(0, "migrate G", "orders:0 copied (none -> 3)")
 	leave() // the daemon would take this commit for a reset of a running group
 	g.commit([]string{g.daemon.Address()}, 5, 6)
 	g.offsets(0, "migrate status G", "daemon 1 holds the group in Kafka")
@@ -251,7 +251,7 @@ func releaseAfterMigration(g frontedGroup) {
 	// The way back carries what clients of Kafka have committed.
 	g.commit(g.kafka.ListenAddrs(), 7, 8)
 	g.offsets(0, "release G", "was not held: clients at Kafka resume")
-	g.offsets(0, "migrate rollback G", "orders-1 copied (6 -> 8)")
+	g.offsets(0, "migrate rollback G", "orders:1 copied (6 -> 8)")
 	g.offsets(0, "migrate rollback G", "phase dual -> registry")
 	g.offsets(1, "release G", "(phase)")
 }
@@ -262,7 +262,7 @@ func releaseWhileKafkaIsBehind(g frontedGroup) {
 	g.inKafka("[3], 0 members")
 	g.offsets(0, "release G", "auto.offset.reset")
 	g.setInRegistry(5, 1)
-	g.offsets(1, "release G", "Kafka is behind the registry on orders-0, orders-1", "muster offsets migrate rollback behind --force ahead and muster offsets migrate advance behind")
+	g.offsets(1, "release G", "Kafka is behind the registry on orders:0, orders:1", "muster offsets migrate rollback behind --force ahead and muster offsets migrate advance behind")
 	g.offsets(0, "release G --force behind")
 	g.offsets(0, "migrate rollback G --force ahead")
 	g.offsets(1, "release G", "run muster offsets migrate advance behind")
@@ -271,7 +271,7 @@ func releaseWhileKafkaIsBehind(g frontedGroup) {
 	g.commit(g.kafka.ListenAddrs(), 2, 0) // a reset at Kafka makes the keys outdated
 	g.offsets(0, "release G")
 	g.offsets(1, "migrate rollback G", "the registry is ahead of Kafka", "skip 4 records", "migrate rollback behind --force backwards")
-	g.offsets(0, "migrate rollback G --force backwards", "orders-0 copied (5 -> 2)")
+	g.offsets(0, "migrate rollback G --force backwards", "orders:0 copied (5 -> 2)")
 }
 
 // A short trial of a new client at Kafka has committed the end of the log.
@@ -288,7 +288,7 @@ func migrateAfterTrialAtKafka(g frontedGroup) {
 	leave()
 	g.offsets(1, "reset G --shift-by -1", "Kafka is 7 records ahead")
 	g.offsets(0, "reset G --shift-by -1 --store registry --execute")
-	g.offsets(0, "migrate G --force ahead --dry-run", "orders-0 kept (10 >= 2)")
+	g.offsets(0, "migrate G --force ahead --dry-run", "orders:0 kept (10 >= 2)")
 	g.offsets(0, "migrate G --force backwards", "phase registry -> topic")
 	g.inKafka("[2 3], 0 members")
 }
@@ -576,7 +576,7 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 	payroll.offsets(1, from+"/same --create-missing", "topic hr.pay is hidden")
 	payroll.offsets(0, from+"/same --skip-missing", "topic hr.pay is hidden", "1 offset written")
 	payroll.offsets(0, from+"/same --skip-missing", "1 unchanged")
-	payroll.offsets(1, "migrate G", "hr.pay-0", "ACLs hide")
+	payroll.offsets(1, "migrate G", "hr.pay:0", "ACLs hide")
 	if err := g.kafka.CreateTopic("hr.pay", 1, nil); err != nil {
 		g.Fatal(err)
 	}
@@ -614,7 +614,7 @@ func migrateTopicWithoutLog(g frontedGroup) {
 	const line = "/consumers/without-log/offsets/jobs/0:9\n"
 	g.offsetsFrom(line, 1, "import - --store topic", "Kafka cannot keep offsets of a topic without a log")
 	g.offsetsFrom(line, 0, "import -")
-	g.offsets(1, "migrate G", "Kafka cannot keep offsets of topics without a log: jobs-0", "stopped in registry")
+	g.offsets(1, "migrate G", "Kafka cannot keep offsets of topics without a log: jobs:0", "stopped in registry")
 }
 
 func changeWithoutRights(g frontedGroup) {

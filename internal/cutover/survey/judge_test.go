@@ -869,7 +869,7 @@ func TestAdviceFitsWhatTheGroupHasDone(t *testing.T) {
 			next: "muster offsets migrate --force ahead g", idle: true, moves: "intact unknown"},
 		{name: "a bypass has grown", given: all(bypass, kafkaClient, kafkaOffset(90)), at: AtKafka, kinds: Bypassed, says: "50 to 89", next: take, moves: "unknown!"},
 		{name: "a bypass that a move records in part", given: all(taken, storedBypass, bypassInTwoPartitions, kafkaClient, movedToKafka(cutover.NoCopy), unforeseenLoss),
-			at: AtKafka, kinds: Bypassed + " " + Skipped, says: "skipped t/1 offsets 5 to 8 (no-copy);", next: verify, moves: "intact unknown! unknown!"},
+			at: AtKafka, kinds: Bypassed + " " + Skipped, says: "skipped t:1 offsets 5 to 8 (no-copy);", next: verify, moves: "intact unknown! unknown!"},
 		{name: "smaller offsets may be a rewind", given: all(taken, kafkaOffset(30)), at: AtMuster, kinds: NotCopied, says: "undoes a rewind", next: migrate, needs: lasting, moves: "intact"},
 		{name: "smaller offsets of an earlier run", given: all(taken, kafkaOffset(30), movedToKafka(""), copies(func(c *cutover.Copies) { c.AtKafka = false })),
 			at: AtMuster, kinds: NotCopied, says: "its earlier run", next: migrate, needs: lasting, moves: "intact intact"},
@@ -902,8 +902,8 @@ func TestASummarySaysWhatIsKnown(t *testing.T) {
 	mixed := cutover.Handover{From: cutover.Muster, To: cutover.Kafka, Findings: findings(cutover.OutsideLog)}
 	mixed.Add(cutover.Range{Topic: "t", Partition: 1, From: 5, To: 9, Cause: cutover.NoMember})
 	for want, m := range map[string]Move{
-		"gap: t/0 offsets 50 to 59 or beyond (outside-log); unknown: t/1": {Handover: mixed},
-		"its consumer may skip t/0":                                       {Handover: cutover.Handover{Findings: findings(cutover.OutsideLog)}, Possible: true},
+		"gap: t:0 offsets 50 to 59 or beyond (outside-log); unknown: t:1": {Handover: mixed},
+		"its consumer may skip t:0":                                       {Handover: cutover.Handover{Findings: findings(cutover.OutsideLog)}, Possible: true},
 	} {
 		if got := m.Summary(); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q in it", got, want)

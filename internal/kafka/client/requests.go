@@ -154,7 +154,7 @@ func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.
 		for _, t := range res[group].Topics {
 			for _, f := range t.Partitions {
 				if f.Err != nil && (!stable || f.Err != kerr.UnstableOffsetCommit) {
-					return nil, groupError(groups, group, fmt.Errorf("%s/%d: %w", f.Topic, f.Number, f.Err))
+					return nil, groupError(groups, group, fmt.Errorf("%s:%d: %w", f.Topic, f.Number, f.Err))
 				}
 			}
 		}

@@ -167,7 +167,7 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch,
 	}
 	for i, f := range found {
 		if errors.Is(f.Err, client.ErrNoAnswer) {
-			return fmt.Errorf("the coordinator of group %s did not answer for %s/%d", group, f.Topic, f.Number)
+			return fmt.Errorf("the coordinator of group %s did not answer for %s:%d", group, f.Topic, f.Number)
 		}
 		list[i].Offset, list[i].Err = f.Offset, f.Err
 	}

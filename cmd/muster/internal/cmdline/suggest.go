@@ -30,6 +30,10 @@ func unknownFlag(c *cli.Command, typed string) error {
 		if FindFlag(c, "etcd-endpoints") != nil {
 			return fmt.Errorf("no flag %s: Muster finds the cluster through etcd, so give etcd's URL with --etcd-endpoints", typed)
 		}
+	case "wait":
+		if c.HelpName == "muster groups describe" { // muster status has the flag, but leads here if it gets a name
+			return fmt.Errorf("no flag %s: to wait for one group, run muster groups verify NAME --wait DURATION", typed)
+		}
 	}
 	return fmt.Errorf("no flag %s%s", typed, DidYouMean("--", likelyNames(name, FlagNames(c))))
 }

@@ -41,7 +41,7 @@ func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 		}
 		c, task := m.Consumer, "join again"
 		if len(c.Revoking) > 0 {
-			task = "revoke " + topicsText(c.Revoking)
+			task = "revoke " + topicsText(c.Revoking, inSentence)
 		}
 		if c.Deadline != nil {
 			task += " within " + output.Age(&now, *c.Deadline) + ", or be removed"
@@ -62,16 +62,17 @@ func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
 		if m.Filter != nil {
 			subscription = fmt.Sprintf("regex(%s)=%s", *m.Filter, subscription)
 		}
-		output.Row(w, output.Cell(m.ID), c.Protocol, epoch, output.Cell(subscription), topicsText(c.Current), topicsText(c.Target), topicsText(c.Revoking),
+		output.Row(w, output.Cell(m.ID), c.Protocol, epoch, output.Cell(subscription),
+			topicsText(c.Current, inCell), topicsText(c.Target, inCell), topicsText(c.Revoking, inCell),
 			output.Cell(m.Host), output.Cell(output.Or(m.ClientID, "-")), output.Cell(output.Or(m.InstanceID, "-")), output.Age(m.Since, now))
 	}
 }
 
 // topicsText shows partitions as one word: audit/0,orders/0-3,7.
-func topicsText(topics map[string][]int32) string {
+func topicsText(topics map[string][]int32, separator string) string {
 	var parts []string
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		parts = append(parts, topic+"/"+safetext.Ranges(topics[topic]))
+		parts = append(parts, topic+separator+safetext.Ranges(topics[topic]))
 	}
 	return strings.Join(parts, ",")
 }

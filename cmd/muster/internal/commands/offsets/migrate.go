@@ -193,6 +193,9 @@ func printMigration(w io.Writer, r *migrate.Result) {
 	for _, one := range r.Refusals {
 		output.Say(w, "refused (%s): %s", one.Name, one.Text)
 	}
+	if slices.ContainsFunc(r.Refusals, func(one migrate.Refusal) bool { return one.Name == migrate.ByGroup }) {
+		return // A group that does not exist has no phase.
+	}
 	would := ""
 	if r.DryRun {
 		would = " (dry run, nothing was changed)"
