@@ -416,7 +416,8 @@ func (f facts) lastMoveBypassed(r row, began int64) bool {
 func (f facts) judgeReturn(r row) cutover.Range {
 	last, seen := f.lastSeen(r)
 	began := last.here
-	if !f.inRegistry() && last.there != none {
+	inherits := last.here == none && (f.members || f.Held) // a member that finds no offset key gets Kafka's offset
+	if (!f.inRegistry() || inherits) && last.there != none {
 		began = last.there
 	}
 	emptyLog := r.log.known() && r.log.start == r.log.end

@@ -180,12 +180,30 @@ func (f facts) decide(c cutover.Copies) plan {
 		}
 	}
 	p.renewals = f.renewals(p.rows)
-	p.after = f.stateAfter(c, p.rows)
+	p.after = f.stateAfter(c, f.withoutDeletedOffsets(p))
 	// The copier detects a rewind at Kafka only for offset keys that are no newer than the stored Seen. So while
 	// the group is at Kafka, a new value of Seen must be stored at once, before the group can come back to Muster.
 	urgent = urgent || (c.AtKafka && !f.members && c.Seen != f.before.Seen)
 	p.routine = !urgent && f.differsOnlyInRevisions(p.after)
 	return p
+}
+
+// withoutDeletedOffsets returns the plan's rows, except for the topics in which an operator has deleted all offsets of the stopped group.
+// The next comparison with Kafka has no rows for these topics either. A warning in between would make an import look like a loss.
+func (f facts) withoutDeletedOffsets(p plan) []row {
+	if f.members || len(p.deletes) == 0 {
+		return p.rows
+	}
+	deleted := map[string]bool{}
+	for _, d := range p.deletes {
+		deleted[d.Topic] = true
+	}
+	for _, r := range p.rows {
+		if r.key.ModRevision != 0 || r.inKafka != nil {
+			delete(deleted, r.Topic)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(p.rows), func(r row) bool { return deleted[r.Topic] })
 }
 
 // renewals returns the commits that replace plain-text marks in the metadata of the group's offsets in Kafka with marks

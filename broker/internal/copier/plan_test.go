@@ -485,6 +485,10 @@ func TestMoves(t *testing.T) {
 		{"return at Kafka's offset in phase dual", given{inspected, wasAtKafka, dual, ordinary(70), seen, members, logOf(60, 100)}, false, toMuster + "intact"},
 		{"return at the key in phase dual", given{inspected, wasAtKafka, dual, seen, members}, false, toMuster + "intact"},
 		{"return without any offset", given{inspected, wasAtKafka, noKey, seen, members}, false, toMuster + "unknown: t:0 from offset 10 (no-offset)"},
+		{"members return to an offset that only Kafka has", given{inspected, wasAtKafka, noKey, ordinary(70), seen, members}, false, toMuster + "intact"},
+		{"members return to such an offset outside the log", given{inspected, wasAtKafka, noKey, ordinary(5), seen, members}, false, toMuster + "unknown: t:0 from offset 5 (unseen)"},
+		{"a reader that never registers gets no offset from Kafka", given{inspected, wasAtKafka, noKey, ordinary(70), seen, committedHere(90)}, false,
+			toMuster + "unknown: t:0 from offset 10 (no-offset)"},
 		{"return without any offset at an empty log", given{inspected, wasAtKafka, noKey, seen, members, logOf(10, 10)}, false, toMuster + "intact"},
 	} {
 		after := c.given.plan().after
@@ -517,6 +521,8 @@ func TestDoubts(t *testing.T) {
 		{"neither side has an offset", given{noKey}, offsetless, offsetless},
 		{"neither side has an offset of an empty log", given{noKey, logOf(10, 10)}, "", ""},
 		{"neither side has an offset since the group is at Kafka", given{inspected, wasAtKafka, noKey}, offsetless, offsetless},
+		{"an operator has deleted a stopped group's offsets", given{copied, noKey}, "", ""},
+		{"an operator has deleted a running group's offsets", given{copied, noKey, members}, "", offsetless},
 		{"Kafka's clients read other topics", given{takenFor("u")}, missing, missing},
 		{"Kafka's clients have come already", given{taken}, "", ""},
 		{"a namesake is ahead", given{ordinary(70)}, larger, larger},

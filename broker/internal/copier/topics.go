@@ -71,8 +71,10 @@ func (f facts) namedWithoutOffsets() []string {
 		topics = slices.Concat(topics, f.before.Named)
 	}
 	hasOffsets := map[string]bool{}
+	// Consumers with offsets.storage=kafka need no offset keys, and so no nodes after a return to the old ZooKeeper.
+	commitsToKafka := f.Held && f.inRegistry() && !f.kafkaGroup
 	for _, r := range f.rows {
-		hasOffsets[r.Topic] = hasOffsets[r.Topic] || r.key.ModRevision != 0
+		hasOffsets[r.Topic] = hasOffsets[r.Topic] || r.key.ModRevision != 0 || (commitsToKafka && r.inKafka != nil)
 	}
 	for _, topic := range f.atKafka {
 		hasOffsets[topic] = true

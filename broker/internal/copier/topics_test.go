@@ -200,6 +200,10 @@ func TestATopicThatMembersNameIsRemembered(t *testing.T) {
 		{"the members' topics are unknown", given{namedBefore, members}, "[u]"},
 		{"the group runs without it", given{namedBefore, naming("t")}, "[]"},
 		{"the group has an offset in it at Kafka", given{namedBefore, func(f *facts) { f.atKafka = []string{"u"} }}, "[]"},
+		{"old consumers commit to Kafka alone", given{noKey, naming("t"), held, ordinary(70)}, "[]"},
+		{"Kafka clients at Muster commit to Kafka alone", given{noKey, naming("t"), kafkaMembers, held, ordinary(70)}, "[t]"},
+		{"a migrated group commits to Kafka alone", given{noKey, topic, naming("t"), held, ordinary(70)}, "[t]"},
+		{"Kafka's offset may be another client's", given{noKey, naming("t"), ordinary(70)}, "[t]"},
 		{"an operator deletes the group", given{namedBefore, noKey}, "[]"},
 	} {
 		if got := fmt.Sprint(append(given{copied}, c.given...).plan().after.Named); got != c.want {
