@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"time"
 )
 
 const dualClients = 8
@@ -19,6 +20,7 @@ var dualParts = []part{
 			return c.measureDual(ctx, "three daemons", 1.2)
 		})
 	}},
+	{"upstream", (*bench).dualInFrontOfKafka},
 }
 
 func withZooKeeper(p ports) []string { return []string{"--zookeeper-listen", loopback(p.zookeeper)} }
@@ -50,6 +52,55 @@ func (b *bench) withOffsetsIn(ctx context.Context, store string, f func(*cluster
 		return err
 	}
 	return f(c)
+}
+
+// dualInFrontOfKafka takes the latency of an old consumer's commit at a daemon with --kafka, before and during a migration.
+func (b *bench) dualInFrontOfKafka(ctx context.Context) error {
+	if !b.kafkas {
+		b.progress("upstream is left out: it needs -kafka")
+		return nil
+	}
+	kafka, err := b.startKafka44(ctx, commitOf, false, "group.initial.rebalance.delay.ms=0")
+	if err != nil {
+		return err
+	}
+	defer kafka.kill()
+	p, err := freePorts()
+	if err != nil {
+		return err
+	}
+	d, err := b.startCommits(ctx, "dual-upstream", append(withZooKeeper(p), "--kafka", kafka.address)...)
+	if err != nil {
+		return err
+	}
+	defer d.Kill()
+	d.zookeeper = loopback(p.zookeeper)
+	c := &cluster{b: b, daemons: []*daemon{d}}
+	if err := c.newRouter().awaitCoordinators(ctx); err != nil {
+		return err
+	}
+	const warmRuns = 6 // for the JVM's compiler
+	for run := -warmRuns; run < b.runs; run++ {
+		for i, k := range dualKinds {
+			if k.load.zookeeper == 0 {
+				continue
+			}
+			name := "with --kafka: " + k.name
+			l, err := c.dualLoad(ctx, k, fmt.Sprintf("run-%d-kind-%d", run, i))
+			if err != nil {
+				return fmt.Errorf("prepare %s: %w", name, err)
+			}
+			r, err := l.run(max(b.commits, 2*time.Second), 0) // a group's first dual commit waits for its hold
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			if run >= 0 {
+				b.figure("dual", name+", p50", "ms").add(ms(r.p50))
+				b.figure("dual", "… "+name+", p99", "ms").add(ms(r.p99))
+			}
+		}
+	}
+	return nil
 }
 
 // dualKind is a client of the section dual.

@@ -124,7 +124,7 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
 	flag.DurationVar(&o.failing, "failing", 5*time.Minute, "how long one partition keeps failing in section deploys")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in deploys, commits, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in deploys, commits, dual, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
