@@ -1,5 +1,5 @@
 # Optional: the nodes of compose.yaml with TLS, passwords and rights. Kafka clients use
-# 172.30.92.11:9093. Run `muster cluster init` as in docs/deploy.md#compose, then:
+# 172.30.92.11:9093. Run `muster cluster init` as in docs/deploy-containers.md#compose, then:
 #
 #   docker compose -f compose.yaml -f secure.yaml up --build --wait
 #

@@ -1,6 +1,6 @@
 # An example of workers: three pods of `muster run` share the topic shards, in the group crawl.
 # A roll moves no partition, and stops at the first pod of a broken build. Replace the image with
-# one that has muster and your program. Needs the Secret crawl-profile; docs/deploy.md says how to
+# one that has muster and your program. Needs the Secret crawl-profile; docs/deploy-containers.md says how to
 # make it.
 apiVersion: v1
 kind: Service

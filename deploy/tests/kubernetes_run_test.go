@@ -143,7 +143,7 @@ func (p *pods) exercise() {
 func TestKubernetesEmbedded(t *testing.T) {
 	soakOnly(t, "builds the image")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.3.0/24"))
-	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, deployPage, "Kubernetes"))}, "").exercise()
+	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, containersPage, "Kubernetes"))}, "").exercise()
 }
 
 // etcdSecret returns a directory with the Secret muster-etcd, as the page makes it.
@@ -180,7 +180,7 @@ func TestKubernetesExternal(t *testing.T) {
 		cmd.Env = environment(env)
 		return cmd.Run() == nil
 	}, etcd)
-	dir := runBlock(t, "An existing etcd", "role grant-permission", env)
+	dir := runBlock(t, "Give the daemons a user", "role grant-permission", env)
 	user := t.TempDir()
 	run(t, time.Minute, "cp", filepath.Join(dir, "password"), user)
 	ca := t.TempDir()
@@ -188,11 +188,11 @@ func TestKubernetesExternal(t *testing.T) {
 	startPods(t, n, m, map[string]string{"muster-etcd-ca": ca, "muster-etcd-user": user}, hosts).exercise()
 }
 
-// runBlock runs the one block of a chapter that has this text, in a directory of its
+// runBlock runs the one block of a chapter of etcdPage that has this text, in a directory of its
 // own, which it returns.
 func runBlock(t *testing.T, title, text string, env map[string]string) string {
 	t.Helper()
-	for _, c := range onPage(t, deployPage) {
+	for _, c := range onPage(t, etcdPage) {
 		for _, b := range c.blocks {
 			if c.title != title || !b.runs() || !strings.Contains(b.text, text) {
 				continue

@@ -25,13 +25,15 @@ import (
 // A line "<!-- test: TITLE -->" runs that chapter of stepsFile, which the reader need not see.
 
 const (
-	deployPage   = "docs/deploy.md"
-	operatePage  = "docs/operate.md"
-	recoveryPage = "docs/troubleshoot.md"
-	securePage   = "docs/secure.md"
-	runningPage  = "docs/secure-running.md"
-	releasedPage = "deploy/tests/testdata/released/guides.txt"
-	stepsFile    = "deploy/tests/testdata/steps.txt"
+	deployPage     = "docs/deploy.md"
+	etcdPage       = "docs/deploy-etcd.md"
+	containersPage = "docs/deploy-containers.md"
+	operatePage    = "docs/operate.md"
+	recoveryPage   = "docs/troubleshoot.md"
+	securePage     = "docs/secure.md"
+	runningPage    = "docs/secure-running.md"
+	releasedPage   = "deploy/tests/testdata/released/guides.txt"
+	stepsFile      = "deploy/tests/testdata/steps.txt"
 	// localCluster is the chapter of stepsFile that starts three daemons and a consumer.
 	localCluster = "a cluster to lose"
 	// threeMachines is the chapter of deployPage with which other pages continue.
@@ -157,7 +159,7 @@ func titled(t *testing.T, chapters []*chapter, title string) *chapter {
 	return chapters[i]
 }
 
-// TestDeploymentGuide runs the page on deployment from top to bottom, as a reader with
+// TestDeploymentGuide runs the pages on deployment from top to bottom, as a reader with
 // a fresh checkout would. The three machines go on to an upgrade and to the loss of a disk.
 func TestDeploymentGuide(t *testing.T) {
 	soakOnly(t, "builds a static binary and boots three machines")
@@ -168,7 +170,7 @@ func TestDeploymentGuide(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(t, time.Minute, "cp", "testdata/scp", bin)
-	chapters := onPage(t, deployPage)
+	chapters := slices.Concat(onPage(t, deployPage), onPage(t, etcdPage), onPage(t, containersPage))
 	machines := titled(t, chapters, threeMachines)
 	machines.blocks = slices.Concat(machines.blocks,
 		titled(t, onPage(t, operatePage), "Upgrade").blocks,

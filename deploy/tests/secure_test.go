@@ -60,7 +60,7 @@ func TestSecureManifest(t *testing.T) {
 
 func TestSecureCompose(t *testing.T) {
 	soakOnly(t, "builds the image")
-	checkout := runChapter(t, deployPage, "Compose")
+	checkout := runChapter(t, containersPage, "Compose")
 	up := startServices(t, loadCompose(t, "secure.yaml"), checkout)
 	checkSecured(t, &nodes{ids: []int{1, 2, 3}, tool: up.containers[0].tool}, checkout+"/secrets/compose/ca.pem", "172.30.92.11",
 		"172.30.92.11", "172.30.92.12", "172.30.92.13")
@@ -71,7 +71,7 @@ func TestSecureCompose(t *testing.T) {
 func TestSecureKubernetes(t *testing.T) {
 	soakOnly(t, "builds the image")
 	need(t, "curl")
-	dir := runChapter(t, deployPage, "Kubernetes")
+	dir := runChapter(t, containersPage, "Kubernetes")
 	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
 	applyPatch(m)
 	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), m,

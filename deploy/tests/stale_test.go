@@ -22,7 +22,7 @@ const staleFor = 30 * time.Second
 func TestRollWithStaleNames(t *testing.T) {
 	soakOnly(t, "builds the image")
 	need(t, "curl")
-	dir := runChapter(t, deployPage, "Kubernetes")
+	dir := runChapter(t, containersPage, "Kubernetes")
 	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
 	applyPatch(m)
 	n := newNetwork(t, netip.MustParsePrefix("10.90.9.0/24"))

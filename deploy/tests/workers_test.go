@@ -64,7 +64,7 @@ func TestKubernetesWorkers(t *testing.T) {
 	good := buildCrawler(t, `fmt.Println("claim", os.Args[1], os.Getenv("MUSTER_MEMBER"), os.Getenv("MUSTER_FENCE")); time.Sleep(time.Hour)`)
 	broken := buildCrawler(t, `fmt.Println("broken at", time.Now()); os.Exit(1)`)
 
-	dir := runChapter(t, deployPage, "Kubernetes")
+	dir := runChapter(t, containersPage, "Kubernetes")
 	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
 	applyPatch(m)
 	daemons := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), m,

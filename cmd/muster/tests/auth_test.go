@@ -276,7 +276,7 @@ func TestWrongPassword(t *testing.T) {
 func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
 	parallel(t)
 	g := newGuarded(t)
-	page, err := os.ReadFile("../../../docs/deploy.md")
+	page, err := os.ReadFile("../../../docs/deploy-etcd.md")
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

@@ -1,6 +1,6 @@
 # Three nodes, each a broker and a member of the etcd cluster that they form. Needs
 # Kubernetes 1.28 or later (the label with a pod's ordinal) and the Secret muster-etcd
-# with ca.crt, tls.crt and tls.key; docs/deploy.md says how to make it.
+# with ca.crt, tls.crt and tls.key; docs/deploy-containers.md says how to make it.
 apiVersion: v1
 kind: Service
 metadata:

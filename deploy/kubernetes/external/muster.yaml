@@ -1,6 +1,6 @@
 # Brokers on an existing etcd cluster. Set the addresses of that etcd in
 # the ConfigMap. Needs Kubernetes 1.28 or later (the label with a pod's ordinal), and
-# two things that docs/deploy.md says how to make: the ConfigMap muster-etcd-ca
+# two things that docs/deploy-containers.md says how to make: the ConfigMap muster-etcd-ca
 # with ca.crt, and the Secret muster-etcd-user with the user's password.
 #
 # That etcd must compact its history (--auto-compaction-mode=periodic
