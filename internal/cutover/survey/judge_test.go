@@ -577,7 +577,7 @@ const trapped, rests = "has offsets from Muster", "is known to rest"
 func TestEachRetention(t *testing.T)  { checkVerdicts(t, eachRetention) }
 func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
 
-// The guide's table of situations has the word "nothing" where no command can tell of a loss.
+// The guide's table of situations has the word "nothing", or a case in its last column, where no command can tell of a loss.
 func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 	notes := map[string]string{ // by the beginning of the table's row
 		"A tool, MirrorMaker":                "MirrorMaker",
@@ -600,8 +600,13 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		t.Fatal(err)
 	}
 	unseen := strings.Join(r.ending().Unseen, "\n")
+	isSilent := func(cells []string) bool {
+		return strings.Contains(cells[2], "**skips**") && (strings.Contains(cells[3], "nothing") || strings.TrimSpace(cells[4]) != "")
+	}
+	silent := 0
 	for line := range strings.Lines(string(guide)) {
-		if cells := strings.Split(line, "|"); len(cells) == 5 && strings.Contains(cells[3], "nothing") {
+		if cells := strings.Split(line, "|"); len(cells) == 6 && isSilent(cells) {
+			silent++
 			isNamed := false
 			for row, note := range notes {
 				isNamed = isNamed || (strings.HasPrefix(cells[1], " "+row) && strings.Contains(unseen, note))
@@ -610,6 +615,9 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 				t.Errorf("no note of finish names this loss:%s", cells[1])
 			}
 		}
+	}
+	if silent < len(notes) {
+		t.Errorf("found %d such rows in the guide, want at least %d", silent, len(notes))
 	}
 }
 
