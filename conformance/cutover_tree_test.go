@@ -241,8 +241,10 @@ func (e *oldTree) differentTopics() {
 		return member
 	}
 	a, b := start(e.behind.zookeeper, "/kafka", "orders"), start(e.behind.zookeeper, "/kafka", "ordinals")
-	for partition := range e.behind.ends("orders") { // a partition without an offset would be an obstacle too
-		e.put(a, fmt.Sprint("/kafka/consumers/shop/offsets/orders/", partition), "0")
+	for _, topic := range []string{"orders", "ordinals"} { // a partition without an offset would be an obstacle too
+		for partition := range e.behind.ends(topic) {
+			e.put(a, fmt.Sprintf("/kafka/consumers/shop/offsets/%s/%d", topic, partition), "0")
+		}
 	}
 	e.says(1, "cutover status shop", `different-topics: .*orders; ordinals; move all`)
 	const unread, lags = `only consumers that wait for the group subscribe to topic orders`, ` [1-9]\d* +different-topics`
