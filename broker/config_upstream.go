@@ -57,7 +57,7 @@ func (c *Config) upstreamSettings() []Setting {
 		{Flag: "kafka-topics", field: &c.KafkaTopics, Default: "", DefaultText: "all topics",
 			Help: "serve only the topics of Kafka whose whole name matches `REGEX`"},
 		{Flag: "kafka-lanes", field: &c.KafkaLanes, Default: 32, min: 1, max: 1024,
-			Help: "number of produce requests that can be in flight to each upstream broker"},
+			Help: "number of produce requests that can be in flight to each of Kafka's brokers"},
 		{Flag: "kafka-buffer", field: &c.KafkaBuffer, Default: 128 << 20, min: 16 << 20, max: 1 << 40,
 			Help: "`BYTES` of memory for records that were fetched from Kafka"},
 	}, c.KafkaCredentials.Settings()...)

@@ -95,7 +95,7 @@ func New(o Options) *Holds {
 	}
 	metric.GaugeFunc(o.Metrics, "kafka_groups_held", "Groups that this daemon holds in Kafka.",
 		func() int { return h.count(func(g *group) bool { return g.held() }) })
-	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which an upstream client waits for the release.",
+	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which a client at Kafka waits for the release.",
 		func() int { return h.count(func(g *group) bool { return g.held() && len(g.others) > 0 }) })
 	return h
 }

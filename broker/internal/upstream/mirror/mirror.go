@@ -87,8 +87,8 @@ func Open(ctx context.Context, o Options) (*Mirror, error) {
 		m.brokers.Close()
 		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)
 	}
-	metric.GaugeFunc(o.Metrics, "kafka_topics", "Upstream topics whose metadata is synced to the registry, without those that are gone.", func() int { return m.count(false) })
-	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Upstream topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
+	metric.GaugeFunc(o.Metrics, "kafka_topics", "Kafka's topics whose metadata is synced to the registry, without those that are gone.", func() int { return m.count(false) })
+	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Kafka's topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
 	// Clients that name a topic would be served without this, but a list of all topics would be short.
 	if m.pass(ctx, time.Time{}) {
 		m.awaitAll(ctx)

@@ -29,7 +29,7 @@ func Command() *cli.Command {
 		Name:        "brokers",
 		Usage:       "show the daemons, by broker id, and whether they are up",
 		Aliases:     []string{"daemons"},
-		Description: "Each daemon registers as a broker: daemon 2 is the one with --broker-id 2. With --kafka, the upstream brokers are not listed.",
+		Description: "Each daemon registers as a broker: daemon 2 is the one with --broker-id 2. With --kafka, Kafka's own brokers are not listed.",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the daemons", Flags: connect.Flags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
 			{Name: "describe", Usage: "show a daemon and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: connect.Flags(), Action: describeBroker},

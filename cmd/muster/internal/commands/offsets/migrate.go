@@ -28,12 +28,12 @@ const migrateTimeout = time.Minute
 
 func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "[GROUP…]",
-		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to the topic, under the name of another `GROUP`"})...),
+		Name: "migrate", Usage: "move a group's offsets from the registry to __consumer_offsets, and back, while it runs", ArgsUsage: "[GROUP…]",
+		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to __consumer_offsets, under the name of another `GROUP`"})...),
 		Subcommands: []*cli.Command{
 			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(several.MatchFlag()), Action: migrateStatus},
-			{Name: "advance", Usage: "advance one phase toward the topic; for a group without a migration, that begins one", ArgsUsage: "[GROUP…]",
+			{Name: "advance", Usage: "advance one phase toward __consumer_offsets; for a group without a migration, that begins one", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(migrateFlags()...), Action: migrateStep(migrate.Advance)},
 			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(migrateFlags()...), Action: migrateStep(migrate.Rollback)},

@@ -18,7 +18,7 @@ import (
 func Command() *cli.Command {
 	cmd := &cli.Command{
 		Name:  "offsets",
-		Usage: "show, move and change the offsets of groups, in the registry and in the topic",
+		Usage: "show, move and change the offsets of groups, in the registry and in __consumer_offsets",
 		Subcommands: []*cli.Command{
 			{Name: "show", Usage: "show a group's offsets in both stores side by side", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showOffsets},
 			{Name: "lag", Usage: "show how far a group is behind, by store", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showLag},
