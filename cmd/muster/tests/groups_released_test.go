@@ -57,6 +57,7 @@ var corrections = []substitution{
 	{`suspicions; looking again`, "possible problems; checking again"},
 	{`give back`, "revoke"},
 	{`^((?:ownerless|moving|shared)[^:\n]*: \w+)/`, "$1:"},
+	{`^(pending for [^\n]* must revoke \w+)/`, "$1:"},
 	{`is due it and has not claimed`, "is assigned but has not claimed"},
 	{`is due it and has not taken`, "is assigned but has not acknowledged"},
 	{`is due it`, "is assigned to it"},
