@@ -74,7 +74,7 @@ func (m *measure) String() string {
 	return text
 }
 
-// printComparisons prints a table for each section, in Markdown, as docs/performance.md has them.
+// printComparisons prints a table for each section, in Markdown.
 func printComparisons(w io.Writer, comparisons []*comparison) error {
 	// A table is a section, whatever was measured between its lines.
 	var sections []string

@@ -1,5 +1,5 @@
-// Command figures measures the figures in docs/performance.md. It uses Muster as its users do,
-// through processes, sockets and signals, and links none of its code.
+// Command figures measures the figures in docs/performance.md, and many that only it prints. It uses
+// Muster as its users do, through processes, sockets and signals, and links none of its code.
 //
 //	main.go        flags, order, output
 //	figure.go      what a figure is, and how it is printed
@@ -56,12 +56,28 @@
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
 //
+// # Benchmarks elsewhere
+//
+// These need the setup of a test, and run from the top of the repository. The first needs root, and
+// the last needs Chromium and a build of muster.
+//
+//	go test -C deploy/tests -run '^$' -bench Cut -benchtime 3x -timeout 30m
+//	go test ./cmd/muster/tests -run '^$' -bench 'WatchOfHistory|WorkerCommits' -benchtime 5x
+//	go test -C conformance -run '^$' -bench 'Page$|PageAtScale|Observer$' -benchtime 5x -timeout 30m -binary FILE
+//
 // # A large company
 //
 // In scale_daemon.go each group is one session that sends the requests of Kafka 0.8.2's consumer, and
 // then pings. Sessions are opened 32 at a time, and start at once. A group's heap is what 500 of them
 // add to the live heap of a daemon with --http, so it includes the connection and the embedded etcd. The
-// part cap needs root, for a control group.
+// part cap needs root, for a control group. Starts are slower than ZooKeeper's because a claim writes four
+// keys in etcd: the node, its metadata, that of its parent, and an entry of the history.
+//
+// # Dual commits
+//
+// With __consumer_offsets in etcd, both halves of a setData share one transaction if the client's daemon
+// coordinates its group, as each does here. At another daemon, on disk, or with --kafka, the ZooKeeper
+// port writes the registry first and then the topic.
 //
 // # Takeover
 //
