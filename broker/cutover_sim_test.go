@@ -25,7 +25,7 @@ import (
 // and for no clean move, and following the advice must end where Muster can be switched off.
 func TestCutoverByAnOperator(t *testing.T) {
 	t.Parallel()
-	for _, seed := range soak.Seeds(t, soak.Rounds(2, 60), 111, 1008, 2058) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(2, 60), 111, 1008, 2058, 4717514020744) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inEstate(t, seed, func(e *estate) {
 				if seed%7 < 2 {
@@ -249,14 +249,16 @@ func selectionsIn(command string) (list []transfer.Selection) {
 }
 
 // request returns the refusal of a take or a return.
-func (a *app) request(action string) string {
+func (a *app) request(action string) string { return a.send(cutover.Request{Action: action}) }
+
+func (a *app) send(r cutover.Request) string {
 	e, moves := a.e, []cutover.Move{{Group: a.group}}
 	if !e.flag {
 		return cutover.NoFlag
 	}
-	e.must(cutover.Request{Action: action}.Send(e.ctx, e.store, "", moves, 2*time.Minute, new(atomic.Int64)))
+	e.must(r.Send(e.ctx, e.store, "", moves, 2*time.Minute, new(atomic.Int64)))
 	refusal := *cmp.Or(moves[0].Error, new(""))
-	e.note("%s %s: %s, %v", action, a.group, refusal, cutover.AwaitCopies(e.ctx, e.store, "", a.group))
+	e.note("%s %s: %s, %v", r.Action, a.group, refusal, cutover.AwaitCopies(e.ctx, e.store, "", a.group))
 	return refusal
 }
 

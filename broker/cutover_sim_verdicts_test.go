@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -400,11 +401,51 @@ var verdictCases = map[string]func(*estate, *app){
 		a.followNext()
 		e.wantFinish(true, "")
 	},
-	"a return of a group at Kafka is no bypass": func(e *estate, a *app) {
+	"a forced return of a group at Kafka is no bypass": func(e *estate, a *app) {
 		a.request(cutover.ActionTake)
 		a.deploy(cutover.Kafka)
-		a.request(cutover.ActionReturn)
+		e.want("the refusal", a.send(cutover.Request{Action: cutover.ActionReturn, IgnoreReaders: true}), "")
 		e.want("verify fails", a.verifyFails(), false)
+	},
+	"a stray takes no group from its consumers at Kafka": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.deploy(cutover.Kafka)
+		a.start(cutover.ZooKeeper)
+		time.Sleep(10 * time.Second)
+		e.want("the stray reads", a.pods[cutover.ZooKeeper].reads.Load(), false)
+		e.want("its place", a.status().At, survey.Split)
+		a.stopAt(cutover.ZooKeeper)
+		time.Sleep(10 * time.Second)
+		e.want("verify fails", a.verifyFails(), false)
+	},
+	"a group rolls from Kafka back to ZooKeeper": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.start(cutover.Kafka)
+		a.start(cutover.ZooKeeper)
+		a.stopAt(cutover.Muster) // before the copier has seen the consumer at Kafka
+		time.Sleep(time.Second)
+		e.want("it is at Muster", a.isHere(), true)
+		a.stopAt(cutover.Kafka)
+		e.await("the stray reads", a.reads)
+	},
+	"a stray takes no group while Kafka does not say whether its consumers still run": func(e *estate, a *app) {
+		a.deploy(cutover.Muster)
+		a.deploy(cutover.Kafka)
+		e.kafka.ControlKey(int16(kmsg.DescribeGroups), func(kmsg.Request) (kmsg.Response, error, bool) {
+			e.kafka.KeepControl()
+			return nil, errors.New("the broker restarts"), true
+		})
+		a.start(cutover.ZooKeeper)
+		time.Sleep(time.Minute)
+		e.want("it is at Muster", a.isHere(), true)
+	},
+	"a return waits for the consumers at Kafka": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		a.deploy(cutover.Kafka)
+		refusal := a.request(cutover.ActionReturn)
+		e.want("the refusal "+refusal+" names Kafka and the flag", strings.Contains(refusal, "at Kafka") && strings.Contains(refusal, "--force readers"), true)
+		a.stop()
+		e.want("the refusal", a.request(cutover.ActionReturn), "")
 	},
 	"a bypass stays after its replay": func(e *estate, a *app) {
 		a.deploy(cutover.Kafka)

@@ -271,3 +271,25 @@ func (c *Copier) Taken(ctx context.Context, group string) bool {
 	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
 	return !hold.Held && len(hold.Others) > 0
 }
+
+// ClientsAtKafka names the consumers that read a group at Kafka now, or returns "". Clients that only share the group's
+// name do not count. If Kafka does not answer, ClientsAtKafka goes by the copier's last comparison with Kafka.
+func (c *Copier) ClientsAtKafka(ctx context.Context, group string) (string, error) {
+	stored, err := cutover.ReadCopies(ctx, c.opts.Store, c.opts.Root, group)
+	if err != nil || stored.Shared {
+		return "", err
+	}
+	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
+	ranAtLastCheck := stored.AtKafka && stored.RestingSince.IsZero()
+	switch {
+	case hold.Held:
+		return "", nil
+	case hold.Problem != "" && ranAtLastCheck:
+		return "they ran at the last check, and Kafka does not answer now", nil
+	}
+	var clients groupapi.Hold
+	for _, m := range hold.Others {
+		clients.Others = append(clients.Others, groupapi.KafkaMember(m))
+	}
+	return clients.Clients(), nil
+}

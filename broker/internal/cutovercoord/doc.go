@@ -32,8 +32,8 @@
 //
 // # Returning a group
 //
-//  1. Write "returning", if nothing reads the group here. A forced return idles the members, and
-//     waits until they have released their partitions.
+//  1. Write "returning", if nothing reads the group here or at Kafka. A forced return idles the
+//     members, and waits until they have released their partitions.
 //  2. Release the hold in Kafka.
 //  3. Write the offsets to the old ZooKeeper.
 //  4. Delete the blocker and its owner nodes. Once the blocker is gone, no repeated step writes offsets.

@@ -38,6 +38,7 @@ type turn struct {
 	requestLease                  registry.LeaseID
 	ignoreReaders                 bool // by the request
 	awaitsOwners                  bool // see judgeStrategy
+	awaitsKafka                   bool // consumers at Kafka keep the group from returning, and no event will say when they stop
 	reported                      registry.KV
 	copied                        int64 // see cutover.Copies.Seen
 	migratedMs                    int64 // see choice

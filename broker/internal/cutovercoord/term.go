@@ -272,7 +272,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 // nextDeadline returns how soon time alone can change the decision, or 0.
 func (t *turn) nextDeadline() time.Duration {
 	switch {
-	case t.Wanted, t.awaitsOwners, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
+	case t.Wanted, t.awaitsOwners, t.awaitsKafka, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
 		return maxRetry
 	case t.record.New && !t.runsHere():
 		return unusedLimit

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
@@ -39,6 +40,7 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	u.here = keys.Parse(t.opts.Root, g.name, s.WithPrefix(u.keys.Prefix()))
 	u.Facts = u.here.Authority(g.name, nil, keys.Unregistered{}) // commit compares the record
 	u.InZooKeeper = record.State != cutover.Here
+	u.Upstream = authority.Answered("") // nextStep asks Kafka before a return
 	if kv, exists := s.Get(viewCutover, t.paths.Wanted(g.name)); exists {
 		u.wantedAt, u.Wanted = kv.ModRevision, g.wanted.age(kv.ModRevision) < cutover.WantedFor
 	}
@@ -162,7 +164,8 @@ func (t *turn) readRegistrations(names []string) error {
 	return err
 }
 
-// nextStep decides. It looks for readers that never register only if they matter, because the view has no commits.
+// nextStep decides. It looks for readers that never register, and for consumers at Kafka, only if they
+// matter, because the view shows neither.
 func (t *turn) nextStep() (next step, refusal string, _ error) {
 	next, refusal = decide(t.facts)
 	if t.record.State != cutover.Here || !next.leaves() || t.ignoreReaders {
@@ -174,6 +177,14 @@ func (t *turn) nextStep() (next step, refusal string, _ error) {
 	}
 	found := t.here.Authority(t.name, nil, u)
 	t.Reader, t.Guards = found.Reader, found.Guards
+	if next == stepBeginReturn {
+		clients, err := t.opts.ClientsAtKafka(t.ctx, t.name)
+		if err != nil {
+			return stepNone, "", err
+		}
+		t.Upstream = authority.Answered(clients)
+		t.awaitsKafka = clients != ""
+	}
 	next, refusal = decide(t.facts)
 	return next, refusal, nil
 }

@@ -284,10 +284,11 @@ func (w *world) startDaemon() {
 	w.txn(nil, registry.Put(paths.Source(d.id), []byte(`{"version":1,"address":"old"}`), 0))
 	var sessions []*registry.Session
 	c := cutovercoord.New(cutovercoord.Options{BrokerID: d.id, Address: "old", Store: d, ViewStore: d, Root: root, Metrics: prometheus.NewRegistry(),
-		Logger:    slog.New(slog.NewTextHandler(&w.log, nil)),
-		ClusterID: func() string { return "production" },
-		Audit:     func(context.Context, string) cutover.Findings { return cutover.Findings{} },
-		Release:   func(ctx context.Context, _ string) error { return d.send(ctx, "", func() error { return nil }) },
+		Logger:         slog.New(slog.NewTextHandler(&w.log, nil)),
+		ClusterID:      func() string { return "production" },
+		Audit:          func(context.Context, string) cutover.Findings { return cutover.Findings{} },
+		Release:        func(ctx context.Context, _ string) error { return d.send(ctx, "", func() error { return nil }) },
+		ClientsAtKafka: func(context.Context, string) (string, error) { return "", nil },
 		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
 			s := &session{d: d}
 			s.ctx, s.close = context.WithCancel(w.ctx)

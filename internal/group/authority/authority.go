@@ -122,7 +122,7 @@ var rows = []row{
 	{ByUnasked, "", func(f Facts) bool { return !f.KafkaMembers.given },
 		FinishRollback | Release, 0, "internal error: the coordinator was not asked for the Kafka clients of group {group}"},
 	{ByUnasked, "", func(f Facts) bool { return !f.Upstream.given },
-		Migrate | Advance | Rollback | FinishRollback, 0, "internal error: Kafka was not asked for the clients of group {group}"},
+		Migrate | Advance | Rollback | FinishRollback | Return | Follow, 0, "internal error: Kafka was not asked for the clients of group {group}"},
 
 	{ByCutover, "the old ZooKeeper has the group", func(f Facts) bool { return f.InZooKeeper },
 		Reset | Rewind | Delete | DeleteGroup | DeleteByRequest | Migrate | Advance | Copy | Release | EndHold, Join | JoinKafka | Commit | Hold | Read,
@@ -157,6 +157,9 @@ var rows = []row{
 		Reset | erases | DeleteGroup | DeleteByRequest | DeleteNode | Copy | Release | EndHold | Return | Follow, 0, "{reader}; stop it first"},
 	{ByReaders, "it keeps the group's offsets at the ZooKeeper port", func(f Facts) bool { return f.Exclusive && !f.KafkaGroup },
 		JoinKafka, 0, "{reader}; Kafka clients cannot share the group with it, so stop it first"},
+	// The daemons do not watch a returned group, so they could not tell these clients' progress from a loss.
+	{ByReaders, "it has clients that read at Kafka", Facts.readsAtKafka,
+		Return | Follow, 0, "it has consumers at Kafka: {upstream}; stop them first"},
 	// Nothing keeps the two sides apart in phase registry.
 	{ByKafka, "it has clients at Kafka", func(f Facts) bool { return f.Upstream.value != "" },
 		Rollback | FinishRollback, 0, "the upstream group has clients, whose commits would not reach the registry: {upstream}; stop them first"},
