@@ -229,7 +229,7 @@ func (d *Daemon) offsetsError() error {
 			continue
 		}
 		if err := e.Failure(); err != nil {
-			return fmt.Errorf("groups cannot commit to %s:%d: %w", topic.Name, p.Number, err)
+			return fmt.Errorf("groups cannot commit to %s: %w", safetext.Partition(topic.Name, p.Number), err)
 		}
 	}
 	return nil

@@ -107,7 +107,7 @@ func (c *checker) checkDisk(id int32, kv registry.KV) {
 		byCode[code] = append(byCode[code], p)
 	}
 	for code, list := range byCode {
-		what := safetext.More(fmt.Sprintf("daemon %d cannot use the log of %s:%d", id, list[0].Topic, list[0].Number), len(list)-1)
+		what := safetext.More(fmt.Sprintf("daemon %d cannot use the log of %s", id, safetext.Partition(list[0].Topic, list[0].Number)), len(list)-1)
 		moving := span{c.root.PartitionState(list[0].Topic, list[0].Number), false}
 		f := c.suspect(code, kv, what, append(c.aroundTopic(list[0].Topic), moving)...)
 		f.lease = 0 // the broker is alive

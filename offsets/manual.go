@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -173,7 +174,7 @@ func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.
 	m.mu.Lock()
 	for c, offset := range list {
 		if offset < 0 {
-			answers[c.Partition] = fmt.Errorf("commit %s:%d at %d: offsets begin at 0", c.Partition.Topic, c.Partition.Number, offset)
+			answers[c.Partition] = fmt.Errorf("commit %s at %d: offsets begin at 0", safetext.Partition(c.Partition.Topic, c.Partition.Number), offset)
 			continue
 		}
 		left = append(left, Commit{Partition: c.Partition, Token: c.Token, Offset: offset, Previous: m.revisions[c.Partition]})
@@ -217,13 +218,13 @@ func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[regi
 		switch {
 		case out.Stored:
 		case out.Fenced:
-			answers[c.Partition] = fmt.Errorf("commit %s:%d: %w", c.Partition.Topic, c.Partition.Number, ErrFenced)
+			answers[c.Partition] = fmt.Errorf("commit %s: %w", safetext.Partition(c.Partition.Topic, c.Partition.Number), ErrFenced)
 		case out.Err != nil:
 			if passing(out.Err) && !refused && !errors.Is(out.Err, registry.ErrPermission) {
 				again, away = append(again, c), true
 			}
 		default:
-			answers[c.Partition] = fmt.Errorf("commit %s:%d: %w", c.Partition.Topic, c.Partition.Number, ErrOverwritten) // unless a retry succeeds
+			answers[c.Partition] = fmt.Errorf("commit %s: %w", safetext.Partition(c.Partition.Topic, c.Partition.Number), ErrOverwritten) // unless a retry succeeds
 			c.Previous = out.Now.Revision
 			again = append(again, c)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -215,7 +216,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		}
 		// Report the error. A consumer that took it for "nothing committed" would start at
 		// another offset, and skip or repeat records.
-		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s:%d: %w", claims[i].Partition.Topic, claims[i].Partition.Number, client.ExplainDenial(t.channel.Dialer, err))}
+		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", safetext.Partition(claims[i].Partition.Topic, claims[i].Partition.Number), client.ExplainDenial(t.channel.Dialer, err))}
 	}
 	return nil
 }
@@ -252,7 +253,7 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 		case errors.Is(err, kerr.IllegalGeneration):
 			outcomes[i] = Outcome{Fenced: true, Now: Position{Offset: None}}
 		default:
-			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s:%d: %w", c.Partition.Topic, c.Partition.Number, client.ExplainDenial(t.channel.Dialer, err))}
+			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s: %w", safetext.Partition(c.Partition.Topic, c.Partition.Number), client.ExplainDenial(t.channel.Dialer, err))}
 		}
 	}
 	return outcomes, nil

@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
@@ -117,7 +118,7 @@ func (s *Server) CreateTopic(ctx context.Context, topic string, partitions int32
 // and headers, connect any Kafka client to Address.
 func (s *Server) Produce(ctx context.Context, topic string, partition int32, values ...string) error {
 	if err := s.produce(ctx, topic, partition, values); err != nil {
-		return fmt.Errorf("produce to %s:%d: %w", topic, partition, err)
+		return fmt.Errorf("produce to %s: %w", safetext.Partition(topic, partition), err)
 	}
 	return nil
 }

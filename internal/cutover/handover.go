@@ -93,15 +93,15 @@ type Range struct {
 
 func (r Range) String() string {
 	if r.PastEnd {
-		return fmt.Sprintf("%s:%d before offset %d, which was past the end of the log (%s)", r.Topic, r.Partition, r.From, r.Cause)
+		return fmt.Sprintf("%s before offset %d, which was past the end of the log (%s)", safetext.Partition(r.Topic, r.Partition), r.From, r.Cause)
 	}
 	if r.To <= r.From {
-		return fmt.Sprintf("%s:%d from offset %d (%s)", r.Topic, r.Partition, r.From, r.Cause)
+		return fmt.Sprintf("%s from offset %d (%s)", safetext.Partition(r.Topic, r.Partition), r.From, r.Cause)
 	}
 	if r.Cause == OutsideLog || r.Cause == Overtaken { // the consumer may also have skipped the records that the log still had
-		return fmt.Sprintf("%s:%d offsets %d to %d or beyond (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
+		return fmt.Sprintf("%s offsets %d to %d or beyond (%s)", safetext.Partition(r.Topic, r.Partition), r.From, r.To-1, r.Cause)
 	}
-	return fmt.Sprintf("%s:%d offsets %d to %d (%s)", r.Topic, r.Partition, r.From, r.To-1, r.Cause)
+	return fmt.Sprintf("%s offsets %d to %d (%s)", safetext.Partition(r.Topic, r.Partition), r.From, r.To-1, r.Cause)
 }
 
 // Findings lists the partitions in which a group may have skipped records, or may skip them at its next start.

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -283,7 +284,7 @@ func (c *Client) Replace(ctx context.Context, group string, list map[Partition]O
 			if seen != nil && errors.Is(err, kerr.IllegalGeneration) {
 				changed = append(changed, part[i])
 			} else if err != nil {
-				failed = append(failed, fmt.Errorf("%s:%d: %w", part[i].Topic, part[i].Number, inUse(err)))
+				failed = append(failed, fmt.Errorf("%s: %w", safetext.Partition(part[i].Topic, part[i].Number), inUse(err)))
 			}
 		}
 	}
@@ -332,7 +333,7 @@ func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partiti
 	for _, t := range res.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return fmt.Errorf("delete offset of group %s, %s:%d: %w", group, t.Topic, p.Partition, inUse(err))
+				return fmt.Errorf("delete offset of group %s, %s: %w", group, safetext.Partition(t.Topic, p.Partition), inUse(err))
 			}
 		}
 	}

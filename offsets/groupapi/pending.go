@@ -83,5 +83,5 @@ func (c *Client) stillPending(ctx context.Context, pending map[string]Pending, w
 	t := pending[group][partitions[0]]
 	c.Identify(ctx, t)
 	return fmt.Errorf("after %v, the offset of group %s for %s is still %w of %s; %s", waited, group,
-		safetext.More(fmt.Sprintf("%s:%d", partitions[0].Topic, partitions[0].Number), len(partitions)-1), ErrPending, t.Producer(), t.Remedy())
+		safetext.More(safetext.Partition(partitions[0].Topic, partitions[0].Number), len(partitions)-1), ErrPending, t.Producer(), t.Remedy())
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
@@ -43,7 +44,7 @@ func (c *Client) Times(ctx context.Context, offsets map[Partition][]int64) (map[
 			for _, offset := range slices.Compact(slices.Sorted(slices.Values(offsets[p]))) {
 				at, err := log.timeOf(ctx, offset)
 				if err != nil {
-					return false, fmt.Errorf("read %s:%d at offset %d: %w", p.Topic, p.Number, offset, err)
+					return false, fmt.Errorf("read %s at offset %d: %w", safetext.Partition(p.Topic, p.Number), offset, err)
 				}
 				times[p][offset] = at
 			}

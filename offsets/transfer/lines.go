@@ -190,7 +190,7 @@ func (l Line) check() error {
 }
 
 func (l Line) String() string {
-	return fmt.Sprintf("group %s %s:%d", safetext.Name(l.Group), l.Topic, l.Partition)
+	return fmt.Sprintf("group %s %s", safetext.Name(l.Group), safetext.Partition(l.Topic, l.Partition))
 }
 
 // problems collects the errors of a source, and names the first few.

@@ -50,7 +50,7 @@ func (g *groupOffsets) aheadInKafka(lines []*Line) string {
 	var ahead []string
 	for _, l := range lines {
 		if p := (groupapi.Partition{Topic: l.Topic, Number: l.Partition}); inKafka[p] > l.Offset {
-			ahead = append(ahead, fmt.Sprintf("%s:%d", p.Topic, p.Number))
+			ahead = append(ahead, safetext.Partition(p.Topic, p.Number))
 		}
 	}
 	if len(ahead) == 0 {

@@ -20,7 +20,7 @@ type BatchError struct {
 }
 
 func (e *BatchError) Error() string {
-	return fmt.Sprintf("cannot read the batch at offsets %d to %d of %s:%d: %v", e.First, e.Next-1, e.Partition.Topic, e.Partition.Number, e.Err)
+	return fmt.Sprintf("cannot read the batch at offsets %d to %d of %s: %v", e.First, e.Next-1, safetext.Partition(e.Partition.Topic, e.Partition.Number), e.Err)
 }
 
 func (e *BatchError) Unwrap() error { return e.Err }
@@ -144,8 +144,8 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 		return true
 	}
 	d.log.Error("partition stopped at an unreadable batch", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", bad,
-		"to_skip", fmt.Sprintf("muster offsets reset %s --topic %s:%d --to-offset %d --execute",
-			safetext.ShellWord(d.c.cfg.Group), o.Partition.Topic, o.Partition.Number, bad.Next))
+		"to_skip", fmt.Sprintf("muster offsets reset %s --topic %s --to-offset %d --execute",
+			safetext.ShellWord(d.c.cfg.Group), safetext.Partition(o.Partition.Topic, o.Partition.Number), bad.Next))
 	o.unreadable.Store(bad)
 	defer o.unreadable.Store(nil)
 	retry := time.After(refetchPause)

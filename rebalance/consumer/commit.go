@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -341,7 +342,7 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 		case out.Fenced:
 			l.err = ErrNotOwned
 		case out.Err != nil:
-			l.err = fmt.Errorf("commit %s:%d: %w", l.o.Partition.Topic, l.o.Partition.Number, out.Err)
+			l.err = fmt.Errorf("commit %s: %w", safetext.Partition(l.o.Partition.Topic, l.o.Partition.Number), out.Err)
 			l.retries++
 			if l.retries <= c.d.c.cfg.CommitRetries && mayPass(out.Err) {
 				again = append(again, l)

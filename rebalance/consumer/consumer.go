@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
@@ -230,7 +231,7 @@ type HandlerError struct {
 }
 
 func (e *HandlerError) Error() string {
-	return fmt.Sprintf("handler failed on %s:%d offset %d: %v", e.Partition.Topic, e.Partition.Number, e.Offset, e.Err)
+	return fmt.Sprintf("handler failed on %s offset %d: %v", safetext.Partition(e.Partition.Topic, e.Partition.Number), e.Offset, e.Err)
 }
 
 // describe words the error for a list that already names the partition.

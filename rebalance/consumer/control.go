@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,7 +34,7 @@ func (c *Consumer) begun(p registry.Partition) (*delivery, error) {
 			return o, nil
 		}
 	}
-	return nil, fmt.Errorf("partition %s:%d: %w", p.Topic, p.Number, ErrNotOwned)
+	return nil, fmt.Errorf("partition %s: %w", safetext.Partition(p.Topic, p.Number), ErrNotOwned)
 }
 
 // Pause stops the delivery of the partitions after their current records, until Resume or the
@@ -62,7 +63,7 @@ func (c *Consumer) pause(partitions []registry.Partition, on bool) (err error) {
 // [ErrNotOwned] if the partition is not assigned.
 func (c *Consumer) Seek(p registry.Partition, offset int64) error {
 	if offset < 0 {
-		return fmt.Errorf("seek %s:%d to %d: offsets begin at 0", p.Topic, p.Number, offset)
+		return fmt.Errorf("seek %s to %d: offsets begin at 0", safetext.Partition(p.Topic, p.Number), offset)
 	}
 	o, err := c.begun(p)
 	if err != nil {
@@ -77,12 +78,12 @@ func (d *driver) seek(o *delivery, offset int64) error {
 	defer o.mu.Unlock()
 	select {
 	case <-o.Revoked():
-		return fmt.Errorf("partition %s:%d is being given up: %w", o.Partition.Topic, o.Partition.Number, ErrNotOwned)
+		return fmt.Errorf("partition %s is being given up: %w", safetext.Partition(o.Partition.Topic, o.Partition.Number), ErrNotOwned)
 	default:
 	}
 	number := d.fetch.add(o, offset)
 	if number == 0 {
-		return fmt.Errorf("partition %s:%d: %w", o.Partition.Topic, o.Partition.Number, ErrNotOwned)
+		return fmt.Errorf("partition %s: %w", safetext.Partition(o.Partition.Topic, o.Partition.Number), ErrNotOwned)
 	}
 	o.floor = number
 	o.moveTo(offset)
@@ -109,7 +110,7 @@ func (c *Consumer) Commit(ctx context.Context, list map[registry.Partition]int64
 		case err != nil:
 			answers[p] = err
 		case list[p] < 0:
-			answers[p] = fmt.Errorf("commit %s:%d at %d: offsets begin at 0", p.Topic, p.Number, list[p])
+			answers[p] = fmt.Errorf("commit %s at %d: offsets begin at 0", safetext.Partition(p.Topic, p.Number), list[p])
 		default:
 			ord.list = append(ord.list, orderedOffset{o: o, offset: list[p]})
 		}

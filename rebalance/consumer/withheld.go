@@ -39,7 +39,7 @@ func (s *share) unread() error {
 	}
 	names := make([]string, len(s.withheld))
 	for i, p := range s.withheld {
-		names[i] = fmt.Sprintf("%s:%d", p.Topic, p.Number)
+		names[i] = safetext.Partition(p.Topic, p.Number)
 	}
 	const mostNamed = 5
 	if s.drained {
@@ -206,7 +206,7 @@ func (d *driver) createOffset(ctx context.Context, view *registry.Snapshot, p re
 		create = d.createInTopic
 	}
 	if err := create(ctx, withheld, p, offset); err != nil {
-		return fmt.Errorf("commit the start of %s:%d: %w", p.Topic, p.Number, err)
+		return fmt.Errorf("commit the start of %s: %w", safetext.Partition(p.Topic, p.Number), err)
 	}
 	return nil
 }

@@ -123,7 +123,7 @@ func (r *Row) shareTrouble(kind TroubleKind) *Trouble {
 		return nil
 	}
 	about := func(offset int64, since time.Time, what, why string) *Trouble {
-		return &Trouble{kind, what, fmt.Sprintf("offset %d of %s:%d %s", offset, r.Topic, r.Partition, why), since, &RecordName{r.Topic, r.Partition, offset}}
+		return &Trouble{kind, what, fmt.Sprintf("offset %d of %s %s", offset, safetext.Partition(r.Topic, r.Partition), why), since, &RecordName{r.Topic, r.Partition, offset}}
 	}
 	switch {
 	case kind == TroubleDeadLettersStuck && s.Problem != "":

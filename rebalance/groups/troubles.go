@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/registry"
 )
@@ -219,7 +220,7 @@ func sumStalls(stalls []Stall) (who, where, howMuch string) {
 	var members, partitions []string
 	var lag int64
 	for _, s := range stalls {
-		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s:%d", s.Topic, s.Partition)), lag+s.Lag
+		members, partitions, lag = append(members, s.Member), append(partitions, safetext.Partition(s.Topic, s.Partition)), lag+s.Lag
 	}
 	slices.Sort(members)
 	return kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag)
@@ -372,7 +373,7 @@ func rowNames(f *Facts, match func(*Row) bool) string {
 	var names []string
 	for i := range f.Description.Partitions {
 		if r := &f.Description.Partitions[i]; match(r) {
-			names = append(names, fmt.Sprintf("%s:%d", r.Topic, r.Partition))
+			names = append(names, safetext.Partition(r.Topic, r.Partition))
 		}
 	}
 	return kafkagroup.Names(names)

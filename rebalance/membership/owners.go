@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -107,12 +108,12 @@ func (o *Owners) Await(ctx context.Context, partition int32, token int64) (Owner
 			return owner, nil
 		}
 		if changed == nil {
-			return Owner{}, fmt.Errorf("await the owner of %s:%d: the Owners is closed", o.topic, partition)
+			return Owner{}, fmt.Errorf("await the owner of %s: the Owners is closed", safetext.Partition(o.topic, partition))
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return Owner{}, fmt.Errorf("await the owner of %s:%d: %w", o.topic, partition, context.Cause(ctx))
+			return Owner{}, fmt.Errorf("await the owner of %s: %w", safetext.Partition(o.topic, partition), context.Cause(ctx))
 		}
 	}
 }

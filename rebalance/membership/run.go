@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -52,7 +53,7 @@ func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Owne
 	if f == nil {
 		return err
 	}
-	return errors.Join(fmt.Errorf("work on %s:%d: %w", f.partition.Topic, f.partition.Number, f.err), err)
+	return errors.Join(fmt.Errorf("work on %s: %w", safetext.Partition(f.partition.Topic, f.partition.Number), f.err), err)
 }
 
 // workers is the Work of Run.

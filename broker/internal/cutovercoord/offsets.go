@@ -189,7 +189,7 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 func keptText(kept []cutover.Range) string {
 	texts := make([]string, len(kept))
 	for i, r := range kept {
-		texts[i] = fmt.Sprintf("%s:%d at %d (ZooKeeper has %d)", r.Topic, r.Partition, r.To, r.From)
+		texts[i] = fmt.Sprintf("%s at %d (ZooKeeper has %d)", safetext.Partition(r.Topic, r.Partition), r.To, r.From)
 	}
 	return safetext.List(texts, 5)
 }

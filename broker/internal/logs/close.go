@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -106,7 +107,7 @@ func (m *Manager) Close() error {
 		if e := all[i]; e.Log != nil {
 			// Without room for its indexes a log is still durable; the next start rebuilds them.
 			if err := e.Log.Close(); err != nil && (!m.diskFull(err) || errors.As(err, new(*storage.FailedError))) {
-				errs[i] = fmt.Errorf("close %s:%d: %w", e.Topic, e.Partition, err)
+				errs[i] = fmt.Errorf("close %s: %w", safetext.Partition(e.Topic, e.Partition), err)
 			}
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -68,7 +69,7 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	case owner.lease == s.id:
 	// Some applications, such as Spark's, commit through a second session.
 	case owner.exists && (backwards || o.op == opDelete || t.fences[owner.lease] == 0):
-		return errNoAuth.because("partition %s:%d is owned by %.200q; stop the group to change its offsets", at.Partition.Topic, at.Partition.Number, owner.data)
+		return errNoAuth.because("partition %s is owned by %.200q; stop the group to change its offsets", safetext.Partition(at.Partition.Topic, at.Partition.Number), owner.data)
 	// A consumer whose session has expired may commit before it registers again.
 	case backwards && t.hasMembers(t.inGroup(z.path).group):
 		return errNoAuth.because("the group has members; stop them to move an offset backwards")

@@ -39,6 +39,9 @@ func Name(s string) string {
 	return s
 }
 
+// Partition returns a partition's name as messages spell it and as --topic takes it, such as orders:7.
+func Partition(topic string, number int32) string { return fmt.Sprintf("%s:%d", topic, number) }
+
 func goEscape(char string) string {
 	quoted := strconv.Quote(char)
 	return quoted[1 : len(quoted)-1]

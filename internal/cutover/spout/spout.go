@@ -322,7 +322,7 @@ func Lines(ctx context.Context, st registry.Store, root registry.Root, path, gro
 	if len(others) > 0 {
 		for p, start := range logs.Logs(ctx, others, groupapi.Earliest) {
 			add(p, start)
-			unread = append(unread, fmt.Sprintf("%s:%d", p.Topic, p.Number))
+			unread = append(unread, safetext.Partition(p.Topic, p.Number))
 		}
 	}
 	if len(unread) < len(others) {

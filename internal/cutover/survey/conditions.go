@@ -203,9 +203,9 @@ func (s subject) oldOffsetsOutsideLog() (texts []string) {
 		start, hasStart := s.facts.kafka.starts[p]
 		end, hasEnd := s.facts.kafka.ends[p]
 		if offset := positions[p]; hasStart && offset < start {
-			texts = append(texts, fmt.Sprintf("%s:%d is at %d, and its log starts at %d", p.Topic, p.Number, offset, start))
+			texts = append(texts, fmt.Sprintf("%s is at %d, and its log starts at %d", safetext.Partition(p.Topic, p.Number), offset, start))
 		} else if hasEnd && offset > end {
-			texts = append(texts, fmt.Sprintf("%s:%d is at %d, and its log ends at %d", p.Topic, p.Number, offset, end))
+			texts = append(texts, fmt.Sprintf("%s is at %d, and its log ends at %d", safetext.Partition(p.Topic, p.Number), offset, end))
 		}
 	}
 	return texts

@@ -293,7 +293,7 @@ func (s standing) acceptCommand(finding string) string {
 
 // ReplayCommand returns the command that resets a group's offset to the first of the skipped records that r describes.
 func ReplayCommand(group string, r cutover.Range) string {
-	only := fmt.Sprintf("--topic %s:%d", r.Topic, r.Partition)
+	only := "--topic " + safetext.Partition(r.Topic, r.Partition)
 	// The log may drop the first skipped record before the operator runs the command, which would then be refused.
 	aim := fmt.Sprintf("--out-of-range earliest %s --to-offset %d", only, r.From)
 	if r.Cause == cutover.OutsideLog || r.Cause == cutover.Overtaken || r.Cause == cutover.NoOffset {

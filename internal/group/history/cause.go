@@ -85,7 +85,7 @@ func About(event string, names ...string) []Cause { return []Cause{{Event: event
 // work is not on records.
 func OfFailure(p registry.Partition, offset int64, err error) []Cause {
 	const most = 200 // bytes of a text, so that a stored entry has all of it
-	where := fmt.Sprintf("%s:%d", safetext.Abridge(p.Topic, most), p.Number)
+	where := safetext.Partition(safetext.Abridge(p.Topic, most), p.Number)
 	if offset >= 0 {
 		where += fmt.Sprint(" at offset ", offset)
 	}

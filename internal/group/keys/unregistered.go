@@ -93,7 +93,7 @@ func (u Unregistered) HasPositions() bool {
 func PositionsText(group string, partitions []registry.Partition) string {
 	names := make([]string, len(partitions))
 	for i, p := range partitions {
-		names[i] = fmt.Sprintf("%s:%d", p.Topic, p.Number)
+		names[i] = safetext.Partition(p.Topic, p.Number)
 	}
 	return fmt.Sprintf("a ZooKeeper client has its own position in %s, which differs from the group's offset; "+
 		"to make it the group's offset, run muster offsets reset %s --to-position", safetext.List(names, 5), safetext.ShellWord(group))

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -154,7 +155,7 @@ func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.
 		for _, t := range res[group].Topics {
 			for _, f := range t.Partitions {
 				if f.Err != nil && (!stable || f.Err != kerr.UnstableOffsetCommit) {
-					return nil, groupError(groups, group, fmt.Errorf("%s:%d: %w", f.Topic, f.Number, f.Err))
+					return nil, groupError(groups, group, fmt.Errorf("%s: %w", safetext.Partition(f.Topic, f.Number), f.Err))
 				}
 			}
 		}

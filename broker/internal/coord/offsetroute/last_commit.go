@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -90,7 +91,7 @@ func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int1
 			continue
 		}
 		if err := inTopic[i].Err; err != nil { // the old key would count after the commit
-			return false, fmt.Errorf("read the offset of %s:%d in the topic: %w", p.Topic, p.Number, err)
+			return false, fmt.Errorf("read the offset of %s in the topic: %w", safetext.Partition(p.Topic, p.Number), err)
 		}
 		write.If = append(write.If, registry.ModifiedAt(key[0].Key, key[0].ModRevision))
 		write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, version, key[0], record)...)
@@ -356,7 +357,7 @@ func (r *Router) fetchKnown(ctx context.Context, group string, partitions []regi
 	}
 	for i, f := range list {
 		if f.Err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", partitions[i].Topic, partitions[i].Number, f.Err)
+			return nil, fmt.Errorf("%s: %w", safetext.Partition(partitions[i].Topic, partitions[i].Number), f.Err)
 		}
 	}
 	return list, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -127,7 +128,7 @@ func (r *Router) copySome(ctx context.Context, group string, partitions []regist
 		ofKafka := known.protocol != 0 || known.standIns != 0 && k.owner.Lease == known.standIns
 		switch offset := inTopic[i].Offset; {
 		case inTopic[i].Err != nil:
-			return fmt.Errorf("read the offset of %s:%d in the topic: %w", partitions[i].Topic, partitions[i].Number, inTopic[i].Err)
+			return fmt.Errorf("read the offset of %s in the topic: %w", safetext.Partition(partitions[i].Topic, partitions[i].Number), inTopic[i].Err)
 		case by == ofAnyOwner && !ofKafka && k.owner.CreateRevision != 0 && offset < stored: // the owner has read on
 		case by != ofAnyOwner && by != ownerKindOf(ofKafka): // the partition has moved on, and Align has copied this commit
 		case offset < 0 || offset == stored:
@@ -158,7 +159,7 @@ func (r *Router) Align(ctx context.Context, group string, list []offsetstore.Han
 		for i, h := range part {
 			err := cmp.Or(failure, a.errs[i])
 			if err != nil {
-				err = fmt.Errorf("hand over the offset of %s:%d: %w", h.Partition.Topic, h.Partition.Number, err)
+				err = fmt.Errorf("hand over the offset of %s: %w", safetext.Partition(h.Partition.Topic, h.Partition.Number), err)
 			}
 			errs = append(errs, err)
 		}

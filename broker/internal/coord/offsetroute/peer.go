@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
@@ -167,7 +168,7 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch,
 	}
 	for i, f := range found {
 		if errors.Is(f.Err, client.ErrNoAnswer) {
-			return fmt.Errorf("the coordinator of group %s did not answer for %s:%d", group, f.Topic, f.Number)
+			return fmt.Errorf("the coordinator of group %s did not answer for %s", group, safetext.Partition(f.Topic, f.Number))
 		}
 		list[i].Offset, list[i].Err = f.Offset, f.Err
 	}

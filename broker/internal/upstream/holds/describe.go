@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -332,7 +333,7 @@ func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wante
 			switch {
 			case !wanted(t.Topic), absent, o.Err == nil && o.Offset == -1:
 			case o.Err != nil && list == nil:
-				return nil, fmt.Errorf("%s:%d: %w", o.Topic, o.Number, o.Err)
+				return nil, fmt.Errorf("%s: %w", safetext.Partition(o.Topic, o.Number), o.Err)
 			default:
 				found = append(found, h.readMark(o))
 			}
@@ -340,7 +341,7 @@ func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wante
 	}
 	for i := range list {
 		if p := list[i].Partition; !answered[p] && p.Number < h.partitions(p.Topic) {
-			return nil, fmt.Errorf("%s:%d: %w", p.Topic, p.Number, client.ErrNoAnswer)
+			return nil, fmt.Errorf("%s: %w", safetext.Partition(p.Topic, p.Number), client.ErrNoAnswer)
 		}
 	}
 	return found, nil

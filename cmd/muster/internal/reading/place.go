@@ -147,11 +147,11 @@ func (place *Place) Starts(ctx context.Context, cl *connect.Client, w *waits.Wat
 	case offset >= log.first && offset <= log.end:
 		return map[registry.Partition]int64{p: offset}, nil
 	case log.first == log.end:
-		return nil, fmt.Errorf("%s:%d has no offset %d: its log is empty, and the next record gets offset %d", p.Topic, p.Number, offset, log.end)
+		return nil, fmt.Errorf("%s has no offset %d: its log is empty, and the next record gets offset %d", safetext.Partition(p.Topic, p.Number), offset, log.end)
 	case offset < log.first:
-		return nil, fmt.Errorf("%s:%d no longer has offset %d: its log has the offsets %d to %d", p.Topic, p.Number, offset, log.first, log.end-1)
+		return nil, fmt.Errorf("%s no longer has offset %d: its log has the offsets %d to %d", safetext.Partition(p.Topic, p.Number), offset, log.first, log.end-1)
 	default:
-		return nil, fmt.Errorf("%s:%d has no offset %d yet: its log has the offsets %d to %d", p.Topic, p.Number, offset, log.first, log.end-1)
+		return nil, fmt.Errorf("%s has no offset %d yet: its log has the offsets %d to %d", safetext.Partition(p.Topic, p.Number), offset, log.first, log.end-1)
 	}
 }
 

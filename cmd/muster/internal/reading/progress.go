@@ -43,7 +43,7 @@ func NewProgress(cfg *consumer.Config, output *Output) *Progress {
 	cfg.Listener.Missing = func(topics []string) { r.Missing.Store(&topics) }
 	cfg.Listener.Refused = func(reason string) { r.refused.Store(&reason) }
 	cfg.Listener.Waiting = func(p registry.Partition, holder string) {
-		r.held.Store(new(fmt.Sprintf("member %s, which still owns %s:%d", holder, p.Topic, p.Number)))
+		r.held.Store(new(fmt.Sprintf("member %s, which still owns %s", holder, safetext.Partition(p.Topic, p.Number))))
 	}
 	return r
 }
@@ -107,7 +107,7 @@ func (r *Progress) summary() string {
 	list, whole := r.unread()
 	var unread []string
 	for _, p := range list {
-		name := fmt.Sprintf("%s:%d", p.Partition.Topic, p.Partition.Number)
+		name := safetext.Partition(p.Partition.Topic, p.Partition.Number)
 		if p.Next != offsets.None {
 			name += fmt.Sprint(" from offset ", p.Next)
 		}

@@ -233,7 +233,7 @@ func (g *group) withoutObsolete(now time.Time) placement.Record {
 func (g *group) pausedOwners(scopes []placement.Scope) (pending []string) {
 	for _, o := range g.owners {
 		if slices.ContainsFunc(orEverything(scopes), func(s placement.Scope) bool { return s.Has(o.Partition, "") }) {
-			pending = append(pending, fmt.Sprintf("%s still owns %s:%d", safetext.Name(o.Record), o.Partition.Topic, o.Partition.Number))
+			pending = append(pending, fmt.Sprintf("%s still owns %s", safetext.Name(o.Record), safetext.Partition(o.Partition.Topic, o.Partition.Number)))
 		}
 	}
 	return pending
@@ -253,7 +253,7 @@ func (g *group) undrainedWork(d placement.Drain, leases map[registry.LeaseID]str
 	}
 	for _, o := range g.owners {
 		if id, drained := leases[o.Lease]; drained {
-			pending = append(pending, fmt.Sprintf("%s still owns %s:%d", safetext.Name(id), o.Partition.Topic, o.Partition.Number))
+			pending = append(pending, fmt.Sprintf("%s still owns %s", safetext.Name(id), safetext.Partition(o.Partition.Topic, o.Partition.Number)))
 		}
 	}
 	return pending

@@ -199,9 +199,9 @@ func (w *Watch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster, nod
 	for _, t := range res.Topics {
 		for _, p := range t.Partitions {
 			if p.ErrorCode == kerr.KafkaStorageError.Code {
-				refusal = fmt.Sprintf("which cannot use the log of %s:%d", t.Topic, p.Partition)
+				refusal = fmt.Sprintf("which cannot use the log of %s", safetext.Partition(t.Topic, p.Partition))
 			} else if p.ErrorCode != 0 {
-				refusal = fmt.Sprintf("which answers %s for %s:%d", kerr.TypedErrorForCode(p.ErrorCode).Message, t.Topic, p.Partition)
+				refusal = fmt.Sprintf("which answers %s for %s", kerr.TypedErrorForCode(p.ErrorCode).Message, safetext.Partition(t.Topic, p.Partition))
 			}
 		}
 	}
@@ -228,7 +228,7 @@ func diskTrouble(res *kmsg.DescribeLogDirsResponse, led []groupapi.Partition, op
 		}
 	}
 	if i := slices.IndexFunc(led, func(p groupapi.Partition) bool { return !listed[p] }); i >= 0 && open && len(res.Dirs) == 1 {
-		return fmt.Sprintf("which cannot write the log of %s:%d", led[i].Topic, led[i].Number)
+		return fmt.Sprintf("which cannot write the log of %s", safetext.Partition(led[i].Topic, led[i].Number))
 	}
 	return ""
 }

@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"time"
 
@@ -39,7 +38,7 @@ func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positio
 	var oldest *groupapi.OpenTransaction
 	for i, p := range partitions {
 		if t, first := ends.Open(p); t != nil && first == positions[i].End {
-			held = append(held, fmt.Sprintf("%s:%d", p.Topic, p.Number))
+			held = append(held, safetext.Partition(p.Topic, p.Number))
 			if oldest == nil || t.Age > oldest.Age {
 				oldest = t
 			}

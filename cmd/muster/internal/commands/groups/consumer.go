@@ -68,7 +68,7 @@ func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
 	}
 }
 
-// topicsText shows partitions as one word: audit/0,orders/0-3,7.
+// topicsText shows partitions as one word, with separator between each topic and its numbers: audit/0,orders/0-3,7.
 func topicsText(topics map[string][]int32, separator string) string {
 	var parts []string
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {

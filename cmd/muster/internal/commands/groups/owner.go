@@ -127,14 +127,14 @@ func explainNoOwner(ctx context.Context, cl *connect.Client, p partitionOwner) e
 	protocol, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Group(p.Group).Protocol())
 	switch {
 	case err != nil:
-		return fmt.Errorf("find the owner of %s:%d: %w", p.Topic, p.Partition, err)
+		return fmt.Errorf("find the owner of %s: %w", safetext.Partition(p.Topic, p.Partition), err)
 	case protocol != nil:
 		return fmt.Errorf("the members of group %s use Kafka's group protocol, and have no owner keys; %s", safetext.Name(p.Group), see)
 	}
 	if reason := whyUnowned(ctx, cl, p); reason != "" {
-		return fmt.Errorf("%s:%d has no owner in group %s, because %s; %s", p.Topic, p.Partition, safetext.Name(p.Group), reason, see)
+		return fmt.Errorf("%s has no owner in group %s, because %s; %s", safetext.Partition(p.Topic, p.Partition), safetext.Name(p.Group), reason, see)
 	}
-	return fmt.Errorf("%s:%d has no owner in the registry for group %s; %s", p.Topic, p.Partition, safetext.Name(p.Group), see)
+	return fmt.Errorf("%s has no owner in the registry for group %s; %s", safetext.Partition(p.Topic, p.Partition), safetext.Name(p.Group), see)
 }
 
 // whyUnowned returns the reason that an operator can act on, or "" if it finds none.

@@ -380,7 +380,7 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 		n[r.Action]++
 		switch r.Action {
 		case transfer.Kept:
-			output.Say(w, "group %s %s:%d in the %s kept (%s)", safetext.Name(r.Group), r.Topic, r.Partition, r.Into, r.Why)
+			output.Say(w, "group %s %s in the %s kept (%s)", safetext.Name(r.Group), safetext.Partition(r.Topic, r.Partition), r.Into, r.Why)
 		case transfer.Skipped:
 			skipped[r.Why]++
 		default:
