@@ -580,16 +580,17 @@ func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
 // The guide's table of situations has the word "nothing", or a case in its last column, where no command can tell of a loss.
 func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 	notes := map[string]string{ // by the beginning of the table's row
-		"A tool, MirrorMaker":                "MirrorMaker",
-		"A partition is added":               "while a group ran",
-		"The group's topic was deleted":      "before its group came to Muster",
-		"The group has run at":               "longer than Kafka's retention",
-		"A consumer starts at Kafka, but":    "never came to Muster",
-		"The group's consumers subscribe":    "a topic in which it has never committed",
-		"A log loses its newest":             "a log lost its tail",
-		"A new topic matches":                "white list",
-		"The log drops records while":        "between two",
-		"A consumer starts at Muster within": "rewound at Kafka",
+		"MirrorMaker or another":          "MirrorMaker",
+		"While the group runs, or":        "while a group ran",
+		"The group's topic was deleted":   "before its group came to Muster",
+		"The group has run at":            "longer than Kafka's retention",
+		"The group has never moved":       "never came to Muster",
+		"You have run `cutover ignore`":   "never came to Muster",
+		"The group's consumers subscribe": "a topic in which it has never committed",
+		"A log loses its newest":          "a log lost its tail",
+		"A new topic matches":             "white list",
+		"Retention deletes unread":        "between two",
+		"You rewind the group, and":       "rewound at Kafka",
 	}
 	guide, err := os.ReadFile("../../../docs/migrate-guarantees.md")
 	if err != nil {
