@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -293,6 +295,109 @@ func TestCutoverWatchesASubscribedTopicWithoutCommits(t *testing.T) {
 			a.wantObstacles(survey.NoOffset)
 			a.followNext()
 			e.wantFinish(true, "")
+		}
+	}
+	playCases(t, cases)
+}
+
+// The consumers in ZooKeeper know only the offsets that a return gives them, and no daemon watches them afterwards.
+func TestCutoverReturnFromKafka(t *testing.T) {
+	later := groupapi.Partition{Topic: "later"}
+	readsLaterAtKafka := func(e *estate, a *app) {
+		a.runAtKafkaAndStop()
+		e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
+		e.produceAnew(later)
+		_, err := e.direct.Request(e.ctx, kafkaCommit(a.group, "", -1, later, 2))
+		e.must(err)
+		time.Sleep(40 * time.Second)
+	}
+	playCases(t, map[string]func(*estate, *app){
+		"a topic that it has read only at Kafka": func(e *estate, a *app) {
+			readsLaterAtKafka(e, a)
+			e.want("the refusal", a.request(cutover.ActionReturn), "")
+			e.want("the offset in ZooKeeper", e.old.Get(a.offsetNode(later)), "2")
+			e.want("verify fails", a.verifyFails(), false)
+		},
+		"a topic that it has read only at Kafka, before it came back to Muster": func(e *estate, a *app) {
+			readsLaterAtKafka(e, a)
+			a.deploy(cutover.Muster)
+			a.stop()
+			e.want("the refusal", a.request(cutover.ActionReturn), "")
+			e.want("the offset in ZooKeeper", e.old.Get(a.offsetNode(later)), "2")
+		},
+		"Kafka does not tell the offsets of such a topic": func(e *estate, a *app) {
+			readsLaterAtKafka(e, a)
+			var silent atomic.Bool
+			e.kafka.ControlKey(int16(kmsg.OffsetFetch), func(kmsg.Request) (kmsg.Response, error, bool) {
+				e.kafka.KeepControl()
+				return nil, errors.New("the broker restarts"), silent.Load()
+			})
+			silent.Store(true)
+			e.want("the refusal", a.request(cutover.ActionReturn), "")
+			silent.Store(false)
+			e.want("verify fails", a.verifyFails(), true)
+		},
+		"Kafka has lost the offsets of such a topic": func(e *estate, a *app) {
+			readsLaterAtKafka(e, a)
+			a.suffer("Kafka deletes the offset", later.Topic)
+			e.want("the refusal", a.request(cutover.ActionReturn), "")
+			e.want("verify fails", a.verifyFails(), true)
+		},
+		"a log has lost its tail, and has grown again": func(e *estate, a *app) {
+			a.runAtKafkaAndStop()
+			a.deploy(cutover.Kafka)
+			e.produce(estateLogs...)
+			time.Sleep(10 * time.Second)
+			a.stop()
+			lostAt := time.Now()
+			e.shortenLog(func() bool { return time.Since(lostAt) < 12*time.Second })
+			time.Sleep(20 * time.Second)
+			e.want("verify fails before the return", a.verifyFails(), true)
+			e.want("the refusal", a.request(cutover.ActionReturn), "")
+			e.want("verify fails", a.verifyFails(), true)
+		},
+		"its consumers at Kafka restart beside a stray": func(e *estate, a *app) {
+			a.deploy(cutover.Muster)
+			a.deploy(cutover.Kafka)
+			a.start(cutover.ZooKeeper)
+			a.stopAt(cutover.Kafka)
+			time.Sleep(2 * time.Minute)
+			e.want("it is at Muster", a.isHere(), true)
+			time.Sleep(4 * time.Minute)
+			e.want("the stray reads", a.reads(), true)
+		},
+	})
+}
+
+// A consumer without an offset starts at the log's end, and reads that end only some time after the move.
+func TestCutoverWithFirstRecordsDuringARoll(t *testing.T) {
+	later := groupapi.Partition{Topic: "later"}
+	cases := map[string]func(*estate, *app){}
+	for after, want := range map[time.Duration]cutover.Result{time.Second: cutover.Unknown, 30 * time.Second: cutover.Intact} {
+		cases[fmt.Sprint("after ", after)] = func(e *estate, a *app) {
+			a.deploy(cutover.Muster)
+			a.stop()
+			a.migrate(migrate.Migrate, nil)
+			e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
+			time.Sleep(40 * time.Second)
+			start := func(address string) *kgo.Client {
+				c, err := groupapi.Dialer{Dial: e.dial}.NewClient([]string{address}, kgo.ConsumerGroup(a.group), kgo.ConsumeTopics("busy", "quiet", later.Topic),
+					kgo.DisableAutoCommit(), kgo.DisableClientMetrics())
+				e.must(err)
+				time.Sleep(30 * time.Second)
+				return c
+			}
+			old := start("127.0.0.1:1")
+			defer start(kafkaAddress).Close()
+			old.Close()
+			e.await("the daemons have seen the move", func() bool {
+				c, err := cutover.ReadCopies(e.ctx, e.store, "", a.group)
+				return err == nil && c.AtKafka
+			})
+			time.Sleep(after)
+			e.produceAnew(later)
+			time.Sleep(20 * time.Second)
+			a.wantMoves(cutover.Intact, want)
 		}
 	}
 	playCases(t, cases)

@@ -425,7 +425,9 @@ var verdictCases = map[string]func(*estate, *app){
 		a.stopAt(cutover.Muster) // before the copier has seen the consumer at Kafka
 		time.Sleep(time.Second)
 		e.want("it is at Muster", a.isHere(), true)
+		time.Sleep(10 * time.Second)
 		a.stopAt(cutover.Kafka)
+		time.Sleep(5 * time.Minute)
 		e.await("the stray reads", a.reads)
 	},
 	"a stray takes no group while Kafka does not say whether its consumers still run": func(e *estate, a *app) {

@@ -201,7 +201,7 @@ func (f Findings) Text(most int) string {
 	case len(texts) > 0, f.Count() == 0:
 		return safetext.More(strings.Join(texts, ", "), f.Count()-len(texts))
 	case f.Count() == f.Causes[Unseen]:
-		return "no daemon has recorded the offsets, as when an earlier release moved the group"
+		return "no daemon has recorded the offsets at the time of the move"
 	}
 	return "records of " + safetext.Count(f.Count(), "partition") + ", whose offsets are unknown"
 }

@@ -230,7 +230,8 @@ func (g *Group) Problems() (list []Problem) {
 			"nothing keeps "+g.consumers()+" from reading; stop them, or run "+take)
 	default:
 		add(Stray, strayAfter, "has consumers left in ZooKeeper",
-			"Muster has the group, but it would go back to "+g.consumers()+" if its members here stopped; stop them, or point them to Muster")
+			"the group has moved, so there are no partitions for "+g.consumers()+"; they may get the group back when its other consumers stop, "+
+				"so stop them, or point them to Muster; to move the group back now, run muster cutover return "+safetext.ShellWord(g.Name))
 	}
 	return list
 }

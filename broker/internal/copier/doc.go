@@ -14,6 +14,7 @@
 //	groups.go    which groups get copies
 //	pass.go      how the copier reads the facts about a group, and how it makes the planned writes
 //	logs.go      the start and end offsets of the logs, and the check of a consumer's offsets just before it starts
+//	returns.go   the checks before a group returns to the old ZooKeeper
 //	withdraw.go  the removal of the copies after a group has returned to the old ZooKeeper
 //	copier.go    the election of the copier, and when it compares which groups
 //

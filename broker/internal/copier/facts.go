@@ -112,6 +112,7 @@ type sighting struct {
 type sighted struct {
 	here, there int64
 	lasting     bool
+	empty       bool // the log had no records
 	// outsideSince is since when the running group's committed offset has been before the log's start. It is zero if the offset is not.
 	outsideSince time.Time
 	committed    int64
@@ -131,6 +132,7 @@ func (f facts) sightingOf(rows []row) *sighting {
 			here:         r.here,
 			there:        r.there(),
 			lasting:      r.lasts(),
+			empty:        r.log.known() && r.log.start == r.log.end,
 			outsideSince: f.outsideSince(r),
 			committed:    f.committed(r),
 		}

@@ -127,7 +127,7 @@ func (c *Copier) Rescue(ctx context.Context, group string, p registry.Partition,
 	logs := c.logs.read(ctx, []string{p.Topic}, time.Now().Add(-logsLast))[p.Topic]
 	dropped := int(p.Number) < len(logs) && logs[p.Number].dropped(offset)
 	if dropped || (atKafka && !known) {
-		_, err = c.audit(ctx, group)
+		_, _, err = c.audit(ctx, group)
 	}
 	if ctx.Err() == context.DeadlineExceeded {
 		c.silent.Store(new(time.Now()))
@@ -174,18 +174,19 @@ func (c *checked) set(group string, atKafka bool) {
 // passed an offset in the registry but not the offset in Kafka, Audit writes Kafka's offset into the offset key. It does
 // the same if the group was rewound at Kafka. Audit returns the partitions in which the consumers may skip records.
 func (c *Copier) Audit(ctx context.Context, group string) cutover.Findings {
-	found, err := c.audit(ctx, group)
+	_, found, err := c.audit(ctx, group)
 	if err != nil {
 		found.Add(cutover.Range{Cause: cutover.Unseen})
 	}
 	return found
 }
 
-// audit is Audit with one more result: the error is not nil if an offset key that needs Kafka's offset may not have got it.
-func (c *Copier) audit(ctx context.Context, group string) (found cutover.Findings, failure error) {
+// audit is Audit with two more results. The facts are nil if the registry has not answered. The
+// error is not nil if an offset key that needs Kafka's offset may not have got it.
+func (c *Copier) audit(ctx context.Context, group string) (_ *facts, found cutover.Findings, failure error) {
 	f, err := c.readForAudit(ctx, group)
 	if err != nil {
-		return found, err
+		return nil, found, err
 	}
 	c.addRows(ctx, []*facts{f}, time.Now().Add(-logsLast))
 	outside := func(r row) bool { return r.here != none && r.log.known() && !r.log.has(r.here) }
@@ -215,7 +216,7 @@ func (c *Copier) audit(ctx context.Context, group string) (found cutover.Finding
 			found.Add(span)
 		}
 	}
-	return found, failure
+	return f, found, failure
 }
 
 // readForAudit reads what the registry knows about a group's offsets. It leaves out the group's
@@ -270,26 +271,4 @@ func (c *Copier) adoptOffsets(ctx context.Context, group, reason string, rows ..
 func (c *Copier) Taken(ctx context.Context, group string) bool {
 	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
 	return !hold.Held && len(hold.Others) > 0
-}
-
-// ClientsAtKafka names the consumers that read a group at Kafka now, or returns "". Clients that only share the group's
-// name do not count. If Kafka does not answer, ClientsAtKafka goes by the copier's last comparison with Kafka.
-func (c *Copier) ClientsAtKafka(ctx context.Context, group string) (string, error) {
-	stored, err := cutover.ReadCopies(ctx, c.opts.Store, c.opts.Root, group)
-	if err != nil || stored.Shared {
-		return "", err
-	}
-	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
-	ranAtLastCheck := stored.AtKafka && stored.RestingSince.IsZero()
-	switch {
-	case hold.Held:
-		return "", nil
-	case hold.Problem != "" && ranAtLastCheck:
-		return "they ran at the last check, and Kafka does not answer now", nil
-	}
-	var clients groupapi.Hold
-	for _, m := range hold.Others {
-		clients.Others = append(clients.Others, groupapi.KafkaMember(m))
-	}
-	return clients.Clients(), nil
 }

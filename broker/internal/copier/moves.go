@@ -45,6 +45,7 @@ func (f facts) observe() cutover.Copies {
 			c.Moves = f.record(c.Moves, cutover.Kafka, cutover.Muster, f.judgeReturn)
 		}
 	case atMuster, atKafka:
+		c.Moves = f.withFirstRecords(c.Moves)
 		// The warning in Copies.Doubts that a stopped group may skip records disappears when the group runs again.
 		// Record what the group may then have skipped as an entry in Moves, so that the operator still sees it.
 		if h := f.resumption(); h.Count() > 0 {
@@ -219,6 +220,29 @@ func (f facts) newPartitionsAtStart(started bool) (found cutover.Findings) {
 		}
 	}
 	return found
+}
+
+// withFirstRecords returns moves with a doubt in the latest move, for each partition without an offset that has got its first
+// records just after that move. The copier sees a move when the consumers join. They ask for the log's end only some
+// seconds later, and skip the records that have arrived by then. No daemon can tell which came first.
+func (f facts) withFirstRecords(moves []cutover.Handover) []cutover.Handover {
+	if len(moves) == 0 || f.last == nil {
+		return moves
+	}
+	h := moves[len(moves)-1]
+	if h.From == h.To || f.last.at.Sub(h.Time) >= startLasts {
+		return moves
+	}
+	h.Findings = h.Map(func(span cutover.Range) cutover.Range { return span }) // a copy, which Add may change
+	for _, r := range f.rows {
+		last, seen := f.lastSeen(r)
+		hadNothing := seen && last.empty && last.here == none && last.there == none
+		readsAll := max(r.here, r.there()) == r.log.start
+		if hadNothing && r.log.start < r.log.end && !readsAll {
+			h.Add(r.span(r.log.start, none, cutover.Unseen))
+		}
+	}
+	return append(slices.Clone(moves[:len(moves)-1]), h)
 }
 
 // recordedAtStart reports whether a move at the group's latest start already says that the group had no offset in a partition.

@@ -44,6 +44,8 @@ type Options struct {
 	ClusterID func() string
 	// Audit compares a group's offsets in the registry with the logs; see copier.Copier.Audit.
 	Audit func(ctx context.Context, group string) cutover.Findings
+	// AuditReturn is Audit before a return; see copier.Copier.AuditReturn.
+	AuditReturn func(ctx context.Context, group string) cutover.Findings
 	// ClientsAtKafka names the consumers that read the group at Kafka; see copier.Copier.ClientsAtKafka.
 	ClientsAtKafka func(ctx context.Context, group string) (string, error)
 	// Address is --zookeeper-from, or empty.

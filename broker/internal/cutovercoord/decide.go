@@ -13,6 +13,9 @@ const (
 	moveLimit = time.Minute
 	// unusedLimit is how long the blocker of a group without any keys or offsets is kept.
 	unusedLimit = time.Hour
+	// restartLimit is how long a group that has run at Kafka must rest before a stray gets it. Its consumers at Kafka may only be
+	// restarting. Unlike consumers at Muster, they would not wait for a group that has returned, and would find no copies.
+	restartLimit = 5 * time.Minute
 )
 
 // facts are all that decides a group's next step.
@@ -24,6 +27,7 @@ type facts struct {
 	authority.Facts
 	latecomers bool          // all members have registered since the cut-over began
 	idle       time.Duration // at Muster
+	mayRestart bool          // it has run at Kafka within restartLimit
 
 	// In the old ZooKeeper:
 	impossible bool // it cannot have a group of this name
@@ -148,7 +152,7 @@ func decideHere(f facts) (step, string) {
 		return stepRefresh, ""
 	case f.request != "" || f.Wanted:
 		return stepAnswer, ""
-	case f.OldConsumers > 0 && mayLeave:
+	case f.OldConsumers > 0 && mayLeave && !f.mayRestart:
 		return stepBeginReturn, ""
 	case f.record.New && mayLeave && f.idle >= unusedLimit:
 		return stepForgetGroup, ""

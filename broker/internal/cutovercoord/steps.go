@@ -454,7 +454,7 @@ func (t *turn) finishReturn() error {
 		} else if err != nil {
 			return err
 		}
-		move.Findings = t.opts.Audit(t.ctx, t.name)
+		move.Findings = t.opts.AuditReturn(t.ctx, t.name)
 		if err := t.returnOffsets(&move); err != nil {
 			return err
 		}

@@ -274,6 +274,8 @@ func (t *turn) nextDeadline() time.Duration {
 	switch {
 	case t.Wanted, t.awaitsOwners, t.awaitsKafka, t.Reader != "", t.record.State == cutover.Taking, t.record.State == cutover.Returning:
 		return maxRetry
+	case t.mayRestart && t.OldConsumers > 0: // a stray waits for the end of restartLimit
+		return maxRetry
 	case t.record.New && !t.runsHere():
 		return unusedLimit
 	}

@@ -52,7 +52,9 @@ func (t *term) newTurn(ctx context.Context, g *group) (*turn, error) {
 	}
 
 	kv, _ = s.Get(viewCutover, t.paths.Copies(g.name))
-	u.copied = cutover.ParseCopies(kv).Seen
+	copies := cutover.ParseCopies(kv)
+	u.copied = copies.Seen
+	u.mayRestart = copies.AtKafka && (copies.RestingSince.IsZero() || time.Since(copies.RestingSince) < restartLimit)
 	u.reported, _ = s.Get(viewCutover, t.paths.Report(g.name))
 
 	u.latecomers = cmp.Or(firstCreation(u.here.IDs), firstCreation(s.WithPrefix(u.keys.Owners()))) > firstCreation(s.WithPrefix(t.paths.Sources()))

@@ -288,6 +288,7 @@ func (w *world) startDaemon() {
 		ClusterID:      func() string { return "production" },
 		Audit:          func(context.Context, string) cutover.Findings { return cutover.Findings{} },
 		Release:        func(ctx context.Context, _ string) error { return d.send(ctx, "", func() error { return nil }) },
+		AuditReturn:    func(context.Context, string) cutover.Findings { return cutover.Findings{} },
 		ClientsAtKafka: func(context.Context, string) (string, error) { return "", nil },
 		Dial: func(ctx context.Context) (cutovercoord.ZooKeeper, error) {
 			s := &session{d: d}

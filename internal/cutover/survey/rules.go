@@ -215,7 +215,7 @@ type risk struct {
 
 // risks lists the notes in which "muster cutover finish" names groups. They do not make that command fail.
 var risks = []risk{
-	{subject.hasUnknownSubscription, "has not shown its subscription at Muster; if it has a white list or a pattern, check that it has an offset in each topic that matches"},
+	{subject.hasUnknownSubscription, "has not shown its subscription at Muster; check that it has an offset in each topic that it subscribes to, by name or by a white list or pattern"},
 	{subject.hasEmptyPartitions, "has no offset for an empty partition, so it may skip the records that arrive there before its next start; to prevent that, run {earliest in empty}"},
 	{subject.isUnwatchedAfterBypass, "has gone to Kafka without its offsets, and the daemons do not watch it there, so it may have skipped more than you have accepted"},
 	{subject.isJustOvertaken, "has a committed offset outside the log; its consumer may have stalled, so run this command again in two minutes"},

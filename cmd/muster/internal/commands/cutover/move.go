@@ -44,7 +44,7 @@ For a group that Muster has, it copies the larger offsets that were committed to
 func cutoverReturnCommand() *cli.Command {
 	return &cli.Command{
 		Name: "return", ArgsUsage: "GROUP", Usage: "move a group from Muster back to ZooKeeper, with its offsets",
-		Description: "A group returns by itself when a consumer runs in ZooKeeper, and none runs at Muster or at Kafka. This command does not wait for a consumer in ZooKeeper.",
+		Description: "A group returns by itself when a consumer runs in ZooKeeper, none runs at Muster, and none has run at Kafka for 5 minutes. This command does not wait for a consumer in ZooKeeper.",
 		Flags:       connect.Flags(moveTimeoutFlag(), cmdline.ForceReadersFlag()),
 		Action:      returnGroup,
 	}

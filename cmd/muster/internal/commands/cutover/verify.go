@@ -145,7 +145,8 @@ func printFindings(w io.Writer, moves []survey.GroupMove) {
 		}
 		for _, r := range m.Ranges {
 			causes[r.Cause] = true
-			if survey.CanReplay(r) && !m.Possible && !m.Accepted {
+			lost := !m.Possible || r.Cause == cutover.OutsideLog // a start that has not happened yet can have lost only those
+			if survey.CanReplay(r) && lost && !m.Accepted {
 				output.Say(w, "  to read what the log has of %s: %s", r, survey.ReplayCommand(m.Group, r))
 			}
 		}
