@@ -25,3 +25,15 @@ func TestVerifyShowsWhichMovesFailAndPrintsWholeCommands(t *testing.T) {
 		}
 	}
 }
+
+func TestVerifyPrintsAResetOnlyForRecordsThatAreLost(t *testing.T) {
+	for cause, want := range map[cutover.Cause]bool{cutover.OutsideLog: true, cutover.NoCopy: false} {
+		m := survey.GroupMove{Group: "shop", Move: survey.Move{Possible: true}}
+		m.Add(cutover.Range{Topic: "orders", From: 20, To: -1, Cause: cause})
+		var out strings.Builder
+		printFindings(&out, []survey.GroupMove{m})
+		if got := strings.Contains(out.String(), "muster offsets reset"); got != want {
+			t.Errorf("a start that has not happened, with %s: got a reset %t, want %t:\n%s", cause, got, want, &out)
+		}
+	}
+}
