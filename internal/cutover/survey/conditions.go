@@ -594,6 +594,14 @@ func (s subject) rollsToMuster() bool { return s.isSplit() && s.usedInZooKeeper(
 // hasStrays reports whether the group still has consumers in the old ZooKeeper, although it has moved to Muster or to Kafka.
 func (s subject) hasStrays() bool { return s.rollsToMuster() && (s.taken() || s.usedAtKafka()) }
 
+// hasOnlyStrays reports whether nobody reads the group, because its only consumers wait in the old ZooKeeper. That may be a rollback.
+func (s subject) hasOnlyStrays() bool { return s.hasStrays() && s.taken() && !s.hasConsumers() }
+
+// hasReturned reports whether the group has ever returned to the old ZooKeeper.
+func (s subject) hasReturned() bool {
+	return slices.ContainsFunc(s.row.Moves, func(m Move) bool { return m.To == cutover.ZooKeeper })
+}
+
 func (s subject) rollsBackToMuster() bool {
 	return s.isSplit() && !s.isHeld() && s.here != nil && !s.inPhaseRegistry()
 }

@@ -160,7 +160,7 @@ var blindSpots = []string{
 	cannotSee + "a group reads a topic in which it has never committed, and no daemon saw a member subscribe to that topic",
 	cannotSee + "a group has no offsets at all, or has none in a topic that the daemons do not serve",
 	cannotSee + "the log dropped records of a running group, which then committed again, between two checks of the daemons",
-	cannotSee + "the log dropped records of a group that ran in ZooKeeper",
+	cannotSee + "a group's topics changed or lost records, or it was reset at Kafka, while the group was in ZooKeeper, before its take or after a return",
 	cannotSee + "a log lost its tail, and grew over a group's offset again before the daemons had checked the group, or while the group was in ZooKeeper",
 	cannotSee + "a topic was created again before its group came to Muster",
 	cannotSee + "a tool, MirrorMaker or another application raised the offsets of a group that has had members at Kafka",

@@ -309,6 +309,7 @@ var ordinarySteps = []verdict{
 	{name: "end of the first roll", given: all(resting, member(keys.ClientJVM), waiting), at: AtZooKeeper, next: "wait: it moves by itself", needs: zookeeper},
 	{name: "taken", given: taken, at: AtMuster, next: migrate, idle: true, moves: "intact"},
 	{name: "running at Muster", given: runningHere, at: AtMuster, next: migrate, needs: consumers, moves: "intact"},
+	{name: "only a stray", given: all(taken, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper, or muster cutover return g", needs: zookeeper, moves: "intact"},
 	{name: "stray in ZooKeeper", given: all(runningHere, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper", needs: zookeeper, moves: "intact"},
 	{name: "dual and running", given: all(dual, member(keys.ClientJVM), held), at: AtMuster, next: "roll to Kafka", needs: consumers, moves: "intact"},
 	{name: "dual and resting", given: dual, at: AtMuster, next: "start at Kafka", idle: true, moves: "intact"},
@@ -580,6 +581,7 @@ func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
 // The guide's table of situations has the word "nothing", or a case in its last column, where no command can tell of a loss.
 func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 	notes := map[string]string{ // by the beginning of the table's row
+		"The group is in ZooKeeper":       "while the group was in ZooKeeper, before its take or after a return",
 		"MirrorMaker or another":          "MirrorMaker",
 		"While the group runs, or":        "while a group ran",
 		"The group's topic was deleted":   "before its group came to Muster",
@@ -757,6 +759,8 @@ func TestFinishNamesTheGroupsThatItCannotJudge(t *testing.T) {
 		{"an empty partition of a former topic", all(migrated, emptyPartition, formerTopic(time.Time{})), empty, false},
 		{"only just outside the log", all(arrived, kafkaOffset(5)), outside, true},
 		{"inside the log", arrived, outside, false},
+		{"has been back in ZooKeeper", all(arrived, recordedReturn), "group g has been back in ZooKeeper", true},
+		{"has never been back", arrived, "has been back in ZooKeeper", false},
 		{"members that no daemon sees", arrived, "a topic in which it has never committed", true},
 		{"a log that grows again", arrived, "a log lost its tail", true},
 	} {

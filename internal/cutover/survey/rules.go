@@ -155,6 +155,7 @@ var nextSteps = []choice{
 	{subject.hasCure, "{cure}"},
 
 	{subject.sharesName, "stop all, then {migrate}"},
+	{subject.hasOnlyStrays, "stop the consumers in ZooKeeper, or {return}"},
 	{subject.hasStrays, "stop the consumers in ZooKeeper"},
 	{subject.rollsToMuster, "finish the roll to Muster"},
 	{subject.rollsBackToMuster, "finish the roll back to Muster"},
@@ -218,6 +219,7 @@ var risks = []risk{
 	{subject.hasUnknownSubscription, "has not shown its subscription at Muster; check that it has an offset in each topic that it subscribes to, by name or by a white list or pattern"},
 	{subject.hasEmptyPartitions, "has no offset for an empty partition, so it may skip the records that arrive there before its next start; to prevent that, run {earliest in empty}"},
 	{subject.isUnwatchedAfterBypass, "has gone to Kafka without its offsets, and the daemons do not watch it there, so it may have skipped more than you have accepted"},
+	{subject.hasReturned, "has been back in ZooKeeper, where the daemons do not watch it; if its topics changed or lost records meanwhile, check yourself that it has skipped none"},
 	{subject.isJustOvertaken, "has a committed offset outside the log; its consumer may have stalled, so run this command again in two minutes"},
 }
 
@@ -263,7 +265,7 @@ func (s subject) fill(text string) string {
 
 func (s subject) expand(placeholder string) string {
 	switch placeholder {
-	case "take", "verify", "recommit":
+	case "take", "return", "verify", "recommit":
 		return s.command("cutover " + placeholder)
 	case "migrate", "release":
 		return s.command("offsets " + placeholder)
