@@ -594,8 +594,11 @@ func (s subject) rollsToMuster() bool { return s.isSplit() && s.usedInZooKeeper(
 // hasStrays reports whether the group still has consumers in the old ZooKeeper, although it has moved to Muster or to Kafka.
 func (s subject) hasStrays() bool { return s.rollsToMuster() && (s.taken() || s.usedAtKafka()) }
 
-// hasOnlyStrays reports whether nobody reads the group, because its only consumers wait in the old ZooKeeper. That may be a rollback.
-func (s subject) hasOnlyStrays() bool { return s.hasStrays() && s.taken() && !s.hasConsumers() }
+// hasOnlyStrays reports whether nobody reads the group, because its only consumers wait in the old ZooKeeper. That may
+// be a rollback. It reports false outside phase registry, in which the group cannot return.
+func (s subject) hasOnlyStrays() bool {
+	return s.hasStrays() && s.taken() && !s.hasConsumers() && s.inPhaseRegistry()
+}
 
 // hasReturned reports whether the group has ever returned to the old ZooKeeper.
 func (s subject) hasReturned() bool {

@@ -222,7 +222,7 @@ func (e *Ending) addUnseen(r *Result) {
 		e.Unseen = append(e.Unseen, text)
 	}
 	if r.Ignored > 0 {
-		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+"; for the patterns, see: muster cutover ignore")
+		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+" ("+safetext.List(r.ignoredNames, 10)+"); for the patterns, see: muster cutover ignore")
 	}
 	e.Unseen = append(e.Unseen, blindSpots...)
 }

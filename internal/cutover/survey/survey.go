@@ -122,6 +122,8 @@ type Result struct {
 
 	gaps  []string // the entries of Unknown that concern groups, and not spouts
 	facts *facts
+
+	ignoredNames []string // the groups that Ignored counts
 }
 
 // Released reports whether the survey has established that no surveyed group or Storm spout needs the old ZooKeeper.
@@ -374,6 +376,7 @@ func (f *facts) result(o Options) (*Result, error) {
 		g := s.judge()
 		if s.leftBehind(&g) && !g.hasConsumerSkipped() && len(o.Groups) == 0 {
 			r.Ignored++
+			r.ignoredNames = append(r.ignoredNames, name)
 			continue
 		}
 		count := r.Totals.Of(g.At)

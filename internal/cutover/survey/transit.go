@@ -54,9 +54,11 @@ func (s standing) copies() cutover.Copies {
 func (s standing) ignored() bool { return s.estate.Ignored.Match(s.name) }
 
 // leftBehind reports whether the operator has excluded the group with "muster cutover ignore", and the group has no consumers on any side.
+// A group that has moved on to Kafka was alive when it moved, so it counts again while its next start would skip records.
 func (s standing) leftBehind(g *Group) bool {
 	inUse := g.ZooKeeper.inUse() || g.Muster.inUse() || g.Kafka.inUse() || g.At == Split
-	return !inUse && s.ignored()
+	endangered := s.copies().AtKafka && g.Has(NoOffset, MissingAtKafka, OutsideLog)
+	return !inUse && !endangered && s.ignored()
 }
 
 // inRegistry returns the group's offsets in the registry, leaving out the topics that were created with --no-log, and so have no records.

@@ -18,7 +18,8 @@ func ignoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "ignore", ArgsUsage: "[PATTERN]", Usage: "leave dead groups behind in ZooKeeper; without a pattern, list the patterns",
 		Description: `PATTERN is a name in which * stands for any text, or a regular expression for the whole name. While a matching group
-has no consumers, status, verify, finish and take --all-idle leave it out. Without --zookeeper-from, it starts at Muster without its offsets.`,
+has no consumers, status, verify, finish and take --all-idle leave it out. Without --zookeeper-from, it starts at Muster without its offsets.
+A group is not left out if it has skipped records, or if it has moved on to Kafka and would skip records at its next start.`,
 		Flags:  connect.Flags(&cli.BoolFlag{Name: "undo", Usage: "remove the pattern"}),
 		Action: ignoreGroups,
 	}
