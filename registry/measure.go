@@ -3,6 +3,8 @@ package registry
 import (
 	"context"
 	"time"
+
+	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
 // CallKind names a method of Store.
@@ -48,6 +50,10 @@ type measured struct {
 }
 
 func (m *measured) Now() time.Duration { return m.store.Now() }
+
+var _ roundtrip.Meter = (*measured)(nil)
+
+func (m *measured) RoundTrip() time.Duration { return roundtrip.Of(m.store) }
 
 // measure runs one call and reports it.
 func measure[T any](m *measured, kind CallKind, call func() (T, error)) (T, error) {

@@ -32,7 +32,14 @@ type ViewOptions struct {
 	// store does not send the others.
 	Narrow *Narrowing
 	Logger *slog.Logger // nil discards
+	// Quiet suits a small View that each of thousands of processes holds beside a [Session]. Such a
+	// View lists its keys in one request, without pages. While nothing changes, it asks for a progress
+	// report only after 12 s, and Stall counts from then on. Changes arrive as soon as in any View.
+	Quiet bool
 }
+
+// quietPause is how long a View with ViewOptions.Quiet asks nothing after it has heard from the store.
+const quietPause = 12 * time.Second
 
 // ViewEventKind is the kind of a [ViewEvent].
 type ViewEventKind int
@@ -88,11 +95,14 @@ type View struct {
 	tick     <-chan time.Time // every quarter of o.Stall; nil during the first list
 	troubled bool             // between ViewTrouble and ViewRecovered
 	failure  error            // why the store was last not heard
+	expected time.Duration    // from when on the lack of a response counts as silence
+	took     time.Duration    // by the latest read or request for progress
 	waiting  []viewRequest    // received from requests
 	always   Selection        // from o.Narrow and Include
 	selected Selection        // what the View has of the narrowed prefix
 
 	mu       sync.Mutex
+	suspend  context.CancelFunc // ends the watches and reads that are running
 	machine  viewMachine
 	onChange func(Snapshot, []Event)
 	// While lacking is set, the machine lacks keys of the narrowed prefix that its other keys need.
@@ -141,7 +151,10 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	}
 	run, cancel := context.WithCancel(watchstream.ChooseForView(context.Background()))
 	v.cancel = cancel
-	go v.run(run)
+	if o.Quiet {
+		run = watchstream.Quiet(run)
+	}
+	go v.run(run, v.untilSuspended(run))
 	return v, nil
 }
 
@@ -166,7 +179,8 @@ func (v *View) Revision() int64 {
 }
 
 // Heard returns how long ago the quietest of the View's watches received a change or a
-// progress report. In a healthy View it stays below about a quarter of ViewOptions.Stall.
+// progress report. In a healthy View it stays below about a quarter of ViewOptions.Stall, or
+// 12 s more with ViewOptions.Quiet.
 func (v *View) Heard() time.Duration { return v.store.Now() - time.Duration(v.heard.Load()) }
 
 // Watching returns a channel that is closed when all watches of the View have caught up for
@@ -191,6 +205,23 @@ func (v *View) Reload(ctx context.Context) error {
 		return fmt.Errorf("list again: %w", err)
 	}
 	return nil
+}
+
+// Suspend ends the View's watches and reads until the next Reload, and does not wait. The View keeps
+// its snapshot, and reports no trouble meanwhile. Call it after the loss of a session, so that a
+// process which owns nothing costs a recovering store nothing.
+func (v *View) Suspend() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.suspend()
+}
+
+// untilSuspended returns a context that the next call of Suspend ends.
+func (v *View) untilSuspended(parent context.Context) (ctx context.Context) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ctx, v.suspend = context.WithCancel(parent)
+	return ctx
 }
 
 // Include adds s to [Narrowing].Always, and returns when the View shows those keys.
@@ -331,14 +362,40 @@ const (
 	maxFruitless = 2
 )
 
-// run follows the prefixes, and repairs the View whenever its watches end.
-func (v *View) run(ctx context.Context) {
+// run keeps the View up to date until ctx ends. active is the part of ctx until the first suspension.
+func (v *View) run(ctx, active context.Context) {
 	defer close(v.stopped)
 	tick := time.NewTicker(v.o.Stall / 4)
 	defer tick.Stop()
 	v.tick = tick.C
 	backoff := pause.Backoff{Min: minRepairPause, Max: min(maxRepairPause, v.o.Stall/4), Jitter: true}
-	for fruitless := 0; ; {
+	for {
+		v.followAndRepair(active, &backoff)
+		if !v.awaitRequest(ctx) {
+			return
+		}
+		active = v.untilSuspended(ctx)
+		v.failure = nil
+		v.expected = v.store.Now()
+		v.repairUntilDone(active, relist, &backoff)
+	}
+}
+
+// awaitRequest waits until a call needs the store. It returns false if ctx has ended.
+func (v *View) awaitRequest(ctx context.Context) bool {
+	for len(v.waiting) == 0 && ctx.Err() == nil {
+		select {
+		case r := <-v.requests:
+			v.accept(r)
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// followAndRepair follows the prefixes, and repairs the View whenever its watches end.
+func (v *View) followAndRepair(ctx context.Context, backoff *pause.Backoff) {
+	for fruitless := 0; ctx.Err() == nil; {
 		began, heard := v.store.Now(), v.heard.Load()
 		need, why := v.follow(ctx)
 		if v.store.Now()-began > maxRepairPause {
@@ -353,29 +410,36 @@ func (v *View) run(ctx context.Context) {
 		if fruitless > maxFruitless {
 			need = relist
 		}
-		for v.failure = why; ; {
-			if v.failure != nil && !backoff.Wait(ctx) {
-				return
-			}
-			need = max(need, v.gatherRequests())
-			err := v.repair(ctx, need)
-			if ctx.Err() != nil {
-				return
-			}
-			if err == nil {
-				break
-			}
-			need, v.failure = max(need, verify), err
-			if errors.Is(err, ErrCompacted) || errors.Is(err, errOtherHistory) {
-				need = relist
-			}
-			v.checkSilence()
-		}
-		for _, r := range v.waiting {
-			close(r.done)
-		}
-		v.waiting = nil
+		v.failure = why
+		v.expectResponse()
+		v.repairUntilDone(ctx, need, backoff)
 	}
+}
+
+// repairUntilDone repeats repair until it succeeds or ctx ends. A success answers the waiting calls.
+func (v *View) repairUntilDone(ctx context.Context, need remedy, backoff *pause.Backoff) {
+	for {
+		if v.failure != nil && !backoff.Wait(ctx) {
+			return
+		}
+		need = max(need, v.gatherRequests())
+		err := v.repair(ctx, need)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil {
+			break
+		}
+		need, v.failure = max(need, verify), err
+		if errors.Is(err, ErrCompacted) || errors.Is(err, errOtherHistory) {
+			need = relist
+		}
+		v.checkSilence()
+	}
+	for _, r := range v.waiting {
+		close(r.done)
+	}
+	v.waiting = nil
 }
 
 // accept takes a call of Reload or Include. It reports whether that needs a repair; if not, the
@@ -419,23 +483,33 @@ func (v *View) tell(e ViewEvent) {
 // noteHeard records that the View was up to date at that time, and ends the trouble if that is
 // recent.
 func (v *View) noteHeard(at time.Duration) {
-	silent := v.Heard()
+	silent, advanced := v.Heard(), int64(at) > v.heard.Load()
 	v.heard.Store(int64(at))
+	if !v.o.Quiet {
+		v.expected = at
+	} else if advanced {
+		v.expected = at + quietPause
+	}
 	if v.troubled && v.Heard() < v.o.Stall {
 		v.troubled = false
 		v.tell(ViewEvent{Kind: ViewRecovered, Silent: silent})
 	}
 }
 
+// expectResponse ends the pause of a quiet View.
+func (v *View) expectResponse() { v.expected = min(v.expected, v.store.Now()) }
+
+// silence returns for how long a response has been expected. It is negative during a pause.
+func (v *View) silence() time.Duration { return v.store.Now() - v.expected }
+
 // checkSilence reports trouble if the store has been silent for o.Stall.
 func (v *View) checkSilence() {
-	silent := v.Heard()
-	if silent < v.o.Stall {
+	if v.silence() < v.o.Stall {
 		return
 	}
 	if !v.troubled {
 		v.troubled = true
-		v.tell(ViewEvent{Kind: ViewTrouble, Silent: silent, Err: cmp.Or(v.failure, errSilent)})
+		v.tell(ViewEvent{Kind: ViewTrouble, Silent: v.Heard(), Err: cmp.Or(v.failure, errSilent)})
 	}
 	pause.Signal(v.trouble)
 }

@@ -19,6 +19,8 @@ const (
 	// The first request for progress is repeated sooner, because its answer shows that all
 	// watches have caught up, and a caller of View.Watching may be waiting for that.
 	firstProgressRetry = 10 * time.Millisecond
+	// A quiet View leaves etcd the whole time to catch up before it takes a request for ignored.
+	quietProgressRetry = 110 * time.Millisecond
 )
 
 // errSilent describes a watch that sends neither events nor progress reports.
@@ -39,6 +41,8 @@ type follower struct {
 	asked   int64 // the revision that the pending request is to reach, or 0
 	askedAt time.Duration
 	retry   *time.Timer
+	// unanswered is set from a request for progress until the next progress report.
+	unanswered bool
 
 	probing bool
 	probed  chan probeResult
@@ -65,6 +69,9 @@ func (v *View) follow(parent context.Context) (remedy, error) {
 	defer f.work.Wait()
 	defer cancel()
 	defer f.retry.Stop()
+	if v.o.Quiet && f.wanted() == 0 {
+		f.retry.Stop() // the store would ignore a request for progress now
+	}
 	f.askedAt = f.began
 	responses := f.watch(ctx)
 	for {
@@ -92,13 +99,13 @@ func (v *View) follow(parent context.Context) (remedy, error) {
 			}
 		case <-v.tick:
 			v.checkSilence()
-			f.ask(ctx)
-			if f.quiet() {
+			f.askAtTick(ctx)
+			if f.overdue() {
 				f.startProbe(ctx)
 			}
 		case r := <-f.probed:
 			f.probing, v.failure = false, r.err
-			if r.err == nil && f.quiet() {
+			if r.err == nil && f.overdue() {
 				f.verdict = time.After(max(2*r.took, v.o.Stall/8))
 				f.ask(ctx)
 			}
@@ -160,9 +167,10 @@ func (f *follower) take(r partResponse) (lacking bool) {
 		r.Events = slices.DeleteFunc(slices.Clone(r.Events), func(e Event) bool { return !keep(e.Key) })
 	}
 	f.apply(func() []Event { return f.machine.step(r.part, r.WatchResponse) })
+	f.unanswered = f.unanswered && !r.Progress
 	f.heardAt[r.part], f.failure = f.store.Now(), nil
 	f.noteHeard(slices.Min(f.heardAt)) // one watch that hangs must not hide behind the others
-	if !f.quiet() {
+	if !f.overdue() {
 		f.verdict = nil
 	}
 	delete(f.silent, r.part)
@@ -192,8 +200,9 @@ func (f *follower) wanted() int64 {
 
 // askIfBehind asks for progress if something waits for it, unless a pending request will do.
 func (f *follower) askIfBehind(ctx context.Context) {
-	if f.Revision() >= f.asked {
+	if f.asked != 0 && f.Revision() >= f.asked {
 		f.asked = 0
+		f.took = f.store.Now() - f.askedAt
 	}
 	if wanted := f.wanted(); wanted != 0 && (f.asked == 0 || wanted < f.asked) {
 		f.asked, f.askedAt = wanted, f.store.Now()
@@ -206,12 +215,10 @@ func (f *follower) ask(ctx context.Context) {
 	if f.probing {
 		return
 	}
-	least := progressRetry
-	if len(f.silent) > 0 {
-		least = firstProgressRetry
-	}
-	// Repeat the request after a growing pause. From Stall/4 on, the View's own tick repeats it.
-	if wait := max(least, f.store.Now()-f.askedAt); wait < f.o.Stall/4 && (f.asked != 0 || len(f.silent) > 0) {
+	f.unanswered = true
+	f.expectResponse()
+	// Repeat the request after a growing pause. From Stall/4 on, the View's own tick takes over.
+	if wait := f.retryPause(); wait < f.o.Stall/4 && (f.asked != 0 || len(f.silent) > 0) {
 		f.retry.Reset(wait)
 	}
 	limited, cancel := context.WithTimeout(ctx, f.o.Stall/4)
@@ -221,10 +228,34 @@ func (f *follower) ask(ctx context.Context) {
 	}
 }
 
-// quiet reports whether a watch has been silent for half of ViewOptions.Stall.
-func (f *follower) quiet() bool { return min(f.Heard(), f.store.Now()-f.began) >= f.o.Stall/2 }
+// retryPause returns after how long a request for progress counts as ignored.
+func (f *follower) retryPause() time.Duration {
+	waited := f.store.Now() - f.askedAt
+	switch {
+	case f.o.Quiet:
+		return max(quietProgressRetry+2*f.took, 3*waited)
+	case len(f.silent) > 0:
+		return max(firstProgressRetry, waited)
+	}
+	return max(progressRetry, waited)
+}
 
-// startProbe reads one key, to learn why the watches are quiet. A slow store answers the probe
+// askAtTick makes the periodic request for progress. A quiet View repeats a request that has been
+// unanswered for so long only when a probe has shown that the store is not merely slow.
+func (f *follower) askAtTick(ctx context.Context) {
+	if f.asked != 0 || len(f.silent) > 0 {
+		f.expectResponse()
+	}
+	due := f.silence() >= 0 && !f.unanswered
+	if due || !f.o.Quiet {
+		f.ask(ctx)
+	}
+}
+
+// overdue reports whether a watch has been silent for half of ViewOptions.Stall.
+func (f *follower) overdue() bool { return min(f.silence(), f.store.Now()-f.began) >= f.o.Stall/2 }
+
+// startProbe reads one key, to learn why the watches are silent. A slow store answers the probe
 // and the requests for progress at about the same time, and the View then has cost it nothing
 // more. If only the probe is answered, the watches hang.
 func (f *follower) startProbe(ctx context.Context) {
@@ -234,7 +265,9 @@ func (f *follower) startProbe(ctx context.Context) {
 	f.probing = true
 	f.work.Go(func() {
 		sent := f.store.Now()
-		_, err := f.rangePatiently(ctx, f.probe())
+		limited, cancel := f.limitRead(ctx)
+		defer cancel()
+		_, err := f.store.Range(limited, f.probe())
 		f.probed <- probeResult{took: f.store.Now() - sent, err: err}
 	})
 }

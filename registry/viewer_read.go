@@ -44,30 +44,39 @@ func (v *View) repair(ctx context.Context, need remedy) error {
 	return nil
 }
 
-// read is Store.Range, during which the View keeps reporting trouble.
+// read is Store.Range within awaitRead.
 func (v *View) read(ctx context.Context, req RangeRequest) (res RangeResult, err error) {
+	v.awaitRead(ctx, func(ctx context.Context) { res, err = v.store.Range(ctx, req) })
+	return res, err
+}
+
+// awaitRead runs and times a read, during which the View keeps reporting trouble.
+func (v *View) awaitRead(ctx context.Context, read func(context.Context)) {
+	sent := v.store.Now()
+	defer func() { v.took = v.store.Now() - sent }()
 	if v.tick == nil {
-		return v.store.Range(ctx, req) // the caller of OpenView decides how long to wait
+		read(ctx) // the caller of OpenView decides how long to wait
+		return
 	}
+	ctx, cancel := v.limitRead(ctx)
+	defer cancel()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		res, err = v.rangePatiently(ctx, req)
+		read(ctx)
 	}()
 	for {
 		select {
 		case <-done:
-			return res, err
+			return
 		case <-v.tick:
 			v.checkSilence()
 		}
 	}
 }
 
-func (v *View) rangePatiently(ctx context.Context, req RangeRequest) (RangeResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, readPatience*v.o.Stall)
-	defer cancel()
-	return v.store.Range(ctx, req)
+func (v *View) limitRead(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, readPatience*v.o.Stall)
 }
 
 // probe returns the cheapest read that the View is surely permitted to make.
@@ -77,6 +86,9 @@ func (v *View) probe() RangeRequest {
 
 // list loads all prefixes at one revision.
 func (v *View) list(ctx context.Context) error {
+	if v.o.Quiet && v.listAtOnce(ctx) {
+		return nil
+	}
 	var revision int64
 	lists := make([][]KV, len(v.prefixes))
 	for i, prefix := range v.prefixes {
@@ -99,6 +111,31 @@ func (v *View) list(ctx context.Context) error {
 	}
 	v.apply(func() []Event { return v.machine.load(revision, lists) })
 	return nil
+}
+
+// listAtOnce is list in one transaction, and reports whether that has worked. If not, the single
+// reads name the prefix that is at fault.
+func (v *View) listAtOnce(ctx context.Context) bool {
+	spans := v.spans()
+	if len(spans) > MaxTxnOps || slices.ContainsFunc(spans, span.sparse) {
+		return false
+	}
+	var t Txn
+	for _, s := range spans {
+		t.Then = append(t.Then, Op{Kind: OpGet, Key: s.key, Prefix: !s.exact})
+	}
+	var res TxnResult
+	var err error
+	v.awaitRead(ctx, func(ctx context.Context) { res, err = v.store.Txn(ctx, t) })
+	if err != nil {
+		return false
+	}
+	lists := make([][]KV, len(v.prefixes))
+	for i, s := range spans {
+		lists[s.prefix] = append(lists[s.prefix], res.Items[i].KVs...)
+	}
+	v.apply(func() []Event { return v.machine.load(res.Revision, lists) })
+	return true
 }
 
 // verify checks that the store's keys at the View's revision are the View's. A store that was

@@ -9,6 +9,7 @@ type (
 	previousKey struct{}
 	omittedKey  struct{}
 	exactKey    struct{}
+	quietKey    struct{}
 )
 
 // WithoutPrevious returns a context whose watches need no Event.Previous. It costs etcd one
@@ -39,3 +40,10 @@ func Exact(ctx context.Context) context.Context { return context.WithValue(ctx, 
 
 // IsExact reports whether ctx comes from Exact.
 func IsExact(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }
+
+// Quiet returns a context whose watches run beside a session. The session's renewals reveal a node
+// that has stopped, so the store need not keep probing the node for the sake of these watches.
+func Quiet(ctx context.Context) context.Context { return context.WithValue(ctx, quietKey{}, true) }
+
+// IsQuiet reports whether ctx comes from Quiet.
+func IsQuiet(ctx context.Context) bool { return ctx.Value(quietKey{}) != nil }
