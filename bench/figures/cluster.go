@@ -67,19 +67,23 @@ func (c *cluster) start(ctx context.Context, dir string, flags func(ports) []str
 	if err := findPorts(all...); err != nil {
 		return err
 	}
-	var peers []string
 	for i, p := range all {
-		peers = append(peers, fmt.Sprintf("muster-%d=http://%s", i+1, loopback(p.peer)))
-	}
-	for i, p := range all {
-		id := strconv.Itoa(i + 1)
-		d, err := c.b.launchDaemon(filepath.Join(dir, id), *p, append([]string{"--broker-id", id, "--etcd-initial-cluster", strings.Join(peers, ",")}, flags(*p)...)...)
+		d, err := c.b.launchDaemon(filepath.Join(dir, strconv.Itoa(i+1)), *p, append(nodeFlags(all, i), flags(*p)...)...)
 		if err != nil {
 			return err
 		}
 		c.daemons = append(c.daemons, d)
 	}
 	return together(len(c.daemons), func(i int) error { return c.daemons[i].awaitReady(ctx) })
+}
+
+// nodeFlags make a daemon the node with that index in a new cluster.
+func nodeFlags(all []*ports, index int) []string {
+	var peers []string
+	for i, p := range all {
+		peers = append(peers, fmt.Sprintf("muster-%d=http://%s", i+1, loopback(p.peer)))
+	}
+	return []string{"--broker-id", strconv.Itoa(index + 1), "--etcd-initial-cluster", strings.Join(peers, ",")}
 }
 
 // createTopics returns when all 50 partitions of __consumer_offsets take commits, in etcd.

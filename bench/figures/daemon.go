@@ -63,13 +63,18 @@ func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...st
 
 // launchDaemon returns at once: a daemon of a cluster is not ready before the others run.
 func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, error) {
-	d := &daemon{b: b, kafka: loopback(p.kafka), zookeeper: loopback(p.zookeeper), etcd: "http://" + loopback(p.client), ready: make(chan time.Time, 1)}
+	d := &daemon{b: b, kafka: loopback(p.kafka), zookeeper: loopback(p.zookeeper), etcd: "http://" + loopback(p.client)}
 	d.again = func() (*daemon, error) { return b.launchDaemon(dir, p, more...) }
-	var err error
-	d.process, err = b.start(spec{
+	return d, d.launch(append([]string{"--data-dir", dir, "--listen", d.kafka,
+		"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://" + loopback(p.peer)}, more...))
+}
+
+// launch starts the daemon's process with these flags.
+func (d *daemon) launch(flags []string) (err error) {
+	d.ready = make(chan time.Time, 1)
+	d.process, err = d.b.start(spec{
 		name: "server",
-		args: append([]string{b.binary, "server", "--data-dir", dir, "--listen", d.kafka,
-			"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://" + loopback(p.peer)}, more...),
+		args: append([]string{d.b.binary, "server"}, flags...),
 		lines: func(line string, at time.Time) {
 			if strings.HasPrefix(line, "ready") {
 				select {
@@ -79,7 +84,7 @@ func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, erro
 			}
 		},
 	})
-	return d, err
+	return err
 }
 
 func (d *daemon) awaitReady(ctx context.Context) error {

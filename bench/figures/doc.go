@@ -50,6 +50,12 @@
 //	security_login.go  logins among silent connections
 //	scale.go       a registry that is large, busy or both: the list of parts
 //	scale_members.go  what Muster's own members ask of it
+//	scale_fleet.go  fleets beside the floor: flags, plans, the throttle, targets
+//	scale_trial.go  one fleet's start, rest and return, and frozen nodes
+//	scale_site.go   its cluster
+//	scale_links.go  the links among its nodes, which can be cut
+//	scale_old.go    a fleet of old consumers
+//	scale_distant.go  a lone member behind a slow network
 //	scale_daemon.go  thousands of old consumers beside thousands of topics: memory, starts, dual commits
 //	paired.go      two daemons in turns, for small differences
 //	compare.go     what a comparison is, and how it is printed
@@ -201,8 +207,53 @@
 //     and have sessions of 30 s. Bytes are all that the process reads, divided by its members.
 //   - The baseline of the 500 has its own daemon and its own members, built in -baseline-source.
 //   - A restart lasts from SIGTERM until the daemon would be ready if it had no clients.
-//   - Twenty groups run before the others start. Lost partitions are counted in all groups.
-//   - A quarter of a core is enforced with SIGSTOP and SIGCONT, in steps of 10 ms.
+//   - The part claims starts 100 members of one group at once, and ends 2 s after the last claim.
+//   - The part distant delays all bytes by 125 ms in each direction, but not TCP's handshake.
+//
+// # Fleets
+//
+// Three parts of the section scale take a fleet through scenarios. Each kind of member gets a new
+// cluster. -clusters, -kinds, -scenarios and -members replace a part's own choice, and -methods lists
+// the requests. With -baseline and -baseline-source, that build's daemons and members run too.
+//
+//	part    members                clusters      scenarios
+//	fleet   300 and 20 bystanders  one, secure   start and return, both throttled; idle
+//	small   40                     one           start, return
+//	frozen  500, or 30 on plain    secure, plain follower, leader
+//
+// For example:
+//
+//	go run ./figures -only scale -parts fleet -clusters one -kinds floor,worker -scenarios start -methods
+//
+// The method is the same in all three:
+//
+//   - Clusters. one is a single daemon, and plain is three without TLS. secure is three from muster
+//     cluster init, where the members' user may read the topic and all groups. All daemons have --http.
+//   - Members. Each is alone in its group, has its own connection and a session of 6 s, and is given all
+//     nodes. It works when it owns the four partitions of an empty topic. A consumer must also know
+//     its offsets. Bystanders are of the fleet's kind, and work before the fleet starts.
+//   - The floor is a bare clientv3: a lease, a registration, a watch, one transaction of four claims,
+//     and renewals. After a lost lease, it reads once to wait for a leader, revokes the lease, and begins again.
+//   - The kind old imitates Kafka 0.8's consumer at the ZooKeeper port, without watches. It leaves a
+//     connection that is silent for 4 s, and resumes its session at the next node within 1 s.
+//   - The throttle. A collapse is a cliff, which a fast machine hides. So each daemon gets the share of
+//     a core with which the floor's start takes 4 to 5 s. The search ends after five tries; check the
+//     floor's time, and pass the share to -cores to skip the search. SIGSTOP and SIGCONT enforce the
+//     share in steps of 10 ms, until 6 s after all members work.
+//   - A return follows 15 s of SIGSTOP for all daemons, and its time counts from their end. A frozen
+//     node is stopped for 15 s, and sessions are counted for 6 s more. The scenario cut, which runs only
+//     if it is named and only on plain, cuts a follower off from its peers for that time.
+//   - If a fleet does not work within -bound, the figure is the number of members that do not.
+//     The fleet then gets that time again, without the throttle, before its next scenario.
+//   - Requests are the gRPC messages that the members send, also on streams. For consumers, the requests
+//     at the daemons' Kafka ports are added, which include a few of the daemons' own. A start or return
+//     counts until 1 s after all work, and leaves out renewals and fetches, which depend only on its
+//     length. A return includes what the members send during the outage. The targets for these counts
+//     apply to the part small, where nobody waits.
+//   - Lost sessions. A member's session counts from its registration on. The one session that an outage
+//     costs each member and each stopped daemon is not counted.
+//   - An idle fleet is not throttled. The daemons' CPU includes what they use without members. The
+//     memory for each member is the growth of VmRSS since before the start. Both need hundreds of members.
 //
 // # ACLs
 //

@@ -43,6 +43,7 @@ type options struct {
 	parts     string
 
 	baselineSource string
+	fleets         fleetOptions
 }
 
 // bench is one run of this program.
@@ -132,12 +133,16 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover, security and scale, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
+	o.fleets.defineFlags()
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
 	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 || o.synced <= 0 {
 		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits, -seconds and -synced more")
+	}
+	if f := o.fleets; f.rounds < 1 || f.members < 0 || f.bound <= 0 || f.quiet <= 0 {
+		return o, errors.New("-rounds must be at least 1, -members at least 0, -bound and -quiet more")
 	}
 	if _, err := regexp.Compile(o.transfers); err != nil {
 		return o, fmt.Errorf("-transfers: %w", err)

@@ -231,7 +231,7 @@ func withOldGroups(ctx context.Context, address, prefix, pattern string, n int, 
 	var number atomic.Int64
 	started, began := make(chan error, n), time.Now()
 	keep := func(ctx context.Context, z zkSession) error {
-		err := z.startConsumer(fmt.Sprint(prefix, "-", number.Add(1)), pattern, sharedTopic, map[string]int{sharedTopic: sharedPartitions})
+		err := startOldConsumer(z, fmt.Sprint(prefix, "-", number.Add(1)), pattern, sharedTopic, map[string]int{sharedTopic: sharedPartitions})
 		started <- err
 		if err != nil {
 			return err
@@ -248,9 +248,16 @@ func withOldGroups(ctx context.Context, address, prefix, pattern string, n int, 
 	})
 }
 
-// startConsumer sends what the only consumer of a group sends in Kafka 0.8.2, until it owns all
+// A zkClient has the requests of an old consumer's start.
+type zkClient interface {
+	create(path, data string, flags int) error
+	children(path string) (int, error)
+	get(path string, watch bool) (string, error)
+}
+
+// startOldConsumer sends what the only consumer of a group sends in Kafka 0.8.2, until it owns all
 // partitions of the topics. It sets no watch on its group, whose events it would have to read.
-func (z zkSession) startConsumer(group, pattern, subscription string, partitions map[string]int) error {
+func startOldConsumer(z zkClient, group, pattern, subscription string, partitions map[string]int) error {
 	dir, id := "/consumers/"+group, group+"_host-1700000000000-0123abcd"
 	registration := fmt.Sprintf(`{"version":1,"subscription":{%q:1},"pattern":%q,"timestamp":"1700000000000"}`, subscription, pattern)
 	if err := z.create(dir+"/ids/"+id, registration, zkEphemeral); err != nil {
@@ -313,7 +320,7 @@ func (b *bench) compareStarts(ctx context.Context) error {
 		if _, err := z.children("/brokers/topics"); err != nil {
 			return 0, err
 		}
-		err = z.startConsumer(group, "white_list", ".*", partitions)
+		err = startOldConsumer(z, group, "white_list", ".*", partitions)
 		return time.Since(began), err
 	}
 	return b.withKeepers(ctx, "starts", func(ctx context.Context, servers []*keeper) error {

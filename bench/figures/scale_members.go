@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -32,7 +34,16 @@ type fleet struct {
 	counts atomic.Pointer[fleetCounts]
 }
 
-type fleetCounts struct{ Owned, Working, Lost, Sessions int }
+// fleetCounts is a line of that program, which explains the fields.
+type fleetCounts struct {
+	Owned, Working, Claims, Lost int
+	Requests                     map[string]int
+}
+
+func (f *fleet) count() fleetCounts { return *f.counts.Load() }
+
+// excuseSessions has nothing to do, because these members end their sessions by their own clocks.
+func (f *fleet) excuseSessions() {}
 
 // buildCrowd builds the members' program with the source in the directory root, or with this
 // repository's if root is empty.
@@ -42,10 +53,14 @@ func (b *bench) buildCrowd(ctx context.Context, root string) (string, error) {
 	}
 	ours, err1 := rig.Repository()
 	root, err2 := filepath.Abs(root)
-	main := filepath.Join(crowdPackage, "main.go")
-	replace, err3 := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, main): filepath.Join(ours, main)}})
+	files, err3 := filepath.Glob(filepath.Join(ours, crowdPackage, "*.go"))
+	places := map[string]string{}
+	for _, file := range files {
+		places[filepath.Join(root, crowdPackage, filepath.Base(file))] = file
+	}
+	replace, err4 := json.Marshal(map[string]any{"Replace": places})
 	overlay, out := filepath.Join(b.dir, "overlay.json"), filepath.Join(b.dir, "baseline-crowd")
-	if err := errors.Join(err1, err2, err3, os.WriteFile(overlay, replace, 0o600)); err != nil {
+	if err := errors.Join(err1, err2, err3, err4, os.WriteFile(overlay, replace, 0o600)); err != nil {
 		return "", err
 	}
 	if text, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", overlay, "-o", out, "./"+crowdPackage).CombinedOutput(); err != nil {
@@ -55,11 +70,12 @@ func (b *bench) buildCrowd(ctx context.Context, root string) (string, error) {
 }
 
 // startFleet starts so many groups of so many members, with more flags of the program.
-func (d *daemon) startFleet(program string, groups, members int, flags ...string) (_ *fleet, err error) {
+func (b *bench) startFleet(program, endpoints string, groups, members int, flags ...string) (_ *fleet, err error) {
 	f := &fleet{size: groups * members}
 	f.counts.Store(&fleetCounts{})
-	args := []string{program, "-etcd", d.etcd, "-groups", strconv.Itoa(groups), "-members", strconv.Itoa(members)}
-	f.process, err = d.b.start(spec{name: "crowd", args: append(args, flags...), lines: func(line string, _ time.Time) {
+	args := []string{program, "-etcd", endpoints, "-groups", strconv.Itoa(groups), "-members", strconv.Itoa(members)}
+	env := []string{"GRPC_BINARY_LOG_FILTER=*{h:0;m:0}"} // the program counts its requests by that log
+	f.process, err = b.start(spec{name: "crowd", env: env, args: append(args, flags...), lines: func(line string, _ time.Time) {
 		var counts fleetCounts
 		if json.Unmarshal([]byte(line), &counts) == nil {
 			f.counts.Store(&counts)
@@ -70,8 +86,8 @@ func (d *daemon) startFleet(program string, groups, members int, flags ...string
 
 // await returns when each member owns a partition.
 func (f *fleet) await(ctx context.Context) error {
-	err := until(ctx, 100*time.Millisecond, crowdLimit, "all members own partitions", func() (bool, error) {
-		return f.counts.Load().Working == f.size, f.Alive()
+	err := until(ctx, 10*time.Millisecond, crowdLimit, "all members own partitions", func() (bool, error) {
+		return f.count().Working == f.size, f.Alive()
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %+v", err, *f.counts.Load())
@@ -127,7 +143,7 @@ func (b *bench) weighStart(ctx context.Context, program string, topics int) (byt
 	if err := createMany(ctx, d.kafka, companyPartitions(topics-1)); err != nil {
 		return 0, err
 	}
-	f, err := d.startFleet(program, 50, 1)
+	f, err := b.startFleet(program, d.etcd, 50, 1)
 	if err != nil {
 		return 0, err
 	}
@@ -180,7 +196,7 @@ func (b *bench) timeLargeGroup(ctx context.Context, build, source string) (cpu t
 		return 0, err
 	}
 	// The sessions are long, because earlier builds would otherwise lose them and never finish.
-	f, err := d.startFleet(program, 1, members, "-rate", "25", "-shared", "-session", "30s")
+	f, err := b.startFleet(program, d.etcd, 1, members, "-rate", "25", "-shared", "-session", "30s")
 	if err != nil {
 		return 0, err
 	}
@@ -206,7 +222,7 @@ func (b *bench) interruptDaemon(ctx context.Context) error {
 		return err
 	}
 	defer func() { d.Kill() }()
-	f, err := d.startFleet(program, 1000, 1, "-rate", "100")
+	f, err := b.startFleet(program, d.etcd, 1000, 1, "-rate", "100")
 	if err != nil {
 		return err
 	}
@@ -235,62 +251,66 @@ func (b *bench) interruptDaemon(ctx context.Context) error {
 			return d.awaitReady(ctx)
 		}},
 	} {
-		sessions, bytes := f.counts.Load().Sessions, f.received()
+		sessions, bytes := f.count().Lost, f.received()
 		if err := errors.Join(step.run(), sleep(ctx, aftermath), f.await(ctx)); err != nil {
 			return fmt.Errorf("%s: %w", step.name, err)
 		}
-		b.figure("scale", "1,000 members, "+step.name+": sessions lost", "sessions").target(0).add(float64(f.counts.Load().Sessions - sessions))
+		b.figure("scale", "1,000 members, "+step.name+": sessions lost", "sessions").target(0).add(float64(f.count().Lost - sessions))
 		b.figure("scale", "1,000 members, "+step.name+": each receives in 14 s", "B").add(f.received() - bytes)
 	}
 	return nil
 }
 
-// startManyGroups counts the partitions that groups lose while others start.
-func (b *bench) startManyGroups(ctx context.Context) error {
-	return errors.Join(
-		b.startBesideRunning(ctx, "2,000 groups start, 25 a second", 2000, 25, 0),
-		b.startBesideRunning(ctx, "2,000 groups start at once", 2000, 0, 0),
-		b.startBesideRunning(ctx, "a quarter of a core, 500 groups start, 20 a second", 500, 20, 0.25),
-		b.startBesideRunning(ctx, "a quarter of a core, 500 groups start at once", 500, 0, 0.25))
+// withEachBuild calls f in each round for each build, with a new daemon whose topic t has so many partitions.
+func (b *bench) withEachBuild(ctx context.Context, partitions int, f func(fleetBuild, *daemon) error) error {
+	builds, err := b.fleetBuilds(ctx)
+	if err != nil {
+		return err
+	}
+	for _, build := range slices.Repeat(builds, b.fleets.rounds) {
+		d, err := build.startWithTopic(ctx, partitions)
+		if err != nil {
+			return err
+		}
+		err = f(build, d)
+		d.Kill()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// startBesideRunning starts groups of one member beside 20 that run. cores limits the daemon, unless it is 0.
-func (b *bench) startBesideRunning(ctx context.Context, name string, groups, rate int, cores float64) error {
-	program, err := b.buildCrowd(ctx, "")
-	if err != nil {
-		return err
-	}
-	d, err := b.startWithTopic(ctx, 4)
-	if err != nil {
-		return err
-	}
-	defer d.Kill()
-	running, err := d.startFleet(program, 20, 1, "-prefix", "running")
-	if err != nil {
-		return err
-	}
-	defer running.Kill()
-	if err := running.await(ctx); err != nil {
-		return err
-	}
-	if cores > 0 {
-		defer d.throttle(ctx, cores)()
-	}
-	f, err := d.startFleet(program, groups, 1, "-rate", strconv.Itoa(rate))
-	if err != nil {
-		return err
-	}
-	defer f.Kill()
-	if err := f.await(ctx); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	b.figure("scale", name+": until all run", "s").addTime(time.Since(f.Started))
-	before, err1 := d.cpu()
-	err2 := sleep(ctx, aftermath)
-	after, err3 := d.cpu()
-	b.figure("scale", name+": partitions lost", "partitions").target(0).add(float64(running.counts.Load().Lost + f.counts.Load().Lost))
-	b.figure("scale", name+": the daemon's CPU afterwards", "cores").add((after - before).Seconds() / aftermath.Seconds())
-	return errors.Join(err1, err2, err3, running.Alive(), f.Alive())
+// countClaims starts one large group at once. If its joins are spread, partitions move and are claimed again.
+func (b *bench) countClaims(ctx context.Context) error {
+	members := cmp.Or(b.fleets.members, 100)
+	partitions := max(members, 1000)
+	return b.withEachBuild(ctx, partitions, func(build fleetBuild, d *daemon) error {
+		f, err := b.startFleet(build.crowd, d.etcd, 1, members)
+		if err != nil {
+			return err
+		}
+		defer f.Kill()
+		var counts fleetCounts
+		lastClaim := f.Started
+		for settled := false; !settled && time.Since(f.Started) < b.fleets.bound; {
+			if err := errors.Join(sleep(ctx, 10*time.Millisecond), f.Alive()); err != nil {
+				return err
+			}
+			claims := counts.Claims
+			counts = f.count()
+			if counts.Claims != claims {
+				lastClaim = time.Now()
+			}
+			settled = counts.Working == members && counts.Owned == partitions && time.Since(lastClaim) > 2*time.Second
+		}
+		name := fmt.Sprintf("a group of %d%s starts on %d partitions: ", members, build.label, partitions)
+		b.figure("scale", name+"claims", "claims").add(float64(counts.Claims))
+		b.figure("scale", name+"until the last claim", "s").addTime(lastClaim.Sub(f.Started))
+		b.figure("scale", name+"do not work", "members").target(0).add(float64(members - counts.Working))
+		b.figure("scale", name+"lost", "sessions").target(0).add(float64(counts.Lost))
+		return nil
+	})
 }
 
 // throttle limits the child to a share of one core until end is called. Like a control group, it
