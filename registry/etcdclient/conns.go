@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,6 +29,7 @@ type conn struct {
 	client   *clientv3.Client
 	leases   pb.LeaseClient
 	login    *login
+	distance distance
 	secrets  *tls.Config     // nil without TLS files
 	isMember atomic.Bool     // checkMember has passed
 	ctx      context.Context // for streams: ends when the Store turns away
@@ -71,11 +73,13 @@ func bind(ctx, with context.Context) (context.Context, context.CancelFunc) {
 }
 
 const (
-	// questionLimit bounds a question to a member: one that is only slow is to be
-	// heard, while the others are asked. dialLimit bounds the way to one, where etcd
-	// takes its time to check a password.
-	questionLimit = 3 * time.Second
-	dialLimit     = 3 * time.Second
+	// questionLimit bounds a question to a member, and dialLimit the way to one, where etcd takes
+	// its time to check a password. Both are long, because the others are asked meanwhile, and a
+	// second question would only queue behind the first.
+	questionLimit = 20 * time.Second
+	dialLimit     = 20 * time.Second
+	// localLimit bounds a request that needs no quorum, and that is not repeated.
+	localLimit = 3 * time.Second
 	// doubtLimit is how long a call without a deadline waits while the member in use
 	// is in doubt; one with a deadline waits until lastWord before it, but no longer
 	// than patientLimit, which an election on a busy machine takes. It is then made
@@ -106,17 +110,26 @@ type conns struct {
 	renewing sync.Mutex // one at a time
 	findings findings
 
+	watches atomic.Int64 // that are running and not quiet
+	renews  atomic.Bool  // a session has used the Store
+	late    atomic.Int64 // failover.lateAfter
+
 	mu      sync.Mutex
 	current *conn
 	settled chan struct{} // closed when doubt ends, nil without doubt
 	why     string        // with doubt
+	// leader ends when the Store learns of an election.
+	leader    context.Context
+	endLeader context.CancelFunc
 }
 
-// connEvent is an answer, the loss of a connection, or a new one to the same member.
+// connEvent is an answer, the loss of a connection, a new one to the same member, or a request
+// that is late. The zero event only wakes the machine.
 type connEvent struct {
 	conn   *conn // that was asked, lost, or is new; nil if there is none
 	answer *answer
 	lost   bool
+	late   bool
 	former *conn         // in place of which conn is new
 	taken  chan struct{} // if there, closed when the event has had its effect
 }
@@ -126,6 +139,9 @@ func newConns(o Options, dial func(context.Context, string, *login) (*conn, erro
 	m := &conns{dial: dial, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	f := newFailover(0, o.Endpoints, first)
+	f.rotation = rand.N(1 << 16)
+	m.leader, m.endLeader = context.WithCancel(m.ctx)
+	m.show(f)
 	m.watch(c)
 	m.work.Go(func() { m.run(f) })
 	return m
@@ -197,6 +213,33 @@ func (m *conns) elected(slack time.Duration) {
 	defer m.mu.Unlock()
 	time.AfterFunc(electedLimit+slack, m.current.endTerm)
 	m.current.newTerm()
+	m.endLeader()
+	m.leader, m.endLeader = context.WithCancel(m.ctx)
+}
+
+// untilElection returns a context that ends when the Store learns of a new leader.
+func (m *conns) untilElection() context.Context {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.leader
+}
+
+// A request is late after this multiple of failover.lateAfter. A call gets longer than a renewal, because
+// it waits for a disk, and no session depends on it.
+const renewalLateness, callLateness = 1, 4
+
+// expectAnswer tells the machine that a request is late, unless answered is called in time.
+func (m *conns) expectAnswer(lateness int64) (answered func() bool) {
+	return time.AfterFunc(time.Duration(lateness*m.late.Load()), func() { m.tell(connEvent{late: true}) }).Stop
+}
+
+// keepAsking has the member in use asked often until stop is called. A watch needs that, because it
+// cannot tell a frozen member from keys that do not change.
+func (m *conns) keepAsking() (stop func()) {
+	if m.watches.Add(1) == 1 {
+		m.tell(connEvent{})
+	}
+	return func() { m.watches.Add(-1) }
 }
 
 // left tells whether the Store has turned away from a connection, and to another.
@@ -276,6 +319,8 @@ func (m *conns) run(f *failover) {
 				}
 			}
 		}
+		in.late = e.late
+		f.quiet = m.watches.Load() == 0
 		act := f.step(time.Since(m.began), in)
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
@@ -289,7 +334,7 @@ func (m *conns) run(f *failover) {
 		if e.taken != nil {
 			close(e.taken)
 		}
-		if !f.doubt {
+		if act.dropSpares {
 			for _, c := range spare {
 				m.work.Go(c.close)
 			}
@@ -311,6 +356,7 @@ func (m *conns) show(f *failover) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.why = f.why()
+	m.late.Store(int64(f.lateAfter()))
 	if f.doubt == (m.settled != nil) {
 		return
 	}
@@ -351,7 +397,11 @@ func (m *conns) ask(endpoint string, c *conn) {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, questionLimit)
 	defer cancel()
-	a, err := c.askAndExamine(ctx, func(found error) { m.findings.set(endpoint, found) })
+	first := examineAfter
+	if m.renews.Load() && m.watches.Load() == 0 {
+		first = examineMemberAfter
+	}
+	a, err := c.askAndExamine(ctx, first, func(found error) { m.findings.set(endpoint, found) })
 	if err != nil {
 		a = failedAnswer(endpoint, err)
 	} else {

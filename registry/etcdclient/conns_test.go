@@ -51,7 +51,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 	}
 	// A question to a silent member takes questionLimit, each time. A Close that waits for
 	// the machine does so now and then.
-	if least > questionLimit/2 {
+	if least > localLimit/2 {
 		t.Errorf("the fastest Close took %s", least)
 	}
 	for deadline := time.Now().Add(longEnough); len(left()) > before; time.Sleep(20 * time.Millisecond) {

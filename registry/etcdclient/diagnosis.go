@@ -24,8 +24,10 @@ import (
 // harm in the other cases. This file finds out which it is.
 
 const (
-	// examineEvery is how often a member is examined while a question to it has no answer.
-	examineEvery = time.Second
+	// A member is examined when a question to it has had no answer for examineAfter, and then ever
+	// more seldom. The many members of groups wait longer, since they only log the result.
+	examineAfter       = time.Second
+	examineMemberAfter = 4 * time.Second
 	// recallLimit bounds the call that only fetches why gRPC has no connection.
 	recallLimit = 100 * time.Millisecond
 
@@ -58,14 +60,14 @@ func greetedLate(err error) bool {
 		[]string{"use of closed network connection", "context deadline exceeded", "i/o timeout"}, func(s string) bool { return strings.Contains(text, s) })
 }
 
-// askAndExamine is ask. While the answer is late, it passes the results of examine to found.
-func (c *conn) askAndExamine(ctx context.Context, found func(error)) (*answer, error) {
+// askAndExamine is ask. If the answer takes longer than first, it passes the results of examine to found.
+func (c *conn) askAndExamine(ctx context.Context, first time.Duration, found func(error)) (*answer, error) {
 	var examining sync.WaitGroup
 	defer examining.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	examining.Go(func() {
-		for pause.Sleep(ctx, examineEvery) {
+		for wait := first; pause.Sleep(ctx, wait); wait *= 2 {
 			err := c.examine(ctx)
 			if transportFailed(err) {
 				probed, secrets := probeAt(c.endpoint, c.address, c.secrets)

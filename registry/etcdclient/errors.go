@@ -42,7 +42,14 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 		if r == again {
 			stop = context.AfterFunc(c.ctx, release)
 		}
+		sent, answered := time.Now(), s.conns.expectAnswer(callLateness)
 		err := f(bound, c)
+		answered()
+		if err == nil {
+			c.distance.noteAnswer(time.Since(sent))
+		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) || duringElection(err) {
+			s.conns.tell(connEvent{late: true}) // the call may have ended before it counted as late
+		}
 		stop()
 		release()
 		if transportFailed(err) {

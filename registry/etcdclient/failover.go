@@ -13,10 +13,11 @@ import (
 //
 // A Store speaks to one member at a time, so that what it has written it also sees in
 // its watches, and so that there is one connection whose silence must be noticed. The
-// member in use is asked now and then whether it can serve, which one cut off from
-// its quorum cannot. When it gives no answer it is in doubt, and all are asked. If it has
-// failed, the first that can serve is used. If it is only silent, another must prove to be
-// quicker, because a turn costs the writes under way and all members may be slow.
+// member in use is asked whether it can serve, which one cut off from its quorum cannot:
+// twice a second, or by a quiet Store only when a request is late. When it gives no answer it is
+// in doubt, and the others are asked. If it has failed, the first that can serve is used. If it is
+// only silent, another must prove to be quicker, because a turn costs the writes under way and all
+// members may be slow. No member has more than one question at a time.
 type failover struct {
 	given   []string // endpoints of the options
 	current string
@@ -25,23 +26,34 @@ type failover struct {
 	learned map[string]uint64 // endpoint -> id, of the other members of the cluster
 	targets []string          // whom to ask when the current one is in doubt, that one included
 
+	// The driver sets these. quiet means that no watch depends on regular questions. rotation is a
+	// random number, which spreads the Stores of a fleet over the other members.
+	quiet    bool
+	rotation int
+
 	slowest time.Duration // of the recent answers; it fades with each new one
+	timed   time.Duration // when slowest was last updated
+	urged   bool          // a request has been late since the last question to the current one
+
+	involved   int           // with doubt: how many of the others are asked
+	involvedAt time.Duration // when the last of those was added
+	sparesEnd  time.Duration // until when connections to the others are kept
 
 	doubt  bool
 	failed bool                     // with doubt: the current one is not merely silent
 	stale  bool                     // with doubt: the question to the current one predates a lost connection
 	passed map[string]bool          // with doubt: others that have said that they can serve
 	asked  map[string]time.Duration // questions under way, and since when
-	next   map[string]time.Duration // when to ask again
+	next   map[string]time.Duration // when to ask again at the earliest
 	fails  map[string]string        // why, of those that were asked last in vain
 }
 
 const (
-	// askEvery is the pace of questions while there is no doubt. They cost little:
-	// a member answers all that wait at once, after one round of its quorum. Where
-	// there is nobody else to turn to, they are only to learn of new members.
+	// askEvery is the pace of questions while there is no doubt. Where there is nobody else to
+	// turn to, or the Store is quiet, regular questions are only to learn of new members.
 	askEvery      = 500 * time.Millisecond
 	askEveryAlone = 10 * time.Second
+	quietDelay    = 45 * time.Second // in addition to either
 	// silence of that length puts a member in doubt. With askEvery it is noticed
 	// well before a session of 6 s is in danger, which has 5.4 s and renews at 2 s.
 	silence = 700 * time.Millisecond
@@ -51,6 +63,9 @@ const (
 	prompt = silence / 4
 	// askAgain is the pause before one that cannot serve is asked again.
 	askAgain = 200 * time.Millisecond
+	// keepSpares is how long connections to the others outlast a doubt. A busy cluster causes one
+	// doubt after another, and should not pay for new handshakes each time.
+	keepSpares = 20 * time.Second
 )
 
 // noAnswer is the err of a question that has timed out.
@@ -75,6 +90,7 @@ type member struct {
 type failoverInput struct {
 	answer *answer
 	broken string // endpoint to which the connection was lost
+	late   bool   // a renewal or call is overdue, or has failed
 }
 
 type failoverAction struct {
@@ -86,7 +102,9 @@ type failoverAction struct {
 	// slack is how much longer than usual the calls under way may take after a turn or an
 	// election. It is zero unless answers are slow.
 	slack time.Duration
-	wake  time.Duration
+	// dropSpares closes the connections to the others.
+	dropSpares bool
+	wake       time.Duration
 }
 
 // newFailover begins with a member that has just said that it can serve.
@@ -105,9 +123,47 @@ func (f *failover) allowedSilence() time.Duration {
 	return min(max(silence, 2*f.slowest), longestSilence)
 }
 
+// lateAfter is the time after which a renewal counts as late.
+func (f *failover) lateAfter() time.Duration { return f.allowedSilence() / 2 }
+
+// doubtAfter is the age of a question that puts the member in use in doubt. The question of a quiet
+// Store follows a late renewal, which has already used some of the session's time.
+func (f *failover) doubtAfter() time.Duration {
+	if f.quiet {
+		return min(f.allowedSilence(), askEvery+longestSilence-f.lateAfter())
+	}
+	return f.allowedSilence()
+}
+
+// due returns when to ask a member next.
+func (f *failover) due(endpoint string) time.Duration {
+	if f.quiet && !f.urged && !f.doubt {
+		return f.next[endpoint] + quietDelay
+	}
+	return f.next[endpoint]
+}
+
+// involveOthers returns the other members that a doubt asks by now. While the member in use is only silent, the
+// whole cluster may be busy or electing, and each connection costs it a handshake. So the next member is
+// asked only when the one before has failed, or is silent too.
+func (f *failover) involveOthers(now time.Duration) []string {
+	others := f.targets[1:]
+	first := f.rotation % len(others)
+	others = slices.Concat(others[first:], others[:first])
+	switch {
+	case f.failed:
+		f.involved = len(others)
+	case f.involved == 0, f.fails[others[f.involved-1]] != "", now >= f.involvedAt+silence:
+		f.involved = min(f.involved+1, len(others))
+		f.involvedAt = now
+	}
+	return others[:f.involved]
+}
+
 // trust ends the doubt.
 func (f *failover) trust() {
 	f.doubt, f.failed, f.stale = false, false, false
+	f.involved = 0
 	clear(f.fails)
 	clear(f.passed)
 }
@@ -156,19 +212,26 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		}
 	}
 	since, waiting := f.asked[f.current]
-	allowed, broken := f.allowedSilence(), in.broken == f.current
+	allowed, broken := f.doubtAfter(), in.broken == f.current
+	if in.late && !waiting && !f.alone() {
+		f.urged = true
+	}
 	if !f.alone() && !f.doubt && (broken || waiting && now-since >= allowed) {
 		f.doubt = true
 		f.fails[f.current] = noAnswer
 	}
 	f.failed = f.doubt && (f.failed || broken)
 	f.stale = f.doubt && waiting && (f.stale || broken)
-	act.slack = allowed - silence
-	asks := f.targets
-	if !f.doubt {
-		asks = f.targets[:1]
+	act.slack = f.allowedSilence() - silence
+	asks, wake := []string{f.current}, now+askEveryAlone
+	if f.doubt {
+		asks = append(asks, f.involveOthers(now)...)
+		if len(asks) < len(f.targets) {
+			wake = f.involvedAt + silence
+		}
+		f.sparesEnd = now + keepSpares
 	}
-	wake := now + askEveryAlone
+	act.dropSpares = now >= f.sparesEnd
 	for _, e := range asks {
 		if since, waiting := f.asked[e]; waiting {
 			if e == f.current && !f.doubt && !f.alone() { // a lone member is never doubted, so that time may be past
@@ -176,11 +239,12 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 			}
 			continue
 		}
-		if due := f.next[e]; due > now {
+		if due := f.due(e); due > now {
 			wake = min(wake, due)
 			continue
 		}
 		f.asked[e] = now
+		f.urged = false
 		act.ask = append(act.ask, e)
 		wake = min(wake, now+allowed)
 	}
@@ -224,7 +288,10 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		return ""
 	}
 	if a.term == f.term { // an election says nothing of the pace
-		f.slowest = max(took, f.slowest-f.slowest/50)
+		// It loses a fiftieth for each question that is due in the time since, be the Store quiet or not.
+		lost := min(max((now-took-f.timed)/askEvery, 1), 50)
+		f.slowest = max(took, f.slowest-f.slowest*lost/50)
+		f.timed = now
 	}
 	if a.endpoint == f.current && f.stale {
 		f.next[f.current] = now // it may have answered on the connection that is lost
@@ -237,9 +304,10 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	if !f.doubt {
 		return ""
 	}
-	// An answer that was held up, or that follows a failure, may only mark the end of a stall
-	// of the whole cluster. The current one then has until a second answer.
-	if !f.failed && !f.passed[a.endpoint] && (took > prompt || f.fails[a.endpoint] != "") {
+	// An answer that was held up, or that follows a failure or the silence of a third member, may only mark
+	// the end of a stall of the whole cluster. The current one then has until a second answer.
+	afterStall := took > prompt || f.fails[a.endpoint] != "" || len(f.passed) > 0 || len(f.asked) > 1
+	if !f.failed && !f.passed[a.endpoint] && afterStall {
 		f.passed[a.endpoint] = true
 		delete(f.fails, a.endpoint)
 		if a.term != f.term {

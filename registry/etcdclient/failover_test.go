@@ -13,14 +13,16 @@ import (
 // world is a cluster as a failover sees it: members that answer soon, late or that
 // they cannot serve, addresses that lead elsewhere, and the answers under way.
 type world struct {
-	rnd     *rand.Rand
-	now     time.Duration
-	f       *failover
-	members []*simMember
-	flights []flight
-	takes   func() time.Duration // for an answer of a member that serves; nil means up to 50 ms
-	broken  string               // the input of the next run
-	turns   int
+	rnd       *rand.Rand
+	now       time.Duration
+	f         *failover
+	members   []*simMember
+	flights   []flight
+	takes     func() time.Duration // for an answer of a member that serves; nil means up to 50 ms
+	broken    string               // the input of the next run
+	late      bool                 // likewise
+	turns     int
+	questions []string // whom it has asked
 }
 
 type simMember struct {
@@ -78,8 +80,8 @@ func (w *world) say(m *simMember) *answer {
 // to one that did not say it can serve, or has nothing more to do.
 func (w *world) run(t *testing.T, until time.Duration) {
 	t.Helper()
-	in := failoverInput{broken: w.broken}
-	w.broken = ""
+	in := failoverInput{broken: w.broken, late: w.late}
+	w.broken, w.late = "", false
 	for {
 		act := w.f.step(w.now, in)
 		if act.use != "" {
@@ -92,6 +94,7 @@ func (w *world) run(t *testing.T, until time.Duration) {
 			if slices.ContainsFunc(w.flights, func(f flight) bool { return f.answer.endpoint == e }) {
 				t.Fatalf("at %s: %s is asked twice at a time", w.now, e)
 			}
+			w.questions = append(w.questions, e)
 			m := w.member(e)
 			f := flight{at: w.now + time.Duration(1+w.rnd.IntN(50))*time.Millisecond, answer: w.say(m)}
 			if m.state == slow {

@@ -90,8 +90,6 @@ func (s *Store) reloadFiles(ctx context.Context) error {
 	if next.RootCAs.Equal(inUse.RootCAs) && slices.EqualFunc(chainOf(next), chainOf(inUse), (*x509.Certificate).Equal) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, o.DialTimeout)
-	defer cancel()
 	o.FailFast = true
 	if c, _, _ := s.conns.now(); !slices.Contains(o.Endpoints, c.endpoint) {
 		o.Endpoints = append([]string{c.endpoint}, o.Endpoints...)

@@ -152,7 +152,7 @@ func (l *login) checkedToken(ctx context.Context, cc *grpc.ClientConn) (*token, 
 	}
 	// An empty transaction needs neither a permission nor a quorum, and interceptCall replaces
 	// the token if it is refused. The stream meets any other failure by itself.
-	limited, cancel := context.WithTimeout(ctx, questionLimit)
+	limited, cancel := context.WithTimeout(ctx, localLimit)
 	defer cancel()
 	if _, err := pb.NewKVClient(cc).Txn(limited, &pb.TxnRequest{}, grpc.WaitForReady(true)); refused(err) {
 		return nil, err

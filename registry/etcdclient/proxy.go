@@ -3,6 +3,7 @@ package etcdclient
 import (
 	"context"
 	"errors"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -24,12 +25,14 @@ func (c *conn) checkMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	sent := time.Now()
 	empty := &pb.WatchCreateRequest{Key: []byte("/"), RangeEnd: []byte("/")}
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: empty}}) // Recv returns the cause
 	res, err := stream.Recv()
 	if err != nil {
 		return err
 	}
+	c.distance.noteAnswer(time.Since(sent))
 	if res.Header.GetClusterId() == 0 {
 		return errProxy
 	}

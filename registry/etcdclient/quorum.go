@@ -58,7 +58,7 @@ func (s *Store) quorum(ctx context.Context, c *conn) (registry.Quorum, error) {
 
 // committed returns the commit index of a member other than that of c, or -1.
 func (s *Store) committed(ctx context.Context, c *conn, m *pb.Member) int64 {
-	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+	ctx, cancel := context.WithTimeout(ctx, localLimit)
 	defer cancel()
 	for _, endpoint := range m.ClientURLs {
 		if !trusted([]string{c.endpoint}, endpoint) {

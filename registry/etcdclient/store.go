@@ -13,10 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -159,38 +157,6 @@ func (s *Store) Remaining(ctx context.Context, id registry.LeaseID) (time.Durati
 	}
 	if res.TTL < 0 {
 		return 0, fmt.Errorf("lease %s: %w", registry.LeaseText(id), registry.ErrLeaseNotFound)
-	}
-	return time.Duration(res.TTL) * time.Second, nil
-}
-
-// KeepAlive implements registry.Store, on the stream itself: the client's own
-// keep-alive hides when the request behind an answer was sent.
-func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
-	c, _ := s.conns.use(ctx)
-	ctx, cancel := bind(ctx, c.ctx)
-	context.AfterFunc(ctx, cancel) // ends with the stream's own context, or with the connection
-	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
-	stream, err := c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(ctx), grpc.WaitForReady(true))
-	if err != nil {
-		cancel()
-		return nil, s.explain(err)
-	}
-	return keepAliver{stream, int64(id)}, nil
-}
-
-type keepAliver struct {
-	stream pb.Lease_LeaseKeepAliveClient
-	id     int64
-}
-
-func (k keepAliver) Send() error {
-	return convert(k.stream.Send(&pb.LeaseKeepAliveRequest{ID: k.id}))
-}
-
-func (k keepAliver) Recv() (time.Duration, error) {
-	res, err := k.stream.Recv()
-	if err != nil {
-		return 0, convert(err)
 	}
 	return time.Duration(res.TTL) * time.Second, nil
 }

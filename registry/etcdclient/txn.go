@@ -20,7 +20,7 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 	sent, wrapped := exposePuts(t)
 	req := txnRequest(sent)
 	var res *pb.TxnResponse
-	err := s.call(ctx, once, func(ctx context.Context, c *conn) (err error) {
+	err := s.call(ctx, repeat(!writes(t)), func(ctx context.Context, c *conn) (err error) {
 		res, err = c.txn(ctx, req)
 		return err
 	})

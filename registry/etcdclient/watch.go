@@ -66,6 +66,9 @@ func (s *Store) watchRange(ctx context.Context, first, end string, from int64) <
 	s.streams.Store(w, stream)
 	go func() {
 		defer s.streams.Delete(w)
+		if !watchstream.IsQuiet(ctx) {
+			defer s.conns.keepAsking()()
+		}
 		w.run(ctx)
 	}()
 	return w.out

@@ -6,11 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 
-// sidesRetry is the pause between requests for progress. etcd ignores them while a watch catches up.
-const sidesRetry = 20 * time.Millisecond
+// etcd ignores requests for progress while a watch catches up, so they are repeated. The pause doubles
+// between these bounds, because etcd may only be slow.
+const minSidesRetry, maxSidesRetry = 20 * time.Millisecond, time.Second
 
 // watchAround watches the ranges on both sides of omitted, a longer prefix, as one.
 func (s *Store) watchAround(ctx context.Context, prefix, omitted string, from int64) <-chan registry.WatchResponse {
@@ -33,6 +35,7 @@ func (s *Store) watchAround(ctx context.Context, prefix, omitted string, from in
 // mergeSides returns when either watch has ended.
 func (s *Store) mergeSides(ctx context.Context, below, above <-chan registry.WatchResponse, both *sides, out chan<- registry.WatchResponse) {
 	var retry <-chan time.Time // nil unless events wait for the answer to a request
+	backoff := pause.Backoff{Min: minSidesRetry, Max: maxSidesRetry}
 	for {
 		var r registry.WatchResponse
 		side, open := 0, true
@@ -51,6 +54,7 @@ func (s *Store) mergeSides(ctx context.Context, below, above <-chan registry.Wat
 		}
 		if r.Err != nil || r.Progress || len(r.Events) > 0 {
 			retry = nil
+			backoff.Reset()
 			select {
 			case out <- r:
 			case <-ctx.Done():
@@ -62,7 +66,7 @@ func (s *Store) mergeSides(ctx context.Context, below, above <-chan registry.Wat
 		}
 		if len(both.held) > 0 && retry == nil {
 			_ = s.RequestProgress(ctx) // it is repeated
-			retry = time.After(sidesRetry)
+			retry = time.After(backoff.Next())
 		}
 	}
 }

@@ -9,14 +9,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// presentLimit bounds the read that begins a WatchKey; past it the watch ends, and
-// whoever holds it begins another.
-const presentLimit = 5 * time.Second
-
 // present is what happened to a key since a revision, as far as the key shows it.
 func (s *Store) present(ctx context.Context, key string, from int64) registry.WatchResponse {
-	ctx, cancel := context.WithTimeout(ctx, presentLimit)
-	defer cancel()
 	kv, revision, err := s.readWithOthers(ctx, key)
 	r := registry.WatchResponse{Revision: revision, Err: err}
 	switch {
@@ -78,9 +72,7 @@ func (s *Store) readWaiting() {
 		for _, r := range batch {
 			t.Then = append(t.Then, registry.Get(r.key))
 		}
-		ctx, cancel := context.WithTimeout(s.conns.ctx, presentLimit)
-		res, err := s.Txn(ctx, t)
-		cancel()
+		res, err := s.Txn(s.conns.ctx, t)
 		for i, r := range batch {
 			if err == nil {
 				r.revision = res.Revision

@@ -1,0 +1,72 @@
+package etcdclient
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// KeepAlive implements registry.Store, on the stream itself: the client's own
+// keep-alive hides when the request behind an answer was sent.
+//
+// Unlike a call, it does not wait for the end of a doubt. A member that is only slow should get the
+// renewal at once, and the stream ends when the Store turns to another.
+func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+	s.conns.renews.Store(true)
+	c, _, _ := s.conns.now()
+	bound, cancel := bind(ctx, c.ctx)
+	context.AfterFunc(bound, cancel) // ends with the stream's own context, or with the connection
+	k := &keepAliver{conns: s.conns, ctx: ctx, cancel: cancel, id: int64(id)}
+	defer s.conns.expectAnswer(renewalLateness)() // a login may hang
+	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
+	var err error
+	if k.stream, err = c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(bound), grpc.WaitForReady(true)); err != nil {
+		cancel()
+		return nil, s.explain(err)
+	}
+	return k, nil
+}
+
+type keepAliver struct {
+	conns  *conns
+	ctx    context.Context    // of the caller
+	cancel context.CancelFunc // ends the stream
+	stream pb.Lease_LeaseKeepAliveClient
+	id     int64
+}
+
+func (k *keepAliver) Send() error {
+	if err := k.stream.Send(&pb.LeaseKeepAliveRequest{ID: k.id}); err != nil {
+		return k.fail(err)
+	}
+	return nil
+}
+
+func (k *keepAliver) Recv() (time.Duration, error) {
+	// A follower waits 7 s for a renewal that it has passed to a frozen leader, even if there is a new
+	// leader by then. The end of the stream makes the session renew again.
+	stop := context.AfterFunc(k.conns.untilElection(), k.cancel)
+	answered := k.conns.expectAnswer(renewalLateness)
+	res, err := k.stream.Recv()
+	answered()
+	stop()
+	if err != nil {
+		return 0, k.fail(err)
+	}
+	return time.Duration(res.TTL) * time.Second, nil
+}
+
+// fail has the member questioned, and holds err back during a doubt. The session would otherwise try
+// the same member again and again, and be in a long pause when the Store has found a better one.
+func (k *keepAliver) fail(err error) error {
+	if k.ctx.Err() == nil {
+		k.conns.tell(connEvent{late: true})
+		k.conns.use(k.ctx)
+	}
+	return convert(err)
+}

@@ -1,0 +1,109 @@
+package etcdclient
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+
+	"github.com/muster-io/muster/internal/base/roundtrip"
+)
+
+// The kernel of a busy member still takes connections and acknowledges data. So the network's
+// steps get short limits, and those that need the member's process get long ones: a new connection
+// would only cost that process another handshake.
+const (
+	connectTimeout = 5 * time.Second  // for TCP's handshake
+	ackTimeout     = 3 * time.Second  // for TCP's acknowledgement of sent data
+	greetTimeout   = 30 * time.Second // for the handshakes of TLS and HTTP/2
+	// A connection that is silent for keepAliveTime is pinged. gRPC allows no shorter time; sessions
+	// notice a silent member sooner, by their renewals.
+	keepAliveTime  = 10 * time.Second
+	maxPingTimeout = 20 * time.Second
+	// A member that is away is tried again at this pace. gRPC's own goes up to two
+	// minutes, and every session would be over when it is found again.
+	minReconnect = 50 * time.Millisecond
+	maxReconnect = 400 * time.Millisecond
+	// With fixed windows gRPC does not measure the connection, which costs a ping for each answer.
+	streamWindow, connWindow = 1 << 20, 4 << 20
+)
+
+// networkOptions returns how gRPC reaches the member, and how long a ping may take. Daemons and tools
+// keep the default of dialTimeout, and so soon replace a connection that a load balancer has left hanging.
+func (c *conn) networkOptions(dialTimeout time.Duration) (_ []grpc.DialOption, pingTimeout time.Duration) {
+	options := []grpc.DialOption{grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow)}
+	params := grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: minReconnect, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxReconnect},
+		MinConnectTimeout: connectTimeout,
+	}
+	pingTimeout = ackTimeout
+	if c.address != "" || reachedDirectly(c.endpoint) {
+		params.MinConnectTimeout = greetTimeout
+		pingTimeout = min(max(dialTimeout/3, ackTimeout), maxPingTimeout)
+		options = append(options, grpc.WithContextDialer(c.dialTCP))
+	}
+	return append(options, grpc.WithConnectParams(params)), pingTimeout
+}
+
+// reachedDirectly reports whether the endpoint needs neither a Unix socket nor an HTTP proxy, which only
+// gRPC's own dialer provides.
+func reachedDirectly(endpoint string) bool {
+	u, err := url.Parse(endpoint)
+	if err != nil || !strings.HasPrefix(u.Scheme, "http") {
+		return false
+	}
+	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: u.Host}})
+	return proxy == nil && err == nil
+}
+
+func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	// gRPC's pings make TCP's own probes needless.
+	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1}
+	socket, err := dialer.DialContext(ctx, "tcp", cmp.Or(c.address, address))
+	if err != nil {
+		return nil, err
+	}
+	tcp := socket.(*net.TCPConn)
+	c.distance.kernel.Store(int64(prepareSocket(tcp)))
+	// On a bare TCPConn, gRPC would replace ackTimeout by the timeout of its pings.
+	return struct{ *net.TCPConn }{tcp}, nil
+}
+
+// longestRoundTrip is about that to the other side of the earth.
+const longestRoundTrip = 400 * time.Millisecond
+
+// A distance estimates the network's round trip to a member.
+type distance struct {
+	kernel   atomic.Int64 // TCP's own measurement, which ends at the first proxy or tunnel
+	quickest atomic.Int64 // of the member's answers; 0 before the first
+}
+
+func (d *distance) noteAnswer(took time.Duration) {
+	if quickest := d.quickest.Load(); quickest == 0 || int64(took) < quickest {
+		d.quickest.CompareAndSwap(quickest, int64(took))
+	}
+}
+
+// roundTrip returns the time of the quickest answer, unless only a busy member explains that time.
+func (d *distance) roundTrip() time.Duration {
+	if quickest := time.Duration(d.quickest.Load()); quickest != 0 && quickest <= longestRoundTrip {
+		return quickest
+	}
+	return time.Duration(d.kernel.Load())
+}
+
+var _ roundtrip.Meter = (*Store)(nil)
+
+// RoundTrip estimates the network's round trip to the member in use. What a call takes beyond that is
+// etcd's own delay, by which a member of a group decides when to join.
+func (s *Store) RoundTrip() time.Duration {
+	c, _, _ := s.conns.now()
+	return c.distance.roundTrip()
+}

@@ -1,0 +1,275 @@
+package etcdclient
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+// first returns the first endpoint that can serve within DialTimeout.
+func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
+	return o.newSearch(secrets, o.DialTimeout/2).run(ctx)
+}
+
+// awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
+func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
+	limit := o.DialTimeout
+	o.DialTimeout = outwaitTimeout
+	notice := time.AfterFunc(slowNotice, func() {
+		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(o.Endpoints, ","))
+	})
+	defer notice.Stop()
+	for {
+		s := o.newSearch(secrets, limit/2)
+		c, a, err := s.run(ctx)
+		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, registry.ErrNoLeader)
+		if !answers || ctx.Err() != nil {
+			return c, a, err
+		}
+		o.Logger.Warn("etcd cannot serve yet; waiting for it", "error", err)
+		pause.Sleep(ctx, time.Second)
+	}
+}
+
+// A search looks for the member that a new Store uses.
+type search struct {
+	*Options
+	secrets  *tls.Config
+	began    time.Time
+	retryFor time.Duration // how long an endpoint that fails is tried again
+	lead     chan struct{} // holds a token while an endpoint is being asked
+}
+
+func (o *Options) newSearch(secrets *tls.Config, retryFor time.Duration) *search {
+	return &search{Options: o, secrets: secrets, began: time.Now(), retryFor: retryFor, lead: make(chan struct{}, 1)}
+}
+
+// headStart is the least time for which the endpoint that has connected first is the only one asked.
+const headStart = 200 * time.Millisecond
+
+// awaitLead waits until no other endpoint is being asked, or that one takes too long. A busy cluster is
+// slow to connect, and so gets more time. The caller calls fail if its endpoint cannot serve.
+func (o *search) awaitLead(ctx context.Context, connecting time.Duration) (fail func()) {
+	select {
+	case o.lead <- struct{}{}:
+		return func() { <-o.lead }
+	case <-time.After(min(headStart+4*connecting, o.DialTimeout/5)):
+	case <-ctx.Done():
+	}
+	return func() {}
+}
+
+// run tries all endpoints at once, since one that is down keeps silent for as long
+// as it is given, and returns the first that can serve.
+func (o *search) run(given context.Context) (*conn, *answer, error) {
+	ctx, cancel := context.WithTimeout(given, o.DialTimeout)
+	defer cancel()
+	type result struct {
+		endpoint string
+		conn     *conn
+		answer   *answer
+		err      error
+	}
+	results := make(chan result, len(o.Endpoints))
+	for _, e := range o.Endpoints {
+		go func() {
+			c, a, err := o.firstAnswer(ctx, e)
+			results <- result{e, c, a, err}
+		}()
+	}
+	var found result
+	var final error
+	var failed []string
+	var answers bool // some member does, but cannot serve
+	cause := registry.ErrUnreachable
+	for range o.Endpoints {
+		switch r := <-results; {
+		case found.conn != nil || final != nil: // too late
+			if r.conn != nil {
+				r.conn.close()
+			}
+		case r.err == nil:
+			found = r
+			cancel()
+		case refused(r.err):
+			final = fmt.Errorf("etcd at %s: %w", r.endpoint, o.advise(r.err))
+			cancel()
+		default:
+			failed = append(failed, r.endpoint+": "+reason(r.err))
+			if r.err == errNoQuorum {
+				cause = registry.ErrNoLeader
+			} else if errors.Is(r.err, registry.ErrSlow) && cause != registry.ErrNoLeader {
+				cause = registry.ErrSlow
+			}
+			answers = answers || r.err == errNoQuorum || r.err == errSlow
+		}
+	}
+	// A caller that gave up has learned nothing of them.
+	if found.conn == nil && final == nil && errors.Is(given.Err(), context.Canceled) {
+		final = fmt.Errorf("look for etcd at %s: %w", strings.Join(o.Endpoints, ", "), given.Err())
+	}
+	if found.conn == nil && final == nil {
+		final = fmt.Errorf("no etcd at %s", strings.Join(failed, "; "))
+		if cause == registry.ErrSlow {
+			final = fmt.Errorf("no answer in time from etcd at %s", strings.Join(failed, "; "))
+		}
+		if strings.Contains(final.Error(), "connection refused") {
+			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
+		}
+		final = matching{final, cause}
+	}
+	if answers && final != nil {
+		final = matching{final, ErrNoQuorum}
+	}
+	return found.conn, found.answer, final
+}
+
+// adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
+// only the default address. On a node of a cluster it would found another, empty one.
+func adviseStart(endpoints []string) string {
+	if len(endpoints) > 1 {
+		return "start the daemons or etcd members at these addresses"
+	}
+	switch strings.TrimSuffix(strings.TrimPrefix(endpoints[0], "http://"), "/") {
+	case "127.0.0.1:2379", "localhost:2379":
+		return "start one with: muster server"
+	}
+	return "start the daemon or etcd member at that address, or list the other members too"
+}
+
+var errSilent = matching{errors.New("no answer: it is slow or cut off: " + adviseSlow), registry.ErrSlow}
+
+// firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
+// failing one is tried again for o.retryFor. The error is the last failure.
+func (o *search) firstAnswer(ctx context.Context, endpoint string) (*conn, *answer, error) {
+	var last error = errSilent
+	for refusals := 0; ; {
+		began, fail := time.Now(), func() {}
+		c, err := o.connect(ctx, endpoint, o.secrets, func() { fail = o.awaitLead(ctx, time.Since(began)) })
+		if err == nil {
+			c, a, err := askFirst(ctx, c, o.DialTimeout/2)
+			if err != nil {
+				fail()
+			}
+			return c, a, err
+		}
+		fail()
+		if greetedLate(err) {
+			err = errSilent
+		}
+		probed, probeSecrets := probeAt(endpoint, o.Addresses[endpoint], o.secrets)
+		wrong := wrongPort(ctx, probed, err)
+		if wrong == nil {
+			wrong = tlsMismatch(ctx, probed, probeSecrets, err)
+		}
+		if wrong != nil {
+			if err = wrong; o.FailFast {
+				return nil, nil, err
+			}
+		}
+		if ctx.Err() == nil {
+			last = err
+		}
+		if o.FailFast && strings.Contains(err.Error(), "connection refused") {
+			refusals++
+		}
+		if refused(err) || refusals == maxRefusals || time.Since(o.began) > o.retryFor || !pause.Sleep(ctx, retryOpen) {
+			return nil, nil, last
+		}
+	}
+}
+
+const (
+	// retryOpen is the pause before an endpoint is tried again.
+	retryOpen = 100 * time.Millisecond
+	// maxRefusals is the grace of FailFast. It counts attempts instead of time, so that
+	// a stall of the machine does not use it up.
+	maxRefusals = 10
+)
+
+// connect makes one attempt to reach an endpoint, and checks its version. It calls connected, if
+// there is a connection, before it costs the member a login or a question.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, connected func()) (*conn, error) {
+	if o.User != "" {
+		// A login waits for a connection, and never says why there is none.
+		if err := o.reachable(ctx, endpoint, secrets); err != nil {
+			return nil, err
+		}
+		connected()
+	}
+	c, err := o.dial(ctx, endpoint, secrets, nil)
+	if err != nil {
+		return nil, err
+	}
+	c.awaitConnected(ctx)
+	if o.User == "" && !c.down() {
+		connected()
+	}
+	if err := c.checkVersion(ctx); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// reachable returns an error if no gRPC server answers at the endpoint.
+func (o *Options) reachable(ctx context.Context, endpoint string, secrets *tls.Config) error {
+	c, err := (&Options{Addresses: o.Addresses}).dial(ctx, endpoint, secrets, nil)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if _, err := healthpb.NewHealthClient(c.client.ActiveConnection()).Check(ctx, &healthpb.HealthCheckRequest{}); transportFailed(err) {
+		return err
+	}
+	return nil
+}
+
+// askFirst asks whether the member can serve, and closes c if it cannot.
+func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	var found error
+	a, err := c.askAndExamine(ctx, max(examineAfter, min(patience/5, examineMemberAfter)), func(err error) { found = err })
+	if err == nil {
+		return c, a, nil
+	}
+	c.close()
+	if !refused(err) && !errors.Is(err, errProxy) && !errors.Is(err, errIncomplete) {
+		err = cmp.Or[error](found, errSlow)
+	}
+	return nil, nil, err
+}
+
+// refused tells whether trying again is in vain.
+func refused(err error) bool {
+	for _, e := range []error{rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken} {
+		if errors.Is(rpctypes.Error(err), e) {
+			return true
+		}
+	}
+	return denied(err) || errors.Is(err, ErrVersion)
+}
+
+// advise adds what to do about it.
+func (o *Options) advise(err error) error {
+	switch {
+	case denied(err):
+		return convert(err)
+	case errors.Is(err, rpctypes.ErrAuthFailed):
+		return fmt.Errorf("user %q is refused: %w: check --etcd-user and --etcd-password-file", o.User, err)
+	case errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):
+		return fmt.Errorf("it wants a user: %w: set --etcd-user and --etcd-password-file", err)
+	}
+	return err
+}
