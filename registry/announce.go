@@ -300,12 +300,13 @@ func (a *Announcement) awaitLoss(s *Session, reg Registration) error {
 // cases it returns the session that is still open, if any.
 func (a *Announcement) registerAgain(s *Session) (*Session, Registration, bool) {
 	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause, Jitter: true}
+	var limit pause.Limit
 	for {
-		ctx, cancel := context.WithTimeout(a.ctx, announceCallLimit)
+		ctx, done := limit.Attempt(a.ctx, announceCallLimit)
 		var reg Registration
 		var err error
 		s, reg, err = a.attempt(ctx, s)
-		cancel()
+		done()
 		held, isHeld := errors.AsType[*HeldError](err)
 		switch {
 		case a.ctx.Err() != nil:

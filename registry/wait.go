@@ -17,7 +17,7 @@ var ErrTakenAway = errors.New("key was taken away")
 const (
 	minWatchPause  = 20 * time.Millisecond
 	maxWatchPause  = time.Second
-	watchCallLimit = 5 * time.Second
+	watchCallLimit = 20 * time.Second
 )
 
 // waitFree waits until the key is deleted, its watch ends or ctx ends; the caller then reads

@@ -127,6 +127,7 @@ func (g *Guard) ensureKey(ctx context.Context) error {
 // key, until ctx ends.
 func (g *Guard) Run(ctx context.Context, closeRevoked func() int) {
 	var retry <-chan time.Time
+	var limit pause.Limit
 	for {
 		select {
 		case <-ctx.Done():
@@ -137,9 +138,9 @@ func (g *Guard) Run(ctx context.Context, closeRevoked func() int) {
 		if n := closeRevoked(); n > 0 {
 			g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile or a replaced cluster key", "connections", n)
 		}
-		limited, cancel := context.WithTimeout(ctx, keyRetry)
+		limited, done := limit.Attempt(ctx, keyRetry)
 		err := g.ensureKey(limited)
-		cancel()
+		done()
 		if err != nil && ctx.Err() == nil {
 			g.opts.Logger.Warn("cannot create the cluster key", "error", err)
 			retry = time.After(keyRetry)

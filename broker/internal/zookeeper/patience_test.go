@@ -169,3 +169,42 @@ func TestNewSessionsQueueBehindThoseThatExist(t *testing.T) {
 		crowd.Wait()
 	})
 }
+
+// unansweredProgress counts the requests for progress, and drops them while dropping is set.
+type unansweredProgress struct {
+	registry.Store
+	dropping atomic.Bool
+	dropped  atomic.Int64
+}
+
+func (s *unansweredProgress) RequestProgress(ctx context.Context) error {
+	if s.dropping.Load() {
+		s.dropped.Add(1)
+		return nil
+	}
+	return s.Store.RequestProgress(ctx)
+}
+
+func TestWaitingClientsShareRepeatedRequestsForProgress(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		const clients = 30
+		st := &unansweredProgress{Store: s.store}
+		daemon := startServer(t, zookeeper.Options{Store: st})
+		daemon.client()
+		st.dropping.Store(true)
+		res, err := s.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("outside the root", nil, 0)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var crowd sync.WaitGroup
+		for range clients {
+			crowd.Go(func() { daemon.attach(zk.Session{Zxid: res.Revision}) })
+		}
+		time.Sleep(time.Second)
+		st.dropping.Store(false)
+		crowd.Wait()
+		if n := st.dropped.Load(); n < clients || n > 2*clients {
+			t.Errorf("%d requests for %d clients", n, clients)
+		}
+	})
+}

@@ -42,6 +42,7 @@ type replica struct {
 	mu         sync.Mutex
 	tree       *tree
 	advanced   chan struct{} // closed at the next revision; nil if nobody waits
+	repeated   time.Time     // when a request for progress was last repeated
 	conns      map[registry.LeaseID]*conn
 	watches    map[watchKey]map[watcher]struct{}
 	watchBytes int
@@ -187,9 +188,21 @@ func (r *replica) await(ctx context.Context, revision int64, ask bool) error {
 			ask = false
 		case <-time.After(backoff.After(backoff.Last())):
 			backoff.Next()
-			ask = true
+			ask = r.mayRepeatProgress(backoff.Last())
 		case <-ctx.Done():
 			return fmt.Errorf("wait for revision %d: %w", revision, context.Cause(ctx))
 		}
 	}
+}
+
+// mayRepeatProgress reports whether no other caller has repeated the request for progress while this one
+// has waited. One answer serves them all, and a slow etcd has hundreds of them waiting.
+func (r *replica) mayRepeatProgress(waited time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.repeated) < waited {
+		return false
+	}
+	r.repeated = time.Now()
+	return true
 }

@@ -139,8 +139,8 @@ func (w *Writer) confirmLoop(ctx context.Context) {
 
 // readStates confirms or deposes logs.
 func (w *Writer) readStates(ctx context.Context, logs []*Log) error {
-	ctx, cancel := context.WithTimeout(ctx, confirmWait)
-	defer cancel()
+	ctx, done := w.confirmLimit.Attempt(ctx, confirmWait)
+	defer done()
 	var t registry.Txn
 	for _, l := range logs {
 		t.Then = append(t.Then, registry.Get(l.lead.StateKey))

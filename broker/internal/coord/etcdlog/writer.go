@@ -21,9 +21,10 @@ import (
 )
 
 const (
-	// The time for an attempt doubles within these bounds, and so does the pause after one.
-	minAttempt, maxAttempt = time.Second, 8 * time.Second
-	minPause, maxPause     = 5 * time.Millisecond, 500 * time.Millisecond
+	// minAttempt is the time for an attempt while etcd is prompt.
+	minAttempt = time.Second
+	// The pause after an attempt doubles within these bounds.
+	minPause, maxPause = 5 * time.Millisecond, 500 * time.Millisecond
 
 	// directRest is how long Run avoids its direct store after an error, because the local
 	// member may be cut off.
@@ -52,6 +53,7 @@ type Options struct {
 type Writer struct {
 	opts                   Options
 	done, refused, unclear prometheus.Counter
+	limit, confirmLimit    pause.Limit
 
 	rounds   atomic.Uint64 // transactions sent; see Log.Ticket
 	appended *linger.Signal
@@ -217,13 +219,10 @@ func (w *Writer) repeat(ctx context.Context, attempt func(context.Context) (over
 		}
 	}()
 	backoff := pause.Backoff{Min: minPause, Max: maxPause}
-	for limit := minAttempt; ; {
-		limited, cancel := context.WithTimeout(ctx, limit)
+	for {
+		limited, done := w.limit.Attempt(ctx, minAttempt)
 		over, err := attempt(limited)
-		if limited.Err() != nil {
-			limit = min(2*limit, maxAttempt)
-		}
-		cancel()
+		done()
 		switch {
 		case over:
 			return nil

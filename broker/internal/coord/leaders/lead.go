@@ -167,9 +167,9 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 		l.planner.taking(s)
 	}
 	l.mu.Unlock()
-	limited, cancel := context.WithTimeout(ctx, swapTimeout)
-	defer cancel()
+	limited, done := l.takeLimit.Attempt(ctx, swapTimeout)
 	res, err := l.opts.Store.Txn(limited, t)
+	done()
 
 	var won []int32
 	l.mu.Lock()

@@ -75,6 +75,7 @@ type Leaders struct {
 	started       time.Time
 	writer        *etcdlog.Writer
 	events, moves *prometheus.CounterVec
+	takeLimit     pause.Limit
 
 	wakeLeads, wakeMoves chan struct{}
 	work                 sync.WaitGroup // of Run
