@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -75,7 +76,10 @@ func With(c *cli.Context, topics []string, right string, f func(context.Context,
 		return err
 	}
 	w := &Watch{c: c, topics: topics, right: right}
-	w.Follow(&Stage{})
+	outwaits := outwait.Allowed(c.Context) // etcd's client and the member then say what they wait for
+	if !outwaits {
+		w.Follow(&Stage{})
+	}
 	ctx, stop := context.WithCancelCause(c.Context)
 	var watching sync.WaitGroup
 	watching.Go(func() { stop(w.run(ctx, c.Duration("timeout"), log.Enabled(ctx, slog.LevelWarn))) })
@@ -83,8 +87,10 @@ func With(c *cli.Context, topics []string, right string, f func(context.Context,
 	watched.Context = ctx
 	err = connect.WithClient(&watched, func(ctx context.Context, cl *connect.Client) error {
 		cl.Log = slog.New(retryFilter{cl.Log.Handler(), w})
-		if err := w.readBrokers(ctx, cl); err != nil {
-			return err
+		if !outwaits { // only the cause of a stage's wait needs the brokers
+			if err := w.readBrokers(ctx, cl); err != nil {
+				return err
+			}
 		}
 		w.Client.Store(cl)
 		return f(ctx, cl, w)

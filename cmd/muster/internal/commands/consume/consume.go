@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/reading"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
 )
@@ -73,6 +74,9 @@ func consume(c *cli.Context) error {
 		return err
 	}
 	topics := slices.Sorted(maps.Keys(cfg.Topics))
+	if c.IsSet("group") && !watchesReading(c) {
+		c.Context = outwait.Allow(c.Context)
+	}
 	return waits.With(c, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		if !watchesReading(c) && place == nil {
 			w.Follow(nil)

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/rebalance/membership"
 	runner "github.com/muster-io/muster/rebalance/run"
 	"github.com/muster-io/muster/registry"
@@ -163,6 +164,7 @@ func runChildren(c *cli.Context) error {
 		return err
 	}
 	defer reapOrphans()()
+	c.Context = outwait.Allow(c.Context)
 	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
 			return err
