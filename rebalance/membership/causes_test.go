@@ -155,7 +155,7 @@ func TestDeathOfAMemberWhoseIDIsNotUTF8(t *testing.T) {
 // outage starts members, and then cuts them off for a minute. Unless their leases expire, these
 // are kept, as etcd does while it has no quorum.
 func (w *witness) outage(expires bool, ids ...string) {
-	c := &cable{Store: w.st}
+	c := w.cableToCut()
 	for _, id := range ids {
 		m := w.join(membership.Config{Store: c, ID: id}, nil)
 		w.t.Cleanup(func() { m.cancel(); <-m.done })

@@ -8,16 +8,19 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
 )
 
-// callLimit bounds one call to the registry, so that a call that hangs is retried. Safety
-// does not depend on it, but on the session's deadline.
-const callLimit = 5 * time.Second
+// patience bounds a call that is repeated until it succeeds.
+func (m *Membership) patience() time.Duration { return registration.Patience(m.cfg.SessionTimeout) }
 
-// patience is the callLimit for a call that is repeated until it succeeds. A call that is given up
-// may still wait in a slow etcd, and its repetition then waits behind it.
-func (m *Membership) patience() time.Duration { return max(callLimit, m.cfg.SessionTimeout) }
+// callContext returns the context for such a call, if its answer is of no use after the session.
+func (m *Membership) callContext(s *registry.Session) (context.Context, context.CancelFunc) {
+	session, endSession := s.Context(m.ctx)
+	ctx, cancel := context.WithTimeout(session, m.patience())
+	return ctx, func() { cancel(); endSession() }
+}
 
 // longOwnerBytes is about the size from which a full claim exceeds etcd's request limit.
 const longOwnerBytes = 3000
@@ -25,7 +28,7 @@ const longOwnerBytes = 3000
 // claim creates the member's new owner keys (step 9 of Kafka's rebalancing algorithm). If the
 // previous owner still holds a key, the member asks for a watch on it and waits.
 func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry.Note) {
-	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
+	ctx, cancel := m.callContext(s)
 	defer cancel()
 	claims := make([]registry.OwnerClaim, len(a.Wants))
 	for i, w := range a.Wants {
@@ -67,7 +70,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		}
 		answer.Outcomes = append(answer.Outcomes, o)
 	}
-	if answer.Unknown && m.ctx.Err() == nil {
+	if answer.Unknown && s.Alive() {
 		if n := len(m.group.Owners()) + len(m.cfg.ID); n > longOwnerBytes {
 			err = fmt.Errorf("%w; group and member id take %d bytes for each partition, so try shorter names", err, n)
 		}
@@ -89,7 +92,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		}
 		m.step(answer)
 	})
-	m.prune()
+	m.prune(ctx)
 }
 
 // claimPermitted is like registry.Claim, but gives an empty result for each partition that the member has no right to.
@@ -120,7 +123,7 @@ func isDenied(r registry.ClaimResult) bool { return r.Holder == nil && r.Token =
 // retireToken deletes the owner key of a refused token, in case it still exists. A coordinator refuses the
 // owner too once somebody has sent its token with a higher sequence number, and only a new key ends that.
 func (m *Membership) retireToken(o *Ownership) {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
 	defer cancel()
 	// After a failure, the token is refused again.
 	_, _ = registry.Release(ctx, m.store, 0, []registry.OwnerRelease{{Key: m.group.Owner(o.Partition), Token: o.Token}}, nil)
@@ -128,7 +131,7 @@ func (m *Membership) retireToken(o *Ownership) {
 
 // propose writes the group's target record.
 func (m *Membership) propose(s *registry.Session, a rebalance.Propose) {
-	answer := m.writeTarget(a)
+	answer := m.writeTarget(s, a)
 	m.post(func() {
 		if m.session == s {
 			m.step(answer)
@@ -136,13 +139,13 @@ func (m *Membership) propose(s *registry.Session, a rebalance.Propose) {
 	})
 }
 
-func (m *Membership) writeTarget(a rebalance.Propose) rebalance.ProposeAnswered {
-	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
+func (m *Membership) writeTarget(s *registry.Session, a rebalance.Propose) rebalance.ProposeAnswered {
+	ctx, cancel := m.callContext(s)
 	defer cancel()
 	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot}
 	revision, err := registry.WriteTarget(ctx, m.store, guard, m.group.Target(), a.Value, a.Replace)
 	stale := errors.Is(err, registry.ErrStale)
-	if err != nil && !stale && m.ctx.Err() == nil {
+	if err != nil && !stale && s.Alive() {
 		m.log.Warn("target was not written, trying again", "error", err)
 	}
 	return rebalance.ProposeAnswered{Number: a.Number, Revision: revision, Stale: stale, Unknown: err != nil && !stale}
@@ -158,7 +161,7 @@ func (m *Membership) doubt(s *registry.Session, err error) {
 
 // release deletes the member's old owner keys (step 8 of Kafka's rebalancing algorithm).
 func (m *Membership) release(s *registry.Session, a rebalance.Release, note registry.Note) {
-	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
+	ctx, cancel := m.callContext(s)
 	defer cancel()
 	list := make([]registry.OwnerRelease, len(a.Held))
 	for i, h := range a.Held {
@@ -168,7 +171,7 @@ func (m *Membership) release(s *registry.Session, a rebalance.Release, note regi
 	if errors.Is(err, registry.ErrPermission) {
 		m.log.Warn("release denied; the member ends its session, which frees its partitions", "error", err)
 		s.Abandon(err)
-	} else if err != nil && m.ctx.Err() == nil {
+	} else if err != nil && s.Alive() {
 		m.log.Warn("release failed, trying again", "error", err)
 	}
 	m.post(func() {
@@ -176,7 +179,7 @@ func (m *Membership) release(s *registry.Session, a rebalance.Release, note regi
 			m.step(rebalance.ReleaseAnswered{Number: a.Number, Failed: err != nil})
 		}
 	})
-	m.prune()
+	m.prune(ctx)
 }
 
 // wait describes a partition that is assigned to this member while another still holds it.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -154,6 +155,7 @@ func TestSharedView(t *testing.T) {
 		var members []*member
 		var want []string
 		var cables [30]cable
+		cables[7].fired = a.fault("a cut cable")
 		for i := range cables {
 			cables[i].Store = a.st
 			members = append(members, a.join(membership.Config{Store: &cables[i], ID: fmt.Sprintf("c%02d", i), View: view}, nil))
@@ -320,31 +322,17 @@ func TestRefused(t *testing.T) {
 	})
 }
 
-// misnamed puts, before the first claim of a partition, the owner key of another
-// stream of the claimer: what an earlier claim may have left whose reply was lost.
-type misnamed struct {
-	registry.Store
-	prefix string
-	done   bool
-}
-
-func (s *misnamed) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if len(t.Then) > 0 && t.Then[0].Kind == registry.OpPut && strings.HasPrefix(t.Then[0].Key, s.prefix) && !s.done {
-		s.done = true
-		put := t.Then[0]
-		if _, err := s.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(put.Key, []byte("c1-7"), put.Lease)}}); err != nil {
-			return registry.TxnResult{}, err
-		}
-	}
-	return s.Store.Txn(ctx, t)
-}
-
 // An owner key of ours that names another stream is not taken for the one that is due.
 func TestOwnKeyOfAnotherStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		m := a.join(membership.Config{ID: "c1", Store: &misnamed{Store: a.st, prefix: a.group.Owners()}}, nil)
+		// An earlier claim whose reply was lost may have left such a key.
+		var once sync.Once
+		misnamed := a.beforeClaims(func(claim registry.Txn) {
+			once.Do(func() { a.write(registry.Put(claim.Then[0].Key, []byte("c1-7"), claim.Then[0].Lease)) })
+		})
+		m := a.join(membership.Config{ID: "c1", Store: misnamed}, nil)
 		a.ownedAs(time.Second, "t/0:c1-0")
 		if got := m.story(); got != "begin 0" {
 			t.Errorf("told: %s", got)
@@ -398,7 +386,7 @@ func TestIDTakenWhileLeaving(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		way := &cable{Store: a.st}
+		way := a.cableToCut()
 		finish := make(chan struct{})
 		m := a.join(membership.Config{ID: "c1", Store: way}, func(*membership.Ownership) bool { <-finish; return true })
 		a.ownedAs(time.Second, "t/0:c1-0")
@@ -425,34 +413,37 @@ func TestIDTakenWhileLeaving(t *testing.T) {
 	})
 }
 
-// A member registers when it sees at once what follows; while the store brings it
-// nothing it waits a moment, and no longer.
+// A member for which others will release partitions registers when it sees at once what follows; while
+// the store brings it nothing it waits a moment, and no longer.
 func TestRegistersWhenItsViewIsUpToDate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
-		a.topic("t", 1)
-		registered := func(began time.Time) time.Duration {
-			for len(a.list(a.group.IDs())) == 0 && time.Since(began) < time.Second {
+		a.topic("t", 3)
+		join := func(cfg membership.Config, least, most time.Duration) *member {
+			began, m := time.Now(), a.join(cfg, nil)
+			for len(a.list(a.group.ID(cfg.ID))) == 0 && time.Since(began) < time.Second {
 				time.Sleep(5 * time.Millisecond)
 			}
-			return time.Since(began)
+			if took := time.Since(began); took < least || took > most {
+				t.Errorf("%s has registered after %s, want %s to %s", cfg.ID, took, least, most)
+			}
+			return m
 		}
-		began := time.Now()
+		first := join(membership.Config{ID: "c1"}, 0, 50*time.Millisecond)
 		a.st.HoldWatches(true)
-		m := a.join(membership.Config{ID: "c1"}, nil)
-		if took := registered(began); took < 100*time.Millisecond || took > 200*time.Millisecond {
-			t.Errorf("registered after %s, and its watches said nothing", took)
-		}
+		second := join(membership.Config{ID: "c2"}, 100*time.Millisecond, 200*time.Millisecond)
 		a.st.HoldWatches(false)
-		a.ownedAs(time.Second, "t/0:c1-0")
-		m.leave()
-
-		began = time.Now()
-		m = a.join(membership.Config{ID: "c2"}, nil)
-		if took := registered(began); took > 50*time.Millisecond {
-			t.Errorf("registered after %s", took)
-		}
-		m.leave()
-		a.nothingLeft()
+		view := a.sharedView()
+		defer view.Close()
+		third := join(membership.Config{ID: "c3", View: view}, 0, 50*time.Millisecond)
+		a.ownedAs(time.Second, "t/0:c1-0 t/1:c2-0 t/2:c3-0")
+		a.endAll(first, second, third)
 	})
+}
+
+// sharedView opens a view that is up to date at once, so that its members register without a pause.
+func (a *arena) sharedView() *membership.View {
+	view, err := membership.OpenView(a.t.Context(), a.st, a.root, "g", registry.ViewOptions{})
+	a.must(err)
+	return view
 }

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -240,28 +241,61 @@ func (m *member) Lost(o *membership.Ownership, reason string) {
 	m.note("lost #: "+reason, o)
 }
 
+// fault returns a function that a store calls when it injects a fault. The test fails if that never happens.
+func (a *arena) fault(what string) (fired func()) {
+	var seen atomic.Bool
+	a.t.Cleanup(func() {
+		if !seen.Load() {
+			a.t.Errorf("the test has never injected its fault: %s", what)
+		}
+	})
+	return func() { seen.Store(true) }
+}
+
+// beforeClaims returns a store that calls f ahead of each transaction that claims.
+func (a *arena) beforeClaims(f func(registry.Txn)) registry.Store {
+	fired := a.fault("a disturbed claim")
+	return tapped{Store: a.st, before: func(_ context.Context, t registry.Txn) {
+		if a.isClaim(t) {
+			fired()
+			f(t)
+		}
+	}}
+}
+
 // cable is the way of one member to the store. It can be cut, for renewals alone too.
 type cable struct {
 	registry.Store
 	cut, still atomic.Bool
+	fired      func()
 	// between is called before a watch of an owner key begins.
 	between func(key string)
 }
 
 var errCut = errors.New("cut off in this test")
 
+// hang holds a call until the cable is mended. Likewise, a real store ends the calls of a connection that it replaces.
+func (c *cable) hang(ctx context.Context) error {
+	c.fired()
+	for c.cut.Load() && ctx.Err() == nil {
+		pause.Sleep(ctx, 100*time.Millisecond)
+	}
+	return errCut
+}
+
+// cableToCut returns a cable whose cut must hit a call or a renewal.
+func (a *arena) cableToCut() *cable { return &cable{Store: a.st, fired: a.fault("a cut cable")} }
+
 func (c *cable) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if c.cut.Load() {
-		<-ctx.Done()
-		return registry.TxnResult{}, errCut
+		return registry.TxnResult{}, c.hang(ctx)
 	}
 	return c.Store.Txn(ctx, t)
 }
 
 func (c *cable) Revoke(ctx context.Context, id registry.LeaseID) error {
 	if c.cut.Load() {
-		<-ctx.Done()
-		return errCut
+		return c.hang(ctx)
 	}
 	return c.Store.Revoke(ctx, id)
 }
@@ -289,6 +323,7 @@ type cutKeepAlive struct {
 
 func (k *cutKeepAlive) Send() error {
 	if k.c.cut.Load() || k.c.still.Load() {
+		k.c.fired()
 		<-k.ctx.Done()
 		return errCut
 	}

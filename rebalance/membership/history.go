@@ -43,6 +43,10 @@ func (m *Membership) note(action, reason string, causes []history.Cause, snapsho
 // explainRelease returns the causes and the reason of a release, with the error that has stopped
 // the Work, if any.
 func (m *Membership) explainRelease(a rebalance.Release) ([]history.Cause, string) {
+	if change := m.registration.YieldsFor(); change != "" {
+		causes := history.Of(m.cfg.ID, change) // rebalance.Member takes this for a stop
+		return causes, history.Reason(m.cfg.ID, causes)
+	}
 	if w, ok := m.work.(reporting.Fallible); ok {
 		if failure := w.Failure(); failure != nil {
 			causes := slices.Concat(a.Causes, failure)
@@ -53,9 +57,10 @@ func (m *Membership) explainRelease(a rebalance.Release) ([]history.Cause, strin
 }
 
 // departure returns the write of the entry which says how this member's session ends. A group
-// that has nothing to divide gets none, because the entry would keep it in existence.
+// that has nothing to divide gets none, because the entry would keep it in existence. An empty how gives none either.
 func (m *Membership) departure(how string) []registry.Op {
-	if !m.hadTopics && m.entries.Load() == 0 {
+	idle := !m.hadTopics && m.entries.Load() == 0
+	if how == "" || idle {
 		return nil
 	}
 	// Counting would not do: this may be the only entry of every run of the member.
@@ -82,12 +87,10 @@ func (m *Membership) recordLoss(ctx context.Context, lost *registry.Session, dep
 }
 
 // prune deletes old entries now and then.
-func (m *Membership) prune() {
+func (m *Membership) prune(ctx context.Context) {
 	if !m.pruneDue.Swap(false) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, m.patience())
-	defer cancel()
 	if err := history.Prune(ctx, m.store, m.group, 0); err != nil && m.ctx.Err() == nil {
 		m.log.Debug("cannot prune the history; another member will", "error", err)
 	}

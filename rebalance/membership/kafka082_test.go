@@ -27,6 +27,7 @@ type refusing struct {
 	after  atomic.Int64 // so many more are let through first
 	calls  atomic.Int64
 	denied atomic.Int64
+	fired  func()
 }
 
 var errRefused = errors.New("refused in this test")
@@ -36,6 +37,7 @@ func (r *refusing) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult,
 	below := func(op registry.Op) bool { return op.Kind == registry.OpPut && strings.HasPrefix(op.Key, r.prefix) }
 	if r.on.Load() && slices.ContainsFunc(t.Then, below) && r.after.Add(-1) < 0 {
 		r.denied.Add(1)
+		r.fired()
 		return registry.TxnResult{}, errRefused
 	}
 	return r.Store.Txn(ctx, t)
@@ -111,7 +113,7 @@ func TestF04(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 2)
-		st := &refusing{Store: a.st, prefix: a.group.Owners()}
+		st := &refusing{Store: a.st, fired: a.fault("a refused claim"), prefix: a.group.Owners()}
 		st.on.Store(true)
 		m := a.join(membership.Config{ID: "c1", Store: st}, nil)
 		time.Sleep(time.Minute)
@@ -142,7 +144,7 @@ func TestF09(t *testing.T) {
 				a.topic("t", c.partitions)
 				a.topic("u", c.partitions)
 				both := membership.Subscription{Topics: map[string]int32{"t": 1, "u": 1}}
-				st := &refusing{Store: a.st, prefix: a.group.Owners() + c.prefix}
+				st := &refusing{Store: a.st, fired: a.fault("a refused claim"), prefix: a.group.Owners() + c.prefix}
 				st.after.Store(c.after)
 				st.on.Store(true)
 				m := a.join(membership.Config{ID: "c1", Store: st, Subscription: both}, nil)
@@ -213,7 +215,10 @@ func TestF32(t *testing.T) {
 				})
 				a.ownedAs(time.Second, "t/0:c1-0 t/1:c1-0")
 				st := &refusing{Store: a.st, prefix: a.group.Owners()}
-				st.on.Store(why == "claims fail")
+				if why == "claims fail" {
+					st.fired = a.fault("a refused claim")
+					st.on.Store(true)
+				}
 				m := a.join(membership.Config{ID: "c2", Store: st}, nil)
 				time.Sleep(10 * time.Second)
 				began := time.Now()

@@ -5,15 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // close stops the membership's goroutines and waits for them.
@@ -23,6 +20,9 @@ func (m *Membership) close() {
 		o.cancel() // or close would wait for a Drain in progress
 	}
 	m.tasks.Wait()
+	if m.seat != nil {
+		m.leaveSeat(m.seat)
+	}
 	m.warnings.Flush()
 	m.meter.closed()
 	m.timer.Stop()
@@ -39,109 +39,59 @@ func (m *Membership) post(f func()) bool {
 }
 
 func (m *Membership) run(ctx context.Context) error {
-	if err := m.awaitCalm(ctx); err != nil || ctx.Err() != nil {
-		return err
-	}
-	if err := m.checkRoot(ctx); err != nil {
-		return err
-	}
-	// Watch the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
-	// registration). Topics are watched even without a filter, because they grow, appear and
-	// disappear. The watches start before the member registers, so that it sees what its
-	// registration causes.
-	view, topics := m.cfg.View, topicsOf(m.cfg.Root, m.cfg.Subscription.record())
-	if _, narrow := m.work.(NarrowWork); !narrow {
-		topics = registry.Selection{Filters: map[string]func(string) bool{everyTopic: func(string) bool { return true }}}
-	}
-	var err error
-	if view == nil {
-		view, err = m.openOwnView(ctx, topics)
-		if err == nil {
-			defer view.Close()
-		}
-	} else {
-		err = view.view.Include(ctx, topics)
-	}
 	if ctx.Err() != nil {
-		return nil // stopped before it registered
+		return nil
 	}
-	if err != nil {
-		return err
-	}
-	m.seat = view.sit(m.cfg.ID)
-	defer m.seat.rise()
-	if err := m.admissible(); err != nil {
-		return err
-	}
-	if m.cfg.Watched {
-		m.vigil = view.watcher(ctx, m)
-	}
-	m.takeSnapshot()
-	m.join(nil)
 	stop := ctx.Done()
 	var patience <-chan time.Time
 	overdue := time.NewTicker(m.cfg.SessionTimeout)
 	defer overdue.Stop()
 	m.looping.Store(true)
 	defer m.looping.Store(false)
-	for !m.finished {
-		var lost <-chan struct{}
+	m.advance(registration.Tick{})
+	for !m.registration.Done() {
+		var lost, changed, trouble <-chan struct{}
 		if m.session != nil {
 			lost = m.session.Done()
+		}
+		if m.seat != nil {
+			changed, trouble = m.seat.changed, m.seat.trouble
 		}
 		select {
 		case f := <-m.posts:
 			f()
-		case <-m.seat.changed:
+		case <-changed:
 			m.takeSnapshot()
-		case <-m.seat.trouble:
+		case <-trouble:
 			m.warnOfSilence()
 		case <-lost:
-			m.sessionLost()
+			m.advance(registration.SessionEnded{})
 		case <-m.timer.C:
 			m.step(rebalance.Tick{})
+		case <-m.registrationWake:
+			m.advance(registration.Tick{})
 		case <-overdue.C:
 			m.warnOfWaits()
-			if m.seat.view.Heard() > m.cfg.SessionTimeout {
+			if m.hearsNothing() {
 				m.warnOfSilence()
 			}
 		case <-stop:
 			stop = nil
-			m.leave(nil)
+			m.advance(registration.Stop{WorkFailed: m.workFailed()})
 		case <-patience:
-			m.giveUp()
+			m.log.Warn("work did not finish in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
+			m.advance(registration.GiveUp{Err: ErrLeftBehind})
 		}
-		if m.leaving && patience == nil {
+		if m.registration.Stopping() && m.registration.Entered() && patience == nil {
 			patience = time.After(m.cfg.LeaveTimeout)
 		}
 	}
-	return m.err
+	return m.registration.Err()
 }
 
-// checkRoot refuses a misspelled root that has no keys yet. A stop meanwhile is no error.
-func (m *Membership) checkRoot(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, m.patience())
-	defer cancel()
-	if err := m.cfg.Root.Check(limited, m.store, m.log); ctx.Err() == nil {
-		return err
-	}
-	return nil
-}
-
-// admissible returns an error if the group could not be divided with this member in it. The
-// check comes before the registration, so that the other members release nothing in vain.
-func (m *Membership) admissible() error {
-	if !slices.Contains(m.cfg.Strategies, rebalance.StrategyRoundRobin) {
-		return nil // the group will use another strategy, and those can divide any group
-	}
-	value, err := m.record(vigil.Secret{})
-	if err != nil {
-		return err
-	}
-	if _, err := rebalance.Assign(m.seat.with(value)); err != nil {
-		return fmt.Errorf("not joining group %s, which could not be assigned with member %s in it: %w", m.cfg.Group, m.cfg.ID, err)
-	}
-	return nil
+func (m *Membership) workFailed() bool {
+	w, fallible := m.work.(reporting.Fallible)
+	return fallible && w.Failed()
 }
 
 // takeSnapshot passes the current state of the registry to the Work and the state machine.
@@ -155,7 +105,7 @@ func (m *Membership) takeSnapshot() {
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
 	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
-	if len(snapshot.Paused) != len(m.snapshot.Paused) && !m.leaving {
+	if len(snapshot.Paused) != len(m.snapshot.Paused) && !m.registration.Stopping() {
 		m.log.Info("the group's pauses have changed", "paused", len(snapshot.Paused))
 	}
 	resized := !maps.EqualFunc(snapshot.Topology, m.snapshot.Topology, func(a, b []registry.Partition) bool { return len(a) == len(b) })
@@ -166,9 +116,9 @@ func (m *Membership) takeSnapshot() {
 		}
 	}
 	m.callBack(func() { m.work.Snapshot(snapshot, keys) })
+	key, _ := keys.Get(ViewIDs, m.group.ID(m.cfg.ID))
+	m.advance(registration.Seen{Revision: keys.Revision, Key: key, Drain: m.drainIn(m.seat.View, keys)})
 	m.step(snapshot)
-	m.followDrain()
-	pause.Signal(m.snapshotTaken)
 }
 
 // countPartitions updates the result of o.Partitions. A snapshot lacks a topic that has no
@@ -186,14 +136,14 @@ var errRestored = errors.New("the registry was set back to an earlier state")
 // startOver drops the session and the state machine, because their revisions are no longer
 // valid.
 func (m *Membership) startOver() {
-	if m.looping.Load() {
+	if m.keys.Revision != 0 { // a shared view may have seen a restore before this member started
 		m.log.Warn("the registry was set back to an earlier state; joining again")
 	}
 	if m.session != nil {
 		m.session.Abandon(errRestored)
-		m.sessionLost()
+		m.advance(registration.SessionEnded{})
 	}
-	m.member, m.withdrawn = rebalance.NewMember(m.cfg.ID), 0
+	m.member = rebalance.NewMember(m.cfg.ID)
 }
 
 // maxReported bounds how many bad records are remembered.
@@ -227,6 +177,7 @@ func (m *Membership) step(e rebalance.Event) {
 		}
 	}
 	begin()
+	m.startWatches()
 	m.meter.stepped(m.store.Now(), m.owned)
 	if at, ok := m.member.Wake(); ok {
 		m.timer.Reset(max(at-m.store.Now(), 0))
@@ -264,11 +215,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		m.watches[a.Partition]()
 		delete(m.watches, a.Partition)
 	case rebalance.Reregister:
-		s, lost := m.session, m.registeredAt
-		if lost != m.withdrawn {
-			m.log.Warn("registration was deleted by somebody; registering again")
-		}
-		m.tasks.Go(func() { m.register(s, lost) })
+		m.advance(registration.Vanished{})
 	case rebalance.Rebalanced:
 		m.strategy, m.revision = a.Strategy, a.Revision
 		m.log.Debug("rebalanced", "rev", a.Revision, "strategy", a.Strategy, "members", a.Members, "share", a.Share, "reason", a.Reason)
@@ -286,30 +233,9 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 			m.callBack(func() { f(a.Reason) })
 		}
 	case rebalance.Left:
-		m.depart()
+		m.advance(registration.Released{WorkFailed: m.workFailed()})
 	}
 	return nil
-}
-
-// depart ends the registration and the session of a member that has released all its partitions.
-func (m *Membership) depart() {
-	s, reserves := m.session, m.mayReserve()
-	left := m.departure(history.Left)
-	var reserved []registry.Op
-	if reserves {
-		reserved = m.departure(history.Reserved)
-	}
-	m.tasks.Go(func() {
-		m.watchNoMore(s)
-		var err error
-		if reserves && m.reserve(s, reserved) {
-			err = m.drop(s)
-		} else {
-			err = m.unregister(s, left)
-		}
-		m.prune()
-		m.post(func() { m.finish(err) })
-	})
 }
 
 func (m *Membership) own(a rebalance.Deliver) *Ownership {
@@ -395,8 +321,8 @@ func (m *Membership) forceRelease(o *Ownership, reason string, err error) {
 	if !o.Alive() {
 		return
 	}
-	if m.leaving && m.err == nil {
-		m.err = err
+	if m.registration.Stopping() {
+		m.advance(registration.Stop{Err: err})
 	}
 	m.lose(rebalance.Lose{Partition: o.Partition, Token: o.Token, Reason: reason})
 	m.step(rebalance.Drained{Partition: o.Partition, Token: o.Token})
@@ -413,6 +339,11 @@ func (m *Membership) attrsOf(o *Ownership) []any {
 	return attrs
 }
 
+// hearsNothing reports whether the registry has fallen silent. A suspended view cannot tell that.
+func (m *Membership) hearsNothing() bool {
+	return m.seat != nil && (m.seat.troubled.Load() || m.registration.State() == registration.AwaitingEtcd)
+}
+
 // warnOfSilence logs that the registry does not answer. It changes nothing: the member owns
 // its partitions until the session ends.
 func (m *Membership) warnOfSilence() {
@@ -426,46 +357,4 @@ func (m *Membership) warnOfSilence() {
 		return
 	}
 	m.log.Warn("registry does not answer; the member keeps its partitions until the session ends")
-}
-
-// leave begins an orderly stop.
-func (m *Membership) leave(err error) {
-	if m.err == nil {
-		m.err = err
-	}
-	if m.leaving {
-		return
-	}
-	m.leaving = true
-	m.log.Info("leaving the group")
-	switch {
-	case m.session == nil:
-		m.finished = true // nothing is owned without a session
-	case !m.registered:
-		// A member without a registration owns nothing. Do not wait for the registration: it
-		// may never succeed if another process has the id.
-		m.session.Abandon(registry.ErrSessionClosed)
-		m.sessionLost()
-	default:
-		m.step(rebalance.Leaving{})
-	}
-}
-
-// giveUp ends a stop that has exceeded LeaveTimeout. It reports the partitions as lost
-// instead of releasing them, so that the Work knows that it no longer owns them.
-func (m *Membership) giveUp() {
-	m.log.Warn("work did not finish in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
-	s := m.session
-	if s != nil {
-		s.Abandon(registry.ErrSessionClosed)
-		m.sessionLost()
-	}
-	m.finish(ErrLeftBehind)
-}
-
-func (m *Membership) finish(err error) {
-	if m.err == nil {
-		m.err = err
-	}
-	m.finished = true
 }

@@ -59,6 +59,7 @@ func newBench(t *testing.T) *bench {
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.timer = time.NewTimer(time.Hour)
 	m.work = b.work
+	m.registration = newRegistration(m.cfg)
 	m.session, err = registry.OpenSession(context.Background(), b.st, registry.SessionOptions{})
 	b.must(err)
 	b.reg, err = registry.Register(context.Background(), b.st, m.session, m.group.ID("c"), []byte("{}"))
@@ -190,7 +191,7 @@ func TestWriteTarget(t *testing.T) {
 		b := newBench(t)
 		defer b.done()
 		propose := func(replace, snapshot int64) rebalance.ProposeAnswered {
-			a := b.writeTarget(rebalance.Propose{Number: 3, Value: []byte("x"), Replace: replace, Registration: b.reg, Snapshot: snapshot})
+			a := b.writeTarget(b.session, rebalance.Propose{Number: 3, Value: []byte("x"), Replace: replace, Registration: b.reg, Snapshot: snapshot})
 			if a.Number != 3 || a.Unknown {
 				t.Errorf("answered %+v", a)
 			}
@@ -212,7 +213,7 @@ func TestWriteTarget(t *testing.T) {
 			t.Errorf("one that takes no account of another member is answered %+v", a)
 		}
 		b.st.SetHooks(memory.Hooks{After: func(context.Context, string) error { return context.DeadlineExceeded }})
-		if a := b.writeTarget(rebalance.Propose{Value: []byte("x"), Replace: latest, Registration: b.reg, Snapshot: b.st.Revision()}); !a.Unknown || a.Stale {
+		if a := b.writeTarget(b.session, rebalance.Propose{Value: []byte("x"), Replace: latest, Registration: b.reg, Snapshot: b.st.Revision()}); !a.Unknown || a.Stale {
 			t.Errorf("one whose reply was lost is answered %+v", a)
 		}
 		b.st.SetHooks(memory.Hooks{})

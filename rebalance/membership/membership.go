@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
@@ -168,34 +170,33 @@ type Membership struct {
 	tasks  sync.WaitGroup
 	posts  chan func()
 
-	seat     *seat
-	vigil    *vigil.Client     // nil unless a daemon watches the process; safe for concurrent use
-	session  *registry.Session // nil while there is none
-	owned    map[registry.Partition]*Ownership
-	watches  map[registry.Partition]context.CancelFunc
-	reported map[string]bool // bad records that have been logged
-	timer    *time.Timer
+	// registration decides about the session and the registration. registrationWake is its timer, and
+	// cancelRequest ends its pending request.
+	registration     *registration.Machine
+	registrationWake <-chan time.Time
+	cancelRequest    context.CancelFunc
+	// former is the session that has ended last, with its departure entry.
+	former subject
+	// secret is for the next registration. All attempts share it, because any of them may have taken effect.
+	secret vigil.Secret
+
+	seat      *seat             // nil until the view is open, and then constant
+	vigil     *vigil.Client     // nil unless a daemon watches the process; safe for concurrent use
+	session   *registry.Session // nil while there is none
+	owned     map[registry.Partition]*Ownership
+	watches   map[registry.Partition]context.CancelFunc
+	unstarted []*ownerWatch   // the watches that the current step has asked for
+	reported  map[string]bool // bad records that have been logged
+	timer     *time.Timer
 
 	// The strategy and snapshot revision of the latest rebalance, for the history.
 	strategy string
 	revision int64
 	// restores is Snapshot.Restores of the snapshots that member has seen.
 	restores int
-	// registeredAt is the revision of the newest registration.
-	registeredAt int64
-	// withdrawn is the revision of the last registration that the member has deleted for a drain.
-	withdrawn int64
 	// The latest state of the view, as keys and parsed.
 	keys     registry.Snapshot
 	snapshot rebalance.Snapshot
-	// snapshotTaken gets a token after each snapshot, for the goroutine that registers.
-	snapshotTaken chan struct{}
-	// succession is set while the member waits for another process to give up its id.
-	succession *succession
-	// succeeded is the lease under which the member has last tried to take a reserved place.
-	succeeded atomic.Int64
-	// registering is held during each attempt to register.
-	registering sync.Mutex
 	// failing lists the partitions whose work keeps failing; safe for concurrent use. reporting is
 	// the session under which that list is written to the registry.
 	failing   *retry.Board
@@ -210,21 +211,13 @@ type Membership struct {
 	waits   map[registry.Partition]*wait
 	silence time.Duration // when warnOfSilence last logged
 
-	started    atomic.Bool              // Run is running, or the member has left
-	callback   atomic.Pointer[callback] // set while the loop calls the application
-	looping    atomic.Bool              // the loop is running and receives posts
-	registered bool                     // under the current session
-	// wasRegistered is set by the first registration, and cleared if another process takes
-	// the id. The goroutines that register read it too.
-	wasRegistered atomic.Bool
+	started  atomic.Bool              // Run is running, or the member has left
+	callback atomic.Pointer[callback] // set while the loop calls the application
+	looping  atomic.Bool              // the loop is running and receives posts
 
 	meter    meter
 	presence presence
 	host     string // for the registration; empty if the id names the host
-
-	leaving  bool
-	finished bool
-	err      error
 }
 
 // New checks cfg and returns a member that has not joined the group yet.
@@ -251,8 +244,17 @@ func New(cfg Config) (*Membership, error) {
 		reported: map[string]bool{}, waits: map[registry.Partition]*wait{}, pruneFrom: pruneStart(cfg.ID),
 		meter: meter{metrics: cfg.Metrics, group: strings.ToValidUTF8(cfg.Group, "\uFFFD")}} // a label must be UTF-8
 	m.warnings = reporting.NewWarnings(m.log)
-	m.snapshotTaken = make(chan struct{}, 1)
 	return m, nil
+}
+
+func newRegistration(cfg Config) *registration.Machine {
+	return registration.New(registration.Config{
+		Group:          cfg.Group,
+		SessionTimeout: cfg.SessionTimeout,
+		RestartWindow:  cfg.RestartWindow,
+		ComplaintPause: cfg.ComplaintPause,
+		Seed:           rand.Uint64(),
+	})
 }
 
 // Validate checks the configuration as [New] does, but does not need Store.
@@ -397,7 +399,7 @@ type state struct {
 }
 
 func (m *Membership) state() state {
-	return state{m.session, m.registered, m.succession != nil, len(m.owned), m.failing}
+	return state{m.session, m.registration.Entered(), m.registration.Waiting(), len(m.owned), m.failing}
 }
 
 func (s state) standing() Standing {
@@ -435,7 +437,8 @@ const standingRetry = 100 * time.Millisecond
 var ErrLeftBehind = errors.New("stopped before all work had finished; its partitions were lost")
 
 // Run joins the group and drives w until ctx ends. It then drains and releases all
-// partitions, leaves the group, and returns nil.
+// partitions, leaves the group, and returns nil. While etcd is slow, the member waits before it joins, so
+// that the running members keep their sessions.
 //
 // Run returns an error if it cannot join, or cannot leave cleanly; the member's keys then
 // disappear with its lease. The error is [ErrLeftBehind] if a Drain did not return in time.
@@ -448,8 +451,9 @@ func (m *Membership) Run(ctx context.Context, w Work) error {
 	if m.started.Swap(true) {
 		return errors.New("the member has already been started; create a new one")
 	}
-	defer func() { m.started.Store(m.finished) }() // an error before the join leaves it unused
+	defer func() { m.started.Store(m.seat != nil) }() // an error before the join leaves it unused
 	m.work = w
+	m.registration = newRegistration(m.cfg)
 	if r, retries := w.(reporting.Retrier); retries {
 		m.failing = r.Failing()
 	}

@@ -19,69 +19,6 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 )
 
-// Members come and go, some lose their leases, some their keys; after quiet each
-// partition is owned as the strategy says, and in the end nothing is left.
-func TestMembersComeAndGo(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(10, 20)) {
-		bubble.Test(t, func(t *testing.T) { comeAndGo(t, seed) })
-		if t.Failed() {
-			t.Fatalf("seed %d", seed)
-		}
-	}
-}
-
-func comeAndGo(t *testing.T, seed uint64) {
-	a, r := newArena(t), rand.New(rand.NewPCG(seed, 1))
-	a.damaged = true
-	a.topic("t", 7)
-	members := map[string]*member{}
-	for range 60 {
-		id := fmt.Sprintf("c%d", r.IntN(5))
-		switch m := members[id]; {
-		case m == nil:
-			slow := time.Duration(r.IntN(300)) * time.Millisecond
-			members[id] = a.join(membership.Config{ID: id}, func(o *membership.Ownership) bool {
-				select {
-				case <-time.After(slow):
-					return true
-				case <-o.Context().Done():
-					return false
-				}
-			})
-		case r.IntN(3) == 0:
-			m.leave()
-			delete(members, id)
-		case r.IntN(3) == 0:
-			a.write(registry.Delete(a.group.ID(id)))
-		default:
-			if kvs := a.list(a.group.Owners()); len(kvs) > 0 {
-				if kv := kvs[r.IntN(len(kvs))]; r.IntN(2) == 0 {
-					a.write(registry.Delete(kv.Key))
-				} else {
-					a.st.Expire(kv.Lease)
-				}
-			}
-		}
-		time.Sleep(time.Duration(r.IntN(500)) * time.Millisecond)
-	}
-	var want []string
-	left := len(members)
-	for i := range 5 {
-		if id := fmt.Sprintf("c%d", i); members[id] != nil {
-			// What is left, divided among those that are left, rounded up: the first take one more.
-			for range (7 - len(want) + left - 1) / left {
-				want = append(want, fmt.Sprintf("t/%d:%s-0", len(want), id))
-			}
-			left--
-		}
-	}
-	a.ownedAs(30*time.Second, strings.Join(want, " "))
-	for _, m := range members {
-		m.leave()
-	}
-	a.nothingLeft()
-}
-
 // The owner key outlives the work, and goes before the registration.
 func TestOwnershipLastsUntilDrained(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -246,7 +183,7 @@ func TestFormerSessionIsRevoked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		c := &cable{Store: a.st}
+		c := a.cableToCut()
 		m := a.join(membership.Config{ID: "a", Store: c}, nil)
 		a.ownedAs(time.Second, "t/0:a-0")
 		m.story()
@@ -271,7 +208,7 @@ func TestCase03(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 4)
-		c := &cable{Store: a.st}
+		c := a.cableToCut()
 		m := a.join(membership.Config{ID: "a", Store: c}, nil)
 		b := a.join(membership.Config{ID: "b"}, nil)
 		a.ownedAs(time.Second, "t/0:a-0 t/1:a-0 t/2:b-0 t/3:b-0")
@@ -308,19 +245,23 @@ func TestCase10(t *testing.T) {
 			a := newArena(t)
 			a.topic("t", 2)
 			delay := func() { time.Sleep(time.Duration(r.IntN(51)) * time.Millisecond) }
-			slow := &slowClaims{Store: a.st, prefix: a.group.Owners(), pause: time.Duration(r.IntN(51)) * time.Millisecond}
+			pause := time.Duration(r.IntN(51)) * time.Millisecond
+			slow := a.beforeClaims(func(registry.Txn) { time.Sleep(pause) })
+			view1, view2 := a.sharedView(), a.sharedView()
+			defer view1.Close()
+			defer view2.Close()
 			var c2 *member
 			if round%2 == 1 {
-				c2 = a.join(membership.Config{ID: "c2"}, nil)
+				c2 = a.join(membership.Config{ID: "c2", View: view2}, nil)
 				a.ownedAs(time.Second, "t/0:c2-0 t/1:c2-0")
 			}
-			c1 := a.join(membership.Config{ID: "c1", Store: slow}, nil)
+			c1 := a.join(membership.Config{ID: "c1", Store: slow, View: view1}, nil)
 			delay()
 			if round%2 == 1 {
 				c2.leave()
 				a.ownedAs(time.Second, "t/0:c1-0 t/1:c1-0")
 			} else {
-				c2 = a.join(membership.Config{ID: "c2"}, nil)
+				c2 = a.join(membership.Config{ID: "c2", View: view2}, nil)
 				a.ownedAs(time.Second, "t/0:c1-0 t/1:c2-0")
 				c2.leave()
 			}
@@ -328,20 +269,6 @@ func TestCase10(t *testing.T) {
 			a.nothingLeft()
 		})
 	}
-}
-
-// slowClaims holds each claim for a while before it takes effect.
-type slowClaims struct {
-	registry.Store
-	prefix string
-	pause  time.Duration
-}
-
-func (s *slowClaims) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if len(t.Then) > 0 && t.Then[0].Kind == registry.OpTxn && len(t.Then[0].Txn.If) > 0 && strings.HasPrefix(t.Then[0].Txn.If[0].Key, s.prefix) {
-		time.Sleep(s.pause)
-	}
-	return s.Store.Txn(ctx, t)
 }
 
 // Field case 13: a holder that is slow to release is waited for, however long; a key
@@ -464,9 +391,9 @@ func TestCase63(t *testing.T) {
 		id, err := registry.Encode(registry.ConsumerRecord{Version: 1, Subscription: map[string]int32{"other": 1}, Pattern: registry.PatternStatic})
 		a.must(err)
 		a.write(registry.Put(a.group.ID("a"), id, lease.ID), registry.Put(key, []byte("a-0"), lease.ID))
-		c := &cable{Store: a.st}
+		c := a.cableToCut()
 		b := a.join(membership.Config{ID: "b", Store: c, SessionTimeout: 5 * time.Second}, nil)
-		synctest.Wait()
+		time.Sleep(time.Second)
 		before := a.list(a.group.ID("b"))[0]
 		over, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -72,11 +72,13 @@ var errDead = errors.New("the process is dead")
 // mortalStore is the store of one process, which writes nothing after its death.
 type mortalStore struct {
 	registry.Store
-	dead atomic.Bool
+	dead    atomic.Bool
+	refused atomic.Bool // a transaction has come after the death
 }
 
 func (s *mortalStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if s.dead.Load() {
+		s.refused.Store(true)
 		return registry.TxnResult{}, errDead
 	}
 	return s.Store.Txn(ctx, t)
@@ -107,6 +109,9 @@ func TestCrashedMemberRecordsNothing(t *testing.T) {
 		a.ownedAs(time.Second, "t/0:a-0")
 		m.expire()
 		synctest.Wait() // the member notices the loss before it is stopped
+		if !m.store.refused.Load() {
+			t.Error("the member has not tried to reach the store")
+		}
 		m.cancel()
 		<-m.done
 		if moves := a.moves(); len(moves) != 2 || moves[1].Cause != "a "+history.Died {
@@ -209,10 +214,14 @@ func TestLeavingWithoutATopicLeavesNoKey(t *testing.T) {
 }
 
 // fullStore refuses the transactions that write a departure.
-type fullStore struct{ registry.Store }
+type fullStore struct {
+	registry.Store
+	fired func()
+}
 
 func (s fullStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if slices.ContainsFunc(t.Then, func(op registry.Op) bool { return strings.Contains(string(op.Value), `"departure"`) }) {
+		s.fired()
 		return registry.TxnResult{}, registry.ErrNoSpace
 	}
 	return s.Store.Txn(ctx, t)
@@ -222,7 +231,7 @@ func TestLeavingNeedsNoSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		m := a.join(membership.Config{Store: fullStore{a.st}, ID: "c1"}, nil)
+		m := a.join(membership.Config{Store: fullStore{a.st, a.fault("a full store")}, ID: "c1"}, nil)
 		a.ownedAs(time.Second, "t/0:c1-0")
 		m.leave()
 		a.nothingLeft()

@@ -27,7 +27,7 @@ func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 		return client
 	}
 	// Read without holding mu, or the View's other members would wait for the registry too.
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, m.patience())
 	defer cancel()
 	kv, _, err := registry.GetKey(ctx, m.store, v.root.ClusterID())
 	if err != nil || kv == nil {
@@ -62,6 +62,14 @@ func (m *Membership) brokersKnown(keys registry.Snapshot) {
 		}
 	}
 	m.vigil.Brokers(ids)
+}
+
+// noticeOf returns what a registration says of its secret, or "" if no daemon watches the process.
+func (m *Membership) noticeOf(secret vigil.Secret) string {
+	if m.vigil == nil {
+		return ""
+	}
+	return secret.Notice()
 }
 
 // watchMe asks the daemon to watch a newly registered session.

@@ -105,25 +105,12 @@ func TestPauseHoldsInAGroupThatCannotBeDivided(t *testing.T) {
 	})
 }
 
-// claimHook calls before ahead of each transaction that claims.
-type claimHook struct {
-	registry.Store
-	before func()
-}
-
-func (h claimHook) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if len(t.Then) > 0 && t.Then[0].Kind == registry.OpPut && strings.Contains(t.Then[0].Key, "/owners/") {
-		h.before()
-	}
-	return h.Store.Txn(ctx, t)
-}
-
 // The command has returned when it finds no owner key, so a claim that is under way must not create one.
 func TestClaimUnderWayDoesNotOutrunAPause(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		m := a.join(membership.Config{ID: "a", Store: claimHook{a.st, func() { a.order(pauseOf("t")) }}}, nil)
+		m := a.join(membership.Config{ID: "a", Store: a.beforeClaims(func(registry.Txn) { a.order(pauseOf("t")) })}, nil)
 		time.Sleep(time.Minute)
 		if n := a.claims(); n != 0 || len(a.list(a.group.Paused())) == 0 {
 			t.Errorf("%d claims; the member was told: %s", n, m.story())
@@ -262,4 +249,41 @@ func TestUnreadableOrdersAreReportedAndSkipped(t *testing.T) {
 		}
 		a.endAll(m)
 	})
+}
+
+// A drain deletes the registration and creates another. A successor of any release may come between.
+func TestDrainIsGracefulWhenASuccessorTakesTheID(t *testing.T) {
+	for _, stops := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			a.topic("t", 2)
+			slowly := func(context.Context, registry.LeaseID) error { time.Sleep(100 * time.Millisecond); return nil }
+			old, other := a.join(membership.Config{ID: "a", Prepare: slowly}, drainFor(10*time.Second)), a.join(membership.Config{ID: "b"}, nil)
+			a.ownedAs(time.Second, "t/0:a-0 t/1:b-0")
+			next := a.join(membership.Config{ID: "a", RestartWindow: window}, nil)
+			time.Sleep(time.Second)
+			a.order(drainOf("a"))
+			time.Sleep(time.Second)
+			if s, _ := next.Standing(t.Context()); !s.Registered {
+				t.Error("the successor has not taken the id")
+			}
+			if stops {
+				old.leave()
+			}
+			a.ownedAs(10*time.Second, "t/0:b-0 t/1:b-0")
+			if got := old.story(); got != "begin 0, revoked 0" {
+				t.Errorf("the predecessor was told: %s", got)
+			}
+			if !stops {
+				if got := a.allReasons(); strings.Contains(got, "leaving") {
+					t.Errorf("the history says: %s", got)
+				}
+				time.Sleep(time.Minute)
+				next.leave()
+				a.order(placement.Record{})
+				a.ownedAs(5*time.Second, "t/0:a-0 t/1:b-0")
+			}
+			a.endAll(old, next, other)
+		})
+	}
 }

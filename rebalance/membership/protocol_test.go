@@ -33,7 +33,7 @@ func TestProtocolKeyEndsMember(t *testing.T) {
 			return a.join(membership.Config{Prepare: func(context.Context, registry.LeaseID) error { claim(a); return nil }}, nil)
 		}},
 		"after a lost session": {lost: true, play: func(a *arena) *member {
-			link := &cable{Store: a.st}
+			link := a.cableToCut()
 			m := running(a, membership.Config{Store: link})
 			link.cut.Store(true)
 			a.ownedAs(time.Minute, "")

@@ -174,12 +174,14 @@ type spoiler struct {
 	registry.Store
 	applies bool
 	err     error
+	fired   func()
 }
 
 func (s spoiler) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if len(t.Then) == 0 || !strings.Contains(string(t.Then[0].Value), `"reserved"`) {
 		return s.Store.Txn(ctx, t)
 	}
+	s.fired()
 	if s.applies {
 		_, _ = s.Store.Txn(ctx, t) // the test checks the keys
 	}
@@ -191,7 +193,7 @@ func TestFailedReservationLeavesNothing(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			a := newArena(t)
 			a.topic("t", 1)
-			s.Store = a.st
+			s.Store, s.fired = a.st, a.fault("a failed reservation")
 			m := a.join(membership.Config{Store: s, ID: "a", RestartWindow: window}, nil)
 			a.ownedAs(time.Second, "t/0:a-0")
 			m.leave()

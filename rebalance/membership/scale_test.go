@@ -27,7 +27,15 @@ func (s tapped) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 	if s.before != nil {
 		s.before(ctx, t)
 	}
-	return s.Store.Txn(ctx, t)
+	res, err := s.Store.Txn(ctx, t)
+	for _, item := range res.Items {
+		for _, kv := range item.KVs {
+			if s.read != nil {
+				s.read(kv)
+			}
+		}
+	}
+	return res, err
 }
 
 func (s tapped) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
@@ -153,11 +161,13 @@ func TestClaimInALargeGroupIsFencedWithoutComparingIt(t *testing.T) {
 			a.registerOld(fmt.Sprint("x", i))
 		}
 		var overtaken atomic.Bool
+		fired := a.fault("an overtaken claim")
 		m := a.join(membership.Config{ID: "m", Store: tapped{Store: a.st, before: func(_ context.Context, txn registry.Txn) {
 			if slices.ContainsFunc(txn.If, func(c registry.Cond) bool { return c.Prefix }) {
 				t.Errorf("a transaction compares a prefix: %v", txn.If)
 			}
 			if a.isClaim(txn) && !overtaken.Swap(true) {
+				fired()
 				a.st.HoldWatches(true)
 				time.AfterFunc(time.Second, func() { a.st.HoldWatches(false) })
 				a.registerOld("a")
@@ -197,7 +207,7 @@ func TestGrowingGroupRebalancesInBatches(t *testing.T) {
 }
 
 func TestMemberWaitsBeforeItJoinsASlowStore(t *testing.T) {
-	for slowFor, joinsBy := range map[time.Duration]time.Duration{10 * time.Second: 20 * time.Second, time.Hour: 45 * time.Second} {
+	for slowFor, joinsBy := range map[time.Duration]time.Duration{10 * time.Second: 20 * time.Second, time.Hour: 3 * time.Minute} {
 		bubble.Test(t, func(t *testing.T) {
 			a := newArena(t)
 			a.topic("t", 1)
@@ -222,6 +232,15 @@ func TestMemberWaitsBeforeItJoinsASlowStore(t *testing.T) {
 type lateLists struct {
 	registry.Store
 	until time.Time
+	fired func()
+}
+
+func (s lateLists) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if time.Now().Before(s.until) && slices.ContainsFunc(t.Then, func(op registry.Op) bool { return op.Prefix }) {
+		s.fired()
+		return registry.TxnResult{}, registry.ErrSlow
+	}
+	return s.Store.Txn(ctx, t)
 }
 
 func (s lateLists) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
@@ -235,11 +254,65 @@ func TestMemberRepeatsAFirstListThatTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
 		a.topic("t", 1)
-		slow := lateLists{a.st, time.Now().Add(time.Minute)}
+		slow := lateLists{a.st, time.Now().Add(time.Minute), a.fault("a list that times out")}
 		impatient, patient := a.join(membership.Config{ID: "a", Store: slow}, nil), a.join(membership.Config{ID: "b", Store: slow}, nil)
 		defer patient.leave()
 		time.Sleep(59 * time.Second)
 		impatient.leave()
 		a.ownedAs(10*time.Second, "t/0:b-0")
+	})
+}
+
+func TestQueuedWritesAreNotRepeated(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 1)
+		var writes atomic.Int64
+		var prompt atomic.Bool
+		m := a.join(membership.Config{ID: "a", Store: tapped{Store: a.st, before: func(ctx context.Context, txn registry.Txn) {
+			if txn.Then[0].Kind != registry.OpGet && !prompt.Load() {
+				writes.Add(1)
+				pause.Sleep(ctx, 15*time.Second)
+			}
+		}}}, nil)
+		time.Sleep(31 * time.Second)
+		a.ownedAs(0, "t/0:a-0")
+		a.order(pauseOf("t"))
+		time.Sleep(16 * time.Second)
+		a.ownedAs(0, "")
+		if n := writes.Load(); n != 3 {
+			t.Errorf("%d writes for a registration, a claim and a release", n)
+		}
+		prompt.Store(true)
+		m.leave()
+	})
+}
+
+func TestOnlyALoneMemberWatchesItsTopicAsAWhole(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 4)
+		var single atomic.Int64
+		m := a.join(membership.Config{ID: "a", Store: &cable{Store: a.st, between: func(string) { single.Add(1) }}}, nil)
+		losesKey := func(n int32) {
+			t.Helper()
+			time.Sleep(time.Second)
+			m.story()
+			a.write(registry.Delete(a.group.Owner(registry.Partition{Topic: "t", Home: 1, Number: n})))
+			time.Sleep(time.Second)
+			if got := m.story(); got != fmt.Sprintf("begin %d, lost %[1]d: owner key is gone", n) {
+				t.Errorf("told: %s", got)
+			}
+		}
+		losesKey(0)
+		if n := single.Load(); n != 0 {
+			t.Errorf("a lone member watches %d single keys", n)
+		}
+		other := a.join(membership.Config{ID: "b"}, nil)
+		losesKey(1)
+		if n := single.Load(); n < 2 {
+			t.Errorf("beside another, the member watches %d single keys", n)
+		}
+		a.endAll(m, other)
 	})
 }

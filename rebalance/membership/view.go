@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/vigil"
 )
 
 // The prefixes of a View, in order.
@@ -52,7 +53,8 @@ type View struct {
 
 	notices notices
 
-	denial atomic.Pointer[error] // set while the registry refuses the view
+	denial   atomic.Pointer[error] // set while the registry refuses the view
+	troubled atomic.Bool           // set while the registry is silent or refuses the view
 }
 
 // seat connects one membership to a View. Its channels hold a token after a change or
@@ -86,6 +88,7 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 		} else {
 			v.denial.Store(nil)
 		}
+		v.troubled.Store(e.Kind == registry.ViewTrouble)
 		if e.Kind == registry.ViewTrouble {
 			v.tell(func(s *seat) chan struct{} { return s.trouble })
 		}
@@ -114,21 +117,94 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 	return v, nil
 }
 
-// openOwnView is openView, repeated for as long as etcd gives no answer. A member that ended instead
-// would be restarted, and list again at once.
-func (m *Membership) openOwnView(ctx context.Context, topics registry.Selection) (*View, error) {
-	backoff := pause.Backoff{Min: minCalmPause, Max: maxCalmPause, Jitter: true}
-	passing := []error{context.DeadlineExceeded, registry.ErrSlow, registry.ErrNoLeader, registry.ErrUnreachable, registry.ErrCompacted}
-	for {
-		view, err := openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Logger: m.log}, topics)
-		if ctx.Err() != nil || !slices.ContainsFunc(passing, func(cause error) bool { return errors.Is(err, cause) }) {
-			return view, err
-		}
-		m.log.Warn("cannot read the group, trying again", "error", err)
-		if !backoff.Wait(ctx) {
-			return nil, err
-		}
+// takeSeat watches the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
+// registration), and returns the group's registrations. Topics are watched even without a filter,
+// because they grow, appear and disappear. The watches start before the member registers, so that
+// it sees what its registration causes.
+func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
+	view, err := m.findView(ctx)
+	if err != nil {
+		return nil, err
 	}
+	s := view.sit(m.cfg.ID)
+	if err := m.admissible(s); err != nil {
+		m.leaveSeat(s)
+		return nil, err
+	}
+	var watcher *vigil.Client
+	if m.cfg.Watched {
+		watcher = view.watcher(ctx, m)
+	}
+	seated := m.post(func() {
+		m.seat, m.vigil = s, watcher
+		m.takeSnapshot()
+	})
+	if !seated {
+		m.leaveSeat(s)
+	}
+	s.await(ctx)
+	return s.view.Snapshot().Under(ViewIDs), nil
+}
+
+// findView opens the member's own view, or adds the member's topics to the shared one.
+func (m *Membership) findView(ctx context.Context) (*View, error) {
+	limited, cancel := context.WithTimeout(ctx, m.patience())
+	defer cancel()
+	if err := m.cfg.Root.Check(limited, m.store, m.log); err != nil {
+		return nil, err
+	}
+	topics := topicsOf(m.cfg.Root, m.cfg.Subscription.record())
+	if _, narrow := m.work.(NarrowWork); !narrow {
+		topics = registry.Selection{Filters: map[string]func(string) bool{everyTopic: func(string) bool { return true }}}
+	}
+	if shared := m.cfg.View; shared != nil {
+		return shared, shared.view.Include(ctx, topics)
+	}
+	return openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Quiet: true, Logger: m.log}, topics)
+}
+
+func (m *Membership) leaveSeat(s *seat) {
+	s.rise()
+	if m.cfg.View == nil {
+		s.Close()
+	}
+}
+
+// admissible returns an error if the group could not be divided with this member in it. The
+// check comes before the registration, so that the other members release nothing in vain.
+func (m *Membership) admissible(s *seat) error {
+	if !slices.Contains(m.cfg.Strategies, rebalance.StrategyRoundRobin) {
+		return nil // the group will use another strategy, and those can divide any group
+	}
+	value, err := registry.Encode(m.record(m.drainIn(s.View, s.view.Snapshot()) != nil, ""))
+	if err != nil {
+		return err
+	}
+	if _, err := rebalance.Assign(s.with(value)); err != nil {
+		return fmt.Errorf("not joining group %s, which could not be assigned with member %s in it: %w", m.cfg.Group, m.cfg.ID, err)
+	}
+	return nil
+}
+
+// reload makes the view check whether the registry was restored, and returns the group's registrations.
+func (m *Membership) reload(ctx context.Context) []registry.KV {
+	if err := m.seat.view.Reload(ctx); err != nil {
+		m.log.Debug("view is not reloaded yet", "error", err)
+	}
+	m.post(func() {
+		select {
+		case <-m.seat.changed:
+			m.takeSnapshot()
+		default:
+		}
+	})
+	return m.seat.view.Snapshot().Under(ViewIDs)
+}
+
+// drainIn returns the operator's drain of this member in keys of v, or nil. Any goroutine may call it.
+func (m *Membership) drainIn(v *View, keys registry.Snapshot) *placement.Drain {
+	host := placement.HostOf(m.cfg.ID, registry.ConsumerRecord{Host: m.host})
+	return v.orders(keys).DrainOf(m.cfg.ID, host)
 }
 
 // topicsOf returns the records of the topics that a registration subscribes to.
@@ -190,8 +266,12 @@ const watchPatience = 110 * time.Millisecond
 
 // await waits until the view sees new writes without delay. The other members release
 // partitions as soon as a member registers. If its view lagged, those partitions would have
-// no owner for that time.
+// no owner for that time. Nobody releases anything for the first member, or for a successor.
 func (s *seat) await(ctx context.Context) {
+	keys := s.view.Snapshot()
+	if _, succeeds := keys.Get(ViewIDs, s.group.ID(s.id)); succeeds || len(keys.Under(ViewIDs)) == 0 {
+		return
+	}
 	select {
 	case <-s.view.Watching():
 		return

@@ -2,7 +2,7 @@
 // It holds tests only.
 //
 // A schedule is 2 to 50 members in one goroutine and in virtual time: the real
-// rebalance.Member, registry.Claim, Release, WriteTarget, offsets.Registry and
+// rebalance.Member, registration.Machine, registry.Claim, Release, WriteTarget, offsets.Registry and
 // offsets.Table, on the twin in memory; only the driver is simulated, and what stands
 // around the table in a daemon. Offsets are in the registry, in the topic, in both, or
 // where each member has them while a group moves. Members join, leave, crash, stand
@@ -35,7 +35,7 @@
 // it was made from. All others are for safety, or for a group to become quiet at all.
 //
 // Files: world_test.go, time and what the registry brings; link_test.go, what goes
-// wrong between a member and the registry; process_test.go and delivery_test.go, the
+// wrong between a member and the registry; process_test.go, registration_test.go and delivery_test.go, the
 // simulated driver; coordinator_test.go, offsets in the topic; observer_test.go, the judge; schedule_test.go, what happens when;
 // placement_test.go, reservations, pauses and drains.
 package simulation

@@ -24,7 +24,7 @@ var (
 	errTimeout = context.DeadlineExceeded
 )
 
-// callLimit bounds one call, as in the real driver.
+// callLimit is when a call without an answer fails at the latest.
 const callLimit = 5 * sec
 
 // maxLate is how late a request takes effect at most.

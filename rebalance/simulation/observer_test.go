@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -383,9 +384,9 @@ func (w *world) verify() string {
 	}
 	for _, p := range w.procs {
 		switch {
-		case p.standing || p.leaving:
+		case p.standing || p.registration.Stopping():
 			complain(p.id + " is not running")
-		case p.session == nil || !p.registered || w.ids[p.id].ModRevision == 0:
+		case p.registration.State() != registration.Registered || w.ids[p.id].ModRevision == 0:
 			complain(p.id + " is not registered")
 		}
 	}

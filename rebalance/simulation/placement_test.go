@@ -39,88 +39,9 @@ func (p *process) orders() placement.Record {
 	return p.w.views[p.view].orders
 }
 
-// registration returns the record that the process would register now.
-func (p *process) registration() registry.ConsumerRecord {
-	rec := p.record
-	if p.orders().DrainOf(p.id, "") != nil {
-		rec.Subscription, rec.Pattern, rec.Drained = map[string]int32{}, registry.PatternStatic, &p.record
-	}
-	return rec
-}
-
 func parsed(kv registry.KV) registry.ConsumerRecord {
 	rec, _ := registry.ParseConsumer(kv) // an absent key gives the zero record
 	return rec
-}
-
-// succeed replaces the registration kv if it is a reservation, and reports whether it has tried to.
-func (p *process) succeed(s *session, kv registry.KV, rec registry.ConsumerRecord) bool {
-	reserved := parsed(kv)
-	if !p.record.Obeys || reserved.Reserved == "" {
-		return false
-	}
-	value, err := registry.Encode(rec)
-	p.w.must(err)
-	op := registry.Put(kv.Key, value, s.lease)
-	if rec.Drained != nil {
-		op = registry.Delete(kv.Key)
-	}
-	res, err := p.link.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}, Then: []registry.Op{op}})
-	if res.Succeeded {
-		p.w.counts[takenReservations]++
-	}
-	return err == nil
-}
-
-// reserve keeps the place of a process that leaves, and reports whether it has done so.
-func (p *process) reserve(s *session) bool {
-	if p.window == 0 || p.registration().Drained != nil || p.drained {
-		return false
-	}
-	lease, err := p.link.Grant(ctx, p.window)
-	if err != nil {
-		return false
-	}
-	rec, key := p.record, p.w.group.ID(p.id)
-	rec.Reserved = "1"
-	value, err := registry.Encode(rec)
-	p.w.must(err)
-	res, _ := p.link.Txn(ctx, registry.Txn{If: []registry.Cond{registry.HeldBy(key, s.lease)}, Then: []registry.Op{registry.Put(key, value, lease.ID)}})
-	if !res.Succeeded {
-		_ = p.link.Revoke(ctx, lease.ID) // else it runs out
-		return false
-	}
-	p.w.counts[reservations]++
-	p.w.tell("%s reserves its place for %s", p.id, p.window)
-	return true
-}
-
-// followDrain deletes the registration if a drain has begun or ended since it was written.
-func (p *process) followDrain() {
-	w := p.w
-	if !p.record.Obeys || !p.registered || p.leaving || p.view < 0 || p.withdrawn == p.registeredAt {
-		return
-	}
-	v := &w.views[p.view]
-	if v.registered[p.id] != p.registeredAt {
-		return
-	}
-	p.drained = slices.ContainsFunc(v.snapshot.Members, func(m rebalance.MemberInfo) bool { return m.ID == p.id && m.Drained })
-	if p.drained == (p.registration().Drained != nil) {
-		return
-	}
-	w.counts[followedDrains]++
-	p.withdrawn = p.registeredAt
-	s, key, revision := p.session, w.group.ID(p.id), p.registeredAt
-	w.spawn(p, func(t *task) {
-		for pause := minJoinPause; s.alive(); pause = min(2*pause, maxJoinPause) {
-			t.within(callLimit)
-			if _, err := p.link.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, revision)}, Then: []registry.Op{registry.Delete(key)}}); err == nil {
-				return
-			}
-			t.sleep(pause)
-		}
-	})
 }
 
 // isDenied reports whether the process lacks the right to a topic now.
@@ -289,7 +210,7 @@ func (w *world) calmPlacement() {
 	if _, err := w.views[len(w.views)-1].assign(); err != nil || len(w.procs) == 0 {
 		return
 	}
-	if p := w.someone(); p.window > 0 && !p.drained {
+	if p := w.someone(); p.window > 0 && parsed(w.ids[p.id]).Drained == nil {
 		w.counts[calmRestarts]++
 		w.movesOnly(func(_ registry.Partition, o owned) bool { return strings.HasPrefix(o.thread, p.id+"-") }, func() {
 			first := w.chance(2)
@@ -322,7 +243,8 @@ func (w *world) calmPlacement() {
 // startLike starts a successor that knows what p knows.
 func (w *world) startLike(p *process) {
 	next := w.start(p.id, p.record, p.largest)
-	next.record, next.window = p.record, p.window
+	next.record = p.record
+	next.setWindow(p.window)
 }
 
 // movesOnly runs a change after which each partition has its former owner. Those for which anew

@@ -8,44 +8,43 @@ import (
 
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
 )
 
-// process is one member: the real machine, and a driver that does what the real one
+// process is one member: the real machines, and a driver that does what the real one
 // does, in virtual time. It can be stopped for a while and it can crash.
 type process struct {
-	w       *world
-	id      string
-	machine *rebalance.Member
-	link    link
-	offsets offsets.Store
-	storage storage
-	record  registry.ConsumerRecord
-	largest bool // reset policy; else smallest
+	w            *world
+	id           string
+	machine      *rebalance.Member
+	registration *registration.Machine
+	link         link
+	offsets      offsets.Store
+	storage      storage
+	record       registry.ConsumerRecord
+	largest      bool // reset policy; else smallest
 
-	window       time.Duration // for a successor; 0 is none
-	registeredAt int64
-	withdrawn    int64  // the last registration that was deleted for a drain
-	drained      bool   // as its own registration says
-	denied       string // a topic that it may not claim until deniedUntil
-	deniedUntil  time.Duration
+	window      time.Duration // for a successor; 0 is none
+	denied      string        // a topic that it may not claim until deniedUntil
+	deniedUntil time.Duration
 
-	session    *session
-	registered bool
-	leaving    bool
-	refused    string // why the group cannot be divided
-	dead       bool   // it has crashed, or left
-	standing   bool   // it is stopped: nothing of it happens
-	backlog    []queued
-	slow       time.Duration // until then its watches lag
+	session  *session
+	former   *session // the one that has ended last
+	refused  string   // why the group cannot be divided
+	dead     bool     // it has crashed, or left
+	standing bool     // it is stopped: nothing of it happens
+	backlog  []queued
+	slow     time.Duration // until then its watches lag
 
-	view    int // the last one that was taken, in world.views
-	coming  int // the last one that is on its way
-	wake    time.Duration
-	watches map[registry.Partition]*ownerWatch
-	table   map[registry.Partition]*delivery
-	workers map[registry.Partition]*delivery
-	turns   map[streamID]*turnState
+	view             int // the last one that was taken, in world.views
+	coming           int // the last one that is on its way
+	wake             time.Duration
+	registrationWake time.Duration
+	watches          map[registry.Partition]*ownerWatch
+	table            map[registry.Partition]*delivery
+	workers          map[registry.Partition]*delivery
+	turns            map[streamID]*turnState
 
 	confirming bool // the step answers a claim that etcd has not checked against the registrations
 	committing bool
@@ -149,11 +148,12 @@ func (w *world) start(id string, rec registry.ConsumerRecord, largest bool) *pro
 		workers: map[registry.Partition]*delivery{}, turns: map[streamID]*turnState{}, early: map[registry.Partition]offsets.Position{}}
 	p.link = link{w, p}
 	p.drawKind()
+	p.setWindow(p.window)
 	p.offsets = w.store(p)
 	w.procs = append(w.procs, p)
 	w.tell("%s starts: %v %v", id, rec.Subscription, rec.Strategy)
 	p.viewSoon(len(w.views) - 1)
-	p.join(nil)
+	p.post(func() { p.advance(registration.Tick{}) })
 	p.tick()
 	return p
 }
@@ -173,6 +173,7 @@ type session struct {
 	p        *process
 	lease    registry.LeaseID
 	ttl      time.Duration
+	asked    time.Duration // when the lease was asked for
 	deadline time.Duration
 	over     bool
 }
@@ -203,7 +204,7 @@ func (s *session) end(why string) {
 	}
 	p.post(func() {
 		if p.session == s {
-			p.sessionLost()
+			p.advance(registration.SessionEnded{})
 		}
 	})
 }
@@ -259,162 +260,10 @@ const (
 	maxJoinPause = 2 * sec
 )
 
-// join opens a session and registers, once the former session is revoked.
-func (p *process) join(former *session) {
-	p.w.spawn(p, func(t *task) {
-		for pause := minJoinPause; ; pause = min(2*pause, maxJoinPause) {
-			s, err := p.open(t, former)
-			if err == nil {
-				p.session = s
-				p.register(t, s, false)
-				return
-			}
-			p.w.tell("%s cannot join: %v", p.id, err)
-			t.sleep(pause)
-		}
-	})
-}
-
-func (p *process) open(t *task, former *session) (*session, error) {
-	t.within(callLimit)
-	if former != nil {
-		if err := p.link.Revoke(ctx, former.lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
-			return nil, err
-		}
-	}
-	asked := p.w.now
-	lease, err := p.link.Grant(ctx, p.w.profile.ttl)
-	if err != nil {
-		return nil, err
-	}
-	s := &session{p: p, lease: lease.ID, ttl: lease.TTL}
-	s.extend(asked, lease.TTL)
-	p.at(asked+lease.TTL/3, free, s.renew)
-	return s, nil
-}
-
-// register puts the member into the group, as registry.Register does, or with again back
-// into it: the session ends if another process has the id by then.
-func (p *process) register(t *task, s *session, again bool) {
-	key := p.w.group.ID(p.id)
-	for pause := minJoinPause; s.alive() && p.session == s; pause = min(2*pause, maxJoinPause) {
-		rec := p.registration()
-		value, err := registry.Encode(rec)
-		p.w.must(err)
-		t.within(callLimit)
-		res, err := p.link.Txn(ctx, registry.Txn{
-			If:   []registry.Cond{registry.Absent(key)},
-			Then: []registry.Op{registry.Put(key, value, s.lease)},
-			Else: []registry.Op{registry.Get(key)},
-		})
-		var reg registry.Registration
-		switch {
-		case err != nil:
-			p.doubt(s, err)
-		case res.Succeeded:
-			reg = registry.Registration{Key: key, Revision: res.Revision}
-		case res.Items[0].KVs[0].Lease == s.lease:
-			reg = registry.Registration{Key: key, Revision: res.Items[0].KVs[0].ModRevision}
-		case p.succeed(s, res.Items[0].KVs[0], rec):
-			continue
-		case again:
-			p.post(func() {
-				if p.session == s && !p.leaving {
-					s.end("another process has its id")
-				}
-			})
-			return
-		}
-		if reg.Revision != 0 {
-			p.post(func() {
-				if p.session == s {
-					p.w.tell("%s is registered at %d", p.id, reg.Revision)
-					p.registered, p.registeredAt = true, reg.Revision
-					p.step(rebalance.Registered{Registration: reg})
-					p.followDrain()
-				}
-			})
-			return
-		}
-		if p.window > 0 {
-			pause = minJoinPause // a successor watches its predecessor's key
-		}
-		t.sleep(pause)
-	}
-}
-
 func (p *process) doubt(s *session, err error) {
 	if errors.Is(err, registry.ErrLeaseNotFound) {
 		s.end("the store does not know the lease")
 	}
-}
-
-func (p *process) sessionLost() {
-	former := p.session
-	p.session, p.registered = nil, false
-	p.step(rebalance.SessionLost{})
-	if !p.leaving {
-		p.join(former)
-		return
-	}
-	p.w.spawn(p, func(t *task) {
-		t.within(callLimit)
-		_ = p.link.Revoke(ctx, former.lease) // else it runs out
-		p.end()
-	})
-}
-
-// leaveTimeout bounds an orderly stop.
-const leaveTimeout = 10 * sec
-
-// leave is an orderly stop.
-func (p *process) leave() {
-	if p.leaving {
-		return
-	}
-	p.w.tell("%s leaves", p.id)
-	p.leaving = true
-	switch {
-	case p.session == nil:
-		p.end()
-		return
-	case !p.registered:
-		s := p.session
-		s.over = true
-		p.sessionLost()
-	default:
-		p.step(rebalance.Leaving{})
-	}
-	p.at(p.w.now+leaveTimeout, free, func() {
-		// Those that take too long are lost, not released.
-		p.w.tell("%s gives up leaving in order", p.id)
-		if s := p.session; s != nil {
-			s.over = true
-			p.sessionLost()
-		}
-	})
-}
-
-func (p *process) unregister(s *session) {
-	if p.w.off == leaveInOrder {
-		p.end()
-		return
-	}
-	p.w.spawn(p, func(t *task) {
-		t.within(callLimit)
-		key := p.w.group.ID(p.id)
-		if !p.reserve(s) {
-			_, _ = p.link.Txn(ctx, registry.Txn{
-				If:   []registry.Cond{registry.HeldBy(key, s.lease)},
-				Then: []registry.Op{registry.Delete(key)},
-				Else: []registry.Op{registry.Get(key)},
-			})
-		}
-		s.over = true
-		_ = p.link.Revoke(ctx, s.lease) // else it runs out
-		p.w.tell("%s has left", p.id)
-		p.end()
-	})
 }
 
 // viewSoon lets the view of the group come to a member: late, and several at once.
@@ -451,12 +300,12 @@ func (p *process) lag() time.Duration {
 
 func (p *process) takeSnapshot(v *view) {
 	s := v.snapshot
-	s.Registered = v.registered[p.id]
+	s.Registered = v.registered[p.id].ModRevision
 	if !p.record.Obeys {
 		s.Paused, s.PausedRecord = nil, 0
 	}
+	p.advance(registration.Seen{Revision: s.Revision, Key: v.registered[p.id], Drain: p.orders().DrainOf(p.id, "")})
 	p.step(s)
-	p.followDrain()
 }
 
 func (p *process) step(e rebalance.Event) {
@@ -521,8 +370,8 @@ func (p *process) act(a rebalance.Action) *delivery {
 		delete(p.watches, a.Partition)
 	case rebalance.Reregister:
 		w.counts[reregistered]++
-		if s := p.session; w.off != reregister {
-			w.spawn(p, func(t *task) { p.register(t, s, true) })
+		if w.off != reregister {
+			p.advance(registration.Vanished{})
 		}
 	case rebalance.Propose:
 		s := p.session
@@ -541,7 +390,11 @@ func (p *process) act(a rebalance.Action) *delivery {
 		w.counts[refusals]++
 		p.refused = a.Reason
 	case rebalance.Left:
-		p.unregister(p.session)
+		if w.off == leaveInOrder {
+			p.end()
+		} else {
+			p.advance(registration.Released{})
+		}
 	}
 	return nil
 }

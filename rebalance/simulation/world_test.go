@@ -91,7 +91,7 @@ type profile struct {
 type view struct {
 	snapshot   rebalance.Snapshot
 	orders     placement.Record
-	registered map[string]int64
+	registered map[string]registry.KV
 	changed    map[string]int64 // topic -> mod-revision of its record
 	since      int64            // oldest registration
 	newest     int64            // last registration that was written
@@ -424,12 +424,12 @@ func (w *world) took() {
 
 // look makes the view of the newest revision, and tells the members in a while.
 func (w *world) look() {
-	v := view{registered: make(map[string]int64, len(w.ids)), changed: make(map[string]int64, len(w.topics))}
+	v := view{registered: make(map[string]registry.KV, len(w.ids)), changed: make(map[string]int64, len(w.topics))}
 	ids := make([]registry.KV, 0, len(w.ids))
 	for _, id := range sortedKeys(w.ids) {
 		kv := w.ids[id]
 		ids = append(ids, kv)
-		v.registered[id] = kv.ModRevision
+		v.registered[id] = kv
 		if v.since == 0 || kv.CreateRevision < v.since {
 			v.since = kv.CreateRevision
 		}

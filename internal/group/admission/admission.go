@@ -35,10 +35,37 @@ func WrongPhase(group string) Refusal {
 // Check reports whether a group is closed by its protocol key. It returns a Refusal if asking
 // would not open it.
 func Check(ctx context.Context, st registry.Store, root registry.Root, group string) (closed bool, err error) {
-	paths := root.Group(group)
-	switch res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(paths.Protocol()), registry.Get(paths.Migration())}}); {
-	case err != nil || len(res.Items[0].KVs) == 0:
+	res, err := st.Txn(ctx, registry.Txn{Then: reads(root.Group(group))})
+	if err != nil {
 		return false, err
+	}
+	return judge(group, res)
+}
+
+// CheckMember fails as Check does. By the same request it reads the registration under id, which is
+// zero if there is none.
+func CheckMember(ctx context.Context, st registry.Store, root registry.Root, group, id string) (registration registry.KV, _ error) {
+	paths := root.Group(group)
+	res, err := st.Txn(ctx, registry.Txn{Then: append(reads(paths), registry.Get(paths.ID(id)))})
+	if err != nil {
+		return registration, err
+	}
+	if kvs := res.Items[len(res.Items)-1].KVs; len(kvs) > 0 {
+		registration = kvs[0]
+	}
+	_, err = judge(group, res)
+	return registration, err
+}
+
+// reads returns the operations whose results judge needs.
+func reads(paths registry.GroupPaths) []registry.Op {
+	return []registry.Op{registry.Get(paths.Protocol()), registry.Get(paths.Migration())}
+}
+
+func judge(group string, res registry.TxnResult) (closed bool, _ error) {
+	switch {
+	case len(res.Items[0].KVs) == 0:
+		return false, nil
 	case isShare(res.Items[0].KVs[0]):
 		return true, Refusal("it is a share group, which only Kafka's share consumers can join")
 	case !registry.InDual(res.Items[1].KVs):

@@ -1,0 +1,31 @@
+// Package registration is the state machine that brings a member into its group, keeps it there, and
+// takes it out. It decides about the session and the key ids/<member>, while rebalance.Member decides
+// about partitions. It does no I/O. Packages membership and simulation drive it.
+//
+// A member goes through these states, from the top:
+//
+//	       at a start        after a lost session
+//	           │                 AwaitingEtcd
+//	           └─► AwaitingTurn ◄─────┘
+//	           ┌────────┴─────────────┐
+//	      OpeningView       RevokingFormer, ReloadingView
+//	           └─► OpeningSession ◄───┘
+//	                    │
+//	     ┌───────► Registering ◄──► AwaitingID, TakingPlace, AwaitingAdmission
+//	     │              │     └───► Yielding, if the id was taken during a drain
+//	Withdrawing   AwaitingCutover
+//	     │              │
+//	     └───────── Registered
+//	    a drain         │ a stop, once all partitions are released
+//	         Reserving and Closing, or Unregistering
+//	                    │
+//	                   Left
+//
+// Most states have one [Request]. The machine sends a request only when the last one is answered, so
+// a slow etcd never gets a second one, and no answer can be taken for another's.
+//
+// A member with a restart window does not delete its registration when it stops. It moves the key
+// to a lease that lasts for the window and that nobody renews. The other members see no change, so
+// they claim nothing. A successor with the same id moves the key to its own session. If none comes,
+// etcd deletes the key, so no member compares clocks.
+package registration

@@ -1,0 +1,108 @@
+package registration
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/registry"
+)
+
+// ErrDrained refuses the reservation of a drained member, whose successor would take no partition.
+var ErrDrained = errors.New("the member is drained")
+
+// stop begins an orderly stop.
+func (m *Machine) stop(e Stop) {
+	m.err = cmp.Or(m.err, e.Err)
+	if m.stopping {
+		return
+	}
+	m.stopping = true
+	if m.hasView {
+		m.info("leaving the group")
+	}
+	switch {
+	case m.session == nil:
+		m.become(Left) // nothing is owned without a session
+	case m.Entered():
+		m.emit(ReleaseAll{})
+	case m.session.tookPlace && m.mayReserve(e.WorkFailed):
+		// The end of the session would delete the registration that this successor has taken.
+		m.become(Reserving)
+	default:
+		// The member owns nothing. Its registration may never succeed if another process has the id.
+		m.close("")
+	}
+}
+
+// bar stops a member because the group is a Kafka group that refuses it. This applies to
+// a member that has lost its registration too: if it waited, it would take over the group
+// whenever the Kafka members all restart. They already read its partitions, so the partitions
+// are reported as lost instead of being drained.
+func (m *Machine) bar(refusal error) {
+	if m.stopping {
+		m.become(Yielding)
+	} else if m.session != nil {
+		m.session.entered = 0
+	}
+	m.stop(Stop{Err: fmt.Errorf("cannot join group %s: %w", m.cfg.Group, refusal)})
+}
+
+// mayReserve reports whether the stop is one after which a successor is expected. After an error,
+// the other members should take over at once.
+func (m *Machine) mayReserve(workFailed bool) bool {
+	return m.cfg.RestartWindow > 0 && m.err == nil && !workFailed
+}
+
+// released ends the registration and the session of a member that has released all its partitions.
+func (m *Machine) released(e Released) {
+	if !m.stopping {
+		m.loseSession(registry.ErrSessionClosed) // the member has yielded, and now waits for the id in its turn
+		return
+	}
+	m.freedID = m.session.withdrawal != ""
+	if m.state != Yielding && m.mayReserve(e.WorkFailed) {
+		m.become(Reserving)
+	} else {
+		m.become(Unregistering)
+	}
+}
+
+func (m *Machine) reserveAnswered(a Answer) {
+	if a.Err != nil && !errors.Is(a.Err, ErrDrained) {
+		m.warn("cannot reserve the member's place; the other members take its partitions", "error", a.Err)
+	}
+	if a.Err != nil && m.Entered() {
+		m.become(Unregistering)
+	} else {
+		m.close("")
+	}
+}
+
+func (m *Machine) unregisterAnswered(a Answer) {
+	if a.Key.ModRevision != 0 && !m.freedID {
+		taken := fmt.Errorf("the registration now belongs to another session and was not deleted: %w", &registry.HeldError{KV: a.Key})
+		a.Err = errors.Join(taken, a.Err)
+	}
+	m.closeAnswered(a)
+}
+
+// giveUp reports the partitions as lost instead of releasing them, so that the application knows that it no longer owns them.
+func (m *Machine) giveUp(err error) {
+	m.err = cmp.Or(m.err, err)
+	if m.session != nil {
+		m.close(history.Left)
+	}
+}
+
+// close ends the session, and revokes its lease.
+func (m *Machine) close(departure string) {
+	m.endSession(registry.ErrSessionClosed, departure)
+	m.become(Closing)
+}
+
+func (m *Machine) closeAnswered(a Answer) {
+	m.err = cmp.Or(m.err, a.Err)
+	m.become(Left)
+}

@@ -1,0 +1,76 @@
+package registration
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestWhoWaitsAfterAReadOfOneSecond(t *testing.T) {
+	for name, c := range map[string]struct {
+		window time.Duration
+		answer Answer
+		want   State
+	}{
+		"a newcomer":                  {want: AwaitingTurn},
+		"a newcomer with a window":    {window: time.Minute, want: AwaitingTurn},
+		"a distant member":            {answer: Answer{RoundTrip: time.Second - promptDelay/2}, want: OpeningView},
+		"a successor":                 {answer: Answer{Key: foreignKey("1")}, want: OpeningView},
+		"a successor that is early":   {window: time.Minute, answer: Answer{Key: foreignKey("")}, want: OpeningView},
+		"a member whose id is in use": {answer: Answer{Key: foreignKey("")}, want: AwaitingTurn},
+	} {
+		d := newDriver(t, Config{RestartWindow: c.window})
+		d.answer(time.Second, c.answer)
+		if d.State() != c.want {
+			t.Errorf("%s is %s, want %s", name, d.State(), c.want)
+		}
+	}
+}
+
+func TestReturnTimesTheReadAfterTheOutage(t *testing.T) {
+	d := newDriver(t, Config{RestartWindow: time.Minute})
+	d.settle()
+	d.step(SessionEnded{})
+	own := Answer{Key: d.view.Key}
+	d.answer(15*time.Second, own)
+	d.check(d.request != nil && d.request.Call == Probe, "the second read follows at once")
+	d.answer(time.Second, own)
+	d.check(d.request == nil && d.suspended, "a member is not its own successor, and waits")
+	d.wake()
+	d.answer(time.Millisecond, own)
+	d.check(d.State() == RevokingFormer, "the first write follows a prompt read")
+}
+
+func TestEtcdThatStaysSlowAdmitsInTheEnd(t *testing.T) {
+	d := newDriver(t, Config{})
+	for d.State() == AwaitingTurn && d.wake() {
+		d.answer(2*time.Second, Answer{})
+		d.check(d.clock < time.Hour, "the wait ends")
+	}
+	d.check(d.clock > time.Minute, "no fixed limit lets the crowd in")
+}
+
+func TestStopEndsTheWaitAtOnce(t *testing.T) {
+	d := newDriver(t, Config{})
+	d.answer(time.Second, Answer{})
+	d.step(Stop{})
+	d.check(d.Done() && d.Err() == nil, "the member has left")
+}
+
+func TestGroupsSpreadAndTheirMembersMeet(t *testing.T) {
+	const groups, members = 200, 30
+	var quarters [4]int
+	moments, start := 0, time.Unix(1e9, 0)
+	for g := range groups {
+		name, chosen := fmt.Sprint("g", g), map[time.Duration]bool{}
+		quarters[4*(untilTurn(name, start, time.Hour, 0)-1)/maxTurnWait]++
+		for i := range time.Duration(members) {
+			delay := 500*time.Millisecond + i*17*time.Millisecond
+			chosen[delay+untilTurn(name, start.Add(delay), delay, 0)] = true
+		}
+		moments += len(chosen)
+	}
+	if moments > 3*groups || min(quarters[0], quarters[1], quarters[2], quarters[3]) < groups/6 {
+		t.Errorf("%d groups read again at %d moments; by quarters of the longest wait, they are %v", groups, moments, quarters)
+	}
+}
