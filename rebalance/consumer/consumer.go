@@ -271,6 +271,7 @@ type Consumer struct {
 	running  atomic.Bool
 	streams  map[streamID]*Stream
 	filtered bool
+	idleWait time.Duration // idleFetchWait, except in tests
 	member   *membership.Membership
 	driver   atomic.Pointer[driver] // nil before Run
 }
@@ -282,7 +283,7 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Consumer{cfg: cfg, group: cfg.Root.Group(cfg.Group), handler: h, filtered: group.Subscription.Pattern != ""}
+	c := &Consumer{cfg: cfg, group: cfg.Root.Group(cfg.Group), handler: h, filtered: group.Subscription.Pattern != "", idleWait: idleFetchWait}
 	group.Prepare = func(ctx context.Context, lease registry.LeaseID) error {
 		return c.driver.Load().prepare(ctx, lease)
 	}

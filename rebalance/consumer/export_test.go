@@ -1,6 +1,13 @@
 package consumer
 
-import "github.com/muster-io/muster/registry"
+import (
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// SetIdleWait sets how long the fetches of an idle consumer wait. Call it before Run.
+func (c *Consumer) SetIdleWait(wait time.Duration) { c.idleWait = wait }
 
 // Releasing reports whether the consumer owns p and has begun to release it. From then on it
 // delivers no further record of p. No listener tells this: Rebalanced comes just before, and
@@ -16,4 +23,12 @@ func (c *Consumer) Releasing(p registry.Partition) bool {
 	default:
 		return false
 	}
+}
+
+// BufferFull reports whether the consumer has stopped fetching p, which it must own.
+func (c *Consumer) BufferFull(p registry.Partition) bool {
+	q := c.driver.Load().table.get(p).queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.paused
 }

@@ -28,6 +28,7 @@ type fetcher struct {
 	d      *driver
 	dialer client.Dialer
 	shelf  *rawfetch.Shelf
+	links  *rawfetch.Links
 	ready  chan struct{} // closed when client is set
 	wake   chan struct{} // holds a token when the loop should look at what is wanted
 
@@ -59,7 +60,15 @@ func newFetcher(d *driver) *fetcher {
 	if d.c.cfg.FetchDialer != nil {
 		dialer = *d.c.cfg.FetchDialer
 	}
-	return &fetcher{d: d, dialer: dialer, shelf: rawfetch.NewShelf(), ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
+	return &fetcher{
+		d:      d,
+		dialer: dialer,
+		shelf:  rawfetch.NewShelf(),
+		links:  rawfetch.NewLinks(),
+		ready:  make(chan struct{}),
+		wake:   make(chan struct{}, 1),
+		want:   map[topicNumber]source{},
+	}
 }
 
 const (
@@ -71,12 +80,15 @@ const (
 	// One answer of a broker is at most this large, so that a few small buffers
 	// are not followed by a fetch of 50 MiB.
 	fetchMaxBytes = 8 << 20
-	// A broker without new records answers after this time. A partition that is
-	// resumed waits for the fetch under way, so this cannot be long.
-	fetchMaxWait = 100 * time.Millisecond
-	// brokerSilence is how long to wait for a silent broker. The client asks any broker for
-	// metadata, so one that hangs delays all partitions until its registration expires.
-	brokerSilence = 2 * time.Second
+	// idleFetchWait is how long a broker holds the fetch of an idle consumer; see [rawfetch.Links].
+	idleFetchWait = 5 * time.Second
+	// brokerSilence is how long to wait for a broker that is still registered. It is probably slow,
+	// and a repeated request would only queue behind the first. The client asks any broker for
+	// metadata, so one that hangs can delay all new partitions until its registration expires.
+	brokerSilence = client.RetryLimit
+	// retryLimit is how long the client repeats a request that has failed, because the answers of
+	// healthy brokers wait for it.
+	retryLimit = 3 * time.Second
 	// recordOverhead is what a record costs in memory besides its key and value.
 	recordOverhead = 128
 )
@@ -89,23 +101,24 @@ func (f *fetcher) seed(addresses []string) {
 		return // a client keeps trying the brokers that it knows
 	}
 	f.seeds = addresses
+	f.links.SetRegistered(addresses)
 	if f.client != nil {
 		if err := f.client.UpdateSeedBrokers(addresses...); err != nil {
 			f.d.log.Warn("broker addresses are not usable", "addresses", addresses, "error", err)
 		}
 		return
 	}
-	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, f.shelf, brokerSilence, f.d.c.cfg.Isolation == ReadCommitted),
+	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, f.shelf, f.links, f.d.c.cfg.Isolation == ReadCommitted),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
-		kgo.FetchMaxWait(fetchMaxWait),
+		kgo.FetchMaxWait(f.d.c.idleWait),
 		kgo.FetchMaxPartitionBytes(int32(f.d.c.cfg.FetchBytes)),
 		kgo.FetchMaxBytes(fetchMaxBytes),
 		kgo.MetadataMinAge(metadataMinAge),
 		kgo.RequestTimeoutOverhead(brokerSilence),
-		kgo.RetryBackoffFn(func(tries int) time.Duration {
-			return min(minRetryBackoff<<min(tries, 10), maxRetryBackoff)
-		}),
+		kgo.RetryTimeout(retryLimit),
+		kgo.RetryBackoffFn(retryBackoff),
+		kgo.DisableClientMetrics(),
 		kgo.WithLogger(clientLog{f.d.log, &rate.Sometimes{Interval: time.Minute}}),
 	)...)
 	if err != nil {
@@ -115,6 +128,15 @@ func (f *fetcher) seed(addresses []string) {
 	}
 	f.client = created
 	close(f.ready)
+}
+
+// retryBackoff returns the client's pause after that many failures in a row. The first failure may
+// be a long fetch that was interrupted for a partition, which should not wait.
+func retryBackoff(failures int) time.Duration {
+	if failures <= 1 {
+		return time.Millisecond
+	}
+	return min(minRetryBackoff<<min(failures, 10), maxRetryBackoff)
 }
 
 // clientID is the group's name, cut to the length that franz-go accepts.
@@ -307,6 +329,9 @@ func (r *reading) reconcile() {
 			begin[tn.topic] = map[int32]kgo.Offset{}
 		}
 		begin[tn.topic][tn.number] = kgo.NewOffset().At(s.offset).WithEpoch(s.epoch)
+		if s.epoch == noEpoch {
+			r.f.links.ExpectLookup()
+		}
 		s.o.queue.fetchBegins()
 		r.active[tn] = s
 		if r.topics[tn.topic] == 0 {
@@ -324,6 +349,7 @@ func (r *reading) reconcile() {
 	}
 	if len(goOn) > 0 {
 		r.client.ResumeFetchPartitions(goOn)
+		r.f.links.Hurry()
 	}
 }
 
@@ -464,6 +490,7 @@ func (f *fetcher) close() {
 	client := f.client
 	f.mu.Unlock()
 	if client != nil {
+		f.links.Resume() // or Close would wait to end its fetch sessions
 		client.Close()
 	}
 }

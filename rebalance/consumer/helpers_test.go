@@ -59,6 +59,9 @@ func TestMain(m *testing.M) {
 // machine is.
 const patience = time.Minute
 
+// idleWait is the wait of a long fetch. Any test fails if its consumer waits for the end of one.
+const idleWait = 4 * patience
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -125,6 +128,7 @@ func start(t *testing.T, cfg consumer.Config, h consumer.Handler) *running {
 	}
 	c, err := consumer.New(cfg, h)
 	must(t, err)
+	c.SetIdleWait(idleWait)
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{Consumer: c, cancel: cancel, done: make(chan struct{})}
 	go func() {

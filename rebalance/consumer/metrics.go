@@ -50,10 +50,17 @@ func (d *driver) countCommits(sent int, outcomes []offsets.Outcome) {
 // endsInterval is how often the brokers are asked where the logs end.
 const endsInterval = 5 * time.Second
 
-// followEnds keeps the lag current. Fetches do that too, but they stop when a handler hangs.
+// followEnds keeps the lag current. Fetches do that too, but they stop when a handler hangs. A
+// partition without lag is being fetched, so it needs no request unless a fetch has failed.
 func (d *driver) followEnds() {
+	var failures int64
 	for pause.Sleep(d.ctx, endsInterval) {
 		list := d.table.all()
+		before := failures
+		failures = d.fetch.links.Failures()
+		if failures == before {
+			list = slices.DeleteFunc(list, (*delivery).caughtUp)
+		}
 		for i, end := range d.listOffsets(d.ctx, d.c.cfg.Isolation, list, slices.Repeat([]int64{timestampLatest}, len(list))) {
 			if end.err != nil {
 				end.offset = offsets.None
@@ -61,6 +68,12 @@ func (d *driver) followEnds() {
 			list[i].logEnd.Store(end.offset)
 		}
 	}
+}
+
+// caughtUp reports whether the delivery is known to have no lag.
+func (o *delivery) caughtUp() bool {
+	end := o.logEnd.Load()
+	return end != offsets.None && o.next.Load() >= end
 }
 
 // Lags implements reporting.Reader.

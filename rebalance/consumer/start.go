@@ -357,9 +357,9 @@ type logOffset struct {
 	err    error
 }
 
-// listLimit bounds one ListOffsets request to all brokers, because the answers of healthy
-// brokers wait for the slowest. Slow brokers are asked again later.
-const listLimit = 3 * time.Second
+// listLimit bounds one ListOffsets request to all brokers, with the lookup before it. The client's
+// own limits normally end it sooner.
+const listLimit = 2 * brokerSilence
 
 // listOffsets is askOffsets for the partitions of deliveries.
 func (d *driver) listOffsets(ctx context.Context, level Isolation, list []*delivery, timestamps []int64) []logOffset {

@@ -6,6 +6,8 @@
 // one record for them, the envelope. The client still tracks leaders, sessions, epochs and offsets.
 // The consumer gets the batches with [Shelf.Redeem], splits them with [Cut], and opens a batch when
 // it has memory for it.
+//
+// The same connections let [Links] choose how long each fetch waits.
 package rawfetch
 
 import (
@@ -16,6 +18,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -38,41 +41,67 @@ const maxResponse = 100 << 20
 //
 // With committed, the client fetches with read_committed, and aborted batches have no records.
 // franz-go's own option would also move a start beyond the last stable offset back to it.
-func Options(d client.Dialer, shelf *Shelf, dialTimeout time.Duration, committed bool) []kgo.Opt {
+func Options(d client.Dialer, shelf *Shelf, links *Links, committed bool) []kgo.Opt {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-		defer cancel()
-		nc, err := d.DialContext(ctx, network, address)
+		c, err := links.dial(ctx, d, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return &conn{Conn: nc, committed: committed, shelf: shelf, broker: address}, nil
+		c.shelf = shelf
+		c.committed = committed
+		return c, nil
 	}
 	// The envelope of a very small batch is larger than that batch. The consumer checks the CRCs itself.
 	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
 }
 
-// conn rewrites Fetch responses. franz-go writes each request with one call, and closes a
+// conn rewrites Fetch requests and responses. franz-go writes each request with one call, and closes a
 // connection after any error.
 type conn struct {
 	net.Conn
-	fetches   sync.Map // correlation ID -> version, of unanswered Fetch requests
+	requests  sync.Map // correlation ID -> requestKind, of unanswered requests
 	committed bool
+
+	links       *Links
+	unbind      func() bool // detaches the connection from its broker's registration
+	fetches     atomic.Bool // the client uses the connection for its fetches
+	interrupted atomic.Bool // links has closed the connection to end a long fetch
 
 	shelf  *Shelf
 	broker string // its address
 	unread []byte // the rest of the current response
 }
 
+type requestKind struct {
+	key     kmsg.Key
+	version int16
+}
+
 func (c *conn) Write(request []byte) (int, error) {
+	if c.links.suspension() != nil {
+		return 0, errInterrupted // the next dial waits
+	}
 	r := kbin.Reader{Src: request}
-	if _, key, version, id := r.Int32(), r.Int16(), r.Int16(), r.Int32(); key == kmsg.Fetch.Int16() {
-		c.fetches.Store(id, version)
-		if c.committed {
-			request = withReadCommitted(request, r, version)
-		}
+	_, key, version, id := r.Int32(), kmsg.Key(r.Int16()), r.Int16(), r.Int32()
+	c.requests.Store(id, requestKind{key, version})
+	if key == kmsg.Fetch {
+		c.fetches.Store(true)
+		request = c.rewriteFetch(request, r, version)
 	}
 	return c.Conn.Write(request)
+}
+
+func (c *conn) Close() error {
+	c.unbind()
+	return c.Conn.Close()
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	return c.Conn.SetReadDeadline(c.links.limitDeadline(c.broker, t))
+}
+
+func (c *conn) SetWriteDeadline(t time.Time) error {
+	return c.Conn.SetWriteDeadline(c.links.limitDeadline(c.broker, t))
 }
 
 // The versions of Fetch that change the fields up to the isolation level.
@@ -82,8 +111,9 @@ const (
 	fetchNoReplica = 15
 )
 
-// withReadCommitted returns a copy of a Fetch request with that level. r is at its client id.
-func withReadCommitted(request []byte, r kbin.Reader, version int16) []byte {
+// rewriteFetch returns a copy of a Fetch request with its wait and isolation level. r is at its client id.
+func (c *conn) rewriteFetch(request []byte, r kbin.Reader, version int16) []byte {
+	request = bytes.Clone(request)
 	r.Span(max(int(r.Int16()), 0))
 	if version >= fetchFlexible {
 		kmsg.SkipTags(&r)
@@ -91,9 +121,14 @@ func withReadCommitted(request []byte, r kbin.Reader, version int16) []byte {
 	if version < fetchNoReplica {
 		r.Int32()
 	}
-	r.Span(3 * 4) // the wait, and the least and most bytes
-	if version >= fetchIsolation && len(r.Src) > 0 {
-		request = bytes.Clone(request)
+	waitField := request[len(request)-len(r.Src):]
+	wait := time.Duration(r.Int32()) * time.Millisecond
+	long := c.links.beginFetch(c)
+	if !long && wait > shortWait {
+		binary.BigEndian.PutUint32(waitField, uint32(shortWait.Milliseconds()))
+	}
+	r.Span(2 * 4) // the least and most bytes
+	if c.committed && version >= fetchIsolation && len(r.Src) > 0 {
 		request[len(request)-len(r.Src)] = client.ReadCommitted
 	}
 	return request
@@ -102,6 +137,9 @@ func withReadCommitted(request []byte, r kbin.Reader, version int16) []byte {
 func (c *conn) Read(p []byte) (n int, err error) {
 	if len(c.unread) == 0 {
 		if c.unread, err = c.readResponse(); err != nil {
+			if c.fetches.Load() {
+				c.links.failFetch(c)
+			}
 			return 0, err
 		}
 	}
@@ -125,11 +163,13 @@ func (c *conn) readResponse() ([]byte, error) {
 		return nil, err
 	}
 	r := kbin.Reader{Src: frame[4:]}
-	version, ok := c.fetches.LoadAndDelete(r.Int32())
-	if !ok {
+	stored, _ := c.requests.LoadAndDelete(r.Int32())
+	kind, _ := stored.(requestKind)
+	if kind.key != kmsg.Fetch {
+		c.links.noteResponse(c.broker, kind.key)
 		return frame, nil
 	}
-	res := kmsg.FetchResponse{Version: version.(int16)}
+	res := kmsg.FetchResponse{Version: kind.version}
 	if res.IsFlexible() {
 		kmsg.SkipTags(&r)
 	}
@@ -138,9 +178,11 @@ func (c *conn) readResponse() ([]byte, error) {
 	}
 	var filled []*kmsg.FetchResponseTopicPartition
 	var batches [][]byte
+	failed := res.ErrorCode != 0
 	for _, t := range res.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
+			failed = failed || p.ErrorCode != 0
 			if p.ErrorCode == kerr.CorruptMessage.Code {
 				p.ErrorCode = kerr.InvalidRecord.Code
 			}
@@ -153,6 +195,10 @@ func (c *conn) readResponse() ([]byte, error) {
 			}
 		}
 	}
+	if failed {
+		c.links.failures.Add(1)
+	}
+	c.links.endFetch(c, len(batches) == 0 && !failed)
 	for i, receipt := range c.shelf.keep(c.broker, batches) {
 		filled[i].RecordBatches = envelope(filled[i].RecordBatches, receipt)
 	}
