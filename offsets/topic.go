@@ -296,8 +296,6 @@ func (t *Topic) Since(ctx context.Context) (int64, error) {
 // addresses from the registry.
 func registered(st registry.Store, root registry.Root) func(ctx context.Context) ([]string, error) {
 	return func(ctx context.Context) ([]string, error) {
-		ctx, cancel := context.WithTimeout(ctx, client.LookupTimeout)
-		defer cancel()
 		seeds, _, err := client.Seeds(ctx, st, root)
 		return seeds, err
 	}

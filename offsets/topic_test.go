@@ -286,6 +286,19 @@ func TestTopicSilentCoordinator(t *testing.T) {
 	})
 }
 
+func TestLookupAtALoneSlowBrokerIsNotRepeated(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *offsetstest.Coordinator, o *offsets.Topic, _ *memory.Store) {
+		hold := make(chan struct{})
+		c.Script(lookupKey, offsetstest.Answer{Hold: hold})
+		time.AfterFunc(offsets.DefaultSocketTimeout-time.Second, func() { close(hold) })
+		_, err := o.Coordinator(t.Context())
+		if n := c.Requests(lookupKey); err != nil || n != 1 {
+			t.Errorf("%d lookups, error %v", n, err)
+		}
+		<-hold
+	})
+}
+
 // Close ends what is under way.
 func TestTopicClose(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

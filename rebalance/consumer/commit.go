@@ -187,7 +187,7 @@ func (c *committer) commit(list []*delivery) map[*delivery]error {
 		}
 		err = cmp.Or(err, failures[o])
 	}
-	if len(failures) > 0 && c.d.ctx.Err() == nil {
+	if len(failures) > 0 && c.d.sessionContext().Err() == nil {
 		c.d.log.Warn("commit failed, trying again", "partitions", len(failures), "error", err)
 	}
 	return failures
@@ -204,7 +204,7 @@ func (c *committer) attempt(owners []*delivery, commits []offsets.Commit) ([]off
 }
 
 func (c *committer) attemptIn(store offsets.Store, switches uint64, owners []*delivery, commits []offsets.Commit) ([]offsets.Outcome, error) {
-	ctx, cancel := context.WithTimeout(c.d.ctx, c.d.storage.limit())
+	ctx, cancel := context.WithTimeout(c.d.sessionContext(), c.d.storage.limit())
 	defer cancel()
 	outcomes, err := store.Commit(ctx, commits)
 	c.d.countCommits(len(commits), outcomes)

@@ -403,7 +403,6 @@ func (c *Consumer) Run(ctx context.Context) error {
 	c.driver.Store(d)
 	d.work.Go(d.fetch.run)
 	d.work.Go(d.commits.run)
-	d.work.Go(d.follow)
 	d.work.Go(d.fixStarts)
 	err := c.member.Run(ctx, d)
 	if f := c.cfg.Listener.Left; f != nil {

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/rebalance"
@@ -41,7 +40,8 @@ type driver struct {
 	failing  *retry.Board             // nil without Config.Retry; safe for concurrent use
 
 	view       atomic.Pointer[registry.Snapshot] // the newest
-	requests   atomic.Pointer[registry.View]     // of follow, once it is open
+	requests   atomic.Pointer[registry.View]     // nil before the first prepare
+	tenure     atomic.Pointer[tenure]            // the newest
 	prepared   atomic.Int64                      // the lease that prepare has seen last
 	table      *table                            // safe for concurrent use
 	fetch      *fetcher                          // likewise
@@ -85,6 +85,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
+	d.beginTenure()
 	d.fetch = newFetcher(d)
 	d.commits = newCommitter(d)
 	d.storage, d.resets = newStorage(d), newResets(d)
@@ -95,56 +96,12 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 func (d *driver) close() {
 	d.cancel()
 	d.work.Wait()
+	if v := d.requests.Load(); v != nil {
+		v.Close()
+	}
 	d.warnings.Flush()
 	d.fetch.close()
 	_ = d.storage.Close()
-}
-
-// prepare runs before each registration. The previous lease may have ended with a restore of
-// the registry, after which the remembered revisions would hide all changes. The consumer
-// owns nothing under a new lease, so it can forget them.
-func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
-	if former := d.prepared.Load(); former != 0 && former != int64(lease) {
-		if v := d.requests.Load(); v != nil {
-			if err := v.Reload(ctx); err != nil {
-				return fmt.Errorf("read the group's migration record and reset requests: %w", err)
-			}
-		}
-		d.storage.forgetRevision()
-		d.resets.forgetRevisions()
-	}
-	d.prepared.Store(int64(lease))
-	return d.storage.prepare(ctx, lease)
-}
-
-// follow watches the group's migration record and reset requests until the driver closes.
-func (d *driver) follow() {
-	const migration, requests = 0, 1
-	prefixes := []string{migration: d.c.group.Migration(), requests: d.c.group.Resets()}
-	learn := func(s registry.Snapshot, _ []registry.Event) {
-		var record *registry.KV
-		if kv, there := s.Get(migration, prefixes[migration]); there {
-			record = &kv
-		}
-		d.storage.learn(record, s.Revision)
-		d.resets.learn(s.Under(requests), s.Revision)
-	}
-	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
-	for {
-		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout, Logger: d.log}, learn)
-		if err == nil {
-			d.requests.Store(v)
-			<-d.ctx.Done()
-			v.Close()
-			return
-		}
-		if d.ctx.Err() == nil {
-			d.log.Warn("cannot read the group's migration record and reset requests, trying again", "error", err)
-		}
-		if !backoff.Wait(d.ctx) {
-			return
-		}
-	}
 }
 
 // fail makes the consumer leave the group in order, and Run return err.
@@ -226,8 +183,7 @@ func (d *driver) complain(err error) {
 	}
 }
 
-// Begin starts the deliveries. It groups them by broker, so that a silent broker delays only
-// its own partitions.
+// Begin starts the deliveries.
 func (d *driver) Begin(list []*membership.Ownership) {
 	maps.DeleteFunc(d.starting, func(_ registry.Partition, sought <-chan struct{}) bool {
 		select {
@@ -245,7 +201,7 @@ func (d *driver) Begin(list []*membership.Ownership) {
 			return false
 		}
 	})
-	starts := map[int32][]*delivery{}
+	var starts []*delivery
 	for _, own := range list {
 		if ignore := d.c.cfg.Ignore; ignore != nil && ignore(own.Partition) {
 			d.ignore(own)
@@ -254,11 +210,9 @@ func (d *driver) Begin(list []*membership.Ownership) {
 		if d.withoutLog(own) {
 			continue
 		}
-		starts[own.Partition.Home] = append(starts[own.Partition.Home], d.deliver(own))
+		starts = append(starts, d.deliver(own))
 	}
-	for _, list := range starts {
-		d.work.Go(func() { d.start(list) })
-	}
+	d.work.Go(func() { d.start(starts) })
 }
 
 // withoutLog reports whether the partition's topic has no log, for which the brokers would be
@@ -353,6 +307,9 @@ func (d *driver) Revoked(own *membership.Ownership) {
 }
 
 func (d *driver) Lost(own *membership.Ownership, reason string) {
+	if reason == reasonSessionLost {
+		d.SessionLost()
+	}
 	o := d.table.of(own)
 	if o == nil {
 		return
@@ -398,6 +355,7 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// callLimit bounds one call to the registry, so that a call that hangs is retried. Safety
-// does not depend on it, but on the session's deadline.
-const callLimit = 5 * time.Second
+// callLimit bounds one call to the registry, so that a call that hangs is retried. It is long,
+// because a repetition would only queue behind the first try, and the store itself ends the calls
+// to a node that has failed. Safety does not depend on it, but on the session's deadline.
+const callLimit = 15 * time.Second

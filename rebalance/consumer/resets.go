@@ -117,7 +117,7 @@ func (r *resets) done(o *delivery, req reset) {
 // finish deletes a request. It fails if the group's migration record has changed, because the
 // group may then use a store that lacks the new offset.
 func (c *committer) finish(req reset, record *registry.Cond) error {
-	ctx, cancel := context.WithTimeout(c.d.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(c.d.sessionContext(), callLimit)
 	defer cancel()
 	t := registry.Txn{If: []registry.Cond{registry.ModifiedAt(req.key, req.revision)}, Then: []registry.Op{registry.Delete(req.key)},
 		Else: []registry.Op{registry.Get(req.key)}}

@@ -24,16 +24,33 @@ import (
 // only after the claim, when no former owner can commit any more. For a partition without
 // one, it applies the reset policy and commits the result at once. It retries after an error,
 // and never treats one as "nothing committed".
+//
+// It groups the deliveries by broker, so that a silent broker delays only its own partitions.
 func (d *driver) start(list []*delivery) {
+	byHome := map[int32][]*delivery{}
+	for _, o := range list {
+		byHome[o.Partition.Home] = append(byHome[o.Partition.Home], o)
+	}
+	reads := d.newStartReads(list)
+	var brokers sync.WaitGroup
+	for _, list := range byHome {
+		brokers.Go(func() { d.startAtBroker(list, reads) })
+	}
+	brokers.Wait()
+}
+
+// startAtBroker uses reads for the first attempt.
+func (d *driver) startAtBroker(list []*delivery, reads *startReads) {
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for len(list) > 0 {
-		again := d.startOnce(list)
+		again := d.startOnce(list, reads)
 		for _, o := range list {
 			if !slices.Contains(again, o) {
 				close(o.settled)
 			}
 		}
 		list = again
+		reads = d.newStartReads(list)
 		if len(list) > 0 && !backoff.Wait(d.ctx) {
 			return
 		}
@@ -41,39 +58,20 @@ func (d *driver) start(list []*delivery) {
 }
 
 // startOnce makes one attempt, and returns the deliveries that need another.
-func (d *driver) startOnce(list []*delivery) (again []*delivery) {
-	var claims []offsets.Claim
-	var waiting []*delivery
-	for _, o := range list {
-		switch {
-		case o.overtakes(): // even if it is revoked, because the next delivery waits only for this one
-			again = append(again, o)
-		case !o.waiting():
-		default:
-			waiting = append(waiting, o)
-			claims = append(claims, offsets.Claim{Partition: o.Partition, Token: o.Token})
-		}
-	}
-	if len(waiting) == 0 {
-		return again
-	}
-	ctx, cancel := context.WithTimeout(d.ctx, d.storage.limit())
-	own := d.storage.inUse()
-	found, err := d.storage.inOne[own].Fetch(ctx, claims)
-	if err == nil {
-		err = d.resets.read(ctx)
-	}
-	cancel()
+func (d *driver) startOnce(list []*delivery, reads *startReads) (again []*delivery) {
+	found, err := reads.committed()
 	if err != nil {
-		if d.ctx.Err() == nil {
-			d.log.Warn("cannot fetch offsets, trying again", "error", err)
-		}
-		return append(again, waiting...)
+		return list
 	}
 	var fresh, old []*delivery
 	var positions []offsets.Fetched
-	for i, o := range waiting {
-		switch f := found[i]; {
+	for _, o := range list {
+		switch f, read := found[o]; {
+		case !read:
+			// One that overtakes stays even if it is revoked, because the next delivery waits only for this one.
+			if o.overtakes() || o.waiting() {
+				again = append(again, o)
+			}
 		case errors.Is(f.Err, offsets.ErrFenced):
 			o.Fenced()
 		case errors.Is(f.Err, client.ErrPending):
@@ -89,7 +87,7 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 		}
 	}
 	again = append(again, d.startOld(old, positions, false)...)
-	return append(again, d.startUncommitted(fresh, own)...)
+	return append(again, d.startUncommitted(fresh, reads)...)
 }
 
 // pendingPatience is how long an offset may be pending before the consumer warns of it.
@@ -127,7 +125,7 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 	for i, o := range list {
 		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
 		if err := cmp.Or(first.err, last.err, o.bounds[boundStable].err); err != nil {
-			if d.ctx.Err() == nil {
+			if d.sessionContext().Err() == nil {
 				d.warnings.Waiting("cannot compare the offset with the log, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
 			}
 			again = append(again, o)
@@ -178,7 +176,7 @@ func (d *driver) askStableEnds(list []*delivery, positions []offsets.Fetched) {
 			outside = append(outside, o)
 		}
 	}
-	for i, end := range d.listOffsets(d.ctx, ReadCommitted, outside, slices.Repeat([]int64{timestampLatest}, len(outside))) {
+	for i, end := range d.listOffsets(d.sessionContext(), ReadCommitted, outside, slices.Repeat([]int64{timestampLatest}, len(outside))) {
 		outside[i].bounds[boundStable] = end
 	}
 }
@@ -211,7 +209,7 @@ func (d *driver) askBounds(list []*delivery) {
 					missing = append(missing, o)
 				}
 			}
-			for i, r := range d.listOffsets(d.ctx, ReadUncommitted, missing, slices.Repeat([]int64{timestamp}, len(missing))) {
+			for i, r := range d.listOffsets(d.sessionContext(), ReadUncommitted, missing, slices.Repeat([]int64{timestamp}, len(missing))) {
 				found[missing[i]] = r
 			}
 		})
@@ -253,13 +251,11 @@ func (o *delivery) overtakes() bool {
 }
 
 // startFresh begins partitions for which nothing is committed.
-func (d *driver) startFresh(list []*delivery) (again []*delivery) {
+func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*delivery) {
 	if len(list) == 0 {
 		return nil
 	}
-	ctx, cancelSince := context.WithTimeout(d.ctx, callLimit)
-	since, err := d.groupSince(ctx)
-	cancelSince()
+	since, err := reads.since()
 	if err != nil {
 		d.log.Warn("cannot fetch offsets, trying again", "error", err)
 		return list
@@ -270,13 +266,13 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		policies[i] = startPolicy(d.c.cfg.Reset, since, d.topicChanged(o.Partition.Topic))
 		timestamps[i] = timestampOf(policies[i])
 	}
-	resolved := d.listOffsets(d.ctx, d.c.cfg.Isolation, list, timestamps)
+	resolved := d.listOffsets(d.sessionContext(), d.c.cfg.Isolation, list, timestamps)
 	var commits []offsets.Commit
 	var ready []*delivery
 	var epochs []int32
 	for i, o := range list {
 		if resolved[i].err != nil {
-			if d.ctx.Err() == nil {
+			if d.sessionContext().Err() == nil {
 				d.warnings.Waiting("cannot find where to start, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", resolved[i].err)
 			}
 			again = append(again, o)
@@ -291,15 +287,15 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		}
 		return again
 	}
-	limited, cancel := context.WithTimeout(d.ctx, d.storage.limit())
+	limited, cancel := context.WithTimeout(d.sessionContext(), d.storage.limit())
 	defer cancel()
 	outcomes, err := d.storage.Commit(limited, commits)
 	d.countCommits(len(commits), outcomes)
-	if err != nil && d.ctx.Err() == nil {
+	if err != nil && d.sessionContext().Err() == nil {
 		d.log.Warn("cannot commit the start, trying again", "error", err)
 	}
 	for i, o := range ready {
-		if i < len(outcomes) && outcomes[i].Err != nil && d.ctx.Err() == nil {
+		if i < len(outcomes) && outcomes[i].Err != nil && d.sessionContext().Err() == nil {
 			d.warnings.Waiting("cannot commit the start, trying again", "error", outcomes[i].Err)
 		}
 		switch {

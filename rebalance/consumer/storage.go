@@ -137,9 +137,15 @@ func (s *storage) remote() bool {
 // limit returns the timeout of one call.
 func (s *storage) limit() time.Duration {
 	if s.remote() {
-		return s.d.c.cfg.ChannelTimeout + callLimit
+		return s.remoteLimit()
 	}
-	return max(callLimit, s.d.c.cfg.SessionTimeout) // a repetition would only queue behind the first try
+	return max(callLimit, s.d.c.cfg.SessionTimeout)
+}
+
+// remoteLimit returns the timeout of a call that involves the group's coordinator.
+func (s *storage) remoteLimit() time.Duration {
+	const lookup = 5 * time.Second
+	return s.d.c.cfg.ChannelTimeout + lookup
 }
 
 // pause returns the time to wait before a failed commit is retried.
@@ -158,6 +164,11 @@ func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
 			return err
 		}
 	}
+	return s.announce(ctx, lease)
+}
+
+// announce is prepare for a caller that has just read the migration record.
+func (s *storage) announce(ctx context.Context, lease registry.LeaseID) error {
 	select {
 	case s.telling <- struct{}{}:
 		defer func() { <-s.telling }()
@@ -226,6 +237,13 @@ func (s *storage) forgetRevision() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wanted.seen = 0
+}
+
+// forgetLease keeps the committer from reporting the stores until the next prepare.
+func (s *storage) forgetLease() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lease = 0
 }
 
 // errRecordChanged means that the migration record has changed since the consumer read it.
@@ -315,7 +333,7 @@ func (s *storage) widen(want wanted) {
 // step reports the mode next to the group, and then switches to it. It does nothing if mode
 // or told is out of date.
 func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want wanted) bool {
-	ctx, cancel := context.WithTimeout(s.d.ctx, callLimit)
+	ctx, cancel := context.WithTimeout(s.d.sessionContext(), callLimit)
 	defer cancel()
 	select {
 	case s.telling <- struct{}{}:
@@ -324,7 +342,7 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 		return false
 	}
 	s.mu.Lock()
-	lease, same := s.lease, s.mode == mode && s.told == told
+	lease, same := s.lease, s.lease != 0 && s.mode == mode && s.told == told
 	s.mu.Unlock()
 	if !same {
 		return true // follow reads the state again
@@ -338,7 +356,7 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 		s.mu.Unlock()
 		s.d.log.Info("offsets are kept in one store from now on", "offsets", next, "rev", want.revision)
 	}
-	if err != nil && s.d.ctx.Err() == nil {
+	if err != nil && s.d.sessionContext().Err() == nil {
 		s.d.log.Warn("cannot report the consumer's offset store, trying again", "offsets", next, "error", err)
 	}
 	return err == nil

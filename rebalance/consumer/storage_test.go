@@ -54,7 +54,7 @@ func (b *twoStores) run() {
 	b.t.Helper()
 	b.register()
 	b.d.work.Go(b.d.commits.run)
-	b.d.work.Go(b.d.follow)
+	b.must(b.d.loadRequests(b.d.ctx))
 }
 
 // begin owns a partition and starts it where it was committed, as start does.

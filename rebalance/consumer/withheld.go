@@ -120,7 +120,7 @@ func (d *driver) fixStarts() {
 		}
 		for backoff := (pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}); ; {
 			err := d.commitStarts(d.share.Load().withheld)
-			if err == nil || d.ctx.Err() != nil {
+			if err == nil || d.sessionContext().Err() != nil { // the next session begins with a rebalance
 				break
 			}
 			d.warnings.Waiting("cannot commit the start of a paused or drained partition, trying again", "error", err)
@@ -134,7 +134,7 @@ func (d *driver) commitStarts(list []registry.Partition) error {
 	if len(list) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(d.ctx, d.c.cfg.ChannelTimeout+callLimit)
+	ctx, cancel := context.WithTimeout(d.sessionContext(), d.storage.remoteLimit())
 	defer cancel()
 	view := d.view.Load()
 	list, err := d.findUncommitted(ctx, list)

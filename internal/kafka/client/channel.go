@@ -70,7 +70,7 @@ func (c *Channel) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 	for c.conn == nil {
 		if address, err = c.findCoordinator(ctx); err == nil {
-			c.conn, err = c.Dialer.connect(ctx, address)
+			c.conn, err = c.Dialer.connect(ctx, address, c.stepLimit(len(c.known)-1))
 		}
 		if err == nil {
 			c.Logger.Debug("connected to the offset coordinator", "group", c.Group, "address", address)
@@ -101,9 +101,20 @@ func (c *Channel) Disconnect() {
 	}
 }
 
+// stepLimit returns the limit of a step of the lookup, after which so many other brokers are left to
+// try. With none left, a repetition would only queue behind the first request.
+func (c *Channel) stepLimit(others int) time.Duration {
+	if others > 0 {
+		return LookupTimeout
+	}
+	return max(LookupTimeout, c.Timeout)
+}
+
 // findCoordinator asks the brokers in turn until one answers.
 func (c *Channel) findCoordinator(ctx context.Context) (address string, err error) {
-	list, err := c.Brokers(ctx)
+	limited, cancel := context.WithTimeout(ctx, c.stepLimit(len(c.known)))
+	list, err := c.Brokers(limited)
+	cancel()
 	if err == nil {
 		c.known = list
 	}
@@ -111,10 +122,10 @@ func (c *Channel) findCoordinator(ctx context.Context) (address string, err erro
 		return "", cmp.Or(err, errors.New("no broker is registered"))
 	}
 	var failures error
-	for range c.known {
+	for asked := range c.known {
 		c.turn = (c.turn + 1) % len(c.known)
 		broker := c.known[c.turn]
-		res, err := c.askBroker(ctx, broker)
+		res, err := c.askBroker(ctx, broker, c.stepLimit(len(c.known)-asked-1))
 		if err == nil {
 			res := res.(*kmsg.FindCoordinatorResponse)
 			if err := kerr.ErrorForCode(res.ErrorCode); err != nil {
@@ -130,15 +141,15 @@ func (c *Channel) findCoordinator(ctx context.Context) (address string, err erro
 	return "", failures
 }
 
-func (c *Channel) askBroker(ctx context.Context, address string) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
+func (c *Channel) askBroker(ctx context.Context, address string, limit time.Duration) (kmsg.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	conn, err := c.Dialer.connect(ctx, address)
+	conn, err := c.Dialer.connect(ctx, address, limit)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.nc.Close()
-	return conn.roundTrip(ctx, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: c.Group}, LookupTimeout)
+	return conn.roundTrip(ctx, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: c.Group}, limit)
 }
 
 // coordinatorMoved reports whether any error code in res calls for a new lookup.

@@ -410,3 +410,25 @@ func TestOtherClusterIsNotForgottenAfterATimeout(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterIDIsReadOnceForARegistration(t *testing.T) {
+	s, root := newStage(t), registry.Root("")
+	d := NewDialer(s, root).directory
+	value, err := registry.Encode(registry.BrokerRecord{Version: 1, Host: "127.0.0.1", Port: 1})
+	s.must(err)
+	for _, id := range []string{"first", "second"} {
+		s.put(root.ClusterID(), []byte(id))
+		lease, err := s.Grant(t.Context(), time.Hour)
+		s.must(err)
+		_, err = s.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Broker(1), value, lease.ID)}})
+		s.must(err)
+		for _, want := range []int64{2, 1} {
+			l, err := d.readListing()
+			s.must(err)
+			d.applyListing(l)
+			if n := s.reads.Swap(0); n != want || d.clusterID != id {
+				t.Errorf("cluster %q after %d reads, want %q after %d", d.clusterID, n, id, want)
+			}
+		}
+	}
+}

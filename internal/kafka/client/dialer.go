@@ -78,8 +78,8 @@ var newestVersions = sync.OnceValue(func() *kversion.Versions {
 })
 
 // connect opens the connection of a Channel.
-func (d Dialer) connect(ctx context.Context, address string) (*conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
+func (d Dialer) connect(ctx context.Context, address string, limit time.Duration) (*conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	nc, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {

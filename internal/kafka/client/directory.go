@@ -32,13 +32,14 @@ type directory struct {
 
 	mu sync.Mutex
 	// A daemon stays when its record is gone, because it may only have lost its session.
-	daemons   map[int32]daemon
-	clusterID string
-	key       *access.Key      // the last that was read
-	denied    bool             // the process may not read the key
-	unlisted  bool             // the process may not list the daemons
-	foreign   map[string]error // by advertised address; see OtherCluster
-	asked     map[string]int   // by address that was dialed without a route: the read that tells whose it is
+	daemons    map[int32]daemon
+	clusterID  string
+	identified map[int32]daemon // the registrations when clusterID was read
+	key        *access.Key      // the last that was read
+	denied     bool             // the process may not read the key
+	unlisted   bool             // the process may not list the daemons
+	foreign    map[string]error // by advertised address; see OtherCluster
+	asked      map[string]int   // by address that was dialed without a route: the read that tells whose it is
 
 	// Reads are numbered from 1.
 	begun, applied int
@@ -53,6 +54,7 @@ type daemon struct {
 	address, inner string
 	keyed          bool
 	revision       int64
+	lease          registry.LeaseID
 	seen           int // the last read that found it
 	path           path
 }
@@ -216,7 +218,7 @@ func (d *directory) readListing() (listing, error) {
 	keyed, needID := false, false
 	for _, kv := range kvs {
 		if id, rec, err := d.root.ParseBroker(kv); err == nil { // Seeds reports the others
-			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision}
+			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision, lease: kv.Lease}
 			keyed = keyed || rec.Keyed
 			needID = needID || !rec.Keyed || rec.Inner != ""
 		}
@@ -230,7 +232,7 @@ func (d *directory) readListing() (listing, error) {
 			return l, err
 		}
 	}
-	if needID || l.denied {
+	if (needID || l.denied) && !d.knowsClusterOf(l.daemons) {
 		kv, _, err := registry.GetKey(ctx, d.store, d.root.ClusterID())
 		if kv != nil {
 			l.clusterID = string(kv.Value)
@@ -241,9 +243,25 @@ func (d *directory) readListing() (listing, error) {
 	return l, nil
 }
 
+// knowsClusterOf reports whether the cluster id was read under the same registrations. A daemon
+// keeps its cluster for as long as its lease, so the id need not be read again.
+func (d *directory) knowsClusterOf(daemons map[int32]daemon) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for id, b := range daemons {
+		if was := d.identified[id]; b.lease == 0 || b.lease != was.lease || b.revision != was.revision {
+			return false
+		}
+	}
+	return true
+}
+
 // applyListing takes the result of the read under way. The caller holds d.mu.
 func (d *directory) applyListing(l listing) {
 	d.applied, d.clusterID = d.begun, cmp.Or(l.clusterID, d.clusterID)
+	if l.clusterID != "" {
+		d.identified = l.daemons
+	}
 	if l.key != nil || l.denied {
 		d.key, d.denied = l.key, l.denied
 	}
