@@ -14,7 +14,7 @@ import (
 
 // The daemons are throttled until the floor's start takes between these numbers of seconds. With a
 // faster start, even members that stampede may keep their sessions.
-const floorLeast, floorMost = 4.0, 5.0
+const floorLeast, floorMost = 4.5, 5.0
 
 // fleetOptions are the flags of the parts that measure fleets. An empty or zero one leaves the choice to the part.
 type fleetOptions struct {

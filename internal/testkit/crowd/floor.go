@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -81,15 +83,17 @@ func (f *floor) replaceLease(ctx context.Context) error {
 
 // runSession joins the group, and returns nil when the lease is lost.
 func (f *floor) runSession(ctx context.Context) error {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := f.replaceLease(ctx); err != nil {
 		return err
 	}
-	renewals, err := f.client.KeepAlive(ctx, f.lease)
-	if err != nil {
-		return err
-	}
+	renewing.Go(func() {
+		defer cancel()
+		f.renewLease(ctx)
+	})
 	dir, id := "/consumers/"+f.group, f.group+"_floor"
 	record := fmt.Sprintf(`{"version":1,"subscription":{%q:1},"pattern":"static","timestamp":"1"}`, f.topic)
 	if _, err := f.client.Put(ctx, dir+"/ids/"+id, record, clientv3.WithLease(f.lease)); err != nil {
@@ -118,7 +122,31 @@ func (f *floor) runSession(ctx context.Context) error {
 		f.tally.claim(p)
 		defer f.tally.lose(p)
 	}
-	for range renewals { // the client closes the channel when the lease has run out by its own clock
-	}
+	<-ctx.Done()
 	return nil
+}
+
+// renewLease returns when the lease or its stream is lost. The client's own KeepAlive would be an unsteady
+// measure: it renews up to 500 ms late, and repeats a pending renewal twice a second.
+func (f *floor) renewLease(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	deadline := time.AfterFunc(f.session, cancel)
+	defer deadline.Stop()
+	stream, err := pb.NewLeaseClient(f.client.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		return
+	}
+	for due := time.Tick(f.session / 3); ; {
+		select {
+		case <-due:
+		case <-ctx.Done():
+			return
+		}
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(f.lease)}) // Recv reports the error too
+		if res, err := stream.Recv(); err != nil || res.TTL <= 0 {
+			return
+		}
+		deadline.Reset(f.session)
+	}
 }
