@@ -72,7 +72,7 @@ func (m *Membership) watchTopic(topic string, lease registry.LeaseID, list []*ow
 		byKey[m.group.Owner(w.partition)] = w
 		after = min(after, w.after)
 	}
-	for r := range m.store.Watch(watchstream.WithoutPrevious(ctx), m.group.TopicOwners(topic), after+1) {
+	for r := range m.store.Watch(watchstream.Quiet(watchstream.WithoutPrevious(ctx)), m.group.TopicOwners(topic), after+1) {
 		for _, e := range r.Events {
 			if w := byKey[e.Key]; w != nil && e.ModRevision > w.after {
 				w.after = e.ModRevision

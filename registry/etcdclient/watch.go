@@ -105,18 +105,26 @@ const (
 	renewalPause = 100 * time.Millisecond
 )
 
+// maxQuietCatchUp is how old the position of a quiet watch may be if it is to go on at another member.
+// To catch up, etcd reads all writes since, and a whole fleet would ask for that just when a member is lost.
+const maxQuietCatchUp = 30 * time.Second
+
+var errFarBehind = errors.New("the watch is too far behind to go on at another etcd member")
+
 // watch is one watch, carried on where it was when the Store turns to another member.
 type watch struct {
-	s    *Store
-	out  chan registry.WatchResponse
-	from int64 // the first revision that has not been passed on
-	open func(ctx context.Context, c *conn) clientv3.WatchChan
+	s     *Store
+	out   chan registry.WatchResponse
+	from  int64     // the first revision that has not been passed on
+	heard time.Time // when from was last raised
+	open  func(ctx context.Context, c *conn) clientv3.WatchChan
 	// created reads what is there, once a watch that begins with the present stands.
 	created func(ctx context.Context) registry.WatchResponse
 }
 
 func (w *watch) run(ctx context.Context) {
 	defer close(w.out)
+	w.heard = time.Now()
 	for renewals := 0; ; {
 		began := time.Now()
 		c, _ := w.s.conns.use(ctx)
@@ -135,6 +143,10 @@ func (w *watch) run(ctx context.Context) {
 			}
 		}
 		if w.s.conns.left(c) {
+			if watchstream.IsQuiet(ctx) && time.Since(w.heard) > maxQuietCatchUp {
+				w.pass(ctx, registry.WatchResponse{Err: errFarBehind})
+				return
+			}
 			continue
 		}
 		if err != nil {
@@ -195,6 +207,7 @@ func (w *watch) pass(ctx context.Context, r registry.WatchResponse) bool {
 	select {
 	case w.out <- r:
 		w.from = max(w.from, r.Revision+1)
+		w.heard = time.Now()
 		return r.Err == nil
 	case <-ctx.Done():
 		return false
