@@ -108,6 +108,40 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	w.judge()
 }
 
+// newestReleaseCommit is release 0.6.
+const newestReleaseCommit = "57e01f480d4cbadb9e06b676dcb0beccd1be4da9"
+
+// Each group has a consumer of the newest release and one of this version, while the daemons are
+// upgraded one by one. The newer consumer then takes over.
+func TestUpgradeWithMembersOfBothVersions(t *testing.T) {
+	soakOnly(t, "it builds an earlier release")
+	t.Parallel()
+	need(t, "etcdctl", "kcat")
+	c := newThree(newSandbox(t), offsetsPartitionsFlag())
+	old, current := releasedBinary(t, newestReleaseCommit), c.muster
+	c.use(old)
+	c.startAll()
+	w := newCrowd(c)
+	groups := slices.Concat(w.addGroups("topic", 1, 0), w.addGroups("dual", 1, 0))
+	w.awaitCommits("on the release", crowdPartitions)
+	c.muster = current
+	for _, g := range groups {
+		w.addMember(g)
+	}
+	w.await("the newer members read", func(g *crowdGroup) bool { return len(g.members[1].reads) > 0 })
+	for _, n := range c.nodes {
+		n.terminate()
+		n.muster = current
+		c.restart(n)
+		w.awaitCommits(fmt.Sprint("after the upgrade of daemon ", n.id), crowdPartitions)
+	}
+	for _, g := range groups {
+		w.dismiss(g).process.exits(0, patience)
+	}
+	w.awaitCommits("without the older members", crowdPartitions)
+	w.judge()
+}
+
 const idleGroups = 100
 
 // commitIdleGroups commits once for groups that then stay idle. Their metadata makes a move take a while.
