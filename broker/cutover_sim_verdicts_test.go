@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -102,25 +103,25 @@ var verdictCases = map[string]func(*estate, *app){
 	},
 	"rewind at Kafka while the copier's state is unreadable": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
-		e.faults.readsOfCopies.Store(true)
+		e.faults.readsOfCopies.On(e.t)
 		a.rewindAtKafka()
 		a.wantNoOffsetButTheRewound()
-		e.faults.readsOfCopies.Store(false)
+		e.faults.readsOfCopies.Off()
 		a.deploy(cutover.Muster)
 	},
 	"rewind at Kafka while no key can be lowered": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
-		e.faults.writesOfOffsets.Store(true)
+		e.faults.writesOfOffsets.On(e.t)
 		a.rewindAtKafka()
 		a.wantNoOffsetButTheRewound()
-		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
+		time.AfterFunc(20*time.Second, e.faults.writesOfOffsets.Off)
 		e.want("the offset of a Go member", a.keyAtStartOfGoMember(e.store), "0")
 	},
 	"rewind at Kafka before a consumer of 0.8, while no key can be lowered": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
-		e.faults.writesOfOffsets.Store(true)
+		e.faults.writesOfOffsets.On(e.t)
 		a.rewindAtKafka()
-		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
+		time.AfterFunc(20*time.Second, e.faults.writesOfOffsets.Off)
 		a.deploy(cutover.Muster)
 		e.await("it reads", a.reads)
 	},
@@ -140,14 +141,14 @@ var verdictCases = map[string]func(*estate, *app){
 		for _, flag := range []bool{true, false} { // a reader that does not register leaves the group at Kafka
 			e.setFlag(flag)
 			ctx, cancel := context.WithTimeout(e.ctx, time.Minute)
-			_, err := cutover.Admit(ctx, workerStore{e.store}, "", a.group)
+			_, err := cutover.Admit(ctx, workerStore{e.store, fault.On(e.t)}, "", a.group)
 			cancel()
 			e.must(err)
 		}
-		e.faults.writesOfOffsets.Store(true)
+		e.faults.writesOfOffsets.On(e.t)
 		a.rewindAtKafka()
-		time.AfterFunc(20*time.Second, func() { e.faults.writesOfOffsets.Store(false) })
-		e.want("its offset", a.keyAtStartOfGoMember(workerStore{e.store}), "0")
+		time.AfterFunc(20*time.Second, e.faults.writesOfOffsets.Off)
+		e.want("its offset", a.keyAtStartOfGoMember(workerStore{e.store, fault.On(e.t)}), "0")
 	},
 	"rewind at Kafka before a migration": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
@@ -166,7 +167,7 @@ var verdictCases = map[string]func(*estate, *app){
 	},
 	"rewind at Kafka before a migration, while no key can be lowered": func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
-		e.faults.writesOfOffsets.Store(true)
+		e.faults.writesOfOffsets.On(e.t)
 		a.rewindAtKafka()
 		a.migrate(migrate.Migrate, migrate.Force{migrate.ByAhead: true})
 		a.wantPhaseAndKafkasOffset(registry.StorageRegistry, 0)
@@ -608,10 +609,13 @@ func (a *app) keyAtStartOfGoMember(st registry.Store) string {
 }
 
 // A workerStore refuses requests to the copier, as etcd does for a worker's profile.
-type workerStore struct{ registry.Store }
+type workerStore struct {
+	registry.Store
+	refusal *fault.Switch
+}
 
 func (s workerStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if len(t.Then) > 0 && strings.HasPrefix(t.Then[0].Key, cutover.In("").Dir(cutover.DirRecopy)) {
+	if len(t.Then) > 0 && strings.HasPrefix(t.Then[0].Key, cutover.In("").Dir(cutover.DirRecopy)) && s.refusal.Fire() {
 		return registry.TxnResult{}, registry.ErrPermission
 	}
 	return s.Store.Txn(ctx, t)

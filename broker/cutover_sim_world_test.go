@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -84,8 +85,8 @@ type estate struct {
 
 // registryFaults make some of the daemons' requests to the registry fail.
 type registryFaults struct {
-	readsOfCopies   atomic.Bool
-	writesOfOffsets atomic.Bool // only the conditional writes of the copier
+	readsOfCopies   fault.Switch
+	writesOfOffsets fault.Switch // only the conditional writes of the copier
 }
 
 // A rest is a time that has passed in one instant, for Kafka's offsets alone.
@@ -345,15 +346,15 @@ func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnRes
 	}
 	switch {
 	case d.power.Err() != nil,
-		d.faults.readsOfCopies.Load() && slices.ContainsFunc(t.Then, readsCopies),
-		d.faults.writesOfOffsets.Load() && len(t.If) == 0 && slices.ContainsFunc(t.Then, writesOffset):
+		slices.ContainsFunc(t.Then, readsCopies) && d.faults.readsOfCopies.Fire(),
+		len(t.If) == 0 && slices.ContainsFunc(t.Then, writesOffset) && d.faults.writesOfOffsets.Fire():
 		return registry.TxnResult{}, errInjected
 	}
 	return d.Store.Txn(ctx, t)
 }
 
 func (d *estateDaemon) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
-	if d.faults.readsOfCopies.Load() && isCopiesKey(r.Key) {
+	if isCopiesKey(r.Key) && d.faults.readsOfCopies.Fire() {
 		return registry.RangeResult{}, errInjected
 	}
 	return d.Store.Range(ctx, r)

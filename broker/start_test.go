@@ -40,6 +40,9 @@ func TestStartWhileTheLeaderChanges(t *testing.T) {
 			if err := d.retryStep(t.Context(), step); err != nil {
 				t.Fatalf("transactions that are cut off take effect: %v: %v", effects, err)
 			}
+			if st.left > 0 {
+				t.Fatalf("%d transactions were not cut off", st.left)
+			}
 		}
 		id, _, err := registry.GetKey(t.Context(), st, registry.Root("").ClusterID())
 		if err != nil || id == nil || string(id.Value) != d.dir.ClusterID() {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -16,6 +17,16 @@ type between struct {
 	registry.Store
 	before func(registry.Txn) bool
 	do     func()
+}
+
+// newBetween returns a between that fails the test if no transaction matches before.
+func newBetween(t *testing.T, st registry.Store, before func(registry.Txn) bool, do func()) *between {
+	t.Helper()
+	happened := fault.On(t)
+	return &between{st, before, func() {
+		happened.Fire()
+		do()
+	}}
 }
 
 func (b *between) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
@@ -61,7 +72,7 @@ const byHand = `{"version":1,"partitions":{"0":[3],"1":[2]},"home":{"0":1,"1":2}
 func TestAddPartitionsToAChangedRecord(t *testing.T) {
 	st := memory.New()
 	create(t, st, "t", 2)
-	b := &between{st, conditional, func() { put(t, st, root.Topic("t"), byHand) }}
+	b := newBetween(t, st, conditional, func() { put(t, st, root.Topic("t"), byHand) })
 	_, err := registry.AddPartitions(t.Context(), b, root, "t", 4, []int32{1, 2, 3})
 	do(t, "add", err, nil)
 	if rec := topicRecord(t, st, "t"); len(rec.Partitions) != 4 || rec.Partitions[0][0] != 3 || rec.Home[0] != 1 || !strings.Contains(byHand, rec.TopicID) {
@@ -73,10 +84,10 @@ func TestAddPartitionsToAChangedRecord(t *testing.T) {
 func TestAlterTopicThatGoes(t *testing.T) {
 	st := memory.New()
 	put(t, st, root.Topic("t"), byHand) // has no settings yet
-	b := &between{st, conditional, func() {
+	b := newBetween(t, st, conditional, func() {
 		_, err := registry.DeleteTopic(t.Context(), st, root, "t", registry.DeleteOptions{})
 		do(t, "delete", err, nil)
-	}}
+	})
 	_, err := registry.AlterTopicConfig(t.Context(), b, root, "t", map[string]string{"retention.ms": "1"}, nil)
 	do(t, "alter", err, registry.ErrNoTopic)
 	nothingOf(t, st, "t")
@@ -87,15 +98,15 @@ func TestAlterTopicThatGoes(t *testing.T) {
 func TestStatesThatFollow(t *testing.T) {
 	st := memory.New()
 	spec := registry.TopicSpec{Name: "t", Partitions: 300, ReplicationFactor: 1}
-	b := &between{st, states, func() {
+	b := newBetween(t, st, states, func() {
 		_, err := registry.DeleteTopic(t.Context(), st, root, "t", registry.DeleteOptions{})
 		do(t, "delete", err, nil)
-	}}
+	})
 	_, err := registry.CreateTopic(t.Context(), b, root, spec, []int32{1})
 	do(t, "create", err, registry.ErrTopicDeleting)
 	nothingOf(t, st, "t")
 	moved := `{"controller_epoch":1,"leader":9,"version":1,"leader_epoch":7,"isr":[9]}`
-	b = &between{st, states, func() { put(t, st, root.PartitionState("t", 290), moved) }}
+	b = newBetween(t, st, states, func() { put(t, st, root.PartitionState("t", 290), moved) })
 	_, err = registry.CreateTopic(t.Context(), b, root, spec, []int32{1})
 	do(t, "create", err, nil)
 	if got := everything(t, st)[root.PartitionState("t", 290)]; got != moved {
@@ -108,19 +119,19 @@ func TestStatesThatFollow(t *testing.T) {
 func TestRecordThatComesBackDuringDeletion(t *testing.T) {
 	st := memory.New()
 	create(t, st, "t", 2)
-	b := &between{st, last, func() { put(t, st, root.Topic("t"), byHand) }}
+	b := newBetween(t, st, last, func() { put(t, st, root.Topic("t"), byHand) })
 	_, err := registry.DeleteTopic(t.Context(), b, root, "t", registry.DeleteOptions{})
 	do(t, "delete", err, nil)
 	nothingOf(t, st, "t")
 
 	create(t, st, "t", 2)
 	var want map[string]string
-	b = &between{st, last, func() {
+	b = newBetween(t, st, last, func() {
 		_, err := registry.FinishDeletion(t.Context(), st, root, "t")
 		do(t, "finish", err, nil)
 		create(t, st, "t", 3)
 		want = everything(t, st)
-	}}
+	})
 	_, err = registry.DeleteTopic(t.Context(), b, root, "t", registry.DeleteOptions{})
 	do(t, "delete", err, nil)
 	same(t, "after a deletion that came late", everything(t, st), want)
@@ -142,11 +153,12 @@ func TestWhoSaysThatOffsetsAreKept(t *testing.T) {
 		st := memory.New()
 		create(t, st, "t", 1)
 		put(t, st, offset, "5")
-		b := &between{st, conditional, func() { put(t, st, root.DeletedTopic("t"), c.first) }}
+		var b registry.Store = st
 		if c.begun {
 			put(t, st, root.DeletedTopic("t"), c.first)
 			txn(t, st, registry.Delete(root.Topic("t")))
-			b.do = nil
+		} else {
+			b = newBetween(t, st, conditional, func() { put(t, st, root.DeletedTopic("t"), c.first) })
 		}
 		d, err := registry.DeleteTopic(t.Context(), b, root, "t", registry.DeleteOptions{KeepOffsets: c.keep})
 		do(t, "delete", err, nil)

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/offsetstest"
@@ -564,14 +565,17 @@ func (c *changing) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult,
 type flaky struct {
 	registry.Store
 	before, after atomic.Int64 // how many more
+	failed, lost  fault.Switch // let a test require both faults
 }
 
 func (f *flaky) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if f.before.Add(-1) >= 0 {
+		f.failed.Fire()
 		return registry.TxnResult{}, errors.New("fails in this test")
 	}
 	res, err := f.Store.Txn(ctx, t)
 	if f.after.Add(-1) >= 0 {
+		f.lost.Fire()
 		return registry.TxnResult{}, errors.New("lost in this test")
 	}
 	return res, err
@@ -613,6 +617,8 @@ func number(text string) int64 {
 func toldIsTrue(t *testing.T, r *rand.Rand) {
 	const partitions = 3
 	f := &flaky{}
+	f.failed.On(t)
+	f.lost.On(t)
 	withStores(t, Config{CommitInterval: time.Second}, func(st registry.Store) registry.Store { f.Store = st; return f }, func(t *testing.T, b *twoStores) {
 		var mu sync.Mutex
 		acknowledged := map[int32]int64{}

@@ -35,7 +35,10 @@ type link struct {
 	full           atomic.Bool
 }
 
-type valve struct{ opened atomic.Pointer[chan struct{}] }
+type valve struct {
+	opened atomic.Pointer[chan struct{}]
+	held   atomic.Bool // a call has waited
+}
 
 func (v *valve) shut() (open func()) {
 	opened := make(chan struct{})
@@ -43,8 +46,16 @@ func (v *valve) shut() (open func()) {
 	return func() { close(opened) }
 }
 
+func (v *valve) mustHaveHeld(t *testing.T) {
+	t.Helper()
+	if !v.held.Load() {
+		t.Error("no call has waited at the valve")
+	}
+}
+
 func (v *valve) pass(ctx context.Context) {
 	if opened := v.opened.Load(); opened != nil {
+		v.held.Store(true)
 		select {
 		case <-*opened:
 		case <-ctx.Done():

@@ -148,6 +148,7 @@ func TestSharedTransactionKeepsWritesApart(t *testing.T) {
 			c.Send(steps[i].request)
 			synctest.Wait()
 		}
+		l.writes.mustHaveHeld(t)
 		open()
 		for i, c := range clients {
 			if got := c.Receive().Err; got != steps[i].want {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/internal/zkport"
@@ -292,7 +293,7 @@ func TestSASLIsReportedForAWhile(t *testing.T) {
 // The store takes fewer operations than the daemon's own member of etcd.
 func TestBatchesShrinkToWhatEtcdTakes(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		s.restart(zookeeper.Options{Store: lateStore{s.store}, MaxTxnOps: 4096})
+		s.restart(zookeeper.Options{Store: lateStore{s.store, fault.On(t)}, MaxTxnOps: 4096})
 		var clients []*zk.Client
 		for range 100 {
 			clients = append(clients, s.client())
@@ -314,9 +315,15 @@ func TestBatchesShrinkToWhatEtcdTakes(t *testing.T) {
 	})
 }
 
-type lateStore struct{ registry.Store }
+type lateStore struct {
+	registry.Store
+	tooLarge *fault.Switch // fires when the delay has gathered more writes than the store takes
+}
 
 func (s lateStore) Txn(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
 	time.Sleep(time.Millisecond)
+	if max(len(txn.If), len(txn.Then)) > registry.MaxTxnOps {
+		s.tooLarge.Fire()
+	}
 	return s.Store.Txn(ctx, txn)
 }

@@ -67,6 +67,7 @@ func TestSweepSparesNewMetadata(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		c := s.another().client()
 		c.Must(zk.NewRequest(zk.OpCreate, "/n", "", []zk.ACL{{Perms: 1, Scheme: "world", ID: "anyone"}}, zk.Persistent))
+		l.writes.mustHaveHeld(t)
 		open()
 		time.Sleep(time.Second)
 		c.Want(zk.NoAuth, zk.SetData("/n", "", -1))

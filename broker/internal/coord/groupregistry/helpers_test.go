@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -94,6 +95,7 @@ func wantClaimed(t *testing.T, w *Writer, want ...string) {
 type faultyStore struct {
 	*memory.Store
 	full, hung   atomic.Bool
+	refused      fault.Switch // lets a test require that full refuses a transaction
 	txns, ranges atomic.Int64
 	delay        atomic.Pointer[registry.OpKind] // the next transaction with such an operation
 	late         chan registry.Txn
@@ -117,6 +119,7 @@ func (s *faultyStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResu
 	case s.hung.Load():
 		<-ctx.Done()
 	case s.full.Load() && has(t, registry.OpPut):
+		s.refused.Fire()
 		return registry.TxnResult{}, registry.ErrNoSpace
 	}
 	return s.Store.Txn(ctx, t)

@@ -88,6 +88,7 @@ func TestForgetSparesOtherKeysAndWorksWhileFull(t *testing.T) {
 		w.Record(rebalance(1))
 		synctest.Wait()
 		st.full.Store(true)
+		st.refused.On(t)
 		w.Record(rebalance(2))
 		w.Forget("g")
 		synctest.Wait()

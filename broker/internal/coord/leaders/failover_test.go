@@ -187,6 +187,7 @@ func TestFormerLeaderLeavesTheProtocolKeyAlone(t *testing.T) {
 		m := w.join(old, group)
 		// The empty group is stored, and then the release is held up.
 		old.link.deaf.Store(true)
+		old.link.slowed.On(w.t)
 		old.link.slow.Store(new(root.Group(group).Protocol()))
 		w.work.Go(func() { old.groups.LeaveGroup(&kmsg.LeaveGroupRequest{Group: group, MemberID: m.id})(w.ctx) })
 		time.Sleep(20 * time.Millisecond)

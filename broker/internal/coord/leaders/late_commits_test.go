@@ -19,6 +19,7 @@ import (
 func TestLateCommitAfterATake(t *testing.T) {
 	slowTake := func(w *world) {
 		w.stop(2)
+		w.node(3).link.slowed.On(w.t)
 		w.node(3).link.slow.Store(new(root.PartitionState(offsetsTopic, 0)))
 		w.refuse(w.node(1), true)
 		time.Sleep(500 * time.Millisecond)
@@ -30,7 +31,7 @@ func TestLateCommitAfterATake(t *testing.T) {
 	for name, c := range map[string]struct{ before, after func(*world) }{
 		"that is on its way": {slowTake, func(w *world) { w.node(3).link.slow.Store(nil) }},
 		"whose answer is lost": {func(*world) {}, func(w *world) {
-			w.node(3).link.loseAnswer.Store(true)
+			w.node(3).link.loseAnswer.On(w.t)
 			stopOthers(w)
 		}},
 		"by the last daemon": {func(*world) {}, func(w *world) {

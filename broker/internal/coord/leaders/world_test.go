@@ -37,6 +37,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -306,13 +307,14 @@ type link struct {
 	w *world
 
 	started, dead atomic.Bool
-	cut           atomic.Bool // nothing passes
-	deaf          atomic.Bool // watches are held up
-	full          atomic.Bool // puts are refused
-	lateSwitch    atomic.Bool // the switch of a partition's store is on its way, and late
-	loseAnswer    atomic.Bool // of the next change of a state
+	cut           atomic.Bool  // nothing passes
+	deaf          atomic.Bool  // watches are held up
+	full          atomic.Bool  // puts are refused
+	lateSwitch    atomic.Bool  // the switch of a partition's store is on its way, and late
+	loseAnswer    fault.Switch // of the next change of a state
 
 	slow       atomic.Pointer[string]            // transactions that name this key take a second
+	slowed     fault.Switch                      // lets a test require such a transaction
 	holdSwitch atomic.Pointer[chan registry.Txn] // gets the switches instead of the registry
 }
 
@@ -369,6 +371,7 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 		return res, err
 	}
 	if key := l.slow.Load(); key != nil && names(t.Then, *key) {
+		l.slowed.Fire()
 		pause.Sleep(ctx, time.Second)
 	}
 	if held := l.holdSwitch.Load(); held != nil && isSwitch(t) {
@@ -380,7 +383,8 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 	if writes && l.full.Load() {
 		return res, registry.ErrNoSpace
 	}
-	if state && l.loseAnswer.Swap(false) {
+	if state && l.loseAnswer.Fire() {
+		l.loseAnswer.Off()
 		_, err = l.Store.Txn(ctx, t)
 		return res, errors.Join(err, errLink)
 	}

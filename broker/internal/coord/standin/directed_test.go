@@ -197,9 +197,16 @@ var directed = map[string]func(*world){
 	"silent-old":    thereAndBack(profile{kind: oldZooKeeper, silent: true}, profile{kind: kip848, silent: true}),
 	"silent-client": thereAndBack(profile{kind: eager, silent: true}, profile{kind: muster, silent: true}),
 
-	"stale-read":      staleRead(func(*oldConsumer) {}),
-	"forgotten-read":  staleRead(func(c *oldConsumer) { c.zk.Close() }),
-	"unchecked-claim": staleRead(func(c *oldConsumer) { c.w.trap.Store(&trap{fault: unanswered, patterns: []pattern{claims}}) }),
+	"stale-read":     staleRead(func(*oldConsumer) {}),
+	"forgotten-read": staleRead(func(c *oldConsumer) { c.zk.Close() }),
+	"unchecked-claim": staleRead(func(c *oldConsumer) {
+		c.w.trap.Store(&trap{fault: unanswered, patterns: []pattern{claims}})
+		c.w.t.Cleanup(func() {
+			if c.w.trap.Load() != nil {
+				c.w.t.Error("no claim has lost its answer")
+			}
+		})
+	}),
 
 	"forgotten-read-in-phase-registry": forgottenRead(migrate.Rollback, oldZooKeeper),
 	"forgotten-read-in-phase-topic":    forgottenRead(migrate.Advance, oldZooKeeper),
