@@ -239,7 +239,8 @@
 //   - The throttle. A collapse is a cliff, which a fast machine hides. So each daemon gets the share of
 //     a core with which the floor's start takes 4.5 to 5 s. The search ends after five tries; check the
 //     floor's time, and pass the share to -cores to skip the search. SIGSTOP and SIGCONT enforce the
-//     share in steps of 10 ms, until 6 s after all members work.
+//     share in steps of 10 ms, until 6 s after all members work. That share is at the cliff's edge, and a
+//     quarter less is beyond it. If the floor itself loses sessions, its time is no measure.
 //   - A return follows 15 s of SIGSTOP for all daemons, and its time counts from their end. A frozen
 //     node is stopped for 15 s, and sessions are counted for 6 s more. The scenario cut, which runs only
 //     if it is named and only on plain, cuts a follower off from its peers for that time.

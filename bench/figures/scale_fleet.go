@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// The daemons are throttled until the floor's start takes between these numbers of seconds. With a
-// faster start, even members that stampede may keep their sessions.
+// The daemons are throttled until the floor's start takes between these numbers of seconds. That is the
+// edge of the cliff: with a faster start, even members that stampede keep their sessions.
 const floorLeast, floorMost = 4.5, 5.0
 
 // fleetOptions are the flags of the parts that measure fleets. An empty or zero one leaves the choice to the part.
@@ -43,7 +43,7 @@ func (o *fleetOptions) defineFlags() {
 	flag.IntVar(&o.rounds, "rounds", 1, "runs of the parts fleet, small, frozen, claims and distant")
 	flag.IntVar(&o.pprof, "pprof", 0, "the first daemon of a fleet serves its profiles at this `PORT` of loopback")
 	flag.Float64Var(&o.cores, "cores", -1, "each daemon's share of a core in the part fleet; 0 is no limit, and -1 finds it by the floor's start")
-	flag.DurationVar(&o.bound, "bound", time.Minute, "how long a fleet may take until all members work")
+	flag.DurationVar(&o.bound, "bound", 90*time.Second, "how long a fleet may take until all members work")
 	flag.DurationVar(&o.quiet, "quiet", 30*time.Second, "how long an idle fleet is measured")
 	flag.BoolVar(&o.methods, "methods", false, "also print a fleet's requests by method")
 }

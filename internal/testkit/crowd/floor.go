@@ -137,16 +137,17 @@ func (f *floor) renewLease(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	// The first renewal goes at once, because a crowded etcd answers a grant late.
 	for due := time.Tick(f.session / 3); ; {
-		select {
-		case <-due:
-		case <-ctx.Done():
-			return
-		}
 		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(f.lease)}) // Recv reports the error too
 		if res, err := stream.Recv(); err != nil || res.TTL <= 0 {
 			return
 		}
 		deadline.Reset(f.session)
+		select {
+		case <-due:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
