@@ -86,8 +86,11 @@ func (v *View) probe() RangeRequest {
 
 // list loads all prefixes at one revision.
 func (v *View) list(ctx context.Context) error {
-	if v.o.Quiet && v.listAtOnce(ctx) {
-		return nil
+	if spans := v.spans(); v.o.Quiet && len(spans) <= MaxTxnOps && !slices.ContainsFunc(spans, span.sparse) {
+		// After another failure, the single reads name the prefix that is at fault.
+		if err := v.listAtOnce(ctx, spans); err == nil || errors.Is(err, ErrSlow) {
+			return err
+		}
 	}
 	var revision int64
 	lists := make([][]KV, len(v.prefixes))
@@ -113,13 +116,8 @@ func (v *View) list(ctx context.Context) error {
 	return nil
 }
 
-// listAtOnce is list in one transaction, and reports whether that has worked. If not, the single
-// reads name the prefix that is at fault.
-func (v *View) listAtOnce(ctx context.Context) bool {
-	spans := v.spans()
-	if len(spans) > MaxTxnOps || slices.ContainsFunc(spans, span.sparse) {
-		return false
-	}
+// listAtOnce is list in one transaction.
+func (v *View) listAtOnce(ctx context.Context, spans []span) error {
 	var t Txn
 	for _, s := range spans {
 		t.Then = append(t.Then, Op{Kind: OpGet, Key: s.key, Prefix: !s.exact})
@@ -128,14 +126,14 @@ func (v *View) listAtOnce(ctx context.Context) bool {
 	var err error
 	v.awaitRead(ctx, func(ctx context.Context) { res, err = v.store.Txn(ctx, t) })
 	if err != nil {
-		return false
+		return fmt.Errorf("list %s: %w", strings.Join(v.prefixes, ", "), err)
 	}
 	lists := make([][]KV, len(v.prefixes))
 	for i, s := range spans {
 		lists[s.prefix] = append(lists[s.prefix], res.Items[i].KVs...)
 	}
 	v.apply(func() []Event { return v.machine.load(res.Revision, lists) })
-	return true
+	return nil
 }
 
 // verify checks that the store's keys at the View's revision are the View's. A store that was

@@ -30,6 +30,8 @@ type conn struct {
 	leases   pb.LeaseClient
 	login    *login
 	distance distance
+	reached  context.Context // ends when the member's host has first taken the connection
+	reach    context.CancelFunc
 	secrets  *tls.Config     // nil without TLS files
 	isMember atomic.Bool     // checkMember has passed
 	ctx      context.Context // for streams: ends when the Store turns away
@@ -126,12 +128,13 @@ type conns struct {
 // connEvent is an answer, the loss of a connection, a new one to the same member, or a request
 // that is late. The zero event only wakes the machine.
 type connEvent struct {
-	conn   *conn // that was asked, lost, or is new; nil if there is none
-	answer *answer
-	lost   bool
-	late   bool
-	former *conn         // in place of which conn is new
-	taken  chan struct{} // if there, closed when the event has had its effect
+	conn    *conn // that was asked, lost, or is new; nil if there is none
+	answer  *answer
+	lost    bool
+	late    bool
+	reached string
+	former  *conn         // in place of which conn is new
+	taken   chan struct{} // if there, closed when the event has had its effect
 }
 
 // newConns takes over c, the member that gave the first answer.
@@ -319,7 +322,7 @@ func (m *conns) run(f *failover) {
 				}
 			}
 		}
-		in.late = e.late
+		in.late, in.reached = e.late, e.reached
 		f.quiet = m.watches.Load() == 0
 		act := f.step(time.Since(m.began), in)
 		if c := spare[act.use]; c != nil {
@@ -400,6 +403,9 @@ func (m *conns) ask(endpoint string, c *conn) {
 	first := examineAfter
 	if m.renews.Load() && m.watches.Load() == 0 {
 		first = examineMemberAfter
+	}
+	if current, _, _ := m.now(); c != current {
+		defer context.AfterFunc(c.reached, func() { m.tell(connEvent{reached: endpoint}) })()
 	}
 	a, err := c.askAndExamine(ctx, first, func(found error) { m.findings.set(endpoint, found) })
 	if err != nil {

@@ -68,6 +68,9 @@ func (c *conn) askAndExamine(ctx context.Context, first time.Duration, found fun
 	defer cancel()
 	examining.Go(func() {
 		for wait := first; pause.Sleep(ctx, wait); wait *= 2 {
+			if c.client.ActiveConnection().GetState() == connectivity.Connecting {
+				continue // the request would only queue behind the question
+			}
 			err := c.examine(ctx)
 			if transportFailed(err) {
 				probed, secrets := probeAt(c.endpoint, c.address, c.secrets)

@@ -35,9 +35,10 @@ type failover struct {
 	timed   time.Duration // when slowest was last updated
 	urged   bool          // a request has been late since the last question to the current one
 
-	involved   int           // with doubt: how many of the others are asked
-	involvedAt time.Duration // when the last of those was added
-	sparesEnd  time.Duration // until when connections to the others are kept
+	involved   int             // with doubt: how many of the others are asked
+	involvedAt time.Duration   // when the last of those was added
+	reached    map[uint64]bool // with doubt: the other members whose hosts have taken a connection
+	sparesEnd  time.Duration   // until when connections to the others are kept
 
 	doubt  bool
 	failed bool                     // with doubt: the current one is not merely silent
@@ -88,9 +89,10 @@ type member struct {
 }
 
 type failoverInput struct {
-	answer *answer
-	broken string // endpoint to which the connection was lost
-	late   bool   // a renewal or call is overdue, or has failed
+	answer  *answer
+	broken  string // endpoint to which the connection was lost
+	late    bool   // a renewal or call is overdue, or has failed
+	reached string // endpoint whose host has taken a connection
 }
 
 type failoverAction struct {
@@ -109,7 +111,7 @@ type failoverAction struct {
 
 // newFailover begins with a member that has just said that it can serve.
 func newFailover(now time.Duration, given []string, a *answer) *failover {
-	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term,
+	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term, reached: map[uint64]bool{},
 		asked: map[string]time.Duration{}, next: map[string]time.Duration{}, fails: map[string]string{}, passed: map[string]bool{}}
 	f.settle(now, a)
 	return f
@@ -153,17 +155,25 @@ func (f *failover) involveOthers(now time.Duration) []string {
 	switch {
 	case f.failed:
 		f.involved = len(others)
-	case f.involved == 0, f.fails[others[f.involved-1]] != "", now >= f.involvedAt+silence:
+	case f.involved == 0, f.fails[others[f.involved-1]] != "", now >= f.involvedAt+silence && !f.awaitsMajority():
 		f.involved = min(f.involved+1, len(others))
 		f.involvedAt = now
 	}
 	return others[:f.involved]
 }
 
+// awaitsMajority reports whether a quiet Store's questions wait at most of the members. The rest cannot
+// serve without one of those, so a fleet spares them its handshakes.
+func (f *failover) awaitsMajority() bool {
+	others := slices.Compact(slices.Sorted(maps.Values(f.learned)))
+	return f.quiet && len(f.reached) > 0 && 2*(len(f.reached)+1) > len(others)+1
+}
+
 // trust ends the doubt.
 func (f *failover) trust() {
 	f.doubt, f.failed, f.stale = false, false, false
 	f.involved = 0
+	clear(f.reached)
 	clear(f.fails)
 	clear(f.passed)
 }
@@ -213,6 +223,9 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	}
 	since, waiting := f.asked[f.current]
 	allowed, broken := f.doubtAfter(), in.broken == f.current
+	if id, known := f.learned[in.reached]; known && f.doubt {
+		f.reached[id] = true
+	}
 	if in.late && !waiting && !f.alone() {
 		f.urged = true
 	}
@@ -226,7 +239,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	asks, wake := []string{f.current}, now+askEveryAlone
 	if f.doubt {
 		asks = append(asks, f.involveOthers(now)...)
-		if len(asks) < len(f.targets) {
+		if len(asks) < len(f.targets) && !f.awaitsMajority() {
 			wake = f.involvedAt + silence
 		}
 		f.sparesEnd = now + keepSpares
@@ -279,6 +292,7 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		}
 		f.fails[a.endpoint] = a.err
 		delete(f.passed, a.endpoint)
+		delete(f.reached, id)
 		if a.endpoint == f.current && !f.alone() {
 			f.doubt, f.failed = true, f.failed || a.err != noAnswer
 			if !f.failed {

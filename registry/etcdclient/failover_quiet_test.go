@@ -2,6 +2,7 @@ package etcdclient
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -103,8 +104,9 @@ func TestRoundTripIsNotTheDelayOfABusyMember(t *testing.T) {
 		answers []time.Duration
 		want    time.Duration
 	}{
-		"busy":             {ms, []time.Duration{900 * ms, 2000 * ms}, ms},
-		"busy for a while": {ms, []time.Duration{300 * ms, 2 * ms, 350 * ms}, 2 * ms},
+		"busy":             {ms, []time.Duration{900 * ms, 900 * ms}, ms},
+		"a little busy":    {ms, []time.Duration{250 * ms, 380 * ms, 300 * ms}, ms},
+		"busy for a while": {ms, []time.Duration{300 * ms, 300 * ms, 2 * ms, 350 * ms}, 2 * ms},
 		"behind a tunnel":  {ms, []time.Duration{260 * ms, 250 * ms}, 250 * ms},
 		"by satellite":     {600 * ms, []time.Duration{610 * ms}, 600 * ms},
 	} {
@@ -115,6 +117,30 @@ func TestRoundTripIsNotTheDelayOfABusyMember(t *testing.T) {
 		}
 		if got := d.roundTrip(); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestQuietDoubtAsksNoMoreThanAMajority(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		first := &answer{endpoint: "1", member: 1}
+		for id := 1; id <= size; id++ {
+			first.members = append(first.members, member{uint64(id), []string{strconv.Itoa(id)}})
+		}
+		f := newFailover(0, []string{"1"}, first)
+		f.quiet = true
+		var asked []string
+		for now := time.Second; now < questionLimit; now += prompt {
+			for _, e := range f.step(now, failoverInput{late: true}).ask {
+				asked = append(asked, e)
+				f.step(now, failoverInput{reached: e})
+			}
+		}
+		if len(asked) != size/2+1 {
+			t.Errorf("of %d silent members it asks %v", size, asked)
+		}
+		if act := f.step(questionLimit, failoverInput{answer: &answer{endpoint: asked[1], err: noAnswer}}); len(act.ask) != 1 {
+			t.Errorf("of %d members it asks %v after a failure", size, act.ask)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -70,6 +71,7 @@ func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.reach()
 	tcp := socket.(*net.TCPConn)
 	c.distance.kernel.Store(int64(prepareSocket(tcp)))
 	// On a bare TCPConn, gRPC would replace ackTimeout by the timeout of its pings.
@@ -79,22 +81,34 @@ func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 // longestRoundTrip is about that to the other side of the earth.
 const longestRoundTrip = 400 * time.Millisecond
 
+// steadyShare says how little two answers differ if only the network delays them: by one part in that many.
+const steadyShare = 25
+
 // A distance estimates the network's round trip to a member.
 type distance struct {
-	kernel   atomic.Int64 // TCP's own measurement, which ends at the first proxy or tunnel
-	quickest atomic.Int64 // of the member's answers; 0 before the first
+	kernel atomic.Int64 // TCP's own measurement, which ends at the first proxy or tunnel
+
+	mu             sync.Mutex
+	quickest, last time.Duration // of the member's answers; 0 before the first
+	steady         bool          // two answers in a row have taken about as long as the quickest
 }
 
 func (d *distance) noteAnswer(took time.Duration) {
-	if quickest := d.quickest.Load(); quickest == 0 || int64(took) < quickest {
-		d.quickest.CompareAndSwap(quickest, int64(took))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.quickest = min(cmp.Or(d.quickest, took), took)
+	if (took-d.last).Abs() <= took/steadyShare && took <= d.quickest*5/4 {
+		d.steady = true
 	}
+	d.last = took
 }
 
-// roundTrip returns the time of the quickest answer, unless only a busy member explains that time.
+// roundTrip returns the time of the quickest answer, unless a busy member explains that time better.
 func (d *distance) roundTrip() time.Duration {
-	if quickest := time.Duration(d.quickest.Load()); quickest != 0 && quickest <= longestRoundTrip {
-		return quickest
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.steady && d.quickest <= longestRoundTrip {
+		return d.quickest
 	}
 	return time.Duration(d.kernel.Load())
 }

@@ -29,8 +29,8 @@ type Options struct {
 	Key       string
 	// DialTimeout bounds Open. Zero means 10 s. An endpoint that fails, in place of
 	// being slow, is given up after half of it. Give the members of a large fleet a minute,
-	// because etcd is slow while they all start. A longer time also makes the Store bear with an
-	// unanswered ping for longer: a third of it, from 3 s to 20 s.
+	// because etcd is slow while they all start. With more than 10 s, Open tries the endpoints one
+	// after another instead of all at once, and a ping may take a third of the time, up to 20 s.
 	DialTimeout time.Duration
 	Logger      *slog.Logger // nil discards
 	// FailFast gives up on an endpoint that refuses connections after about a second,
@@ -54,7 +54,7 @@ const (
 )
 
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
-// connects to all endpoints at once and uses the one that first says it can serve; the
+// uses the endpoint that first says it can serve; the
 // cluster's other members are learned from it, for when it cannot any more.
 func Open(ctx context.Context, o Options) (*Store, error) {
 	if err := o.applyProfile(); err != nil {
@@ -151,6 +151,7 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 		l = &login{user: o.User, password: o.Password}
 	}
 	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], login: l, secrets: secrets}
+	c.reached, c.reach = context.WithCancel(context.Background())
 	dialOptions, pingTimeout := c.networkOptions(o.DialTimeout)
 	c.ctx, c.leave = context.WithCancel(context.Background())
 	client, err := clientv3.New(clientv3.Config{

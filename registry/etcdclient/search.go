@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -47,29 +48,40 @@ type search struct {
 	secrets  *tls.Config
 	began    time.Time
 	retryFor time.Duration // how long an endpoint that fails is tried again
-	lead     chan struct{} // holds a token while an endpoint is being asked
 }
 
 func (o *Options) newSearch(secrets *tls.Config, retryFor time.Duration) *search {
-	return &search{Options: o, secrets: secrets, began: time.Now(), retryFor: retryFor, lead: make(chan struct{}, 1)}
+	return &search{Options: o, secrets: secrets, began: time.Now(), retryFor: retryFor}
 }
 
-// headStart is the least time for which the endpoint that has connected first is the only one asked.
-const headStart = 200 * time.Millisecond
+// A fleet that asked all members at once would cost each a handshake of TLS for every process, which starves
+// etcd's heartbeats. So a search with a long DialTimeout tries the endpoints one after another, in random order.
+// It adds the next when one fails, when its host has not taken the connection within reachPatience, or
+// when it has not served within one to two times servePatience.
+const (
+	reachPatience = 300 * time.Millisecond
+	servePatience = 2 * time.Second
+)
 
-// awaitLead waits until no other endpoint is being asked, or that one takes too long. A busy cluster is
-// slow to connect, and so gets more time. The caller calls fail if its endpoint cannot serve.
-func (o *search) awaitLead(ctx context.Context, connecting time.Duration) (fail func()) {
-	select {
-	case o.lead <- struct{}{}:
-		return func() { <-o.lead }
-	case <-time.After(min(headStart+4*connecting, o.DialTimeout/5)):
-	case <-ctx.Done():
+// A trial tells a search how one endpoint fares. Each channel has a buffer of one.
+type trial struct{ reached, failed chan struct{} }
+
+// await returns when it is time to add the next endpoint.
+func (t trial) await(ctx context.Context) {
+	for limit := time.After(reachPatience); ; {
+		select {
+		case <-t.reached:
+			limit = time.After(servePatience + rand.N(servePatience))
+			continue
+		case <-t.failed:
+		case <-limit:
+		case <-ctx.Done():
+		}
+		return
 	}
-	return func() {}
 }
 
-// run tries all endpoints at once, since one that is down keeps silent for as long
+// run tries the endpoints side by side, since one that is down keeps silent for as long
 // as it is given, and returns the first that can serve.
 func (o *search) run(given context.Context) (*conn, *answer, error) {
 	ctx, cancel := context.WithTimeout(given, o.DialTimeout)
@@ -81,12 +93,21 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		err      error
 	}
 	results := make(chan result, len(o.Endpoints))
-	for _, e := range o.Endpoints {
-		go func() {
-			c, a, err := o.firstAnswer(ctx, e)
-			results <- result{e, c, a, err}
-		}()
-	}
+	go func() { // ends before the last result is received
+		for n, i := range rand.Perm(len(o.Endpoints)) {
+			t := trial{make(chan struct{}, 1), make(chan struct{}, 1)}
+			go func() {
+				c, a, err := o.firstAnswer(ctx, o.Endpoints[i], t)
+				if err != nil {
+					pause.Signal(t.failed)
+				}
+				results <- result{o.Endpoints[i], c, a, err}
+			}()
+			if o.DialTimeout > defaultDialTimeout && n < len(o.Endpoints)-1 {
+				t.await(ctx)
+			}
+		}
+	}()
 	var found result
 	var final error
 	var failed []string
@@ -151,19 +172,17 @@ var errSilent = matching{errors.New("no answer: it is slow or cut off: " + advis
 
 // firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
 // failing one is tried again for o.retryFor. The error is the last failure.
-func (o *search) firstAnswer(ctx context.Context, endpoint string) (*conn, *answer, error) {
+func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial) (*conn, *answer, error) {
 	var last error = errSilent
 	for refusals := 0; ; {
-		began, fail := time.Now(), func() {}
-		c, err := o.connect(ctx, endpoint, o.secrets, func() { fail = o.awaitLead(ctx, time.Since(began)) })
-		if err == nil {
-			c, a, err := askFirst(ctx, c, o.DialTimeout/2)
-			if err != nil {
-				fail()
-			}
-			return c, a, err
+		if ctx.Err() != nil {
+			return nil, nil, last
 		}
-		fail()
+		c, err := o.connect(ctx, endpoint, o.secrets, func() { pause.Signal(t.reached) })
+		if err == nil {
+			return askFirst(ctx, c, o.DialTimeout/2)
+		}
+		pause.Signal(t.failed)
 		if greetedLate(err) {
 			err = errSilent
 		}
@@ -197,24 +216,20 @@ const (
 	maxRefusals = 10
 )
 
-// connect makes one attempt to reach an endpoint, and checks its version. It calls connected, if
-// there is a connection, before it costs the member a login or a question.
-func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, connected func()) (*conn, error) {
+// connect makes one attempt to reach an endpoint, and checks its version. It calls reached when the
+// endpoint's host has taken a connection.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) (*conn, error) {
 	if o.User != "" {
 		// A login waits for a connection, and never says why there is none.
-		if err := o.reachable(ctx, endpoint, secrets); err != nil {
+		if err := o.reachable(ctx, endpoint, secrets, reached); err != nil {
 			return nil, err
 		}
-		connected()
 	}
 	c, err := o.dial(ctx, endpoint, secrets, nil)
 	if err != nil {
 		return nil, err
 	}
-	c.awaitConnected(ctx)
-	if o.User == "" && !c.down() {
-		connected()
-	}
+	defer context.AfterFunc(c.reached, reached)()
 	if err := c.checkVersion(ctx); err != nil {
 		c.close()
 		return nil, err
@@ -223,12 +238,13 @@ func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Con
 }
 
 // reachable returns an error if no gRPC server answers at the endpoint.
-func (o *Options) reachable(ctx context.Context, endpoint string, secrets *tls.Config) error {
+func (o *Options) reachable(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) error {
 	c, err := (&Options{Addresses: o.Addresses}).dial(ctx, endpoint, secrets, nil)
 	if err != nil {
 		return err
 	}
 	defer c.close()
+	defer context.AfterFunc(c.reached, reached)()
 	if _, err := healthpb.NewHealthClient(c.client.ActiveConnection()).Check(ctx, &healthpb.HealthCheckRequest{}); transportFailed(err) {
 		return err
 	}
