@@ -307,9 +307,6 @@ func (d *driver) Revoked(own *membership.Ownership) {
 }
 
 func (d *driver) Lost(own *membership.Ownership, reason string) {
-	if reason == reasonSessionLost {
-		d.SessionLost()
-	}
 	o := d.table.of(own)
 	if o == nil {
 		return

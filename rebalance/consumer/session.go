@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,8 +46,7 @@ func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
 	return d.storage.prepare(ctx, lease)
 }
 
-// reasonSessionLost is the reason with which the membership ends the ownerships of a lost session.
-const reasonSessionLost = "session lost"
+var _ reporting.Requester = (*driver)(nil)
 
 // SessionLost ends the consumer's requests until the next prepare. It may be called repeatedly.
 func (d *driver) SessionLost() {

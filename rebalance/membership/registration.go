@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/rebalance/internal/registration/idkey"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
 )
@@ -73,6 +74,9 @@ func (m *Membership) endSession(a registration.EndSession) {
 	m.session = nil
 	clear(m.waits)
 	m.step(rebalance.SessionLost{})
+	if r, ok := m.work.(reporting.Requester); ok {
+		r.SessionLost()
+	}
 }
 
 // A subject has the loop's fields that a request needs on its own goroutine.

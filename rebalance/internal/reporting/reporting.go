@@ -30,6 +30,12 @@ type Retrier interface {
 	Failing() *retry.Board
 }
 
+// Requester is a Work with requests of its own, which it ends while the member has no session.
+type Requester interface {
+	// SessionLost is called after all ownerships of a session have ended.
+	SessionLost()
+}
+
 // Reader is a Work that reads records. Any goroutine may call its methods.
 type Reader interface {
 	// Unfinished returns the offset of the partition's first unfinished record, if the application has any.
