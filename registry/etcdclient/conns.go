@@ -133,6 +133,7 @@ type connEvent struct {
 	lost    bool
 	late    bool
 	reached string
+	renewed time.Duration
 	former  *conn         // in place of which conn is new
 	taken   chan struct{} // if there, closed when the event has had its effect
 }
@@ -322,7 +323,7 @@ func (m *conns) run(f *failover) {
 				}
 			}
 		}
-		in.late, in.reached = e.late, e.reached
+		in.late, in.reached, in.renewed = e.late, e.reached, e.renewed
 		f.quiet = m.watches.Load() == 0
 		act := f.step(time.Since(m.began), in)
 		if c := spare[act.use]; c != nil {

@@ -27,13 +27,17 @@ type failover struct {
 	targets []string          // whom to ask when the current one is in doubt, that one included
 
 	// The driver sets these. quiet means that no watch depends on regular questions. rotation is a
-	// random number, which spreads the Stores of a fleet over the other members.
+	// random number, which spreads the Stores of a fleet over the other members and over time.
 	quiet    bool
 	rotation int
 
 	slowest time.Duration // of the recent answers; it fades with each new one
 	timed   time.Duration // when slowest was last updated
 	urged   bool          // a request has been late since the last question to the current one
+
+	// silentFrom is when the silence of the current one began to count: with its question, or with the first
+	// late request after a renewal has been answered.
+	silentFrom time.Duration
 
 	involved   int             // with doubt: how many of the others are asked
 	involvedAt time.Duration   // when the last of those was added
@@ -54,7 +58,11 @@ const (
 	// turn to, or the Store is quiet, regular questions are only to learn of new members.
 	askEvery      = 500 * time.Millisecond
 	askEveryAlone = 10 * time.Second
-	quietDelay    = 45 * time.Second // in addition to either
+	// A quiet Store waits one to two times quietDelay longer. Its question also reveals a member that
+	// still passes renewals on, but whose disk hangs.
+	quietDelay = 25 * time.Second
+	// vouchLimit is how old a question may get while answered renewals excuse its delay.
+	vouchLimit = 5 * time.Second
 	// silence of that length puts a member in doubt. With askEvery it is noticed
 	// well before a session of 6 s is in danger, which has 5.4 s and renews at 2 s.
 	silence = 700 * time.Millisecond
@@ -90,9 +98,10 @@ type member struct {
 
 type failoverInput struct {
 	answer  *answer
-	broken  string // endpoint to which the connection was lost
-	late    bool   // a renewal or call is overdue, or has failed
-	reached string // endpoint whose host has taken a connection
+	broken  string        // endpoint to which the connection was lost
+	late    bool          // a renewal or call is overdue, or has failed
+	renewed time.Duration // how long an answered renewal has taken
+	reached string        // endpoint whose host has taken a connection
 }
 
 type failoverAction struct {
@@ -122,7 +131,28 @@ func (f *failover) alone() bool { return len(f.targets) < 2 }
 
 // allowedSilence is how long the member in use may take for an answer.
 func (f *failover) allowedSilence() time.Duration {
+	if f.quiet { // it has fewer answers to go by
+		return min(max(silence, 3*f.slowest), longestSilence)
+	}
 	return min(max(silence, 2*f.slowest), longestSilence)
+}
+
+// notePace takes the time of an answer. The slowest so far loses a fiftieth for each askEvery since the last.
+func (f *failover) notePace(now, took time.Duration) {
+	lost := min(max((now-took-f.timed)/askEvery, 1), 50)
+	f.slowest = max(took, f.slowest-f.slowest*lost/50)
+	f.timed = now
+}
+
+// noteRenewal takes an answered renewal of a quiet Store. It shows that the member in use is only slow,
+// so the Store spares the cluster the handshakes of a doubt.
+func (f *failover) noteRenewal(now, took time.Duration) {
+	f.notePace(now, took)
+	since, waiting := f.asked[f.current]
+	if waiting && !f.failed && now < since+vouchLimit {
+		f.silentFrom = since + vouchLimit
+		f.trust()
+	}
 }
 
 // lateAfter is the time after which a renewal counts as late.
@@ -140,7 +170,7 @@ func (f *failover) doubtAfter() time.Duration {
 // due returns when to ask a member next.
 func (f *failover) due(endpoint string) time.Duration {
 	if f.quiet && !f.urged && !f.doubt {
-		return f.next[endpoint] + quietDelay
+		return f.next[endpoint] + quietDelay + quietDelay*time.Duration(f.rotation%1000)/1000
 	}
 	return f.next[endpoint]
 }
@@ -221,7 +251,13 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 			f.term, act.elected = in.answer.term, true
 		}
 	}
-	since, waiting := f.asked[f.current]
+	if in.renewed > 0 && f.quiet {
+		f.noteRenewal(now, in.renewed)
+	}
+	if in.late {
+		f.silentFrom = min(f.silentFrom, now)
+	}
+	_, waiting := f.asked[f.current]
 	allowed, broken := f.doubtAfter(), in.broken == f.current
 	if id, known := f.learned[in.reached]; known && f.doubt {
 		f.reached[id] = true
@@ -229,7 +265,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	if in.late && !waiting && !f.alone() {
 		f.urged = true
 	}
-	if !f.alone() && !f.doubt && (broken || waiting && now-since >= allowed) {
+	if !f.alone() && !f.doubt && (broken || waiting && now-f.silentFrom >= allowed) {
 		f.doubt = true
 		f.fails[f.current] = noAnswer
 	}
@@ -246,9 +282,9 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	}
 	act.dropSpares = now >= f.sparesEnd
 	for _, e := range asks {
-		if since, waiting := f.asked[e]; waiting {
+		if _, waiting := f.asked[e]; waiting {
 			if e == f.current && !f.doubt && !f.alone() { // a lone member is never doubted, so that time may be past
-				wake = min(wake, since+allowed)
+				wake = min(wake, f.silentFrom+allowed)
 			}
 			continue
 		}
@@ -257,7 +293,10 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 			continue
 		}
 		f.asked[e] = now
-		f.urged = false
+		if e == f.current {
+			f.urged = false
+			f.silentFrom = now
+		}
 		act.ask = append(act.ask, e)
 		wake = min(wake, now+allowed)
 	}
@@ -302,10 +341,7 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		return ""
 	}
 	if a.term == f.term { // an election says nothing of the pace
-		// It loses a fiftieth for each question that is due in the time since, be the Store quiet or not.
-		lost := min(max((now-took-f.timed)/askEvery, 1), 50)
-		f.slowest = max(took, f.slowest-f.slowest*lost/50)
-		f.timed = now
+		f.notePace(now, took)
 	}
 	if a.endpoint == f.current && f.stale {
 		f.next[f.current] = now // it may have answered on the connection that is lost

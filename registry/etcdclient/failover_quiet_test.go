@@ -24,7 +24,7 @@ func (w *world) renewLate(t *testing.T) {
 func TestQuietFailoverAsksSeldom(t *testing.T) {
 	w := newQuietWorld(1)
 	w.run(t, time.Hour)
-	if n := len(w.questions); n == 0 || n > 80 {
+	if n := len(w.questions); n == 0 || n > int(time.Hour/quietDelay) {
 		t.Errorf("%d questions in an idle hour", n)
 	}
 }
@@ -35,7 +35,7 @@ func TestLateRenewalLeadsToAnotherMemberInTime(t *testing.T) {
 		for before, limit := range map[time.Duration]time.Duration{time.Millisecond: askEvery + silence, 1400 * time.Millisecond: 2700 * time.Millisecond} {
 			w := newQuietWorld(seed)
 			w.takes = func() time.Duration { return before }
-			w.run(t, time.Minute+time.Duration(w.rnd.IntN(20000))*time.Millisecond)
+			w.run(t, 35*time.Second+time.Duration(w.rnd.IntN(10000))*time.Millisecond)
 			w.takes = nil
 			lost, sent := w.member(w.f.current), w.now
 			lost.state = silent
@@ -141,6 +141,31 @@ func TestQuietDoubtAsksNoMoreThanAMajority(t *testing.T) {
 		}
 		if act := f.step(questionLimit, failoverInput{answer: &answer{endpoint: asked[1], err: noAnswer}}); len(act.ask) != 1 {
 			t.Errorf("of %d members it asks %v after a failure", size, act.ask)
+		}
+	}
+}
+
+func TestAnsweredRenewalsExcuseALateQuestionForAWhile(t *testing.T) {
+	for _, renewsOn := range []bool{true, false} {
+		w := newQuietWorld(1)
+		w.run(t, time.Second)
+		w.member("http://a").state = silent
+		w.renewLate(t)
+		w.run(t, w.now+prompt)
+		w.f.step(w.now, failoverInput{renewed: prompt})
+		w.run(t, w.now+2*time.Second)
+		if len(w.questions) != 1 || w.f.doubt {
+			t.Fatalf("although the renewal was answered, it has asked %v; doubt %v", w.questions, w.f.doubt)
+		}
+		if renewsOn { // as a member does whose disk hangs
+			w.f.step(w.now, failoverInput{renewed: time.Millisecond})
+			w.run(t, w.now+vouchLimit)
+		} else {
+			w.renewLate(t)
+			w.run(t, w.now+silence+prompt)
+		}
+		if w.turns != 1 {
+			t.Errorf("renewals go on: %v; turned %d times", renewsOn, w.turns)
 		}
 	}
 }

@@ -51,13 +51,14 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 	// A follower waits 7 s for a renewal that it has passed to a frozen leader, even if there is a new
 	// leader by then. The end of the stream makes the session renew again.
 	stop := context.AfterFunc(k.conns.untilElection(), k.cancel)
-	answered := k.conns.expectAnswer(renewalLateness)
+	began, answered := time.Now(), k.conns.expectAnswer(renewalLateness)
 	res, err := k.stream.Recv()
 	answered()
 	stop()
 	if err != nil {
 		return 0, k.fail(err)
 	}
+	k.conns.tell(connEvent{renewed: time.Since(began)})
 	return time.Duration(res.TTL) * time.Second, nil
 }
 
