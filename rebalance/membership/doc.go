@@ -23,7 +23,8 @@
 //
 // With [Config.Retry], an error in one partition does not end the member. With
 // [Config.RestartWindow], a restart moves no partition. Callers find a partition's owner with
-// [OpenOwners]. Every member obeys muster groups pause and muster groups drain.
+// [OpenOwners]. Every member obeys muster groups pause and muster groups drain. With
+// [Config.Checkpoints], work continues at the number that its previous owner has reported.
 //
 // # The caller's duties
 //

@@ -118,6 +118,7 @@ func (m *Membership) takeSnapshot() {
 	m.callBack(func() { m.work.Snapshot(snapshot, keys) })
 	key, _ := keys.Get(ViewIDs, m.group.ID(m.cfg.ID))
 	m.advance(registration.Seen{Revision: keys.Revision, Key: key, Drain: m.drainIn(m.seat.View, keys)})
+	m.refuseTopicsWithLog()
 	m.step(snapshot)
 }
 
@@ -162,10 +163,12 @@ func (m *Membership) complain(bad []error) {
 func (m *Membership) step(e rebalance.Event) {
 	var begun []*Ownership
 	begin := func() {
-		if len(begun) > 0 {
-			m.callBack(func() { m.work.Begin(begun) })
-			begun = nil
+		if m.cfg.Checkpoints && len(begun) > 0 {
+			m.beginAtCheckpoints(begun)
+		} else {
+			m.beginWork(begun)
 		}
+		begun = nil
 	}
 	for _, a := range m.member.Step(m.store.Now(), e) {
 		switch a.(type) {
@@ -181,6 +184,16 @@ func (m *Membership) step(e rebalance.Event) {
 	m.meter.stepped(m.store.Now(), m.owned)
 	if at, ok := m.member.Wake(); ok {
 		m.timer.Reset(max(at-m.store.Now(), 0))
+	}
+}
+
+// beginWork passes new ownerships to the Work.
+func (m *Membership) beginWork(list []*Ownership) {
+	for _, o := range list {
+		o.withheld = false
+	}
+	if len(list) > 0 {
+		m.callBack(func() { m.work.Begin(list) })
 	}
 }
 
@@ -246,6 +259,7 @@ func (m *Membership) own(a rebalance.Deliver) *Ownership {
 			m.tasks.Go(func() { m.retireToken(o) })
 		})
 	}
+	o.withheld = m.cfg.Checkpoints
 	m.countPartitions(o)
 	m.owned[o.Partition] = o
 	return o
@@ -261,13 +275,16 @@ func (m *Membership) lose(a rebalance.Lose) {
 	delete(m.owned, o.Partition)
 	m.warnings.Happened("partition lost", append(attrs, "reason", a.Reason)...)
 	m.meter.lost()
-	m.callBack(func() { m.work.Lost(o, a.Reason) })
+	if !o.withheld {
+		m.callBack(func() { m.work.Lost(o, a.Reason) })
+	}
 }
 
 // drain waits until the Work has finished with the partition, and only then lets the member
 // release it. The ownership thus outlasts all of the Work's effects.
 func (m *Membership) drain(o *Ownership) {
-	if !m.work.Drain(o) {
+	finished := o.withheld || m.work.Drain(o)
+	if !finished || !m.storeLastCheckpoint(o) {
 		return // the partition was lost, and the member already knows
 	}
 	m.post(func() {
@@ -275,7 +292,9 @@ func (m *Membership) drain(o *Ownership) {
 			return
 		}
 		delete(m.owned, o.Partition)
-		m.callBack(func() { m.work.Revoked(o) })
+		if !o.withheld {
+			m.callBack(func() { m.work.Revoked(o) })
+		}
 		o.cancel()
 		m.step(rebalance.Drained{Partition: o.Partition, Token: o.Token})
 	})

@@ -62,7 +62,13 @@ type Config struct {
 	// Retry makes [Run] call the work function again after an error, instead of leaving the group.
 	// The member keeps the partition and its token. The delay begins at 1 s, and doubles up to 30 s.
 	// After three failures in a row, muster status names the partition and the error.
+	// A panic of the function counts as an error, and its stack is logged.
 	Retry bool
+	// Checkpoints stores one number for each partition, from which its next owner continues; see
+	// [Ownership.Checkpoint] and [Ownership.SetCheckpoint]. Work on a partition begins only when its number
+	// has been read. The topics must have no log: a subscribed topic with a log ends Run with an error.
+	// If a filter selects such a topic, the member owns its partitions without working on them.
+	Checkpoints bool
 	// RestartWindow keeps the member's place for that long after a clean stop. A process with the
 	// same ID then gets the same partitions, and no other partition moves. Nobody works on them in
 	// between. If that process starts first, it waits for this one to stop. RestartWindow needs an
@@ -201,6 +207,8 @@ type Membership struct {
 	// the session under which that list is written to the registry.
 	failing   *retry.Board
 	reporting *registry.Session
+	// checkpoints is nil without Config.Checkpoints.
+	checkpoints *checkpointQueue
 	// hadTopics is set once the group has had partitions to divide.
 	hadTopics bool
 	// history; safe for concurrent use
@@ -433,7 +441,7 @@ func (m *Membership) callBack(f func()) {
 const standingRetry = 100 * time.Millisecond
 
 // ErrLeftBehind means that a stop took longer than Config.LeaveTimeout or ReleaseTimeout, or that
-// a consumer's last commit was denied. The work that was still running has lost its partitions.
+// the last commit or checkpoint was denied. The work that was still running has lost its partitions.
 var ErrLeftBehind = errors.New("stopped before all work had finished; its partitions were lost")
 
 // Run joins the group and drives w until ctx ends. It then drains and releases all
@@ -461,5 +469,9 @@ func (m *Membership) Run(ctx context.Context, w Work) error {
 	m.timer = time.NewTimer(time.Hour)
 	m.meter.opened(w)
 	defer m.close()
+	if m.cfg.Checkpoints {
+		m.checkpoints = newCheckpointQueue()
+		m.tasks.Go(m.writeCheckpoints)
+	}
 	return m.run(ctx)
 }

@@ -27,13 +27,19 @@ type Ownership struct {
 	fenced  func()
 
 	partitions atomic.Int32
+	checkpoint *checkpoint // nil without Config.Checkpoints
+	// withheld is set while the Work does not know of the ownership, because the checkpoint is not read yet.
+	// The loop changes it, but never after the revocation.
+	withheld bool
 }
 
 // NewOwnership returns an ownership that depends on s, for tests of a [Work]. revoke closes
-// its Revoked channel, end cancels its context, and its Fenced method calls fenced.
+// its Revoked channel, end cancels its context, and its Fenced method calls fenced. Its checkpoint is
+// kept only in memory.
 func NewOwnership(s *registry.Session, w rebalance.Want, token int64, fenced func()) (o *Ownership, revoke, end func()) {
 	o = newOwnership(context.Background(), s, w, token)
 	o.fenced = fenced
+	o.checkpoint = newCheckpoint(func() {})
 	return o, o.revoke, o.cancel
 }
 
@@ -76,3 +82,13 @@ func (o *Ownership) Revoked() <-chan struct{} { return o.revoked }
 func (o *Ownership) Fenced() { o.fenced() }
 
 func (o *Ownership) revoke() { o.revokes.Do(func() { close(o.revoked) }) }
+
+// ending reports whether the partition is being released or is lost.
+func (o *Ownership) ending() bool {
+	select {
+	case <-o.revoked:
+		return true
+	default:
+		return !o.Alive()
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,7 +32,8 @@ import (
 // again. If work returns an error, Run leaves the group and returns the first one. With
 // [Config.Retry], Run instead calls work again after a delay, with the same Ownership. Once work's
 // context has ended, an error is only logged, because many libraries report a cancellation with
-// an error of their own.
+// an error of their own. With Retry, a panic of work counts as an error. Without, it ends the process,
+// and names the partition.
 //
 // Two calls for one partition never overlap within a Run, and Run returns only after all
 // calls have. It returns nil if ctx has ended and the member has left cleanly. If that takes
@@ -145,7 +147,7 @@ func (w *workers) callWork(ctx context.Context, o *Ownership) error {
 	if ctx.Err() != nil || !o.Alive() {
 		return nil
 	}
-	switch err := w.work(ctx, o); {
+	switch err := w.catchPanic(ctx, o); {
 	case err == nil, ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))):
 	case !o.Alive():
 		w.log.Warn("work failed after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
@@ -155,6 +157,23 @@ func (w *workers) callWork(ctx context.Context, o *Ownership) error {
 		return err
 	}
 	return nil
+}
+
+// catchPanic calls the work function. With Config.Retry, it turns a panic into an error. Otherwise it panics
+// again with the partition's name, which the operator needs for a pause. The trace still has the first panic.
+func (w *workers) catchPanic(ctx context.Context, o *Ownership) (err error) {
+	defer func() {
+		value := recover()
+		if value == nil {
+			return
+		}
+		if w.failing == nil {
+			panic(fmt.Sprintf("work on %s: %v", safetext.Partition(o.Partition.Topic, o.Partition.Number), value))
+		}
+		err = fmt.Errorf("panic: %v", value)
+		w.log.Error("work panicked", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err, "stack", string(debug.Stack()))
+	}()
+	return w.work(ctx, o)
 }
 
 func (w *workers) Drain(o *Ownership) bool {
