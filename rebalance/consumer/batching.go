@@ -7,6 +7,8 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/batchexec"
 )
 
 // Batching says when [NewBatch] delivers a batch: as soon as it reaches one of these limits.
@@ -18,6 +20,8 @@ type Batching struct {
 	Bytes int
 	// Wait is how long the first record of a batch waits for more. Zero means 1 s.
 	Wait time.Duration
+	// Gate serves muster consume --exec, and may change in any release. Other programs leave it nil.
+	Gate batchexec.Gate
 }
 
 // NewBatch is like [New], but passes the records to h in batches. A batch has at least one record,
@@ -42,6 +46,7 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 	setDefault(&b.Records, 1000)
 	setDefault(&b.Bytes, 4<<20)
 	setDefault(&b.Wait, time.Second)
+	cfg.unwatched = b.Gate != nil
 	c, err := New(cfg, nil)
 	if err != nil {
 		return nil, err
@@ -181,6 +186,12 @@ func (g *gatherer) flush() bool {
 		return true
 	}
 	defer g.forgetBatch()
+	done := g.passGate()
+	if done == nil {
+		b.end(false)
+		return false
+	}
+	defer done()
 	if !b.stands() {
 		b.putBack(true) // a pause may be long, and other partitions may need the memory
 		return true

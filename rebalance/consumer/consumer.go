@@ -164,6 +164,8 @@ type Config struct {
 	// Metrics, if not nil, counts rebalances, records and commits, and has the lag. All members
 	// of a process share one.
 	Metrics *membership.Metrics
+
+	unwatched bool // the work can outlive the process
 }
 
 // A Listener receives a consumer's events. Any of its functions may be nil. They are called
@@ -360,7 +362,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	}
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
-		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
+		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: !c.unwatched, Logger: c.Logger, Metrics: c.Metrics,
 		RestartWindow: c.RestartWindow, Address: c.Address,
 		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused, Missing: c.Listener.Missing}}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -267,7 +268,7 @@ func (d *driver) finished(t *ticket, err error) bool {
 	case err == nil:
 		t.end(true)
 		return true
-	case errors.Is(err, errNotTaken):
+	case errors.Is(err, errNotTaken), errors.Is(err, batchexec.ErrNotStarted):
 		// Nobody took the record, and the partition is being released.
 	case errors.Is(err, ErrStop):
 		o.fail()

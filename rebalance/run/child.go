@@ -18,6 +18,8 @@ const (
 	RestartOnFailure Policy = "restart-on-failure"
 	// Stop makes the member leave the group, so that other members take its partitions.
 	Stop Policy = "stop"
+	// once is for the command of a batch. It never starts again, and gets its grace without a signal.
+	once Policy = "once"
 )
 
 // An ExitError is the failure of the child that has ended [Runner.Run] under the policy [Stop].
@@ -56,9 +58,10 @@ const (
 	childUp                        // started, as far as is known
 	childClosing                   // the child, or what it left behind, has been sent the stop signal
 	childKilling
-	childPausing // to be started again at until
-	childResting // nothing runs, and nothing will under this ownership
-	childOver    // nothing runs, and the ownership has ended
+	childPausing   // to be started again at until
+	childResting   // nothing runs, and nothing will under this ownership
+	childOver      // nothing runs, and the ownership or the batch has ended
+	childFinishing // the command of a batch may run on until its grace ends
 )
 
 // input is what happened to a child.
@@ -99,7 +102,7 @@ func newChild(policy Policy, grace time.Duration) *child {
 
 // wake returns when the next inTick is due.
 func (c *child) wake() (at time.Duration, ok bool) {
-	return c.until, c.state == childClosing || c.state == childPausing
+	return c.until, c.inGrace() || c.state == childPausing
 }
 
 func (c *child) step(now time.Duration, in input) order {
@@ -143,7 +146,7 @@ func (c *child) step(now time.Duration, in input) order {
 		}
 	case inTick:
 		switch {
-		case c.state == childClosing && now >= c.until:
+		case c.inGrace() && now >= c.until:
 			return c.kill()
 		case c.state == childPausing && now >= c.until:
 			return c.begin(now)
@@ -178,8 +181,11 @@ func (c *child) replace(now time.Duration) order {
 
 // running reports whether a process of the child may be running.
 func (c *child) running() bool {
-	return c.state == childUp || c.state == childClosing || c.state == childKilling
+	return c.state == childUp || c.inGrace() || c.state == childKilling
 }
+
+// inGrace reports whether the child's processes are killed at until.
+func (c *child) inGrace() bool { return c.state == childClosing || c.state == childFinishing }
 
 func (c *child) begin(now time.Duration) order {
 	if !c.owned {
@@ -194,7 +200,7 @@ func (c *child) begin(now time.Duration) order {
 // exited stops the processes that the child has left behind. Otherwise they would run beside
 // the restarted child and do the same work twice.
 func (c *child) exited(now time.Duration, in input) order {
-	if c.state != childUp {
+	if c.state != childUp && c.state != childFinishing {
 		return order{}
 	}
 	c.ownEnd, c.failure = !in.ours, in.failure
@@ -202,12 +208,19 @@ func (c *child) exited(now time.Duration, in input) order {
 	if c.ownEnd {
 		c.countFailure(now)
 	}
-	c.state, c.until = childClosing, now+c.grace
+	if c.state == childUp {
+		c.until = now + c.grace
+	}
+	c.state = childClosing
 	return order{term: true}
 }
 
 func (c *child) revoke(now time.Duration) order {
 	c.owned = false
+	if c.state == childUp && c.policy == once {
+		c.state, c.until = childFinishing, now+c.grace
+		return order{}
+	}
 	if c.state == childUp {
 		c.state, c.until = childClosing, now+c.grace
 		return order{term: true}
@@ -232,7 +245,7 @@ func (c *child) kill() order {
 // end decides what follows after the child's last process has ended.
 func (c *child) end(now time.Duration, fatal bool) order {
 	switch {
-	case !c.owned:
+	case !c.owned, c.policy == once:
 		c.state = childOver
 		return order{}
 	case fatal:

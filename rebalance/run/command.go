@@ -6,23 +6,28 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/muster-io/muster/rebalance/membership"
 )
 
 // commandOf returns the child's command line and environment.
-func (r *Runner) commandOf(o *membership.Ownership, partitions int) (args, env []string) {
+func (r *Runner) commandOf(u *unit) (args, env []string) {
+	o, partitions := u.o, u.partitions
 	number, fence := strconv.Itoa(int(o.Partition.Number)), strconv.FormatInt(o.Token, 10)
 	group := r.cfg.Membership.Group
 	replacer := newReplacer("{partition}", number, "{partitions}", strconv.Itoa(partitions), "{topic}", o.Partition.Topic, "{group}", group, "{fence}", fence)
 	for _, arg := range r.cfg.Command {
-		args = append(args, replacer.Replace(arg))
+		if u.batch == nil { // a shell would run what a name brings into its script
+			arg = replacer.Replace(arg)
+		}
+		args = append(args, arg)
 	}
 	ours := map[string]string{
 		"MUSTER_GROUP": group, "MUSTER_TOPIC": o.Partition.Topic, "MUSTER_PARTITION": number,
 		"MUSTER_HOME": strconv.Itoa(int(o.Partition.Home)), "MUSTER_FENCE": fence, "MUSTER_PARTITIONS": strconv.Itoa(partitions),
 		"MUSTER_RUN_GROUP": group, // by which a child's muster knows that MUSTER_GROUP is not meant for it
-		"MUSTER_MEMBER":    r.member.ID(), "MUSTER_STREAM": strconv.Itoa(int(o.Stream)),
+		"MUSTER_MEMBER":    r.id, "MUSTER_STREAM": strconv.Itoa(int(o.Stream)),
+	}
+	if offset, has := r.offsetOf(u); has {
+		ours["MUSTER_OFFSET"] = offset
 	}
 	for _, v := range os.Environ() {
 		// Most programs take the first of two variables of one name.
@@ -35,6 +40,17 @@ func (r *Runner) commandOf(o *membership.Ownership, partitions int) (args, env [
 		env = append(env, name+"="+ours[name])
 	}
 	return args, env
+}
+
+// offsetOf returns the value of MUSTER_OFFSET, and whether the child gets that variable.
+func (r *Runner) offsetOf(u *unit) (value string, has bool) {
+	if u.batch != nil {
+		return strconv.FormatInt(u.batch.offset, 10), true
+	}
+	if n, ok := u.o.Checkpoint(); ok {
+		value = strconv.FormatInt(n, 10)
+	}
+	return value, r.cfg.Membership.Checkpoints
 }
 
 // newReplacer is like strings.NewReplacer, but leaves a placeholder alone after a $. In

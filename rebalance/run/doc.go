@@ -14,6 +14,9 @@
 // the child and all its descendants have ended. If a partition is lost, it kills the child at
 // once.
 //
+// With Checkpoints in [Config.Membership], the main process reads each child's descriptor 3. It takes
+// the last lines before it restarts the child or releases the partition.
+//
 // # The caller's duties
 //
 // Start no other child processes. Run makes the process a subreaper, and may kill any of its

@@ -2,6 +2,7 @@ package run
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"time"
@@ -17,6 +18,7 @@ const answerWait = 20 * time.Second
 type keeper struct {
 	cmd      *exec.Cmd
 	commands *lines
+	pipes    *net.UnixConn // passes the pipes of children
 	reports  chan report   // closed when the watchdog ends
 	ended    chan struct{} // closed when the watchdog has been reaped, and its output copied
 	closing  time.Duration // how long close waits for a silent watchdog before it kills it
@@ -24,10 +26,20 @@ type keeper struct {
 }
 
 // startKeeper starts a watchdog by the given command line.
-func startKeeper(cfg *Config) (*keeper, error) {
+func startKeeper(cfg *Config) (_ *keeper, err error) {
 	if err := becomeSubreaper(); err != nil {
 		return nil, err
 	}
+	pipes, pipesThere, err := socketPair()
+	if err != nil {
+		return nil, fmt.Errorf("start the watchdog: %w", err)
+	}
+	defer func() {
+		pipesThere.Close()
+		if err != nil {
+			pipes.Close()
+		}
+	}()
 	commands, toWatchdog, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("start the watchdog: %w", err)
@@ -39,10 +51,10 @@ func startKeeper(cfg *Config) (*keeper, error) {
 		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
 	defer fromWatchdog.Close()
-	k := &keeper{cmd: exec.Command(cfg.Watchdog[0], cfg.Watchdog[1:]...), commands: newLines(),
+	k := &keeper{cmd: exec.Command(cfg.Watchdog[0], cfg.Watchdog[1:]...), commands: newLines(), pipes: pipes,
 		reports: make(chan report, 100), ended: make(chan struct{}), closing: cfg.limits.closing}
 	k.cmd.Stdout, k.cmd.Stderr, k.cmd.WaitDelay = cfg.Stdout, cfg.Stderr, answerWait
-	k.cmd.ExtraFiles = []*os.File{commandsFD - 3: commands, reportsFD - 3: fromWatchdog}
+	k.cmd.ExtraFiles = []*os.File{commandsFD - 3: commands, reportsFD - 3: fromWatchdog, pipesFD - 3: pipesThere}
 	// In its own session the watchdog is not stopped by a terminal along with the main
 	// process. If it is stopped anyway, SIGCONT wakes it when the main process dies. The
 	// signal is also sent when only this thread ends, which is harmless.
@@ -66,11 +78,28 @@ func startKeeper(cfg *Config) (*keeper, error) {
 	go func() {
 		_ = k.cmd.Wait() // how it ended makes no difference
 		k.commands.close()
+		pipes.Close()
 		<-written
 		close(k.ended)
 		<-read
 	}()
 	return k, nil
+}
+
+// socketPair returns a connection, and its other end for another process.
+func socketPair() (*net.UnixConn, *os.File, error) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	here, there := os.NewFile(uintptr(fds[0]), "socket"), os.NewFile(uintptr(fds[1]), "socket")
+	defer here.Close()
+	conn, err := net.FileConn(here)
+	if err != nil {
+		there.Close()
+		return nil, nil, err
+	}
+	return conn.(*net.UnixConn), there, nil
 }
 
 func (k *keeper) send(c command) { k.commands.send(c) }

@@ -81,6 +81,23 @@ func descendants() (map[int]process, error) {
 	return below, nil
 }
 
+// countChildren returns the number of this process's children, including those that wait to be reaped. That is
+// much cheaper than descendants, but not every kernel offers it. The caller must reap none meanwhile.
+func countChildren() (n int, ok bool) {
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		return 0, false
+	}
+	for _, thread := range threads {
+		data, err := os.ReadFile("/proc/self/task/" + thread.Name() + "/children")
+		if err != nil {
+			return 0, false
+		}
+		n += len(bytes.Fields(data))
+	}
+	return n, true
+}
+
 // signal sends sig to the process, and never to a later one with the same pid.
 func (p process) signal(sig unix.Signal) {
 	fd, err := unix.PidfdOpen(p.pid, 0)

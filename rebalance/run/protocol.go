@@ -22,6 +22,8 @@ type command struct {
 	Start *startCommand `json:"start,omitempty"`
 	Term  uint64        `json:"term,omitempty"`
 	Kill  uint64        `json:"kill,omitempty"`
+	// EndInput says that all input of that child is in its pipe.
+	EndInput uint64 `json:"endInput,omitempty"`
 	// Until sets the time, by boottime, at which each listed child must be killed. Other
 	// children keep their times.
 	Until map[uint64]time.Duration `json:"until,omitempty"`
@@ -43,6 +45,9 @@ type startCommand struct {
 	Env    []string      `json:"env"`
 	Until  time.Duration `json:"until"`
 	Prefix string        `json:"prefix,omitempty"` // of each line that it prints
+	// With one of these, a pipe waits on the watchdog's socket. It becomes stdin or descriptor 3.
+	Input       bool `json:"input,omitempty"`
+	Checkpoints bool `json:"checkpoints,omitempty"`
 	// KeepStdout gives the child the watchdog's stdout even if its reader has left.
 	KeepStdout bool `json:"keepStdout,omitempty"`
 	// Signal asks the child to stop; 0 means SIGTERM. Unless Notice is 0, the watchdog sends it by
@@ -92,6 +97,7 @@ type exitedReport struct {
 	Failure string `json:"failure,omitempty"`
 	Status  int    `json:"status,omitempty"`  // as a shell gives it
 	Overdue bool   `json:"overdue,omitempty"` // it was killed at its deadline
+	Left    int    `json:"left,omitempty"`    // its processes that still run; counted only for a child with input
 }
 
 // lines writes one JSON value on each line. It never blocks the caller, because the reading

@@ -4,6 +4,7 @@ package run
 
 import (
 	"errors"
+	"io"
 	"syscall"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 
 // errPlatform is returned outside Linux, where process groups, subreapers or a clock that
 // runs during suspend are missing.
-var errPlatform = errors.New("muster run needs Linux")
+var errPlatform = errors.New("muster run needs Linux, and so does muster consume --exec")
 
 // Watchdog returns an error, because it needs Linux.
 func Watchdog(func(registry.LeaseID) error) error { return errPlatform }
@@ -28,6 +29,16 @@ func startKeeper(*Config) (*keeper, error) { return nil, errPlatform }
 func (*keeper) send(command) {}
 func (*keeper) kill()        {}
 func (*keeper) close() error { return nil }
+
+type inputPipe struct{}
+
+func (*inputPipe) unread() int { return 0 }
+func (*inputPipe) close()      {}
+
+func (*keeper) startWithInput(*startCommand, []byte) (*inputPipe, error) { return nil, errPlatform }
+func (*keeper) startWithCheckpoints(*startCommand, io.Writer) (func(), error) {
+	return nil, errPlatform
+}
 
 func checkStopSignal(syscall.Signal) error { return nil }
 

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"net"
 	"os/exec"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -23,7 +25,8 @@ import (
 
 // Config configures a [Runner].
 type Config struct {
-	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched.
+	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched. With
+	// Checkpoints, a child finds its checkpoint in MUSTER_OFFSET, and writes new ones as lines to descriptor 3.
 	Membership membership.Config
 	// Command is the program and its arguments. {partition}, {partitions}, {topic}, {group} and
 	// {fence} in them are replaced, except after a $, where they name a shell's variable. A child
@@ -69,9 +72,10 @@ func usualLimits() limits {
 // call Run once.
 type Runner struct {
 	cfg    Config
-	path   string // of the program; empty where it depends on the partition
-	counts bool   // the command line has {partitions}
-	member *membership.Membership
+	path   string                 // of the program; empty where it depends on the partition
+	counts bool                   // the command line has {partitions}
+	member *membership.Membership // nil under ForBatches
+	id     string                 // of the member
 	log    *slog.Logger
 	posts  chan func()
 	ended  chan struct{} // closed when Run takes no more posts
@@ -99,6 +103,7 @@ type Runner struct {
 	sweeping bool
 	hurried  bool
 	stop     context.CancelFunc
+	stopping <-chan struct{} // closed when the member is to leave
 	err      error
 }
 
@@ -110,6 +115,8 @@ type unit struct {
 	drained chan struct{} // closed when the child has ended for good; nil if nobody waits
 	// partitions is the number of partitions that its last process was told; 0 before the first.
 	partitions int
+	batch      *batch // nil unless the child is the command of one batch
+	closePipe  func() // nil unless its process has input or checkpoints
 }
 
 // sentFeed is the number of a feed, and the earliest deadline in it.
@@ -133,9 +140,6 @@ const (
 	// killMargin is how long before the session's deadline a child is killed, so that it is
 	// dead by then.
 	killMargin = 100 * time.Millisecond
-	// leaveMargin is how long killed children may take to disappear after the grace period.
-	// After that a stop reports the partitions as lost.
-	leaveMargin = 20 * time.Second
 )
 
 // New checks cfg and returns a Runner that has not joined the group yet.
@@ -143,8 +147,7 @@ func New(cfg Config) (*Runner, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	r := &Runner{posts: make(chan func()), ended: make(chan struct{}), starting: map[uint64]bool{}, units: map[*unit]struct{}{},
-		byID: map[uint64]*unit{}, turns: map[registry.Partition][]*unit{}, timer: time.NewTimer(time.Hour), reporter: newReporter(cfg.Membership.Group)}
+	r := newRunner(cfg)
 	registered := cfg.Membership.Listener.Registered
 	cfg.Membership.Listener.Registered = func(id string, lease registry.LeaseID) {
 		r.post(func() { r.holds(lease) })
@@ -156,11 +159,31 @@ func New(cfg Config) (*Runner, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.cfg, r.member, r.log = cfg, m, m.Logger()
+	r.member = m
 	r.counts = countsPartitions(cfg.Command)
-	r.warnings = reporting.NewWarnings(r.log)
-	r.losses = losses{log: r.log, queue: logqueue.Of(cfg.Membership.Logger)}
+	r.nameMember(m.ID(), m.Logger())
 	return r, nil
+}
+
+func newRunner(cfg Config) *Runner {
+	return &Runner{
+		cfg:      cfg,
+		posts:    make(chan func()),
+		ended:    make(chan struct{}),
+		starting: map[uint64]bool{},
+		units:    map[*unit]struct{}{},
+		byID:     map[uint64]*unit{},
+		turns:    map[registry.Partition][]*unit{},
+		timer:    time.NewTimer(time.Hour),
+		reporter: newReporter(cfg.Membership.Group),
+	}
+}
+
+// nameMember tells the Runner the member's id, and the log that has it.
+func (r *Runner) nameMember(id string, log *slog.Logger) {
+	r.id, r.log = id, log
+	r.warnings = reporting.NewWarnings(log)
+	r.losses = losses{log: log, queue: logqueue.Of(r.cfg.Membership.Logger)}
 }
 
 // ID returns the member's id in the registry.
@@ -207,7 +230,7 @@ func (c *Config) complete() error {
 	if c.limits == (limits{}) {
 		c.limits = usualLimits()
 	}
-	c.Membership.LeaveTimeout = c.Grace + leaveMargin
+	c.Membership.LeaveTimeout = c.Grace + batchexec.LeaveMargin
 	// A daemon would revoke the lease as soon as this process dies, while children may still
 	// run. The watchdog revokes it after it has killed them.
 	c.Membership.Watched = false
@@ -229,6 +252,11 @@ func maxLeaseGrace(timeout time.Duration) time.Duration {
 // With [Config.Prefix], Run finally waits until the children's last lines are written. Once ctx has
 // ended, it gives up on a reader that takes nothing for 5 s, or needs more than 20 s.
 func (r *Runner) Run(ctx context.Context) error {
+	return r.supervise(ctx, func(ctx context.Context) error { return r.member.Run(ctx, work{r, r.reporter}) })
+}
+
+// supervise looks after the watchdog and the children while runMember runs, and until all children have ended.
+func (r *Runner) supervise(ctx context.Context, runMember func(context.Context) error) error {
 	defer close(r.ended)
 	if !strings.Contains(r.cfg.Command[0], "{") {
 		path, err := exec.LookPath(r.cfg.Command[0])
@@ -243,10 +271,11 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 	stopped := ctx.Done()
 	ctx, r.stop = context.WithCancel(ctx)
+	r.stopping = ctx.Done()
 	defer r.warnings.Flush()
 	defer r.stop()
 	left := make(chan error, 1)
-	go func() { left <- r.member.Run(ctx, work{r, r.reporter}) }()
+	go func() { left <- runMember(ctx) }()
 	feed := time.NewTicker(feedPause)
 	defer feed.Stop()
 	defer r.timer.Stop()
@@ -361,13 +390,19 @@ func (r *Runner) Begin(list []*membership.Ownership) {
 		for _, o := range list {
 			u := &unit{o: o, child: newChild(r.cfg.OnExit, r.cfg.Grace)}
 			u.child.leaseGrace = r.cfg.LeaseGrace
-			r.units[u] = struct{}{}
-			r.turns[o.Partition] = append(r.turns[o.Partition], u)
-			if r.turns[o.Partition][0] == u {
-				r.step(u, input{kind: inTurn})
-			}
+			r.addUnit(u)
 		}
 	})
+}
+
+// addUnit lets a unit start after the earlier ones of its partition.
+func (r *Runner) addUnit(u *unit) {
+	p := u.o.Partition
+	r.units[u] = struct{}{}
+	r.turns[p] = append(r.turns[p], u)
+	if r.turns[p][0] == u {
+		r.step(u, input{kind: inTurn})
+	}
 }
 
 // Drain implements membership.Work.
@@ -424,6 +459,9 @@ func (u *unit) attrs() []any {
 
 // step passes an event to a child's state machine, and carries out the resulting order.
 func (r *Runner) step(u *unit, in input) {
+	if u.child.state == childOver {
+		return // Exec may be reading the result
+	}
 	if in.failure != "" && !in.ours && (in.kind == inFailed || u.child.state == childUp) {
 		r.reporter.failures.Inc()
 	}
@@ -513,12 +551,17 @@ func (r *Runner) startSome() {
 }
 
 func (r *Runner) start(u *unit) {
+	if u.batch != nil && !r.mayStartBatch(u.o) {
+		u.batch.refused = true
+		r.step(u, input{kind: inFailed, ours: true})
+		return
+	}
 	if r.keeper == nil {
 		r.step(u, input{kind: inFailed, ours: true})
 		return
 	}
 	u.partitions = u.o.Partitions()
-	args, env := r.commandOf(u.o, u.partitions)
+	args, env := r.commandOf(u)
 	path := r.path
 	if path == "" {
 		var err error
@@ -531,14 +574,34 @@ func (r *Runner) start(u *unit) {
 	if len(r.byID) == 0 {
 		r.trusted = s.Until
 	}
-	s.KeepStdout = r.cfg.OnExit == Stop // so the run ends with its reader, as in a pipeline
+	s.KeepStdout = r.cfg.OnExit == Stop || u.batch != nil // so the run ends with its reader, as in a pipeline
 	if r.cfg.Prefix {
 		s.Prefix = u.o.Partition.Topic + " " + u.o.Partition.Name() + " "
 	}
 	r.lastID++
 	s.ID, u.id = r.lastID, r.lastID
 	r.byID[u.id], r.starting[u.id] = u, true
-	r.send(command{Start: s})
+	if err := r.sendStart(u, s); err != nil {
+		r.logOf(u).Warn("child not started", "error", err)
+		watchdogEnded := errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, net.ErrClosed)
+		r.step(r.drop(u.id), input{kind: inFailed, failure: err.Error(), ours: watchdogEnded})
+	}
+}
+
+// sendStart asks the watchdog for the unit's process, with the pipe that it needs.
+func (r *Runner) sendStart(u *unit, s *startCommand) (err error) {
+	switch {
+	case u.batch != nil:
+		u.batch.stdin, err = r.keeper.startWithInput(s, u.batch.input)
+		if err == nil {
+			u.closePipe = u.batch.stdin.close
+		}
+	case r.cfg.Membership.Checkpoints:
+		u.closePipe, err = r.keeper.startWithCheckpoints(s, r.checkpointLinesOf(u))
+	default:
+		r.send(command{Start: s})
+	}
+	return err
 }
 
 // take handles a report from the watchdog.
@@ -548,7 +611,7 @@ func (r *Runner) take(p report) {
 	case p.Started != nil:
 		delete(r.starting, p.Started.ID)
 		r.losses.noteStart(p.Started)
-		if u := r.byID[p.Started.ID]; u != nil {
+		if u := r.byID[p.Started.ID]; u != nil && u.batch == nil {
 			r.logOf(u).Info("child started", "pid", p.Started.PID)
 		}
 	case p.Failed != nil:
@@ -592,6 +655,8 @@ func (r *Runner) noteExit(u *unit, e *exitedReport) {
 	switch {
 	case e.Overdue:
 		r.warnings.Happened("child was killed: the lease could not be renewed in time", u.attrs()...)
+	case u.batch != nil:
+		r.noteBatchExit(u, e)
 	case u.child.state == childUp:
 		r.logOf(u).Warn("child ended by itself", "how", how)
 	default:
@@ -604,8 +669,13 @@ func (r *Runner) drop(id uint64) *unit {
 	delete(r.starting, id)
 	u := r.byID[id]
 	delete(r.byID, id)
-	if u != nil {
-		u.id = 0
+	if u == nil {
+		return nil
+	}
+	u.id = 0
+	if u.closePipe != nil {
+		u.closePipe() // takes the last checkpoints, before a restart or a release
+		u.closePipe = nil
 	}
 	return u
 }

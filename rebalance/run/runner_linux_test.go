@@ -372,7 +372,7 @@ func TestCommandOf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	args, env := r.commandOf(&membership.Ownership{Partition: registry.Partition{Topic: "t", Home: 2, Number: 3}, Stream: 1, Token: 4}, 12)
+	args, env := r.commandOf(&unit{o: &membership.Ownership{Partition: registry.Partition{Topic: "t", Home: 2, Number: 3}, Stream: 1, Token: 4}, partitions: 12})
 	if want := []string{"x", "t/3", "g 4 {other}", "12 ${partitions} ${partition}"}; !slices.Equal(args, want) {
 		t.Errorf("arguments are %q, want %q", args, want)
 	}

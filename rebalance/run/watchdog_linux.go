@@ -24,6 +24,7 @@ import (
 const (
 	commandsFD = 3
 	reportsFD  = 4
+	pipesFD    = 5
 )
 
 // The pause between scans for an ending child's processes doubles between these bounds. It
@@ -67,6 +68,8 @@ type watched struct {
 	dying   bool          // all its processes must be killed
 	overdue bool
 	empty   bool // the last scan found no process
+	// input is the writing end of its stdin, which is closed at EndInput; nil for a child without input.
+	input *os.File
 }
 
 // Watchdog is the main function of the watchdog process. It serves the process that started
@@ -106,6 +109,7 @@ func guard(revoke func(registry.LeaseID) error, unclear time.Duration) error {
 	w.timer = os.NewFile(uintptr(w.timerFD), "timer")
 	unix.CloseOnExec(commandsFD)
 	unix.CloseOnExec(reportsFD)
+	unix.CloseOnExec(pipesFD)
 	reported := make(chan struct{})
 	go func() { // in a goroutine, because the reader may be stopped
 		defer close(reported)
@@ -180,6 +184,9 @@ func (w *watchdog) obey(c *command) {
 			p.until = until
 		}
 	}
+	if p := w.children[c.EndInput]; p != nil {
+		p.input.Close()
+	}
 	if p := w.children[c.Term]; p != nil {
 		w.askToStop(p)
 	}
@@ -215,7 +222,32 @@ func (w *watchdog) askToStop(p *watched) {
 	w.asked = append(w.asked, p)
 }
 
+// start starts a child, with the pipe that it is to have.
 func (w *watchdog) start(s *startCommand) {
+	if !s.Input && !s.Checkpoints {
+		w.fork(s, w.null)
+		return
+	}
+	reader, writer, err := receivePipe()
+	if err != nil {
+		w.reports.send(report{Failed: &failedReport{ID: s.ID, Error: err.Error()}})
+		return
+	}
+	defer reader.Close()
+	if s.Checkpoints {
+		w.fork(s, w.null, writer.Fd())
+	} else {
+		w.fork(s, reader)
+	}
+	if p := w.children[s.ID]; p != nil && s.Input {
+		p.input = writer
+	} else {
+		writer.Close()
+	}
+}
+
+// fork starts a child's process, and reports the result. extra has the descriptors from 3 on.
+func (w *watchdog) fork(s *startCommand, stdin *os.File, extra ...uintptr) {
 	if boottime() >= s.Until-s.Notice {
 		w.reports.send(report{Failed: &failedReport{ID: s.ID, Error: "its deadline had passed", Late: true}})
 		return
@@ -227,7 +259,7 @@ func (w *watchdog) start(s *startCommand) {
 		var pid int
 		pid, err = syscall.ForkExec(s.Path, s.Args, &syscall.ProcAttr{
 			Env:   append(s.Env, fmt.Sprintf("%s=%d-%d", childVariable, os.Getpid(), s.ID)),
-			Files: []uintptr{w.null.Fd(), out.child.Fd(), errOut.child.Fd()},
+			Files: append([]uintptr{stdin.Fd(), out.child.Fd(), errOut.child.Fd()}, extra...),
 			Sys:   &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL},
 		})
 		if err == nil {
@@ -323,8 +355,35 @@ func (w *watchdog) noteExits() {
 		p.exited = true
 		w.pause = 0
 		failure, status := failureOf(&info)
-		w.reports.send(report{Exited: &exitedReport{ID: p.id, Failure: failure, Status: status, Overdue: p.overdue}})
+		exit := &exitedReport{ID: p.id, Failure: failure, Status: status, Overdue: p.overdue}
+		// The next batch waits for this one, so a command that has left nothing behind skips the scans.
+		gone := p.input != nil && w.hasNoOrphans()
+		if p.input != nil && !gone {
+			left, _, _ := w.find() // lookAfter meets the same error
+			exit.Left = len(left[p.id])
+		}
+		w.reports.send(report{Exited: exit})
+		if gone {
+			w.reap(p)
+		}
 	}
+}
+
+// hasNoOrphans reports whether the watchdog has certainly adopted no process. A child that has exited then
+// has no descendants, because the kernel passes them to the watchdog before it reports the exit.
+func (w *watchdog) hasNoOrphans() bool {
+	n, ok := countChildren()
+	return ok && n == len(w.children)
+}
+
+// reap forgets a child of which nothing is left.
+func (w *watchdog) reap(p *watched) {
+	_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
+	if p.input != nil {
+		p.input.Close()
+	}
+	delete(w.children, p.id)
+	w.reports.send(report{Gone: p.id})
 }
 
 // exitOf returns the process that has exited, and its status or signal.
@@ -415,9 +474,7 @@ func (w *watchdog) settle(p *watched, empty bool) {
 		w.pause = minLookPause
 		_ = unix.Kill(-p.pid, unix.SIGKILL)
 	default:
-		_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
-		delete(w.children, p.id)
-		w.reports.send(report{Gone: p.id})
+		w.reap(p)
 	}
 }
 

@@ -698,6 +698,18 @@ func TestRunDone(t *testing.T) {
 	}
 }
 
+// askAgain repeats a signal until the member takes it for a second request to stop.
+func (m *member) askAgain(sig syscall.Signal) {
+	m.g.t.Helper()
+	m.g.eventually("the member does not hurry", func() bool {
+		hurried := m.err.Contains("second signal")
+		if !hurried {
+			m.signal(sig)
+		}
+		return hurried
+	})
+}
+
 // The second signal ends the grace.
 func TestRunSecondSignal(t *testing.T) {
 	parallel(t)
@@ -712,7 +724,7 @@ func TestRunSecondSignal(t *testing.T) {
 	g.eventually("not all are up", all(".up."))
 	m.signal(syscall.SIGINT)
 	g.eventually("not all are asked", all(".asked."))
-	m.signal(syscall.SIGINT)
+	m.askAgain(syscall.SIGINT)
 	if status := m.wait(); status != 0 {
 		t.Errorf("exit status %d", status)
 	}

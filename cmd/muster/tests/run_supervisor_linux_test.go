@@ -255,10 +255,26 @@ func TestRunStopsGracefullyAtQuit(t *testing.T) {
 	g.awaitFiles("up")
 	m.signal(syscall.SIGQUIT)
 	g.awaitFiles("asked")
-	m.stopWith(syscall.SIGQUIT)
+	m.askAgain(syscall.SIGQUIT)
+	m.finish()
 	if !m.err.Contains("second signal") {
 		t.Error("the log does not say why the children were killed")
 	}
+}
+
+func TestRunTakesTwoSignalsAtOnceForOneRequest(t *testing.T) {
+	parallel(t)
+	g := newRunGroup(t)
+	m := g.run("--grace", "1h", "--", "sh", "-c", slowToStop)
+	g.awaitFiles("up")
+	m.freeze(func(int) bool { return true }) // so that both arrive together, however slow this test is
+	m.signal(syscall.SIGINT)
+	m.signal(syscall.SIGTERM)
+	m.signal(syscall.SIGCONT)
+	g.awaitFiles("asked")
+	write(t, g.journal+".end", "")
+	m.finish()
+	g.awaitFiles("ended")
 }
 
 func TestRunDoesNotCountAHangupAsTheFirstSignal(t *testing.T) {
@@ -331,7 +347,7 @@ func TestRunDoesNotSteerItsChildrensMuster(t *testing.T) {
 	consume := fmt.Sprintf("/proc/%d/exe consume seeds -e%s", os.Getpid(), at)
 	script := "set -e; " + consume + " -p {partition}; MUSTER_GROUP=own " + consume + " --from-beginning; " + consume + " --from-beginning -g $MUSTER_GROUP-too"
 	status, stdout, stderr := call(t, "run", "-g", "g", "-t", "one", "--session-timeout", runTTL, "--on-exit", "stop", "--etcd-endpoints", endpoint, "--", "sh", "-c", script)
-	if status != 0 || strings.Count(stdout, "input\n") != 3 {
+	if status != 0 || strings.Count(stdout, "input\n") != 3 || strings.Count(stderr, "MUSTER_GROUP is ignored") != 1 {
 		t.Errorf("status %d, %s%s", status, stdout, stderr)
 	}
 	for group, want := range map[string]int{"g": 0, "own": 1, "g-too": 1} {

@@ -83,7 +83,9 @@ echo hello | muster produce orders -p 2 -H source=test`,
 # Print the last 10 records of each partition, and exit
 muster consume orders --tail 10 -e
 # Read as a member of a group, and commit
-muster consume orders --group shop --from-beginning`,
+muster consume orders --group shop --from-beginning
+# Commit only what a program has finished
+muster consume orders --group shop --exec ./ship-all`,
 
 	"muster run": `
 # Run one worker for each partition that this member owns

@@ -8,11 +8,13 @@ import (
 	"os/signal"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/muster-io/muster/cmd/muster/internal/commands/run"
+	"github.com/muster-io/muster/cmd/muster/internal/process"
 	"github.com/muster-io/muster/internal/base/logqueue"
 )
 
@@ -31,8 +33,8 @@ func Main() {
 // catchSignals returns a context that ends with the first SIGINT, SIGTERM or SIGHUP.
 func catchSignals() context.Context {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	// After the first of these signals the default is back: a second one ends the process.
-	context.AfterFunc(ctx, stop)
+	// After the first request to stop the default is back: a second one ends the process.
+	context.AfterFunc(ctx, func() { time.AfterFunc(process.OneRequest, stop) })
 	// SIGHUP does not count, and stays caught to the end, because a terminal that closes may send two,
 	// and systemd may send one with SIGTERM. Under nohup it stays ignored.
 	if !signal.Ignored(syscall.SIGHUP) {

@@ -91,6 +91,13 @@ func Notice(c *cli.Context, format string, args ...any) {
 	fmt.Fprintln(w, terminal.WrapLine(safetext.Escape(profile.Commands(c).Complete(fmt.Sprintf(format, args...))), terminal.Width(w)))
 }
 
+// NoticeIgnoredGroup tells a child of muster run that its command has no group, in spite of MUSTER_GROUP.
+func NoticeIgnoredGroup(c *cli.Context) {
+	if cmdline.GroupEnv() == nil && !c.IsSet("group") {
+		Notice(c, `MUSTER_GROUP is ignored, because it names the group of the parent process; to use that group, pass --group "$MUSTER_GROUP"`)
+	}
+}
+
 // IsBrief reports whether a table may leave out its minor columns. In a pipe it is complete.
 func IsBrief(c *cli.Context) bool {
 	return c.String("output") == Table && terminal.Is(c.App.Writer)

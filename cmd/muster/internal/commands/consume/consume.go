@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/member"
@@ -40,7 +41,7 @@ func Command() *cli.Command {
 		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e, else none",
 			Usage: "give up with status 1 after this long without progress; 0 means never"},
-		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; also the member's weight"},
+		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; with --exec, how many commands run at a time; also the member's weight"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
 		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
@@ -55,14 +56,23 @@ func Command() *cli.Command {
 		Name:      "consume",
 		Usage:     "print the records of topics, alone or as a member of a group",
 		ArgsUsage: "[TOPIC...]",
-		Flags:     slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
-		Action:    cmdline.UntilStopped(consume),
+		Flags:     slices.Concat(flags, execFlags(), settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
+		Action: func(c *cli.Context) error {
+			if c.IsSet("exec") {
+				return children.StopAtQuit(cmdline.UntilStopped(consume))(c)
+			}
+			return cmdline.UntilStopped(consume)(c)
+		},
 	}
 }
 
 func consume(c *cli.Context) error {
+	output.NoticeIgnoredGroup(c)
 	cfg, err := consumerConfig(c)
 	if err != nil {
+		return err
+	}
+	if err := checkExecFlags(c, cfg); err != nil {
 		return err
 	}
 	place, err := reading.ParsePlace(c, cfg)
@@ -197,12 +207,17 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	// ends with the first of two results, and leaves such a Run to the exit of the process.
 	ended := make(chan error, 2)
 	cfg.Listener.Left = func(err error) {
-		if p.Writing.Load() {
+		if p.Writing.Load() && !c.IsSet("exec") {
 			ended <- fmt.Errorf("stdout is blocked, so a record was neither written nor committed: %w", cmp.Or(err, membership.ErrLeftBehind))
 		}
 	}
 	progress := reading.NewProgress(&cfg, &p.Output)
-	if cons, err = consumer.New(cfg, p.print); err != nil {
+	newConsumer := newPrintingConsumer
+	if c.IsSet("exec") {
+		newConsumer = newExecConsumer
+	}
+	cons, run, err := newConsumer(ctx, c, cfg, p)
+	if err != nil {
 		return err
 	}
 	if watchesReading(c) {
@@ -234,7 +249,7 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 			}
 		})
 	}
-	go func() { ended <- cons.Run(ctx) }()
+	go func() { ended <- run() }()
 	err = <-ended
 	p.stop()
 	watchers.Wait()

@@ -31,3 +31,20 @@ func onClosedPipe(ctx context.Context, out io.Writer, stop func()) {
 		}
 	}
 }
+
+// abandonedBytes returns how much is left in out, if that is a pipe without a reader.
+func abandonedBytes(out io.Writer) int64 {
+	f, ok := out.(*os.File)
+	if !ok {
+		return 0
+	}
+	if info, err := f.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
+		return 0
+	}
+	fds := []unix.PollFd{{Fd: int32(f.Fd())}}
+	if _, err := unix.Poll(fds, 0); err != nil || fds[0].Revents&unix.POLLERR == 0 {
+		return 0
+	}
+	n, _ := unix.IoctlGetUint32(int(fds[0].Fd), unix.TIOCINQ) // FIONREAD
+	return int64(n)
+}

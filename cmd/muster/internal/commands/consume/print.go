@@ -33,6 +33,8 @@ type recordPrinter struct {
 	mu   sync.Mutex
 	left int64 // records to print
 	line []byte
+	// written counts the bytes of consumed records, and torn those of records whose write has failed.
+	written, torn int64
 }
 
 func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
@@ -48,7 +50,7 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 		if p.format, err = records.ParseFormat(c.String("format")); err != nil {
 			return nil, cmdline.WrongUse("--format: %w", err)
 		}
-		if terminal.Is(p.out) {
+		if terminal.Is(p.out) && !c.IsSet("exec") {
 			p.format = p.format.Escaped()
 		}
 	case form != output.JSON:
@@ -59,6 +61,28 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 		p.format = records.Format{records.AppendRecordJSON}
 	}
 	return p, nil
+}
+
+// newPrintingConsumer returns a consumer that writes to stdout, and the function that runs it until ctx ends.
+func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
+	cons, err := consumer.New(cfg, p.print)
+	return cons, func() error {
+		err := cons.Run(ctx)
+		if c.IsSet("group") && !cfg.ManualCommit {
+			p.warnOfUnread(c)
+		}
+		return err
+	}, err
+}
+
+// warnOfUnread says that the reader of a pipe has left without records that count as consumed.
+func (p *recordPrinter) warnOfUnread(c *cli.Context) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if unread := min(abandonedBytes(p.out)-p.torn, p.written); unread > 0 {
+		output.Notice(c, "warning: the pipe's reader has left %d bytes of committed records unread, so the group skips those records; "+
+			"--exec commits a record only when your command has finished it", unread)
+	}
 }
 
 func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
@@ -78,11 +102,13 @@ func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
 	if !r.Owned() {
 		return consumer.ErrNotOwned
 	}
-	if _, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
+	if n, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
+		p.torn += int64(n)
 		return consumer.ErrStop
 	} else if err != nil {
 		return err
 	}
+	p.written += int64(len(line))
 	p.Printed.Add(1)
 	p.left--
 	if p.left == 0 {

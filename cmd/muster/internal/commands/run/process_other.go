@@ -6,5 +6,3 @@ import "syscall"
 
 // parseSignal takes any text, because the Runner refuses the platform.
 func parseSignal(string) (syscall.Signal, error) { return 0, nil }
-
-func reapOrphans() (stop func()) { return func() {} }

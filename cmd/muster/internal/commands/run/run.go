@@ -5,15 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
-	"os/signal"
 	"slices"
-	"syscall"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/member"
@@ -27,10 +23,7 @@ import (
 )
 
 // WatchdogCommandName is the hidden command by which muster run starts its second process.
-const WatchdogCommandName = "run-watchdog"
-
-// defaultGrace is --grace.
-const defaultGrace = 10 * time.Second
+const WatchdogCommandName = children.WatchdogCommandName
 
 // Command returns muster run.
 func Command() *cli.Command {
@@ -39,11 +32,12 @@ func Command() *cli.Command {
 		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions the group shares; may be repeated"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many shares of the partitions this member gets"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions, as for muster consume (default: range)"},
-		&cli.DurationFlag{Name: "grace", Value: defaultGrace, Usage: "how long a child has to stop after the stop signal, before it is killed"},
+		&cli.DurationFlag{Name: "grace", Value: children.DefaultGrace, Usage: "how long a child has to stop after the stop signal, before it is killed"},
 		&cli.StringFlag{Name: "stop-signal", Value: "TERM", Usage: "`SIGNAL` that asks a child to stop, by name or number"},
 		&cli.DurationFlag{Name: "lease-grace", DefaultText: "0, only kill", Usage: "send the stop signal this long before a lease that is not renewed ends; up to half of --session-timeout"},
 		&cli.StringFlag{Name: "on-exit", Value: string(runner.Restart), Usage: "when a child ends by itself: restart, restart-on-failure or stop"},
 		&cli.BoolFlag{Name: "preserve-status", Usage: "with --on-exit stop, exit with the failed child's status instead of 1"},
+		&cli.BoolFlag{Name: "checkpoints", Usage: "store the number that a child last wrote as a line to descriptor 3, and pass it to the partition's next child in MUSTER_OFFSET; for topics without a log"},
 		&cli.BoolFlag{Name: "prefix", Usage: "begin each line that a child prints with its topic and partition"},
 		&cli.DurationFlag{Name: "session-timeout", DefaultText: "6s", Usage: "time after which a silent member loses its partitions, 2s to 60s"},
 		settings.MemberHTTPFlag(),
@@ -55,7 +49,7 @@ func Command() *cli.Command {
 		Usage:     "join a group and run a command for each owned partition",
 		ArgsUsage: "-- COMMAND [ARGUMENT...]; {partition}, {partitions}, {topic}, {group} and {fence} are replaced",
 		Flags:     slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
-		Action:    stopAtQuit(cmdline.UntilStopped(runChildren)),
+		Action:    children.StopAtQuit(cmdline.UntilStopped(runChildren)),
 	}
 }
 
@@ -86,27 +80,6 @@ func revoke(c *cli.Context, lease registry.LeaseID) error {
 	})
 }
 
-// watchdogArguments has the watchdog find the registry as c does.
-func watchdogArguments(c *cli.Context) []string {
-	args := []string{"/proc/self/exe", WatchdogCommandName}
-	for _, f := range profile.RegistryFlags(profile.DefaultEndpoint) {
-		if name := f.Names()[0]; c.IsSet(name) {
-			args = append(args, "--"+name, c.String(name))
-		}
-	}
-	return args
-}
-
-// stopAtQuit lets SIGQUIT end the action's context, because an image may have it as its stop signal.
-func stopAtQuit(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		ctx, stop := signal.NotifyContext(c.Context, syscall.SIGQUIT)
-		defer stop()
-		c.Context = ctx
-		return action(c)
-	}
-}
-
 // validate is cfg.Validate with the flag's name in the error. It adds one flag at a time to find it.
 func validate(cfg runner.Config) error {
 	part := runner.Config{Command: cfg.Command, Watchdog: cfg.Watchdog, Membership: cfg.Membership}
@@ -131,6 +104,7 @@ func validate(cfg runner.Config) error {
 }
 
 func runChildren(c *cli.Context) error {
+	output.NoticeIgnoredGroup(c)
 	if err := cmdline.Required(c, "group", "topic"); err != nil {
 		return err
 	}
@@ -139,7 +113,7 @@ func runChildren(c *cli.Context) error {
 		return cmdline.WrongUse("want a command after --; see: %s --help", c.Command.HelpName)
 	}
 	cfg := runner.Config{Command: command, Grace: c.Duration("grace"), OnExit: runner.Policy(c.String("on-exit")), Prefix: c.Bool("prefix"),
-		Watchdog: watchdogArguments(c), Stdout: c.App.Writer, Stderr: output.ChildStderr(c), LeaseGrace: c.Duration("lease-grace")}
+		Watchdog: children.WatchdogArguments(c), Stdout: c.App.Writer, Stderr: output.ChildStderr(c), LeaseGrace: c.Duration("lease-grace")}
 	var err error
 	if cfg.StopSignal, err = parseSignal(c.String("stop-signal")); err != nil {
 		return cmdline.WrongUse("--stop-signal: %w", err)
@@ -157,13 +131,14 @@ func runChildren(c *cli.Context) error {
 	cfg.Membership = membership.Config{Group: c.String("group"), ID: c.String("id"), SessionTimeout: c.Duration("session-timeout"),
 		Subscription: membership.Subscription{Topics: topics}, Strategies: member.StrategyNames(c.String("strategy"))}
 	cfg.Membership.RestartWindow, cfg.Membership.Address = c.Duration("restart-window"), c.String("advertise")
+	cfg.Membership.Checkpoints = c.Bool("checkpoints")
 	if cfg.Membership.RestartWindow > 0 && cfg.Membership.ID == "" {
 		return cmdline.WrongUse("--restart-window needs --id")
 	}
 	if err := validate(cfg); err != nil {
 		return err
 	}
-	defer reapOrphans()()
+	defer children.ReapOrphans()()
 	c.Context = outwait.Allow(c.Context)
 	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
@@ -180,34 +155,11 @@ func runChildren(c *cli.Context) error {
 			return err
 		}
 		defer stop()
-		defer hurryAtSecondSignal(r, cl.Log)()
+		defer children.HurryAtSecondSignal(r.Hurry, cl.Log)()
 		return cl.ExplainRefusal(ctx, cfg.Membership.Group, r.Run(ctx))
 	})
 	if exit, ok := errors.AsType[*runner.ExitError](err); ok && exit.Status != 0 && c.Bool("preserve-status") {
 		return &cmdline.StatusError{Err: err, Status: exit.Status}
 	}
 	return err
-}
-
-// hurryAtSecondSignal ends the grace of the children at the second SIGINT, SIGTERM or SIGQUIT, until
-// release. After that, another SIGINT or SIGTERM ends the process. SIGHUP does not count, because it
-// often comes together with one of them.
-func hurryAtSecondSignal(r *runner.Runner, log *slog.Logger) (release func()) {
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		<-signals
-		if second, ok := <-signals; ok {
-			signal.Stop(signals)
-			log.Warn("killing the children because of a second signal", "signal", second.String())
-			r.Hurry()
-		}
-	}()
-	return func() {
-		signal.Stop(signals)
-		close(signals)
-		<-ended
-	}
 }

@@ -1,0 +1,220 @@
+package tests
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// execGroup is the group g of muster consume --exec, with a daemon of its own and the topic t.
+type execGroup struct {
+	*runGroup
+	store registry.Store
+	at    string
+}
+
+// newExecGroup writes the same lines to each partition.
+func newExecGroup(t *testing.T, partitions int, lines string) *execGroup {
+	parallel(t)
+	d, st := startDaemon(t, daemonConfig(t))
+	g := &execGroup{&runGroup{t: t, journal: filepath.Join(t.TempDir(), "journal")}, st, " --etcd-endpoints " + d.EtcdEndpoints()[0]}
+	t.Cleanup(func() { g.eventually("processes are left behind", func() bool { return len(g.processes()) == 0 }) })
+	mustCall(t, 0, fmt.Sprint("topics create t --partitions ", partitions, g.at))
+	for p := range partitions {
+		if status, _, stderr := feed(t, lines, strings.Fields(fmt.Sprint("produce t --partition ", p, g.at))...); status != 0 {
+			t.Fatal(stderr)
+		}
+	}
+	return g
+}
+
+func (g *execGroup) consumeWith(prepare func(*exec.Cmd), flags string, more ...string) *member {
+	args := strings.Fields("consume t -g g --from-beginning --set zookeeper.session.timeout.ms=60000 " + flags + g.at)
+	return (&member{g: g.runGroup}).start(prepare, append(args, more...)...)
+}
+
+func (g *execGroup) consume(flags, script string) *member {
+	return g.consumeWith(func(*exec.Cmd) {}, flags, "--exec", script)
+}
+
+func (g *execGroup) wantCommitted(want int64) {
+	g.t.Helper()
+	kvs, _, err := registry.List(g.t.Context(), g.store, registry.Root("").Group("g").Offsets(), 0)
+	var sum int64
+	for _, kv := range kvs {
+		n, _ := registry.ParseOffset(kv)
+		sum += n
+	}
+	if err != nil || sum != want {
+		g.t.Errorf("%d records are committed, want %d; %v", sum, want, err)
+	}
+}
+
+// finish waits for the exit status 0, and returns the sorted lines of stdout.
+func (m *member) finish() []string {
+	m.g.t.Helper()
+	if status := m.wait(); status != 0 {
+		m.g.t.Errorf("exit status %d", status)
+	}
+	return slices.Sorted(strings.Lines(m.out.String()))
+}
+
+func (m *member) awaitText(text string) {
+	m.g.t.Helper()
+	m.g.eventually("no output has "+text, func() bool { return m.out.Contains(text) || m.err.Contains(text) })
+}
+
+func TestExecGetsItsBatchAndVariables(t *testing.T) {
+	g := newExecGroup(t, 1, "a\n$(b)\nc\n")
+	got := g.consume("-e --batch 2 --batch-wait 1h --id me -f %o=%s,", `echo "{topic} $MUSTER_MEMBER $MUSTER_TOPIC $MUSTER_PARTITION/$MUSTER_PARTITIONS $MUSTER_OFFSET $(cat /dev/stdin)"`).finish()
+	if want := []string{"{topic} me t 0/1 0 0=a,1=$(b),\n", "{topic} me t 0/1 2 2=c,\n"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	g.wantCommitted(3)
+}
+
+func TestExecCommitsOnlyTheCountedRecords(t *testing.T) {
+	g := newExecGroup(t, 3, strings.Repeat("x\n", 10))
+	var all []string
+	// Each run is in the next phase of a migration, and its first command fails.
+	for i, step := range []struct {
+		flags string
+		want  int
+		then  string
+	}{{"-c 7", 7, "offsets migrate g"}, {"-c 9", 9, "offsets migrate advance g"}, {"-e", 14, "groups describe g"}} {
+		got := g.consume(step.flags+` --batch 4 --batch-wait 0 --streams 3 -f %p:%o\n`, fmt.Sprintf("! mkdir $JOURNAL.%d 2>/dev/null && cat", i)).finish()
+		if len(got) != step.want {
+			t.Errorf("%s: %q", step.flags, got)
+		}
+		all = append(all, got...)
+		mustCall(t, 0, step.then+g.at)
+	}
+	slices.Sort(all)
+	if len(slices.Compact(all)) != 30 {
+		t.Errorf("not each record once: %q", all)
+	}
+}
+
+func TestExecFailuresHoldUpOnlyTheirPartitions(t *testing.T) {
+	g := newExecGroup(t, 5, strings.Repeat(strings.Repeat("x", 499_999)+"\n", 3))
+	m := g.consume("--batch 3 --batch-wait 1h", `case $MUSTER_PARTITION in
+		0) cat >/dev/null; exit 3;;
+		1) cat >/dev/null; kill -9 $$;;
+		2) ;;
+		3) head -c 1499999 >/dev/null;;
+		4) wc -l;;
+		esac`)
+	for _, text := range []string{"exit status 3", "signal: killed", "left 1500000 of 1500000 bytes", "left 1 of 1500000 bytes"} {
+		m.awaitText(text)
+	}
+	g.eventually("status does not name the failure", func() bool {
+		_, stdout, _ := call(t, strings.Fields("status"+g.at)...)
+		return strings.Contains(stdout, "at offset 0: exit status 3") && m.out.Contains("3")
+	})
+	m.stopWith(syscall.SIGTERM)
+	g.wantCommitted(3)
+}
+
+// heldCommand runs until the test lets it end. It would take a signal for a success.
+const heldCommand = `trap 'echo signalled; exit 0' TERM INT; cat >/dev/null; echo running; until [ -e $JOURNAL ]; do sleep 0.02; done`
+
+func TestExecFinishesOnlyRunningCommandsAtAStop(t *testing.T) {
+	g := newExecGroup(t, 4, "a\nb\n")
+	m := g.consume("--batch 1 --streams 2 --grace 1h", heldCommand)
+	m.awaitText("running\nrunning\n")
+	m.signal(syscall.SIGTERM)
+	m.awaitText("partition revoked") // one that waited for a stream
+	write(t, g.journal, "")
+	if got := m.finish(); len(got) != 2 {
+		t.Errorf("the commands printed %q", got)
+	}
+	g.wantCommitted(2)
+}
+
+func TestExecCommitsNothingAfterTheGrace(t *testing.T) {
+	g := newExecGroup(t, 2, "a\n")
+	m := g.consume("--batch 1 --grace 100ms", heldCommand)
+	m.awaitText("running")
+	mustCall(t, 0, "groups pause g"+g.at)
+	m.awaitText("the command was killed")
+	m.signal(syscall.SIGTERM)
+	if got := m.finish(); len(got) != 1 {
+		t.Errorf("the commands printed %q", got)
+	}
+	g.wantCommitted(0)
+}
+
+func TestExecStopsBackgroundProcessesBeforeTheNextBatch(t *testing.T) {
+	g := newExecGroup(t, 1, "a\nb\nc\n")
+	m := g.consume("-e --batch 1 --grace 100ms", `kill -0 $(cat $JOURNAL) 2>/dev/null && echo overlap; cat; trap '' TERM; setsid sleep 600 & echo $! >$JOURNAL`)
+	if got := m.finish(); len(got) != 3 {
+		t.Errorf("the commands printed %q", got)
+	}
+	g.wantCommitted(3)
+}
+
+func TestExecEndsBeforeItsOwnership(t *testing.T) {
+	for name, flags := range map[string]string{"killed": "", "frozen": "--set zookeeper.session.timeout.ms=8000", "watchdog": ""} {
+		t.Run(name, func(t *testing.T) {
+			g := newExecGroup(t, 1, "a\n")
+			m := g.consume("--batch 1 "+flags, `cat >/dev/null; mkdir $JOURNAL || exit 1; setsid sleep 600 & echo $! running; wait`)
+			m.awaitText("running")
+			stray, _ := strconv.Atoi(strings.Fields(m.out.String())[0])
+			switch name {
+			case "killed":
+				m.signal(syscall.SIGKILL)
+			case "frozen":
+				m.signal(syscall.SIGSTOP)
+			case "watchdog":
+				_ = syscall.Kill(m.watchdog(), syscall.SIGKILL)
+				m.awaitText("exit status 1") // the batch has come again
+				m.stopWith(syscall.SIGTERM)
+			}
+			next := g.consume("-c 1", fmt.Sprintf(`cat; grep -s 'sleep) [RSD]' /proc/%d/stat; true`, stray))
+			if got := next.finish(); !slices.Equal(got, []string{"a\n"}) {
+				t.Errorf("the next owner's command printed %q", got)
+			}
+		})
+	}
+}
+
+func TestExecRefusesWrongUse(t *testing.T) {
+	for flags, want := range map[string]string{
+		"--exec cat":                  "needs --group",
+		"-g g --batch 5":              "needs --exec",
+		"-g g --exec=":                "want a shell command",
+		"-g g --exec cat --batch 0":   "want at least 1",
+		"-g g --exec cat --grace=-1s": "want 0 or more",
+		"-g g --exec cat --set auto.commit.enable=false": "cannot have",
+	} {
+		mustCall(t, 2, "consume t "+flags+" --etcd-endpoints "+live.daemon.EtcdEndpoints()[0], want)
+	}
+}
+
+func TestPlainPipeWarnsOfCommittedRecordsThatNobodyRead(t *testing.T) {
+	g := newExecGroup(t, 1, "abc\n")
+	for _, read := range []int{1, 4} {
+		r, w, err := os.Pipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := g.consumeWith(func(cmd *exec.Cmd) { cmd.Stdout = w }, fmt.Sprint("-g reads-", read))
+		w.Close()
+		if _, err := r.Read(make([]byte, read)); err != nil {
+			t.Fatal(err)
+		}
+		r.Close()
+		m.finish()
+		if warned := m.err.HasLine("bytes of committed records unread", "--exec"); warned != (read < 4) {
+			t.Errorf("after a read of %d bytes: %s", read, &m.err)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/muster-io/muster/internal/batchexec"
+	"github.com/muster-io/muster/rebalance/membership"
+	"github.com/muster-io/muster/registry"
+)
+
+// ForBatches serves muster consume --exec, and is not for other programs: its result may change in any
+// release. It replaces nothing in cfg.Command, and uses only Group and Logger of cfg.Membership.
+func ForBatches(cfg Config) (batchexec.Runner, error) {
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	cfg.OnExit = once
+	return batchRunner{newRunner(cfg)}, nil
+}
+
+// batchRunner is a Runner with one unit for each batch, instead of one for each ownership.
+type batchRunner struct{ *Runner }
+
+// batch is the part of a unit that runs a command once.
+type batch struct {
+	offset int64
+	input  []byte
+	stdin  *inputPipe // nil before the start
+	unread int        // bytes of input, when the command exited
+	// refused is set if the ownership or the run was ending before the command's start.
+	refused bool
+}
+
+func (r batchRunner) Run(ctx context.Context, m batchexec.Member) error {
+	log := r.cfg.Membership.Logger
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	r.nameMember(m.ID(), log.With("group", r.cfg.Membership.Group, "member", m.ID()))
+	return r.supervise(ctx, m.Run)
+}
+
+func (r batchRunner) Registered(_ string, lease registry.LeaseID) { r.post(func() { r.holds(lease) }) }
+
+func (r batchRunner) Exec(o *membership.Ownership, offset int64, records []byte) error {
+	u := &unit{o: o, child: newChild(once, r.cfg.Grace), drained: make(chan struct{}), batch: &batch{offset: offset, input: records}}
+	r.post(func() { r.addUnit(u) })
+	revoked, lost := o.Revoked(), o.Context().Done()
+	for {
+		select {
+		case <-revoked:
+			revoked = nil
+			r.post(func() { r.step(u, input{kind: inRevoke}) })
+		case <-lost:
+			lost = nil
+			r.post(func() { r.step(u, input{kind: inLose}) })
+		case <-u.drained:
+			return u.batchResult()
+		}
+	}
+}
+
+// batchResult says how a command has ended. A command that Muster has killed has no end of its own, even
+// if it has exited with 0 just before the signal.
+func (u *unit) batchResult() error {
+	switch b, c := u.batch, u.child; {
+	case b.refused, b.stdin == nil && !c.owned:
+		return batchexec.ErrNotStarted
+	case !c.ownEnd && !c.owned:
+		return errors.New("the command was killed, because it had not finished when its partition was given up")
+	case !c.ownEnd:
+		return errors.New("the command was killed or not started, because the lease ran out or the watchdog ended")
+	case c.failure != "":
+		return errors.New(c.failure)
+	case b.unread > 0:
+		return fmt.Errorf("the command exited with 0, but left %d of %d bytes of its input unread", b.unread, len(b.input))
+	}
+	return nil
+}
+
+// mayStartBatch reports false during a hand-over or a stop.
+func (r *Runner) mayStartBatch(o *membership.Ownership) bool {
+	select {
+	case <-o.Revoked():
+	case <-r.stopping:
+	default:
+		return o.Alive()
+	}
+	return false
+}
+
+// noteBatchExit counts the unread input at once, because what a background process reads later is not finished.
+func (r *Runner) noteBatchExit(u *unit, e *exitedReport) {
+	u.batch.unread = u.batch.stdin.unread()
+	if e.Left > 0 && e.Failure == "" {
+		r.warnings.Waiting("the command has exited without waiting for its background processes; stopping them", append(u.attrs(), "processes", e.Left)...)
+	}
+}

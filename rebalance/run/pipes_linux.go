@@ -1,0 +1,137 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The main process makes the pipe for a command's stdin or a child's checkpoints, and passes both ends
+// to the watchdog over a socket. So no data goes through the watchdog, and none is lost with it.
+
+// pipeEnds has the descriptors of a pipe.
+type pipeEnds [2]int
+
+const readEnd, writeEnd = 0, 1
+
+// passPipe makes a pipe for the next start command. The end that this process uses does not block.
+func (k *keeper) passPipe(ours int) (ends pipeEnds, err error) {
+	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
+		return ends, fmt.Errorf("make a pipe: %w", err)
+	}
+	if err = unix.SetNonblock(ends[ours], true); err == nil {
+		// The socket has room, because at most maxStarting pipes are under way.
+		_, _, err = k.pipes.WriteMsgUnix([]byte{0}, unix.UnixRights(ends[:]...), nil)
+	}
+	if err != nil {
+		unix.Close(ends[readEnd])
+		unix.Close(ends[writeEnd])
+		return ends, fmt.Errorf("pass a pipe to the watchdog: %w", err)
+	}
+	return ends, nil
+}
+
+// receivePipe returns the pipe that the main process has passed ahead of a start command.
+func receivePipe() (reader, writer *os.File, _ error) {
+	control := make([]byte, unix.CmsgSpace(2*4))
+	_, n, _, _, err := unix.Recvmsg(pipesFD, make([]byte, 1), control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
+	if err != nil {
+		return nil, nil, fmt.Errorf("receive a pipe: %w", err)
+	}
+	var ends []int
+	if messages, _ := unix.ParseSocketControlMessage(control[:n]); len(messages) == 1 {
+		ends, _ = unix.ParseUnixRights(&messages[0])
+	}
+	if len(ends) != 2 {
+		for _, fd := range ends {
+			unix.Close(fd)
+		}
+		return nil, nil, errors.New("receive a pipe: too many open files")
+	}
+	return os.NewFile(uintptr(ends[readEnd]), "pipe"), os.NewFile(uintptr(ends[writeEnd]), "pipe"), nil
+}
+
+// bytesInPipe returns how much has been written to a pipe and not read.
+func bytesInPipe(fd int) int {
+	n, _ := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD, which cannot fail on an open pipe
+	return int(n)
+}
+
+// maxInputPipe is the size that Linux lets any user give a pipe. A large pipe saves switches between the processes.
+const maxInputPipe = 1 << 20
+
+// An inputPipe feeds a command's stdin. This process keeps the reading end too, to count what is left.
+type inputPipe struct {
+	reader    int
+	writer    *os.File
+	done      chan struct{}
+	unwritten int // valid after done
+}
+
+// startWithInput sends a start command, and writes input to the command's stdin.
+//
+// The watchdog keeps the writing end open until the input is complete. If this process dies earlier, the
+// command thus never sees the end of its input in the middle of a record.
+func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, error) {
+	ends, err := k.passPipe(writeEnd)
+	if err != nil {
+		return nil, err
+	}
+	_, _ = unix.FcntlInt(uintptr(ends[writeEnd]), unix.F_SETPIPE_SZ, min(len(input), maxInputPipe)) // any size works
+	s.Input = true
+	k.send(command{Start: s})
+	p := &inputPipe{reader: ends[readEnd], writer: os.NewFile(uintptr(ends[writeEnd]), "stdin"), done: make(chan struct{})}
+	go func() {
+		defer close(p.done)
+		n, err := p.writer.Write(input)
+		p.unwritten = len(input) - n
+		if err == nil {
+			p.writer.Close()
+			k.send(command{EndInput: s.ID})
+		}
+	}()
+	return p, nil
+}
+
+// unread stops the writing, and returns how many bytes the command has not read.
+func (p *inputPipe) unread() int {
+	p.writer.Close()
+	<-p.done
+	return p.unwritten + bytesInPipe(p.reader)
+}
+
+func (p *inputPipe) close() {
+	p.writer.Close()
+	<-p.done
+	unix.Close(p.reader)
+}
+
+// startWithCheckpoints sends a start command, and copies the child's descriptor 3 to lines. finish returns
+// when all that has been written so far is copied. It waits for no writer, since a stray process may be one.
+func (k *keeper) startWithCheckpoints(s *startCommand, lines io.Writer) (finish func(), _ error) {
+	ends, err := k.passPipe(readEnd)
+	if err != nil {
+		return nil, err
+	}
+	unix.Close(ends[writeEnd])
+	s.Checkpoints = true
+	k.send(command{Start: s})
+	reader, done := os.NewFile(uintptr(ends[readEnd]), "checkpoints"), make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = io.Copy(lines, reader)
+	}()
+	return func() {
+		defer reader.Close()
+		_ = reader.SetReadDeadline(time.Now())
+		<-done
+		rest := make([]byte, bytesInPipe(ends[readEnd]))
+		if n, _ := unix.Read(ends[readEnd], rest); n > 0 {
+			_, _ = lines.Write(rest[:n])
+		}
+	}, nil
+}
