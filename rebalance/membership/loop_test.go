@@ -59,7 +59,7 @@ func newBench(t *testing.T) *bench {
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.timer = time.NewTimer(time.Hour)
 	m.work = b.work
-	m.registration = newRegistration(m.cfg)
+	m.registration = newRegistration(m.cfg, m.work)
 	m.session, err = registry.OpenSession(context.Background(), b.st, registry.SessionOptions{})
 	b.must(err)
 	b.reg, err = registry.Register(context.Background(), b.st, m.session, m.group.ID("c"), []byte("{}"))

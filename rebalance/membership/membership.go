@@ -255,12 +255,14 @@ func New(cfg Config) (*Membership, error) {
 	return m, nil
 }
 
-func newRegistration(cfg Config) *registration.Machine {
+func newRegistration(cfg Config, w Work) *registration.Machine {
+	_, reads := w.(reporting.Reader)
 	return registration.New(registration.Config{
 		Group:          cfg.Group,
 		SessionTimeout: cfg.SessionTimeout,
 		RestartWindow:  cfg.RestartWindow,
 		ComplaintPause: cfg.ComplaintPause,
+		Consumer:       reads,
 		Seed:           rand.Uint64(),
 	})
 }
@@ -461,7 +463,7 @@ func (m *Membership) Run(ctx context.Context, w Work) error {
 	}
 	defer func() { m.started.Store(m.seat != nil) }() // an error before the join leaves it unused
 	m.work = w
-	m.registration = newRegistration(m.cfg)
+	m.registration = newRegistration(m.cfg, w)
 	if r, retries := w.(reporting.Retrier); retries {
 		m.failing = r.Failing()
 	}

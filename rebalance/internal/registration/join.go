@@ -44,7 +44,7 @@ func (m *Machine) probed(a Answer) {
 	case failed && (m.hasView || isOutage(a.Err)):
 		m.turn = turn{} // an outage must not raise the threshold for the crowd that follows it
 		m.retryJoin(AwaitingEtcd, a.Err)
-	case isPrompt(delay, waited), m.succeeds(a.Key):
+	case m.cfg.isPrompt(delay, waited), m.succeeds(a.Key):
 		if m.hasView {
 			m.become(RevokingFormer)
 		} else {
@@ -54,7 +54,7 @@ func (m *Machine) probed(a Answer) {
 		m.become(AwaitingTurn) // this read has measured the outage, and not the crowd
 	default:
 		m.noteSlowness(delay, waited)
-		m.becomeAfter(AwaitingTurn, untilTurn(m.cfg.Group, a.Wall, delay, waited))
+		m.becomeAfter(AwaitingTurn, m.cfg.untilTurn(a.Wall, delay, waited))
 	}
 }
 

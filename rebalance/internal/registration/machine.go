@@ -65,12 +65,13 @@ var states = [...]struct {
 
 func (s State) String() string { return states[s].name }
 
-// Config has the settings of a Machine. All but Seed are those of membership.Config.
+// Config has the settings of a Machine. All but the last two are those of membership.Config.
 type Config struct {
 	Group          string
 	SessionTimeout time.Duration
 	RestartWindow  time.Duration
 	ComplaintPause time.Duration
+	Consumer       bool   // the member also reads offsets and connects to brokers when it joins
 	Seed           uint64 // for the pauses after failures
 }
 

@@ -27,6 +27,9 @@ const (
 	waitPerDelay = 8
 	waitedShare  = 2
 	maxTurnWait  = 10 * time.Second
+	// A consumer's join costs the daemons about three times as much as a worker's. So a consumer waits
+	// that many times as long, and its threshold grows that many times more slowly.
+	consumerCost = 3
 	// turnStep is the distance between the moments at which the members of one group may read again.
 	turnStep = 20 * time.Millisecond
 )
@@ -51,18 +54,26 @@ const (
 	minCutoverPause, maxCutoverPause = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
-func isPrompt(delay, waited time.Duration) bool {
-	return delay < promptDelay+time.Duration(waited.Seconds()*float64(promptGrowth))
+// cost returns what the member's join costs, in joins of a worker.
+func (c Config) cost() time.Duration {
+	if c.Consumer {
+		return consumerCost
+	}
+	return 1
+}
+
+func (c Config) isPrompt(delay, waited time.Duration) bool {
+	return delay < promptDelay+time.Duration(waited.Seconds()*float64(promptGrowth))/c.cost()
 }
 
 // untilTurn returns how long a member waits after a slow read. Members of one group should join
 // together, because each separate join moves partitions. So the group's name draws a lot for each
 // moment on the wall clock, and a member takes the moment with the lowest lot within its reach.
 // Members whose reaches overlap mostly take the same moment, while groups spread evenly.
-func untilTurn(group string, now time.Time, delay, waited time.Duration) time.Duration {
-	reach := min(max(waitPerDelay*delay, waited/waitedShare), maxTurnWait)
+func (c Config) untilTurn(now time.Time, delay, waited time.Duration) time.Duration {
+	reach := min(max(c.cost()*waitPerDelay*delay, waited/waitedShare), c.cost()*maxTurnWait)
 	h := fnv.New64a()
-	h.Write([]byte(group))
+	h.Write([]byte(c.Group))
 	name := h.Sum64()
 	first := turnStep - time.Duration((uint64(now.UnixNano())+name/2)%uint64(turnStep))
 	best, lowest := first, uint64(math.MaxUint64)

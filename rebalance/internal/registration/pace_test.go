@@ -62,11 +62,11 @@ func TestGroupsSpreadAndTheirMembersMeet(t *testing.T) {
 	var quarters [4]int
 	moments, start := 0, time.Unix(1e9, 0)
 	for g := range groups {
-		name, chosen := fmt.Sprint("g", g), map[time.Duration]bool{}
-		quarters[4*(untilTurn(name, start, time.Hour, 0)-1)/maxTurnWait]++
+		cfg, chosen := Config{Group: fmt.Sprint("g", g)}, map[time.Duration]bool{}
+		quarters[4*(cfg.untilTurn(start, time.Hour, 0)-1)/maxTurnWait]++
 		for i := range time.Duration(members) {
 			delay := 500*time.Millisecond + i*17*time.Millisecond
-			chosen[delay+untilTurn(name, start.Add(delay), delay, 0)] = true
+			chosen[delay+cfg.untilTurn(start.Add(delay), delay, 0)] = true
 		}
 		moments += len(chosen)
 	}
