@@ -192,6 +192,10 @@
 // last record. Records are uncompressed, and the ways take turns. The way held finishes the first
 // record last. "on 8" means eight partitions. The largest topic takes 1 GB of disk.
 //
+// The section backlog reads 300 MB in records of 200 B, from 200 partitions and from 8. It has the peak
+// resident memory of a consumer whose handler blocks, and the rate and processor time of one whose handler
+// counts. With -baseline-source, the consumer of that source takes turns with this one at the same daemon.
+//
 // # Share groups
 //
 // The accepted records are counted by the lag that the server reports. Except for the first record

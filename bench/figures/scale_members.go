@@ -48,22 +48,27 @@ func (f *fleet) excuseSessions() {}
 // buildCrowd builds the members' program with the source in the directory root, or with this
 // repository's if root is empty.
 func (b *bench) buildCrowd(ctx context.Context, root string) (string, error) {
+	return b.buildAgainst(ctx, root, crowdPackage)
+}
+
+// buildAgainst builds one of this repository's programs with the libraries in root, or with its own if root is empty.
+func (b *bench) buildAgainst(ctx context.Context, root, pkg string) (string, error) {
 	if root == "" {
-		return b.goBuild(ctx, ".", "./"+crowdPackage)
+		return b.goBuild(ctx, ".", "./"+pkg)
 	}
 	ours, err1 := rig.Repository()
 	root, err2 := filepath.Abs(root)
-	files, err3 := filepath.Glob(filepath.Join(ours, crowdPackage, "*.go"))
+	files, err3 := filepath.Glob(filepath.Join(ours, pkg, "*.go"))
 	places := map[string]string{}
 	for _, file := range files {
-		places[filepath.Join(root, crowdPackage, filepath.Base(file))] = file
+		places[filepath.Join(root, pkg, filepath.Base(file))] = file
 	}
 	replace, err4 := json.Marshal(map[string]any{"Replace": places})
-	overlay, out := filepath.Join(b.dir, "overlay.json"), filepath.Join(b.dir, "baseline-crowd")
+	overlay, out := filepath.Join(b.dir, "overlay.json"), filepath.Join(b.dir, "baseline-"+filepath.Base(pkg))
 	if err := errors.Join(err1, err2, err3, err4, os.WriteFile(overlay, replace, 0o600)); err != nil {
 		return "", err
 	}
-	if text, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", overlay, "-o", out, "./"+crowdPackage).CombinedOutput(); err != nil {
+	if text, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", overlay, "-o", out, "./"+pkg).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the members in %s: %w\n%s", root, err, text)
 	}
 	return out, nil

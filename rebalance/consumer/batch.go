@@ -99,8 +99,8 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 // awaitRoom returns handOver when a record may be delivered, wait at the timeout, and stop
 // when the partition is revoked or lost.
 func (o *delivery) awaitRoom(limit int, timeout <-chan time.Time) verdict {
-	if f := o.d.c.cfg.Flush; f != nil && o.holdsMore(limit) {
-		f(o.Context(), o.Partition)
+	if o.d.c.cfg.Flush != nil && o.holdsMore(limit) {
+		o.callFlush()
 	}
 	for room := o.room(limit); room != nil; room = o.room(limit) {
 		select {
@@ -138,7 +138,11 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 		return true
 	}
 	if f := d.c.cfg.Listener.Unreadable; f != nil {
-		f(bad)
+		// After a panic, the next fetch of the batch calls the listener again.
+		_ = o.callApplication(calleeUnreadable, bad.First, func() error {
+			f(bad)
+			return nil
+		})
 	}
 	if o.superseded(fetch) {
 		return true

@@ -186,6 +186,9 @@ func (g *gatherer) flush() bool {
 		return true
 	}
 	defer g.forgetBatch()
+	// While the handlers are blocked, their batches take the place of fetched ones.
+	o.d.buffered.bytes.Add(g.charged)
+	defer o.d.buffered.bytes.Add(-g.charged)
 	done := g.passGate()
 	if done == nil {
 		b.end(false)
@@ -206,7 +209,7 @@ func (g *gatherer) flush() bool {
 		b.end(false)
 		return false
 	}
-	return b.takeResult(g.handler(o.Context(), g.list))
+	return b.takeResult(o.callApplication(calleeHandler, b.offset, func() error { return g.handler(o.Context(), g.list) }))
 }
 
 func (g *gatherer) forgetBatch() {

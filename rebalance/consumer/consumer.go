@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
@@ -80,6 +81,11 @@ type Config struct {
 	// a delay that begins at 1 s and doubles up to 30 s. Held records that follow it are delivered
 	// again too. A release, a Seek or an operator's reset ends the delay at once. After three
 	// failures in a row, muster status names the partition, the offset and the error.
+	//
+	// With Retry, a handler's panic counts as an error, and its stack is logged. After a panic, the
+	// consumer also calls Listener.Assigned again, and Flush if records are held. A panic of another
+	// listener is only logged, and one of Ignore counts as true. Without Retry, a panic ends the
+	// process, and names the partition and the offset.
 	Retry bool
 	// RestartWindow keeps the consumer's partitions for a successor with the same ID; see
 	// [membership.Config.RestartWindow].
@@ -139,15 +145,16 @@ type Config struct {
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int
 	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. Past
-	// it, only partitions with an empty buffer are fetched, and each stream decompresses one
-	// batch at a time; with [NewBatch], each partition does. Zero means 64 MiB.
+	// it, a partition is fetched only when its last fetch is delivered, and each stream decompresses
+	// one batch at a time; with [NewBatch], each partition does. Zero means 64 MiB.
 	MaxTotalBytes int
 	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
 	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the
 	// cgroup or GOMEMLIMIT, whichever is least, and at most 1 GiB.
 	MaxBatchBytes int
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
-	// once; a record that is larger comes alone. Zero means 1 MiB.
+	// once; a record that is larger comes alone. Zero means 1 MiB. The consumer asks for less if
+	// one fetch for each partition with a backlog would exceed a quarter of MaxTotalBytes.
 	FetchBytes int
 	// FetchDialer connects to the brokers that have the records. Set it if they are registered
 	// elsewhere than in Store. Nil means groupapi.NewDialer(Store, Root).
@@ -237,7 +244,7 @@ func (e *HandlerError) Error() string {
 }
 
 // describe words the error for a list that already names the partition.
-func (e *HandlerError) describe() string { return fmt.Sprintf("at offset %d: %v", e.Offset, e.Err) }
+func (e *HandlerError) describe() string { return keys.FailureAt(e.Offset, fmt.Sprint(e.Err)) }
 
 func (e *HandlerError) Unwrap() error { return e.Err }
 
@@ -281,17 +288,20 @@ type Consumer struct {
 // New checks cfg and returns a consumer that has not joined the group yet. If h is nil, the
 // caller must read the records from [Consumer.Streams].
 func New(cfg Config, h Handler) (*Consumer, error) {
-	group, err := cfg.complete()
+	c := &Consumer{cfg: cfg, handler: h, idleWait: idleFetchWait}
+	c.catchPanics()
+	group, err := c.cfg.complete()
 	if err != nil {
 		return nil, err
 	}
-	c := &Consumer{cfg: cfg, group: cfg.Root.Group(cfg.Group), handler: h, filtered: group.Subscription.Pattern != "", idleWait: idleFetchWait}
+	c.group = cfg.Root.Group(cfg.Group)
+	c.filtered = group.Subscription.Pattern != ""
 	group.Prepare = func(ctx context.Context, lease registry.LeaseID) error {
 		return c.driver.Load().prepare(ctx, lease)
 	}
 	group.Listener.Rebalanced = func(r rebalance.Rebalanced) {
 		c.driver.Load().rebalanced(r)
-		if f := cfg.Listener.Rebalanced; f != nil {
+		if f := c.cfg.Listener.Rebalanced; f != nil {
 			f(r)
 		}
 	}
@@ -389,7 +399,8 @@ func (c *Consumer) Standing(ctx context.Context) (membership.Standing, error) {
 //
 // A handler that does not return blocks Run and its stream. It also keeps its partition from
 // the next owner, until Config.ReleaseTimeout or, in a stop, Config.LeaveTimeout. The consumer
-// logs the partition and offset after 5 s of that.
+// logs the partition and offset after 5 s of that, and for any call that has taken 30 s. Once a call
+// has blocked other partitions or a release for 30 s, muster status names it as failing work.
 //
 // A consumer that has left its group cannot run again; create a new one.
 func (c *Consumer) Run(ctx context.Context) error {
@@ -406,6 +417,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	d.work.Go(d.fetch.run)
 	d.work.Go(d.commits.run)
 	d.work.Go(d.fixStarts)
+	d.work.Go(d.watchCalls)
 	err := c.member.Run(ctx, d)
 	if f := c.cfg.Listener.Left; f != nil {
 		f(err)

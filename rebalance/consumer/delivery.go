@@ -31,6 +31,7 @@ type delivery struct {
 	turn    chan struct{} // held while a record is with the handler
 	queue   *queue
 	progress
+	activity
 
 	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
@@ -40,6 +41,7 @@ type delivery struct {
 	logEnd     atomic.Int64               // for the lag; None while it is unknown
 	consumed   prometheus.Counter         // nil without Config.Metrics
 	lateError  sync.Once                  // logs the first error after the partition was lost
+	behind     bool                       // the last fetch has not reached the end of the log; only the fetcher uses it
 	warnedFull time.Time                  // when the worker last warned of too many held records
 
 	// The committer owns the next four fields. ordered is the value that next had at the
@@ -92,6 +94,8 @@ func (singly) flush() bool           { return true }
 // workOn delivers records until the partition is revoked or lost. It then waits until the
 // application has finished the records that it holds.
 func (d *driver) workOn(o *delivery) {
+	d.callAges.Store(o, new(callAge))
+	defer d.callAges.Delete(o)
 	d.deliverAll(o)
 	over := o.Context().Done()
 	for {
@@ -99,6 +103,8 @@ func (d *driver) workOn(o *delivery) {
 		if busy == nil {
 			break
 		}
+		offset, _ := o.unfinished()
+		o.beginCall(calleeHeld, offset)
 		select {
 		case <-busy:
 		case <-over:
@@ -143,14 +149,12 @@ func (d *driver) deliverAll(o *delivery) {
 	}
 	d.resets.begun(o)
 	d.log.Info("partition assigned", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "stream", o.Stream, "offset", at.from, "token", o.Token)
-	if f := d.c.cfg.Listener.Assigned; f != nil {
-		f(o.Context(), Assignment{Partition: o.Partition, Stream: o.Stream, Offset: at.from, Token: o.Token})
+	if !o.callAssigned(at.from) {
+		return
 	}
 	d.deliverQueued(o)
 	o.outlet.flush()
-	if f := d.c.cfg.Flush; f != nil {
-		f(o.Context(), o.Partition)
-	}
+	o.callFlush()
 }
 
 // deliverQueued delivers what the fetcher brings, until the worker must end.
@@ -179,10 +183,14 @@ func (d *driver) deliverQueued(o *delivery) {
 				o.restart(b)
 				continue
 			}
+			o.queue.setInHand(b.bytes)
 			d.fetch.drained(o)
-			if !d.deliverFetched(o, b) {
+			goesOn := d.deliverFetched(o, b)
+			o.queue.setInHand(0)
+			if !goesOn {
 				return
 			}
+			d.fetch.drained(o)
 		}
 	}
 }
@@ -197,14 +205,14 @@ const (
 // deliverRun delivers the next records while it holds the turn.
 func (s singly) deliverRun(records *opened) bool {
 	o, d := s.o, s.o.d
-	select {
-	case o.turn <- struct{}{}:
-		defer func() { <-o.turn }()
-	case <-o.Revoked():
-		return false
-	case <-o.Context().Done():
+	if !o.awaitTurn(o.turn) {
 		return false
 	}
+	o.calling.Store(true)
+	defer func() {
+		o.endCall()
+		<-o.turn
+	}()
 	began := time.Now()
 	for range turnRecords {
 		select {
@@ -251,9 +259,15 @@ func (d *driver) deliverOne(o *delivery, from *opened, t *ticket) verdict {
 	return handOver
 }
 
-// handle passes the record to the handler or, without one, to its Stream.
-func (d *driver) handle(t *ticket, r *Record) error {
+// handle passes the record to the handler or, without one, to its Stream. It does without
+// callApplication, which would take a lock for each record.
+func (d *driver) handle(t *ticket, r *Record) (err error) {
 	o := t.o
+	defer func() {
+		if value := recover(); value != nil {
+			err = d.c.panicked(value, calleeHandler.String(), o.Partition, t.offset)
+		}
+	}()
 	if d.c.handler != nil {
 		return d.c.handler(o.Context(), r)
 	}
@@ -309,6 +323,7 @@ type queue struct {
 	mu     sync.Mutex
 	list   []queued
 	bytes  int
+	inHand int // the bytes of the fetch that the worker is delivering
 	paused bool
 	closed bool
 }
@@ -357,6 +372,21 @@ func (q *queue) pop() (queued, bool) {
 	return b, true
 }
 
+// setInHand keeps a popped fetch in the budget while the worker delivers it.
+func (q *queue) setInHand(bytes int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.all.bytes.Add(int64(bytes - q.inHand))
+	q.inHand = bytes
+}
+
+// isEmpty reports whether the worker has delivered all that was fetched.
+func (q *queue) isEmpty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bytes+q.inHand == 0
+}
+
 // low reports whether the partition is paused and could resume.
 func (q *queue) low(limit int) bool {
 	q.mu.Lock()
@@ -364,11 +394,11 @@ func (q *queue) low(limit int) bool {
 	return q.paused && q.lowNow(limit)
 }
 
-// lowNow reports whether the queue has room; mu must be held. An empty queue may fetch even
-// if the total is over the limit, because the other partitions' handlers may be waiting for
+// lowNow reports whether the queue has room; mu must be held. A worker without records may fetch
+// even if the total is over the limit, because the other partitions' handlers may be waiting for
 // its records.
 func (q *queue) lowNow(limit int) bool {
-	return q.bytes == 0 || q.bytes <= limit/2 && !q.all.over()
+	return q.bytes+q.inHand == 0 || q.bytes <= limit/2 && !q.all.over()
 }
 
 // resume ends the pause if the queue is low, and reports whether it did.

@@ -37,7 +37,10 @@ type driver struct {
 	// failure is the first error of a handler; it is set once, by whoever fails first.
 	failure  atomic.Pointer[error]
 	counters atomic.Pointer[counters] // nil without Config.Metrics
-	failing  *retry.Board             // nil without Config.Retry; safe for concurrent use
+	failing  *retry.Board             // safe for concurrent use
+	// callAges has a *callAge for each *delivery whose worker has not ended. Unlike the table, it keeps
+	// those of lost partitions, whose handlers may still block a stream.
+	callAges sync.Map
 
 	view       atomic.Pointer[registry.Snapshot] // the newest
 	requests   atomic.Pointer[registry.View]     // nil before the first prepare
@@ -78,9 +81,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
-	if c.cfg.Retry {
-		d.failing = retry.NewBoard()
-	}
+	d.failing = retry.NewBoard()
 	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})

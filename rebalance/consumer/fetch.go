@@ -262,11 +262,13 @@ type reading struct {
 	active map[topicNumber]source
 	topics map[string]int64          // the incarnation under which the client knows each topic
 	failed map[topicNumber]time.Time // when a failure was last logged
+	busy   int                       // for how many partitions the fetches are sized
+	full   map[string][]int32        // the partitions to pause after this poll
 }
 
 func newReading(f *fetcher, client *kgo.Client) *reading {
 	return &reading{f: f, client: client, active: map[topicNumber]source{},
-		topics: map[string]int64{}, failed: map[topicNumber]time.Time{}}
+		topics: map[string]int64{}, failed: map[topicNumber]time.Time{}, full: map[string][]int32{}}
 }
 
 // run carries what is fetched to the queues of the deliveries.
@@ -294,7 +296,28 @@ func (f *fetcher) run() {
 		watcher.Wait()
 		f.shelf.Redeem(fetches)
 		r.dispatchAll(ctx, fetches)
+		if fetches.NumRecords() > 0 {
+			// The number falls slowly, because one response shows only some of the backlogs.
+			r.sizeFetches(max(r.countBusy(), r.busy*15/16))
+		}
 	}
+}
+
+// countBusy leaves out the idle partitions, so that they do not slow down a busy one.
+func (r *reading) countBusy() (n int) {
+	for _, s := range r.active {
+		if s.o.behind || !s.o.queue.isEmpty() {
+			n++
+		}
+	}
+	return n
+}
+
+// sizeFetches sizes the next fetches for so many busy partitions. A larger batch still arrives: a broker
+// always sends the first batch of a response, and the partitions take turns to be first.
+func (r *reading) sizeFetches(busy int) {
+	r.busy = busy
+	r.client.UpdateFetchMaxBytes(fetchMaxBytes, int32(min(r.f.d.c.cfg.fetchSize(busy), fetchMaxBytes)))
 }
 
 // reconcile makes the client read what is wanted. It removes all ended partitions in one call
@@ -339,6 +362,8 @@ func (r *reading) reconcile() {
 		}
 	}
 	if len(begin) > 0 {
+		// Any partition may have a backlog, and a fetch session keeps a partition's size until it has records.
+		r.sizeFetches(len(r.f.d.table.all()))
 		r.client.AddConsumePartitions(begin)
 	}
 	goOn := map[string][]int32{}
@@ -381,6 +406,12 @@ func (r *reading) dispatchAll(ctx context.Context, fetches kgo.Fetches) {
 	})
 	detachSmall(fetches)
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) { r.dispatch(ctx, p) })
+	// Each call copies the client's list of paused partitions, so there is one for all. This goroutine
+	// also handles a worker's request to resume, so the resume cannot overtake the pause.
+	if len(r.full) > 0 {
+		r.client.PauseFetchPartitions(r.full)
+		clear(r.full)
+	}
 }
 
 // detachSmall copies the envelopes that are a small part of their response. Otherwise each record
@@ -421,6 +452,7 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 			end = p.LastStableOffset
 		}
 		s.o.logEnd.Store(end)
+		s.o.behind = p.Records[len(p.Records)-1].Offset+1 < end
 		r.push(s, p.Records[len(p.Records)-1].Value)
 	}
 	_, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)
@@ -443,10 +475,8 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 // push queues the batches of an envelope; see package rawfetch.
 func (r *reading) push(s source, batches []byte) {
 	b := queued{batches: batches, bytes: len(batches) + recordOverhead, number: s.number}
-	// This goroutine also handles the worker's request to resume, so the resume cannot
-	// overtake the pause.
 	if p := s.o.Partition; s.o.queue.push(b, r.f.d.c.cfg.MaxBufferedBytes) {
-		r.client.PauseFetchPartitions(map[string][]int32{p.Topic: {p.Number}})
+		r.full[p.Topic] = append(r.full[p.Topic], p.Number)
 	}
 }
 

@@ -28,6 +28,13 @@ type budget struct {
 
 func (b *budget) over() bool { return b.bytes.Load() > b.limit }
 
+// fetchSize returns how much to fetch of each of so many busy partitions. Each of them may exceed the
+// budget by one fetch, so these fetches together get a quarter of its size.
+func (c *Config) fetchSize(busy int) int {
+	const least = 4 << 10
+	return min(c.FetchBytes, max(c.MaxTotalBytes/4/max(busy, 1), least))
+}
+
 // hugeBatchBytes is the size above which streams take turns to exceed the budget.
 const hugeBatchBytes = DefaultTotalBytes
 
@@ -45,7 +52,7 @@ func (r *reservation) TryReserve(size int) bool {
 	if r.all.bytes.Add(n) > r.all.limit {
 		select {
 		case r.turnFor(size) <- struct{}{}:
-			r.turn = r.turnFor(size)
+			r.noteTurn(size)
 		default:
 			r.all.bytes.Add(-n)
 			return false
@@ -61,15 +68,18 @@ func (r *reservation) Reserve(size int) error {
 	if r.TryReserve(size) {
 		return nil
 	}
-	select {
-	case r.turnFor(size) <- struct{}{}:
-		r.turn, r.bytes = r.turnFor(size), int64(size)
-		r.all.bytes.Add(r.bytes)
-		return nil
-	case <-r.o.Revoked():
-	case <-r.o.Context().Done():
+	if !r.o.awaitTurn(r.turnFor(size)) {
+		return ErrNotOwned
 	}
-	return ErrNotOwned
+	r.noteTurn(size)
+	r.bytes = int64(size)
+	r.all.bytes.Add(r.bytes)
+	return nil
+}
+
+func (r *reservation) noteTurn(size int) {
+	r.turn = r.turnFor(size)
+	r.o.holdsHuge.Store(r.turn == r.all.huge)
 }
 
 func (r *reservation) turnFor(size int) chan struct{} {
@@ -82,6 +92,7 @@ func (r *reservation) turnFor(size int) chan struct{} {
 func (r *reservation) release() {
 	r.all.bytes.Add(-r.bytes)
 	if r.turn != nil {
+		r.o.holdsHuge.Store(false)
 		<-r.turn
 	}
 }

@@ -119,6 +119,7 @@ func (o *delivery) begin(t *ticket, offset int64, bytes, limit int, fetch uint64
 		return wait
 	}
 	o.issue(t, offset)
+	o.numberCall(calleeHandler, offset)
 	t.last, t.records, t.bytes = offset, 1, bytes
 	o.position = offset + 1
 	o.bytes += bytes

@@ -128,8 +128,10 @@ func (s *Stream) hand(ctx context.Context, t *ticket, r *Record) error {
 			return errPutBack
 		}
 		o := &offer{record: r, ticket: t, finished: make(chan bool, 1)}
+		t.o.calling.Store(false) // a record that nobody has taken is not at fault
 		select {
 		case s.offers <- o:
+			t.o.calling.Store(true)
 		case <-t.o.Revoked():
 			return errNotTaken
 		case <-ctx.Done():

@@ -28,12 +28,16 @@ type reading struct {
 	kafka, etcd, topic, group string
 	records                   int64
 
-	seen  atomic.Int64
-	first sync.Once
-	began time.Duration // processor time at the assignment
-	stop  context.CancelFunc
-	cost  struct {
+	blocked bool // the handler never returns
+
+	started time.Time // of the assignment
+	seen    atomic.Int64
+	first   sync.Once
+	began   time.Duration // processor time at the assignment
+	stop    context.CancelFunc
+	cost    struct {
 		Micros  float64 // of processor time for a record
+		Rate    float64 // records a second
 		HeapMiB float64 // live at the last record
 	}
 }
@@ -50,6 +54,7 @@ func run() error {
 	flag.StringVar(&r.etcd, "etcd", "", "URL of its etcd")
 	flag.StringVar(&r.topic, "topic", "", "the topic")
 	flag.Int64Var(&r.records, "records", 0, "how many records the topic has")
+	flag.BoolVar(&r.blocked, "blocked", false, "block the handler, print a line, and run until killed")
 	size := flag.Int("size", 100, "bytes of a value, for fill")
 	way := flag.String("way", "", "fill, franz-go, batches, singly or held")
 	profile := flag.String("cpuprofile", "", "write a profile to this file")
@@ -107,14 +112,24 @@ func processorTime() time.Duration {
 }
 
 // begin starts the measurement, when the first partition is assigned.
-func (r *reading) begin() { r.first.Do(func() { r.began = processorTime() }) }
+func (r *reading) begin() {
+	r.first.Do(func() {
+		r.began = processorTime()
+		r.started = time.Now()
+	})
+}
 
 // count notes n records, and reports whether they were the last.
 func (r *reading) count(n int) bool {
+	if r.blocked {
+		fmt.Println("blocked")
+		select {}
+	}
 	if r.seen.Add(int64(n)) != r.records {
 		return false
 	}
 	r.cost.Micros = float64((processorTime() - r.began).Microseconds()) / float64(r.records)
+	r.cost.Rate = float64(r.records) / time.Since(r.started).Seconds()
 	var memory runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&memory)

@@ -3,6 +3,7 @@
 package retry
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -82,6 +83,7 @@ func describe(err error) string {
 type Board struct {
 	mu      sync.Mutex
 	failing map[registry.Partition]string
+	hangs   map[registry.Partition]string // calls that have not ended, and block other work
 	changed chan struct{}
 }
 
@@ -136,11 +138,28 @@ func (b *Board) Replace(failing map[registry.Partition]string) {
 	}
 }
 
+// ReplaceHangs makes hangs the whole list of calls that hang. The Board keeps the map.
+func (b *Board) ReplaceHangs(hangs map[registry.Partition]string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !maps.Equal(b.hangs, hangs) {
+		b.hangs = hangs
+		pause.Signal(b.changed)
+	}
+}
+
+// partitions lists the hangs first, because they stop other partitions too; mu must be held.
+func (b *Board) partitions() []registry.Partition {
+	failed := slices.SortedFunc(maps.Keys(b.failing), registry.ComparePartitions)
+	failed = slices.DeleteFunc(failed, func(p registry.Partition) bool { return b.hangs[p] != "" })
+	return append(slices.SortedFunc(maps.Keys(b.hangs), registry.ComparePartitions), failed...)
+}
+
 // Len returns the number of partitions.
 func (b *Board) Len() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.failing)
+	return len(b.partitions())
 }
 
 // Changed returns a channel that has a token after each change. Only the membership receives from it.
@@ -156,12 +175,13 @@ const (
 func (b *Board) Record() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.failing) == 0 {
+	all := b.partitions()
+	if len(all) == 0 {
 		return ""
 	}
-	all := slices.SortedFunc(maps.Keys(b.failing), registry.ComparePartitions)
+	failure := cmp.Or(b.hangs[all[0]], b.failing[all[0]])
 	named := all[:min(len(all), maxNamed)]
-	rec := registry.FailingRecord{Version: 1, More: len(all) - len(named), Failure: safetext.Abridge(b.failing[all[0]], maxFailureText)}
+	rec := registry.FailingRecord{Version: 1, More: len(all) - len(named), Failure: safetext.Abridge(failure, maxFailureText)}
 	for _, p := range named {
 		rec.Partitions = append(rec.Partitions, fmt.Sprint(p.Topic, "/", p.Number))
 	}
