@@ -42,6 +42,9 @@ func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]in
 		if o.Err != nil || !c.knows(o.Partition) {
 			continue // a finding already
 		}
+		if t := c.topics[o.Partition.Topic]; t != nil && t.rec != nil && t.rec.NoLog {
+			continue // a checkpoint stays in the registry
+		}
 		p := groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}
 		seen[p] = true
 		switch offset, there := inTopic[p]; {

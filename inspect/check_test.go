@@ -532,3 +532,17 @@ func TestKilledBrokerIsReported(t *testing.T) {
 		}
 	})
 }
+
+func TestCheckpointIsNoDifferenceBetweenStores(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.shards()
+		w.dual(5, 5)
+		before := w.examine(w.doctor()).Findings
+		w.put("/consumers/shop/offsets/shards/0-0", "40", 0)
+		w.put("/consumers/run/offsets/shards/0-0", "40", 0)
+		if after := w.examine(w.doctor()).Findings; len(after) != len(before) {
+			t.Errorf("found %v, want %v", after, before)
+		}
+	})
+}

@@ -308,7 +308,7 @@ func (f Facts) misfits(step Step) []string {
 
 // known reports whether the group has a record, a member or an offset.
 func (f Facts) known() bool {
-	return f.RecordAt != 0 || len(f.Members) > 0 || f.coordinated() || len(f.Rows) > 0
+	return f.RecordAt != 0 || len(f.Members) > 0 || f.coordinated() || len(f.Rows) > 0 || f.checkpoints
 }
 
 // silent returns the live members without a storage record, except ZooKeeper members.

@@ -50,6 +50,8 @@ type Facts struct {
 	Rows       []Row // by topic, number and home
 	Brokers    int   // daemons alive
 
+	checkpoints bool // the group has offsets of topics without a log, which Rows leaves out
+
 	TopicErr error // why the offsets topic is unreadable; Rows then lack its offsets
 	unasked  bool  // the offsets topic does not exist, and was not read
 
@@ -103,7 +105,6 @@ type Row struct {
 	Gone       bool // the partition does not exist
 
 	made     int64 // create-revision of the topic's record
-	noLog    bool  // the topic has no log
 	mirrored bool  // the topic is Kafka's
 	// hidden means that the row is Gone, but Kafka may still have its topic.
 	hidden bool

@@ -577,3 +577,23 @@ func TestRefusalNamesAReservedPlace(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestMigrationLeavesCheckpointsAlone(t *testing.T) {
+	w, m := still(t)
+	if _, err := registry.CreateTopic(t.Context(), w.st, m.Root, registry.TopicSpec{Name: "shards", Partitions: 2, NoLog: true}, nil); err != nil {
+		t.Fatal(err)
+	}
+	key := w.paths.Offset(registry.Partition{Topic: "shards", Number: 1})
+	w.putText(key, "9")
+	w.setRegistry(0, 42)
+	before := fmt.Sprint(w.get(key))
+	check := func(r *migrate.Result, err error) {
+		t.Helper()
+		if err != nil || fmt.Sprint(w.get(key)) != before || !maps.Equal(w.topic[group], map[int32]int64{0: 42}) {
+			t.Fatalf("%v: %v; the key is %v, and the topic has %v", r, err, w.get(key), w.topic[group])
+		}
+	}
+	check(m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}))
+	check(m.Run(t.Context(), group, migrate.Rollback, migrate.Options{}))
+	check(m.Run(t.Context(), group, migrate.Rollback, migrate.Options{}))
+}

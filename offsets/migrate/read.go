@@ -238,7 +238,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 				i = len(f.Rows)
 				f.Rows = append(f.Rows, Row{Partition: p, InRegistry: none()})
 			}
-			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made, f.Rows[i].noLog = false, none(), made[name], rec.NoLog
+			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made = false, none(), made[name]
 			f.Rows[i].mirrored = rec.Kafka
 			key := TopicPartition{name, p.Number}
 			if offset, ok := found[key]; ok {
@@ -251,5 +251,9 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		f.Rows = append(f.Rows, Row{Partition: registry.Partition{Topic: p.Topic, Home: -1, Number: p.Partition}, InRegistry: none(),
 			InTopic: Value{Offset: offset}, Gone: true})
 	}
+	// Workers read their checkpoints from the registry in every phase, so no step may see those keys.
+	all := len(f.Rows)
+	f.Rows = slices.DeleteFunc(f.Rows, func(r Row) bool { return topics[r.Topic] != nil && topics[r.Topic].NoLog })
+	f.checkpoints = len(f.Rows) < all
 	return nil
 }

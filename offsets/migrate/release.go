@@ -106,7 +106,7 @@ func newReleased(f Facts, o Options) *Released {
 		r.Clients = append(r.Clients, KafkaClient(c))
 	}
 	for _, row := range f.Rows {
-		if !row.Gone && !row.noLog {
+		if !row.Gone {
 			r.Partitions = append(r.Partitions, ReleasedPartition{row.Topic, row.Number, number(row.InTopic.Offset)})
 		}
 	}
@@ -171,7 +171,7 @@ func (f Facts) commitsToBoth() bool {
 // partitions in which it may have a later commit than Kafka.
 func (f Facts) registryOffsets() (found bool, lacking []registry.Partition) {
 	for _, r := range f.Rows {
-		if r.Gone || r.noLog || !r.InRegistry.present() {
+		if r.Gone || !r.InRegistry.present() {
 			continue
 		}
 		found = true

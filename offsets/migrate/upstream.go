@@ -44,18 +44,10 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 	if text := f.secondAddress(); text != "" && step.To == registry.StorageTopic && !force[ByMembers] {
 		list = append(list, Refusal{ByMembers, text + "; " + kafkagroup.BothAddresses})
 	}
-	var unknown []registry.Partition
-	for _, r := range f.Rows {
-		if r.noLog && r.InRegistry.present() {
-			unknown = append(unknown, r.Partition)
-		}
-	}
 	toTopic := step.To == registry.StorageTopic
 	switch hidden := f.hiddenOffsets(); {
 	case hidden != "" && (!toTopic || f.Phase() != registry.StorageTopic):
 		refuse("%s", hidden)
-	case toTopic && len(unknown) > 0:
-		refuse("Kafka cannot keep offsets of topics without a log: %s", namesOf(unknown))
 	case f.hold.Taken() && len(f.writes(step.To, force)) > 0 && f.users().Allows(step.op()):
 		refuse("the group has clients at Kafka, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
 	}

@@ -512,7 +512,9 @@ func (e *execution) claimed(ctx context.Context) (again []*PlanRow, err error) {
 func (e *execution) owned(r *PlanRow, owner registry.KV) bool {
 	thread := string(owner.Value)
 	r.token, r.lease, r.Owner, r.How = owner.CreateRevision, owner.Lease, &thread, HowAsk
-	if r.ask == nil {
+	if r.checkpoint {
+		r.fail(fmt.Errorf("it has an owner now, %s, which would overwrite the checkpoint: pause the partition first", thread))
+	} else if r.ask == nil {
 		r.fail(fmt.Errorf("it has an owner now, %s, which cannot delete its offset while it runs", thread))
 	}
 	return r.ask != nil

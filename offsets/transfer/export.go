@@ -96,7 +96,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			}
 		}
 		groups = append(groups, g)
-		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
+		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || g.migration == nil && (!g.hasRegistryOffsets() || g.memberStores() == Which{Topic: true}) {
 			ask = append(ask, name)
 		}
 	}
@@ -144,6 +144,9 @@ func (g *groupOffsets) storeThatCounts(l Line) string {
 	if l.Broker != nil && *l.Broker != p.Home {
 		return "" // the key belongs to a former topic
 	}
+	if g.hasCheckpoints(l.Topic) {
+		return registry.StorageRegistry
+	}
 	b := g.before(p)
 	inTopic := position.Value(b.topic)
 	_, store := g.positions.Rule(p, inTopic).Apply(position.Value(b.registry), inTopic)
@@ -154,13 +157,14 @@ func (g *groupOffsets) lines(from Which) []Line {
 	if from == (Which{}) && g.switched() {
 		return slices.DeleteFunc(g.lines(from.orEither()), func(l Line) bool { return l.Store != g.storeThatCounts(l) })
 	}
+	withCheckpoints := from.orEither().Registry
 	if from == (Which{}) {
 		from = g.current()
 		from.Topic = !from.Registry
 	}
 	var lines []Line
-	if from.Registry {
-		for p, pos := range g.registry {
+	for p, pos := range g.registry {
+		if from.Registry || withCheckpoints && g.hasCheckpoints(p.Topic) {
 			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset})
 		}
 	}

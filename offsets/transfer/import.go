@@ -211,7 +211,11 @@ func (s Stores) checkReadable(ctx context.Context, lines []Line, topics map[stri
 func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created map[string]int32) ([]*job, error) {
 	into := map[string][]Line{}
 	for _, l := range in.Lines {
-		for _, name := range in.Into.names(l) {
+		stores := in.Into
+		if topics[l.Topic].NoLog && stores.orEither().Registry {
+			stores = Which{Registry: true}
+		}
+		for _, name := range stores.names(l) {
 			into[name] = append(into[name], l)
 		}
 	}
@@ -413,6 +417,8 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	switch choice := j.choice(); {
 	case j.inKafka && j.topics[l.Topic].NoLog && r.Into == registry.StorageTopic:
 		return fmt.Errorf("%s: Kafka cannot keep offsets of a topic without a log; use --store registry", l)
+	case j.topics[l.Topic].NoLog && r.Into == registry.StorageTopic:
+		return fmt.Errorf("%s: only the registry keeps the checkpoints of a topic without a log; use --store registry", l)
 	case checked && j.ToEarliest:
 		r.Offset = start
 	case checked:

@@ -31,6 +31,16 @@ type Place struct {
 	doubt string // why Position may not be the group's own
 	into  Which  // the stores that the reset writes
 	open  int64  // how many offsets before End the oldest open transaction begins
+	// named, if not nil, receives an offset that the user has named. Only such an offset can be a checkpoint.
+	named *int64
+}
+
+// exactly returns the result of an Aim whose offset does not depend on the log.
+func (at Place) exactly(offset int64, why string) (int64, bool, string) {
+	if at.named != nil {
+		*at.named = offset
+	}
+	return offset, true, why
 }
 
 // ToEarliest aims at the start of each log.
@@ -45,9 +55,10 @@ func ToLatest(at Place) (int64, bool, string) {
 	return at.End, true, ""
 }
 
-// ToOffset aims at one offset.
+// ToOffset aims at one offset. Like FromLines, it also sets the checkpoint of a partition
+// that has neither a log nor an owner.
 func ToOffset(offset int64) Aim {
-	return func(Place) (int64, bool, string) { return offset, true, "" }
+	return func(at Place) (int64, bool, string) { return at.exactly(offset, "") }
 }
 
 // ToTime aims at the first record from Reset.Time on.
@@ -102,7 +113,7 @@ func FromLines(group string, lines []Line) (Aim, []Selection) {
 				best = l
 			}
 		}
-		return best.Offset, true, why
+		return at.exactly(best.Offset, why)
 	}, chosen
 }
 
@@ -187,8 +198,9 @@ type PlanRow struct {
 	lease registry.LeaseID // of its owner
 	node  *keys.OffsetNode // if Position is set; a pointer keeps PlanRow comparable
 
-	copied   bool   // the coordinator copies the write to the topic to its key
-	position *int64 // the offset that counted before, if copied is set
+	checkpoint bool   // its topic has no log
+	copied     bool   // the coordinator copies the write to the topic to its key
+	position   *int64 // the offset that counted before, if copied is set
 }
 
 func (r *PlanRow) note(text string) {
@@ -314,6 +326,9 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 	if into == (Which{}) {
 		into = g.uses()
 	}
+	if g.onlyCheckpoints(chosen) {
+		into = Which{Registry: true}
+	}
 	if into.Topic && s.Topic == nil && !s.Unborn {
 		return nil, g.bad, fmt.Errorf("reset offsets in the topic: %w", ErrNoTopic)
 	}
@@ -334,6 +349,11 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 	}
 	for _, p := range chosen {
 		row := g.planRow(p, known)
+		if g.hasCheckpoints(p.Topic) {
+			g.resetCheckpoint(&row, r)
+			plan.Rows = append(plan.Rows, row)
+			continue
+		}
 		if end, ok := stable[onTopic(p)]; ok && row.LogEnd != nil {
 			row.open = max(*row.LogEnd-end, 0)
 		} else {
@@ -454,16 +474,12 @@ func (g *groupOffsets) planRow(p registry.Partition, known extents) PlanRow {
 
 // aim finds the offset for a row, or says in the row why there is none.
 func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64) (to int64, ok bool) {
-	rec, exists := g.topics[row.Topic]
+	_, exists := g.topics[row.Topic]
 	own := g.unregistered.Position(row.place)
 	switch {
 	case !exists:
 		row.How = HowLeft
 		row.note("its topic does not exist")
-		return 0, false
-	case rec.NoLog:
-		row.How = HowLeft
-		row.note("its topic has no log")
 		return 0, false
 	case r.ToPosition && own == nil:
 		row.How = HowLeft
@@ -591,7 +607,7 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 		return nil, nil, err
 	}
 	uses := g.uses()
-	if uses.Topic && s.Topic == nil && !s.Unborn {
+	if uses.Topic && s.Topic == nil && !s.Unborn && !g.onlyCheckpoints(chosen) {
 		return nil, nil, fmt.Errorf("undo the last reset of group %s: %w", group, ErrNoTopic)
 	}
 	known := askLogs(ctx, logs, g.withLogs(chosen))
@@ -602,6 +618,11 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 		if why := remade[p.Topic]; why != "" {
 			row.How = HowLeft
 			row.note(why)
+			plan.Rows = append(plan.Rows, row)
+			continue
+		}
+		if g.hasCheckpoints(p.Topic) {
+			g.planCheckpoint(&row, inRegistry[p])
 			plan.Rows = append(plan.Rows, row)
 			continue
 		}

@@ -32,6 +32,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	if err != nil {
 		return nil, err
 	}
+	topics, _, _, err := readTopics(ctx, s, 0)
+	if err != nil {
+		return nil, err
+	}
 	topic := &export{Stores: s}
 	found, _ := topic.fetch(ctx, names)
 	if topic.topicErr != nil {
@@ -39,6 +43,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	}
 	for _, name := range names {
 		g := s.newGroupOffsets(name)
+		g.topics = topics
 		g.addCommits(found[name])
 		g.addKeys(keys.Parse(s.Root, name, listed[name]))
 		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic && !g.mixed { // Import refuses these
@@ -61,6 +66,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 }
 
 func (g *groupOffsets) route(lines []*Line, inKafka bool) (note string) {
+	lines = slices.DeleteFunc(lines, func(l *Line) bool { return g.hasCheckpoints(l.Topic) })
+	if len(lines) == 0 {
+		return ""
+	}
 	uses, written := g.uses(), Which{}
 	for _, l := range lines {
 		if l.Store == "" && !uses.Registry {

@@ -73,7 +73,8 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 	}
 	for _, p := range g.partitions() {
 		r := g.row(p)
-		if (r.Registry != nil) != (r.InTopic != nil) || r.Difference != nil && *r.Difference != 0 {
+		differs := (r.Registry != nil) != (r.InTopic != nil) || r.Difference != nil && *r.Difference != 0
+		if differs && !g.hasCheckpoints(p.Topic) {
 			c.Differ++
 		}
 		c.Rows = append(c.Rows, r)

@@ -337,7 +337,7 @@ func (g *groupOffsets) uses() Which {
 	if g.classic {
 		return Which{Topic: true}
 	}
-	w := Which{Registry: len(g.registry) > 0, Topic: len(g.topic) > 0}
+	w := Which{Registry: g.hasRegistryOffsets(), Topic: len(g.topic) > 0}
 	if w == (Which{}) {
 		w.Registry = true
 	}

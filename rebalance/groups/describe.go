@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -74,6 +75,7 @@ type Description struct {
 	storeUnstated bool               // it has ZooKeeper members, of which only the hold tells whether they commit to Kafka
 	denied        bool               // Waiting names a missing right
 	failing       string             // on which partitions the work keeps failing, and how
+	failingAt     *RecordName        // the record that failing names, or nil
 	faults        placementFaults
 	resetAt       time.Time // of the last reset by one of Muster's tools
 }
@@ -117,7 +119,7 @@ type Row struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	Broker    int32   `json:"broker"` // home
-	NoLog     bool    `json:"no_log"` // there is nothing that could have an offset
+	NoLog     bool    `json:"no_log"` // it has no records, and its offset is a checkpoint
 	Offset    *int64  `json:"offset"` // in the store that counts: see Store
 	LogEnd    *int64  `json:"log_end"`
 	Lag       *int64  `json:"lag"`          // of Offset; below 0: past the end
@@ -390,14 +392,14 @@ func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Descr
 	if err := d.picture.TooCostly; err != nil {
 		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
 	}
-	out.failing = failingWork(g)
+	out.failing, out.failingAt = failingWork(g)
 	d.missing = g.Missing(topics, d.picture.Snapshot.Members)
 	return out
 }
 
 // failingWork words the first of the members' records about their failing work, and counts the others.
 // A record has only the error of its first partition.
-func failingWork(g *keys.Group) (text string) {
+func failingWork(g *keys.Group) (text string, at *RecordName) {
 	others := 0
 	for _, k := range g.Failing {
 		switch rec := k.Record; {
@@ -409,12 +411,36 @@ func failingWork(g *keys.Group) (text string) {
 			shown := min(len(rec.Partitions), 3)
 			text = fmt.Sprintf("%s at %s: %s", safetext.More(strings.Join(rec.Partitions[:shown], ", "), len(rec.Partitions)-shown+rec.More), id, rec.Failure)
 			text = safetext.Abridge(text, maxFailingText)
+			at = failingRecord(rec)
 		}
 	}
 	if others > 0 {
 		text += "; also at " + safetext.Count(others, "other member")
 	}
-	return text
+	return text, at
+}
+
+// failingRecord returns the record at which a consumer fails or hangs, or nil.
+func failingRecord(rec registry.FailingRecord) *RecordName {
+	offset, ok := keys.FailureOffset(rec.Failure)
+	if !ok || len(rec.Partitions) == 0 {
+		return nil
+	}
+	topic, digits, _ := strings.Cut(rec.Partitions[0], "/")
+	number, err := strconv.ParseInt(digits, 10, 32)
+	if err != nil {
+		return nil
+	}
+	return &RecordName{topic, int32(number), offset}
+}
+
+// failedRecord returns failingAt if its partition has a log. A worker's own error may read like a consumer's.
+func (d *Description) failedRecord() *RecordName {
+	at := d.failingAt
+	if at == nil || !slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.Topic == at.Topic && !r.NoLog }) {
+		return nil
+	}
+	return at
 }
 
 const maxFailingText = 1024

@@ -208,7 +208,7 @@ type Trouble struct {
 	What  string      `json:"what"` // follows the group's name: "waits for a topic that does not exist"
 	Why   string      `json:"why"`  // the details: "topic odrers does not exist"
 	Since time.Time   `json:"since"`
-	// Record is set if the trouble of a share group is about one.
+	// Record is set if the trouble of a share group, or a consumer's failing work, is about one.
 	Record *RecordName `json:"record,omitempty"`
 }
 

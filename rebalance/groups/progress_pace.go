@@ -69,6 +69,7 @@ func (h *habit) step(f *Facts, partitions map[registry.Partition]*pace) bool {
 // newPace returns nil for a partition that has no offset and needs none.
 func newPace(r *Row) *pace {
 	switch {
+	case r.NoLog: // a checkpoint counts no records, and would distort the rate of the other partitions
 	case r.Offset != nil:
 		return &pace{offset: r.reached()}
 	case r.lacksOffset() && !r.commitless:

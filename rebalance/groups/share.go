@@ -191,6 +191,9 @@ func (t *Trouble) addRecord(f *Facts) {
 	if !found.Since.IsZero() && found.Since.Before(t.Since) {
 		t.Since = found.Since
 	}
+	if t.Kind == TroubleChildrenFailing {
+		t.Record = f.Description.failedRecord()
+	}
 	if t.Kind == TroubleStalled && f.Kind == KindShare {
 		t.Record = new(f.latestStalls()[0].Record())
 	}

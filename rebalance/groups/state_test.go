@@ -397,3 +397,13 @@ func TestFilterMember(t *testing.T) {
 	s.says(groups.StateStable)
 	s.verdict()
 }
+
+func TestCheckpointIsDescribedAfterAMigration(t *testing.T) {
+	s := newStage(t)
+	s.put(root.Topic("shards"), `{"version":1,"partitions":{"0":[]},"no_log":true}`, 0)
+	s.put(s.paths.Offset(registry.Partition{Topic: "shards"}), "40", 0)
+	s.put(s.paths.Migration(), `{"version":1,"phase":"topic","timestamp":"1"}`, 0)
+	if r := s.describe().Partitions[0]; r.Offset == nil || *r.Offset != 40 || r.Lag != nil {
+		t.Errorf("the row is %+v", r)
+	}
+}

@@ -17,9 +17,12 @@ func chooseOffset(r *Row, positions *keys.Positions, topicUnknown bool) {
 		inTopic = 0 // the offset is unknown if any offset in the topic would count
 	}
 	_, store := rule.Apply(inRegistry, inTopic)
+	if r.NoLog { // no migration moves a checkpoint
+		store = registry.StorageRegistry
+	}
 	r.Offset, r.Store = r.InRegistry, &store
 	if store == registry.StorageTopic {
-		r.Offset, r.OffsetUnknown = r.InTopic, topicUnknown && !r.NoLog
+		r.Offset, r.OffsetUnknown = r.InTopic, topicUnknown
 	}
 	if r.Offset == nil {
 		r.Store = nil

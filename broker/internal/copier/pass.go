@@ -38,6 +38,7 @@ const (
 // readKeys reads the offset keys of each group in list from the registry, and adds one entry to the group's rows for each offset key.
 func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 	const opsEach = 2
+	noLog := map[string]bool{}
 	root := c.opts.Root
 	for part := range slices.Chunk(list, registry.MaxNested/opsEach) {
 		var txn registry.Txn
@@ -54,6 +55,9 @@ func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 		}
 		for i, f := range part {
 			f.now, f.revision, f.keys = time.Now(), res.Revision, res.Items[opsEach*i].KVs
+			if f.keys, err = c.withoutCheckpoints(ctx, f.keys, noLog); err != nil {
+				return err
+			}
 			g := keys.Parse(root, f.name, f.keys)
 			readers := keys.FindUnregistered(root, g, res.Items[opsEach*i+1].KVs, f.now)
 			for _, k := range slices.Concat(g.Offsets, g.Empty) {
@@ -66,6 +70,29 @@ func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 		}
 	}
 	return nil
+}
+
+// withoutCheckpoints removes the offset keys of topics without a log. They are never copied, so the group's
+// copies would otherwise never count as complete. noLog caches the topics that have been looked up.
+func (c *Copier) withoutCheckpoints(ctx context.Context, kvs []registry.KV, noLog map[string]bool) (rest []registry.KV, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, writeLimit)
+	defer cancel()
+	root, served := c.opts.Root, c.opts.Kafka.Routes().Topics
+	for _, kv := range kvs {
+		topic := root.Locate(kv.Key).Topic
+		if _, known := noLog[topic]; !known && topic != "" && served[topic] == nil {
+			record, _, err := registry.GetKey(ctx, c.opts.Store, root.Topic(topic))
+			if err != nil {
+				return nil, fmt.Errorf("read topic %s: %w", topic, err)
+			}
+			_, rec, _, _ := root.ParseTopic(*cmp.Or(record, &registry.KV{}))
+			noLog[topic] = rec.NoLog
+		}
+		if !noLog[topic] {
+			rest = append(rest, kv)
+		}
+	}
+	return rest, nil
 }
 
 // addRows fills each group's rows with one entry for every partition of the group's topics, with the offset in Kafka

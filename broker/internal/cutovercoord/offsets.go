@@ -84,6 +84,9 @@ func (t *turn) usableOffsets(nodes []oldzk.PartitionNode) (list []oldOffset, err
 					"or move the group without it by muster cutover take %s", p.Number, n.Topic, safetext.ShellWord(t.name))
 			}
 		}
+		if t.topics.NoLog(n.Topic) {
+			continue // the key is a checkpoint of another topic with that name
+		}
 		if offset, err := registry.ParseOffset(registry.KV{Value: n.Value}); err == nil {
 			list = append(list, oldOffset{p, offset, n.Stat, n.Serialized})
 		} else if !oldzk.IsUnset(n.Value) {

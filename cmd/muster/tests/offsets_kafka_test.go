@@ -614,7 +614,9 @@ func migrateTopicWithoutLog(g frontedGroup) {
 	const line = "/consumers/without-log/offsets/jobs/0:9\n"
 	g.offsetsFrom(line, 1, "import - --store topic", "Kafka cannot keep offsets of a topic without a log")
 	g.offsetsFrom(line, 0, "import -")
-	g.offsets(1, "migrate G", "Kafka cannot keep offsets of topics without a log: jobs:0", "stopped in registry")
+	g.offsets(0, "migrate G")
+	g.offsets(0, "reset G --to-offset 4711 --execute")
+	g.offsets(0, "export G", "4711")
 }
 
 func changeWithoutRights(g frontedGroup) {

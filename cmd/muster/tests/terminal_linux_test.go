@@ -129,3 +129,14 @@ func wantSafe(t *testing.T, what, text string, width int) {
 		}
 	}
 }
+
+func TestTerminalListsANodeOnce(t *testing.T) {
+	parallel(t)
+	const root = "/listed-once"
+	s := newStage(t, root)
+	s.topic("orders", 1)
+	plant(t, live.daemon.Registry(), root+"/brokers/topics/orders/1", "1", 0)
+	if out := askOnTerminal(t, "registry", "ls", "/brokers/topics", "--registry-root", root); out != "orders/\n" {
+		t.Errorf("listed %q", out)
+	}
+}

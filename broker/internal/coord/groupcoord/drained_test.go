@@ -35,18 +35,39 @@ func TestOffsetsOfADrainedMemberDoNotExpire(t *testing.T) {
 		drainedFrom("white_list", "t.*"): 10,
 		drainedFrom("static", "other"):   offsets.None,
 	} {
-		r := withOffset(t, registration)
-		members, err := r.registry.readMembers(t.Context(), "g")
-		if err != nil {
-			t.Fatal(err)
-		}
-		facts := offsets.Facts{Retention: time.Hour, Former: neverFormer, Members: func(string) offsets.Members { return members }}
-		err = r.remove(t.Context(), 0, func(s *shard, now time.Time) ([]offsets.Record, bool) { return s.Sweep(now.Add(2*time.Hour), facts) })
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := r.fetches(offsets.Fence{}); got != want || err != nil {
+		if got, err := withOffset(t, registration).offsetAfter(t, 2*time.Hour); got != want || err != nil {
 			t.Errorf("offset %d, %v; want %d beside %s", got, err, want, registration)
+		}
+	}
+}
+
+// offsetAfter returns the offset after a sweep that much later, with a retention of an hour.
+func (r *raced) offsetAfter(t *testing.T, later time.Duration) (int64, error) {
+	members, err := r.registry.readMembers(t.Context(), "g")
+	if err != nil {
+		t.Fatal(err)
+	}
+	facts := offsets.Facts{Retention: time.Hour, Former: neverFormer, Members: func(string) offsets.Members { return members }}
+	err = r.remove(t.Context(), 0, func(s *shard, now time.Time) ([]offsets.Record, bool) { return s.Sweep(now.Add(later), facts) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.fetches(offsets.Fence{})
+}
+
+func TestRetentionBeginsWhenAPauseEnds(t *testing.T) {
+	t.Parallel()
+	for _, orders := range []string{`{"version":1,"pauses":[{"timestamp":"1"}]}`, `{"version":1,"pauses":[{"topic":"t","timestamp":"1"}]}`, "unreadable"} {
+		r := race(t)
+		if err := r.commits("", 10, offsets.Fence{}); err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range []int64{10, 10, offsets.None} {
+			r.put(r.opts.Root.Group("g").Paused(), orders)
+			if got, err := r.offsetAfter(t, time.Duration(i+1)*2*time.Hour); got != want || err != nil {
+				t.Errorf("sweep %d: offset %d, %v; want %d beside %s", i, got, err, want, orders)
+			}
+			orders = `{"version":1}`
 		}
 	}
 }

@@ -104,7 +104,8 @@ func (r registryReader) hasMembers(ctx context.Context, group string) (bool, err
 	return len(res.KVs) > 0, nil
 }
 
-// readMembers reads a group's registrations.
+// readMembers reads a group's registrations. A pause counts as a member, so that the retention begins
+// only when the pause ends.
 func (r registryReader) readMembers(ctx context.Context, group string) (offsets.Members, error) {
 	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
 	defer cancel()
@@ -112,8 +113,24 @@ func (r registryReader) readMembers(ctx context.Context, group string) (offsets.
 	if err != nil {
 		return offsets.Members{}, err
 	}
-	members := offsets.Members{Known: true, Some: len(kvs) > 0}
+	paused, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Group(group).Paused())
+	if err != nil {
+		return offsets.Members{}, err
+	}
+	orders, err := placement.Parse(paused)
+	if err != nil {
+		return offsets.Members{Known: true, Some: true}, nil // it may pause any topic
+	}
+	members := offsets.Members{Known: true, Some: len(kvs)+len(orders.Pauses) > 0}
 	subscribed := map[string]bool{}
+	for _, p := range orders.Pauses {
+		// A stopped group keeps its other topics too. They would otherwise age from their last
+		// commits, and so expire sooner than without the pause.
+		if p.Topic == "" || len(kvs) == 0 {
+			return members, nil
+		}
+		subscribed[p.Topic] = true
+	}
 	for _, kv := range kvs {
 		rec, err := registry.ParseConsumer(kv)
 		rec = placement.Undrained(rec)

@@ -70,8 +70,10 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 	} else if m != nil {
 		output.Say(w, "last move %s ago: %s", output.Age(&m.Time, now), m.Cause)
 	}
+	named := false // the record at fault, for which the other stalled partitions may only wait
 	for _, t := range f.Troubles {
 		if t.Record != nil {
+			named = true
 			output.Say(w, "%s", troubleText(f.Group, t, now))
 			output.Say(w, "to see that record: %s", commands.ShareRecord(*t.Record))
 			continue
@@ -83,7 +85,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		}
 	}
 	printTransactions(w, f, now)
-	if len(f.Stalls) > 0 && f.Kind != groups.KindShare {
+	if len(f.Stalls) > 0 && f.Kind != groups.KindShare && !named {
 		output.Say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
 	}
 }

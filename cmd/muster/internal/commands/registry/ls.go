@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -81,6 +82,8 @@ func registryLs(c *cli.Context) error {
 			})
 		}
 		return output.Show(c, names, func(w io.Writer) {
+			// A terminal lists a node with a value and children once. A script may look for either line.
+			once := terminal.Is(c.App.Writer)
 			isParent := map[string]bool{}
 			for _, name := range names {
 				if parent, ok := strings.CutSuffix(name, "/"); ok {
@@ -88,7 +91,7 @@ func registryLs(c *cli.Context) error {
 				}
 			}
 			for _, name := range names {
-				if !isParent[name] { // a node with a value and children is listed once
+				if !once || !isParent[name] {
 					output.Say(w, "%s", safetext.Name(name))
 				}
 			}
