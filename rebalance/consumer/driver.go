@@ -96,6 +96,8 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 // close ends whatever the driver started, and waits for it.
 func (d *driver) close() {
 	d.cancel()
+	// The fetcher may be waiting for a suspended request of the client, and so would the client's Close.
+	d.fetch.links.Resume()
 	d.work.Wait()
 	if v := d.requests.Load(); v != nil {
 		v.Close()

@@ -32,3 +32,6 @@ func (c *Consumer) BufferFull(p registry.Partition) bool {
 	defer q.mu.Unlock()
 	return q.paused
 }
+
+// BufferedBytes returns what counts against Config.MaxTotalBytes.
+func (c *Consumer) BufferedBytes() int64 { return c.driver.Load().buffered.bytes.Load() }

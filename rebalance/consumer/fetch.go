@@ -520,7 +520,6 @@ func (f *fetcher) close() {
 	client := f.client
 	f.mu.Unlock()
 	if client != nil {
-		f.links.Resume() // or Close would wait to end its fetch sessions
 		client.Close()
 	}
 }
