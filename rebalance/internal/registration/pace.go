@@ -28,7 +28,7 @@ const (
 	waitedShare  = 2
 	maxTurnWait  = 10 * time.Second
 	// A consumer's join costs the daemons about three times as much as a worker's. So a consumer waits
-	// that many times as long, and its threshold grows that many times more slowly.
+	// that many times as long between its reads.
 	consumerCost = 3
 	// turnStep is the distance between the moments at which the members of one group may read again.
 	turnStep = 20 * time.Millisecond
@@ -62,8 +62,8 @@ func (c Config) cost() time.Duration {
 	return 1
 }
 
-func (c Config) isPrompt(delay, waited time.Duration) bool {
-	return delay < promptDelay+time.Duration(waited.Seconds()*float64(promptGrowth))/c.cost()
+func isPrompt(delay, waited time.Duration) bool {
+	return delay < promptDelay+time.Duration(waited.Seconds()*float64(promptGrowth))
 }
 
 // untilTurn returns how long a member waits after a slow read. Members of one group should join
