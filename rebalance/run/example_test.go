@@ -18,7 +18,7 @@ import (
 // This main function runs ./crawl for each owned partition of the topic shards. With the
 // argument "watchdog", the same program is the watchdog.
 func Example() {
-	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, Logger: slog.Default()}
+	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()}
 	if len(os.Args) == 2 && os.Args[1] == "watchdog" {
 		err := run.Watchdog(func(lease registry.LeaseID) error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
