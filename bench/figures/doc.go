@@ -34,6 +34,7 @@
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
+//	children.go    the rate of muster consume --exec, and the transactions of checkpoints
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
 //	baseline.go    take-over, commits, produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests

@@ -83,6 +83,8 @@ var sections = []part{
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 	{"consumer", (*bench).measureConsumer},
+	{"exec", (*bench).measureExec},
+	{"checkpoints", (*bench).measureCheckpoints},
 	{"backlog", (*bench).measureBacklog},
 	{"baseline", (*bench).measureBaseline},
 	{"transactions", (*bench).measureTransactions},
@@ -117,7 +119,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, compact, zookeeper, replacement (3 at most), produce, fetch, consumer, baseline, transactions, share, behind, cutover and security")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, compact, zookeeper, replacement (3 at most), produce, fetch, consumer, exec, checkpoints, baseline, transactions, share, behind, cutover and security")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
