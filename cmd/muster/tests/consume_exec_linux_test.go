@@ -119,8 +119,9 @@ func TestExecFailuresHoldUpOnlyTheirPartitions(t *testing.T) {
 		_, stdout, _ := call(t, strings.Fields("status"+g.at)...)
 		return strings.Contains(stdout, "at offset 0: exit status 3") && m.out.Contains("3")
 	})
+	mustCall(t, 0, "offsets reset g --topic t:0 --to-offset 3 --execute"+g.at)
 	m.stopWith(syscall.SIGTERM)
-	g.wantCommitted(3)
+	g.wantCommitted(6)
 }
 
 // heldCommand runs until the test lets it end. It would take a signal for a success.
@@ -168,6 +169,13 @@ func TestExecEndsBeforeItsOwnership(t *testing.T) {
 			m := g.consume("--batch 1 "+flags, `cat >/dev/null; mkdir $JOURNAL || exit 1; setsid sleep 600 & echo $! running; wait`)
 			m.awaitText("running")
 			stray, _ := strconv.Atoi(strings.Fields(m.out.String())[0])
+			ids, _, err := registry.List(t.Context(), g.store, registry.Root("").Group("g").IDs(), 0)
+			if err != nil || len(ids) != 1 {
+				t.Fatal(ids, err)
+			}
+			if rec, _ := registry.ParseConsumer(ids[0]); rec.Notice != "" {
+				t.Error("a daemon watches the member, and would revoke its lease ahead of the watchdog")
+			}
 			switch name {
 			case "killed":
 				m.signal(syscall.SIGKILL)

@@ -2,6 +2,7 @@ package tests
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -28,4 +29,20 @@ func TestRunContinuesAtTheCheckpointUnderAWorkersProfile(t *testing.T) {
 		}
 	}
 	mustCall(t, 1, run+" -t orders -- true", "topic orders has a log")
+}
+
+func TestRunRestartsAChildAtItsLastCheckpoint(t *testing.T) {
+	parallel(t)
+	g := newRunGroup(t)
+	m := g.run("--checkpoints", "--", "sh", "-c", `case $MUSTER_OFFSET in
+		"") seq 20000 >&3; kill -9 $$;;
+		20000) echo 20001 >&3; touch $JOURNAL.restarted.{partition};;
+		20001) touch $JOURNAL.replaced.{partition};;
+		esac; exec sleep 600`)
+	g.awaitFiles("restarted")
+	if err := syscall.Kill(m.watchdog(), syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	g.awaitFiles("replaced")
+	m.stopWith(syscall.SIGTERM)
 }
