@@ -153,8 +153,8 @@ type Config struct {
 	// cgroup or GOMEMLIMIT, whichever is least, and at most 1 GiB.
 	MaxBatchBytes int
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
-	// once; a record that is larger comes alone. Zero means 1 MiB. The consumer asks for less if
-	// one fetch for each partition with a backlog would exceed a quarter of MaxTotalBytes.
+	// once; a record that is larger comes alone. Zero means 1 MiB. Once half of MaxTotalBytes is in
+	// use, the fetches shrink, so that one for each partition fits into a quarter of it.
 	FetchBytes int
 	// FetchDialer connects to the brokers that have the records. Set it if they are registered
 	// elsewhere than in Store. Nil means groupapi.NewDialer(Store, Root).

@@ -41,7 +41,6 @@ type delivery struct {
 	logEnd     atomic.Int64               // for the lag; None while it is unknown
 	consumed   prometheus.Counter         // nil without Config.Metrics
 	lateError  sync.Once                  // logs the first error after the partition was lost
-	behind     bool                       // the last fetch has not reached the end of the log; only the fetcher uses it
 	warnedFull time.Time                  // when the worker last warned of too many held records
 
 	// The committer owns the next four fields. ordered is the value that next had at the
@@ -378,13 +377,6 @@ func (q *queue) setInHand(bytes int) {
 	defer q.mu.Unlock()
 	q.all.bytes.Add(int64(bytes - q.inHand))
 	q.inHand = bytes
-}
-
-// isEmpty reports whether the worker has delivered all that was fetched.
-func (q *queue) isEmpty() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes+q.inHand == 0
 }
 
 // low reports whether the partition is paused and could resume.

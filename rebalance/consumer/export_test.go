@@ -33,5 +33,13 @@ func (c *Consumer) BufferFull(p registry.Partition) bool {
 	return q.paused
 }
 
-// BufferedBytes returns what counts against Config.MaxTotalBytes.
-func (c *Consumer) BufferedBytes() int64 { return c.driver.Load().buffered.bytes.Load() }
+// BufferedBytes returns the size of the undelivered fetches of partitions that the consumer owns.
+func (c *Consumer) BufferedBytes(partitions ...registry.Partition) (n int) {
+	for _, p := range partitions {
+		q := c.driver.Load().table.get(p).queue
+		q.mu.Lock()
+		n += q.bytes + q.inHand
+		q.mu.Unlock()
+	}
+	return n
+}

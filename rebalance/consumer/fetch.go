@@ -262,7 +262,6 @@ type reading struct {
 	active map[topicNumber]source
 	topics map[string]int64          // the incarnation under which the client knows each topic
 	failed map[topicNumber]time.Time // when a failure was last logged
-	busy   int                       // for how many partitions the fetches are sized
 	full   map[string][]int32        // the partitions to pause after this poll
 }
 
@@ -296,28 +295,16 @@ func (f *fetcher) run() {
 		watcher.Wait()
 		f.shelf.Redeem(fetches)
 		r.dispatchAll(ctx, fetches)
-		if fetches.NumRecords() > 0 {
-			// The number falls slowly, because one response shows only some of the backlogs.
-			r.sizeFetches(max(r.countBusy(), r.busy*15/16))
-		}
 	}
 }
 
-// countBusy leaves out the idle partitions, so that they do not slow down a busy one.
-func (r *reading) countBusy() (n int) {
-	for _, s := range r.active {
-		if s.o.behind || !s.o.queue.isEmpty() {
-			n++
-		}
-	}
-	return n
-}
-
-// sizeFetches sizes the next fetches for so many busy partitions. A larger batch still arrives: a broker
-// always sends the first batch of a response, and the partitions take turns to be first.
-func (r *reading) sizeFetches(busy int) {
-	r.busy = busy
-	r.client.UpdateFetchMaxBytes(fetchMaxBytes, int32(min(r.f.d.c.cfg.fetchSize(busy), fetchMaxBytes)))
+// sizeFetches bounds the next responses. A bound for each partition would not do: a fetch session keeps it
+// until the partition has had records. A larger batch still arrives, because a broker always sends the first
+// batch of a response, and the partitions take turns to be first.
+func (r *reading) sizeFetches() {
+	d := r.f.d
+	each := min(d.c.cfg.FetchBytes, fetchMaxBytes)
+	r.client.UpdateFetchMaxBytes(int32(d.buffered.responseSize(len(r.active), each)), int32(each))
 }
 
 // reconcile makes the client read what is wanted. It removes all ended partitions in one call
@@ -361,9 +348,8 @@ func (r *reading) reconcile() {
 			r.topics[tn.topic] = incarnations[tn.topic]
 		}
 	}
+	r.sizeFetches()
 	if len(begin) > 0 {
-		// Any partition may have a backlog, and a fetch session keeps a partition's size until it has records.
-		r.sizeFetches(len(r.f.d.table.all()))
 		r.client.AddConsumePartitions(begin)
 	}
 	goOn := map[string][]int32{}
@@ -452,7 +438,6 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 			end = p.LastStableOffset
 		}
 		s.o.logEnd.Store(end)
-		s.o.behind = p.Records[len(p.Records)-1].Offset+1 < end
 		r.push(s, p.Records[len(p.Records)-1].Value)
 	}
 	_, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)

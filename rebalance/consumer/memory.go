@@ -28,11 +28,16 @@ type budget struct {
 
 func (b *budget) over() bool { return b.bytes.Load() > b.limit }
 
-// fetchSize returns how much to fetch of each of so many busy partitions. Each of them may exceed the
-// budget by one fetch, so these fetches together get a quarter of its size.
-func (c *Config) fetchSize(busy int) int {
+// responseSize returns the most that a broker may send at once to a consumer with so many partitions.
+// Each partition may exceed the budget by one fetch, so these fetches together get a quarter of its size.
+// Small responses cost more time, so a consumer that keeps up may fill half of the budget with large ones.
+func (b *budget) responseSize(partitions, fetchBytes int) int {
 	const least = 4 << 10
-	return min(c.FetchBytes, max(c.MaxTotalBytes/4/max(busy, 1), least))
+	share := b.limit / 4 / int64(max(partitions, 1))
+	if share >= int64(fetchBytes) {
+		return fetchMaxBytes
+	}
+	return int(min(max(b.limit/2-b.bytes.Load(), share, least), fetchMaxBytes))
 }
 
 // hugeBatchBytes is the size above which streams take turns to exceed the budget.

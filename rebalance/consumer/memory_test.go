@@ -46,10 +46,11 @@ func TestBlockedPartitionsShareTheBudgetAndStarveNoOther(t *testing.T) {
 		handled.Add(1)
 		return nil
 	})
+	fetching := func(p registry.Partition) bool { return !c.BufferFull(p) && c.BufferedBytes(p) < rounds*size }
 	wait.Until(t, "the consumer stops fetching", func() bool {
-		return len(c.Assigned()) == partitions+1 && !slices.ContainsFunc(list, func(p registry.Partition) bool { return !c.BufferFull(p) })
+		return len(c.Assigned()) == partitions+1 && !slices.ContainsFunc(list, fetching)
 	})
-	if held := c.BufferedBytes(); held > 2*budget {
+	if held := c.BufferedBytes(list...); held > 2*budget {
 		t.Errorf("the consumer holds %d bytes with a budget of %d", held, budget)
 	}
 	for range 3 {

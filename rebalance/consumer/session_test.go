@@ -82,8 +82,19 @@ func TestConsumerAsksNothingWithoutASession(t *testing.T) {
 		b.st.SetHooks(memory.Hooks{})
 		st.open.Store(true)
 		expect("in the second session", true)
+
+		// The fetcher's purge of a topic waits for the client's lookup, which must not keep the consumer from stopping.
+		d.fetch.links.Suspend()
+		d.fetch.client.ForceMetadataRefresh()
+		time.Sleep(time.Minute)
+		d.work.Go(func() { d.fetch.client.PurgeTopicsFromConsuming("t") })
 		stop()
-		b.must(<-ended)
+		select {
+		case err := <-ended:
+			b.must(err)
+		case <-time.After(time.Hour):
+			t.Fatal("the consumer does not stop")
+		}
 	})
 }
 
