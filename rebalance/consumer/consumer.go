@@ -153,7 +153,7 @@ type Config struct {
 	// cgroup or GOMEMLIMIT, whichever is least, and at most 1 GiB.
 	MaxBatchBytes int
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
-	// once; a record that is larger comes alone. Zero means 1 MiB. Once half of MaxTotalBytes is in
+	// once; a record that is larger comes alone. Zero means 1 MiB. Once a quarter of MaxTotalBytes is in
 	// use, the fetches shrink, so that one for each partition fits into a quarter of it.
 	FetchBytes int
 	// FetchDialer connects to the brokers that have the records. Set it if they are registered

@@ -30,14 +30,14 @@ func (b *budget) over() bool { return b.bytes.Load() > b.limit }
 
 // responseSize returns the most that a broker may send at once to a consumer with so many partitions.
 // Each partition may exceed the budget by one fetch, so these fetches together get a quarter of its size.
-// Small responses cost more time, so a consumer that keeps up may fill half of the budget with large ones.
+// Small responses cost more time, so a consumer that keeps up may fill the first quarter with large ones.
 func (b *budget) responseSize(partitions, fetchBytes int) int {
 	const least = 4 << 10
 	share := b.limit / 4 / int64(max(partitions, 1))
 	if share >= int64(fetchBytes) {
 		return fetchMaxBytes
 	}
-	return int(min(max(b.limit/2-b.bytes.Load(), share, least), fetchMaxBytes))
+	return int(min(max(b.limit/4-b.bytes.Load(), share, least), fetchMaxBytes))
 }
 
 // hugeBatchBytes is the size above which streams take turns to exceed the budget.
