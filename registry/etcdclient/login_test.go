@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/relay"
@@ -169,4 +171,26 @@ type waitNoticed struct {
 func (c waitNoticed) Done() <-chan struct{} {
 	c.waits()
 	return c.Context.Done()
+}
+
+func TestWaitingCommandOutlastsLoginsWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []error{rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCLeaderChanged} {
+		var logins atomic.Int32
+		endpoint := etcdtest.Start(t, func(c *embed.Config) {
+			c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(
+				func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+					if _, ok := req.(*pb.AuthenticateRequest); ok && logins.Add(1) == 1 {
+						return nil, failure
+					}
+					return handle(ctx, req)
+				})}
+		})
+		// With this DialTimeout, an endpoint that has failed is not tried again.
+		st, err := Open(outwait.Allow(within(t, longEnough)), Options{Endpoints: []string{endpoint}, User: "u", Password: "p", DialTimeout: 1})
+		if err != nil || logins.Load() < 2 {
+			t.Fatalf("after %v: %v, with %d logins", failure, err, logins.Load())
+		}
+		st.Close()
+	}
 }

@@ -183,9 +183,7 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial) (*co
 			return askFirst(ctx, c, o.DialTimeout/2)
 		}
 		pause.Signal(t.failed)
-		if greetedLate(err) {
-			err = errSilent
-		}
+		err = explainSilence(err)
 		probed, probeSecrets := probeAt(endpoint, o.Addresses[endpoint], o.secrets)
 		wrong := wrongPort(ctx, probed, err)
 		if wrong == nil {
@@ -207,6 +205,22 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial) (*co
 		}
 	}
 }
+
+// explainSilence words the errors of a member that takes connections, but cannot serve for now. A login
+// meets them before any question does, since it needs a quorum.
+func explainSilence(err error) error {
+	switch known := rpctypes.Error(err); {
+	case greetedLate(err):
+		return errSilent
+	case errors.Is(known, rpctypes.ErrNoLeader):
+		return errNoQuorum
+	case timedOutInEtcd(err), errors.Is(known, rpctypes.ErrLeaderChanged), errors.Is(known, rpctypes.ErrTooManyRequests):
+		return errLoginLate
+	}
+	return err
+}
+
+var errLoginLate = matching{errors.New("it does not finish the login: most members of its cluster are down, or it is slow"), registry.ErrSlow}
 
 const (
 	// retryOpen is the pause before an endpoint is tried again.
