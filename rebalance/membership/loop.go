@@ -375,5 +375,9 @@ func (m *Membership) warnOfSilence() {
 		m.log.Warn("registry refuses this member", "error", *err)
 		return
 	}
+	if m.session == nil {
+		m.log.Warn("registry does not answer; the member joins again when it does")
+		return
+	}
 	m.log.Warn("registry does not answer; the member keeps its partitions until the session ends")
 }

@@ -28,7 +28,7 @@ const (
 	waitedShare  = 2
 	maxTurnWait  = 10 * time.Second
 	// A consumer's join costs the daemons about three times as much as a worker's. So a consumer waits
-	// that many times as long between its reads.
+	// that many times as long between its reads, once a second slow read has shown that there is a crowd.
 	consumerCost = 3
 	// turnStep is the distance between the moments at which the members of one group may read again.
 	turnStep = 20 * time.Millisecond
@@ -54,14 +54,6 @@ const (
 	minCutoverPause, maxCutoverPause = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
-// cost returns what the member's join costs, in joins of a worker.
-func (c Config) cost() time.Duration {
-	if c.Consumer {
-		return consumerCost
-	}
-	return 1
-}
-
 func isPrompt(delay, waited time.Duration) bool {
 	return delay < promptDelay+time.Duration(waited.Seconds()*float64(promptGrowth))
 }
@@ -71,7 +63,11 @@ func isPrompt(delay, waited time.Duration) bool {
 // moment on the wall clock, and a member takes the moment with the lowest lot within its reach.
 // Members whose reaches overlap mostly take the same moment, while groups spread evenly.
 func (c Config) untilTurn(now time.Time, delay, waited time.Duration) time.Duration {
-	reach := min(max(c.cost()*waitPerDelay*delay, waited/waitedShare), c.cost()*maxTurnWait)
+	cost := time.Duration(1)
+	if c.Consumer && waited > 0 {
+		cost = consumerCost
+	}
+	reach := min(max(cost*waitPerDelay*delay, waited/waitedShare), cost*maxTurnWait)
 	h := fnv.New64a()
 	h.Write([]byte(c.Group))
 	name := h.Sum64()
