@@ -247,7 +247,7 @@
 //     share in steps of 10 ms, until 6 s after all members work. That share is at the cliff's edge, and a
 //     quarter less is beyond it. If the floor itself loses sessions, its time is no measure.
 //   - A return follows 15 s of SIGSTOP for all daemons, and its time counts from their end. A frozen
-//     node is stopped for 15 s, and sessions are counted for 6 s more. The scenario cut, which runs only
+//     node is stopped for 15 s, and sessions are counted for 11 s more. The scenario cut, which runs only
 //     if it is named and only on plain, cuts a follower off from its peers for that time.
 //   - If a fleet does not work within -bound, the figure is the number of members that do not.
 //     The fleet then gets that time again, without the throttle, before its next scenario.

@@ -15,6 +15,8 @@ import (
 const (
 	// outage is how long daemons are stopped. No member's session outlasts it.
 	outage = 15 * time.Second
+	// lateLosses is how long losses are counted after a fault. A former leader may revoke leases 7 s after it wakes.
+	lateLosses = 11 * time.Second
 	// lastRequests is how long a start's requests are still counted after all members work.
 	lastRequests = time.Second
 	// gentleRate is how many members start in a second if their start is not measured.
@@ -331,7 +333,7 @@ func (t *trial) measureFault(ctx context.Context, ofLeader bool, fault func(ctx 
 		return err
 	}
 	meanwhile := t.fleet.count()
-	err = sleep(ctx, lease)
+	err = sleep(ctx, lateLosses)
 	after, err1 := t.takeCensus(ctx)
 	if err := errors.Join(err, err1); err != nil {
 		return err

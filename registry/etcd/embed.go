@@ -41,6 +41,7 @@ type Server struct {
 
 	lags, behind atomic.Bool // see WatchBacklog
 	timesLagged  atomic.Int64
+	expiry       expiryHook
 	connections  connections
 	files        *tlsFiles // nil without TLS
 	callers      callers
@@ -66,7 +67,8 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	room.prepare()
 	var raftLog raftLog
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg), listens: cfg.ListenClientUrls[0].Host, connections: connections{Core: zapcore.NewNopCore()}}
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir})))
+	s.expiry.Core = zapcore.NewNopCore()
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.expiry, &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir})))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
 	if s.files, err = o.copyTLS(cfg); err != nil {
@@ -102,6 +104,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
 	s.work.Go(s.renewCopies)
+	s.work.Go(func() { s.expiry.watchFreezes(s) })
 	if o.limitsClients() {
 		pages.fill(e)
 		s.work.Go(func() { s.moveHorizon(cmp.Or(o.recentHistory, recentHistory)) })
