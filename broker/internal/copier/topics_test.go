@@ -5,9 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 func filtersOf(texts ...string) fact {
@@ -213,5 +217,25 @@ func TestATopicThatMembersNameIsRemembered(t *testing.T) {
 	after := given{copied, naming(numbered(cutover.MaxTopics + 1)...)}.plan().after
 	if !after.Untracked || len(after.Named) > cutover.MaxTopics {
 		t.Errorf("too many names: Untracked is %v with %d names", after.Untracked, len(after.Named))
+	}
+}
+
+func TestCheckpointsAreNotCopied(t *testing.T) {
+	var root registry.Root
+	store := memory.New()
+	_, err := store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
+		registry.Put(root.Topic("shards"), []byte(`{"version":1,"partitions":{"0":[]},"no_log":true}`), 0),
+		registry.Put(root.Group("g").Offset(registry.Partition{Topic: "shards"}), []byte("7"), 0),
+		registry.Put(root.Group("g").Offset(registry.Partition{Topic: "t"}), []byte("7"), 0),
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &Copier{opts: Options{Store: store, Kafka: upstream.New(upstream.Options{Metrics: prometheus.NewRegistry()})}}
+	defer c.opts.Kafka.Close()
+	f := &facts{name: "g"}
+	err = c.readKeys(t.Context(), []*facts{f})
+	if err != nil || len(f.rows) != 1 || f.rows[0].Topic != "t" {
+		t.Errorf("rows %+v, want only that of t; %v", f.rows, err)
 	}
 }

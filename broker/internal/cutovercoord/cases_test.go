@@ -146,6 +146,9 @@ func TestWhichOffsetsATakeCopies(t *testing.T) {
 		w.do(func() {
 			w.createTopic("hidden", 1, false)
 			w.createTopic("other", 4, true)
+			w.createTopic("shards", 1, false) // Muster's topic of that name has no log
+			w.txn(nil, registry.Put(root.Topic("shards"), []byte(`{"version":1,"partitions":{"0":[]},"no_log":true}`), 0))
+			w.old.put(groupPath+"/offsets/shards/0", "7", 0)
 			for path, value := range map[string]string{"hidden/0": "5", "deleted/0": "x", "other/0": "-1", "other/1": " 8\n", "other/2": "3", "other/3": "", "other/4": "9"} {
 				w.old.put(groupPath+"/offsets/"+path, value, 0)
 			}
@@ -153,7 +156,7 @@ func TestWhichOffsetsATakeCopies(t *testing.T) {
 		})
 		w.roll(newJVM)
 		for key, want := range map[string]string{key("hidden", 0): "5", key("deleted", 0): "", key("other", 0): "", key("other", 1): "8",
-			key("other", 2): "30", key("other", 3): "", key("other", 4): ""} {
+			key("other", 2): "30", key("other", 3): "", key("other", 4): "", key("shards", 0): ""} {
 			if got := string(w.get(key).Value); got != want {
 				t.Errorf("%s is %q, want %q", key, got, want)
 			}
