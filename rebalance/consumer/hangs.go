@@ -122,7 +122,7 @@ func (d *driver) findHangs() map[registry.Partition]string {
 		}
 		if age.lasted >= age.logAt {
 			age.logAt += d.c.cfg.ComplaintPause
-			d.warnings.Waiting(fmt.Sprint(age.callee, " is slow; the consumer waits for it"),
+			d.warnings.Waiting(fmt.Sprint(age.callee, keys.SlowCall),
 				"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", age.offset, "for", age.lasted)
 		}
 		victim := o.blocks(age.callee, wanted)

@@ -44,8 +44,13 @@ func (d *driver) retryLater(t *ticket, failure *HandlerError) {
 	d.failing.Set(o.Partition, r.streak.Failure())
 	delay := r.streak.NextDelay(0)
 	d.work.Go(func() {
-		d.warnings.Happened("handler failed, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
-			"offset", failure.Offset, "in", delay, "error", failure.Err)
+		where := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", failure.Offset}
+		select {
+		case <-o.Revoked():
+			d.warnings.Happened("handler failed; the partition's next owner gets the records again", append(where, "error", failure.Err)...)
+		default:
+			d.warnings.Happened("handler failed, trying again", append(where, "in", delay, "error", failure.Err)...)
+		}
 		if !pause.Sleep(o.Context(), delay) {
 			return
 		}

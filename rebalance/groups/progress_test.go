@@ -575,6 +575,16 @@ func TestReportNamesTheStallThatBlocksAMove(t *testing.T) {
 	}
 }
 
+func TestSeveralStallsOfOneMemberPointToItsLog(t *testing.T) {
+	for second, want := range map[string]bool{"a": true, "b": false} {
+		var f Facts
+		f.Stalls = []Stall{{Topic: "t", Member: "a"}, {Topic: "t", Partition: 3, Member: second}}
+		if _, why := findStalled(&f); strings.Contains(why, "the handler is slow") != want {
+			t.Errorf("members a and %s: %s", second, why)
+		}
+	}
+}
+
 func TestLagOfPausedAndReservedPartitionsIsNoTrouble(t *testing.T) {
 	for _, standing := range []Standing{StandingPaused, StandingReserved} {
 		g := newFlows(1, &flow{produce: 10, consume: 100}, &flow{produce: 100, unowned: true, standing: standing})

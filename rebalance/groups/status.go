@@ -93,7 +93,7 @@ func (f *Facts) Reports() (list []Report) {
 		}
 		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
 		if t.Kind == TroubleStalled && len(f.latestStalls()) > 0 {
-			r.Stall = f.likeliestStall()
+			r.Stall, _ = f.likeliestStall()
 		}
 		list = append(list, r)
 	}
@@ -101,11 +101,13 @@ func (f *Facts) Reports() (list []Report) {
 }
 
 // likeliestStall returns the stall whose record is most likely at fault. A hung handler stops all
-// partitions of its stream, but blocks the release of only its own.
-func (f *Facts) likeliestStall() *Stall {
+// partitions of its stream, but blocks the release of only its own. ambiguous is set if another
+// stall of the same member is as likely.
+func (f *Facts) likeliestStall() (_ *Stall, ambiguous bool) {
 	stalls := f.latestStalls()
+	several := slices.ContainsFunc(stalls[1:], func(s Stall) bool { return s.Member == stalls[0].Member })
 	if f.Description == nil {
-		return &stalls[0]
+		return &stalls[0], several
 	}
 	moving := map[registry.Partition]bool{}
 	for _, r := range f.Description.Partitions {
@@ -114,7 +116,7 @@ func (f *Facts) likeliestStall() *Stall {
 		}
 	}
 	i := slices.IndexFunc(stalls, func(s Stall) bool { return moving[registry.Partition{Topic: s.Topic, Number: s.Partition}] })
-	return &stalls[max(i, 0)]
+	return &stalls[max(i, 0)], several && i < 0
 }
 
 // Status returns the status of the cluster and its groups.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -207,10 +208,12 @@ func findStalled(f *Facts) (what, why string) {
 	case f.Kind == KindShare && len(f.latestStalls()) > 0:
 		_, partitions, lag := sumStalls(f.latestStalls())
 		return "is stalled", "no member acknowledges a record of " + partitions + "; " + lag
-	case len(f.Stalls) > 0:
-		return "is stalled", stallsText(f.Stalls)
-	case len(f.silence.stalls) > 0: // or a crash loop would look healthy between its owners
-		return "is stalled", stallsText(f.silence.stalls)
+	case len(f.latestStalls()) > 0: // with only Stalls, a crash loop would look healthy between its owners
+		why = stallsText(f.latestStalls())
+		if _, ambiguous := f.likeliestStall(); ambiguous {
+			why += keys.CulpritUnknown
+		}
+		return "is stalled", why
 	}
 	return "", ""
 }

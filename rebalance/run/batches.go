@@ -70,7 +70,7 @@ func (u *unit) batchResult() error {
 	case b.refused, b.stdin == nil && !c.owned:
 		return batchexec.ErrNotStarted
 	case !c.ownEnd && !c.owned:
-		return errors.New("the command was killed, because it had not finished when its partition was given up")
+		return errors.New("the command was killed, because it had not finished when its partition was given up; raise --grace or lower --batch")
 	case !c.ownEnd:
 		return errors.New("the command was killed or not started, because the lease ran out or the watchdog ended")
 	case c.failure != "":

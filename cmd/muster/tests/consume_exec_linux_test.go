@@ -117,7 +117,7 @@ func TestExecFailuresHoldUpOnlyTheirPartitions(t *testing.T) {
 	}
 	g.eventually("status does not name the failure", func() bool {
 		_, stdout, _ := call(t, strings.Fields("status"+g.at)...)
-		return strings.Contains(stdout, "at offset 0: exit status 3") && m.out.Contains("3")
+		return strings.Contains(stdout, "at offset 0: batch of offsets 0 to 2: exit status 3") && m.out.Contains("3")
 	})
 	mustCall(t, 0, "offsets reset g --topic t:0 --to-offset 3 --execute"+g.at)
 	m.stopWith(syscall.SIGTERM)
@@ -151,6 +151,23 @@ func TestExecCommitsNothingAfterTheGrace(t *testing.T) {
 		t.Errorf("the commands printed %q", got)
 	}
 	g.wantCommitted(0)
+}
+
+func TestExecPromisesNoRetryAtAStop(t *testing.T) {
+	m := newExecGroup(t, 1, "a\n").consume("--batch 1 --grace 100ms", heldCommand)
+	m.awaitText("running")
+	m.signal(syscall.SIGTERM)
+	m.finish()
+	if !m.err.HasLine("next owner gets the records", "--grace", "--batch") || m.err.Contains("handler failed, trying again") {
+		t.Errorf("the log: %s", &m.err)
+	}
+}
+
+func TestExecBlamesItsCommandAtTheTimeout(t *testing.T) {
+	m := newExecGroup(t, 1, "a\n").consume("-e --batch 1 --timeout 6s", "./nope")
+	if status := m.wait(); status != 1 || !m.err.HasLine("gave up", "waiting for the command of --exec to succeed: exit status 127") {
+		t.Errorf("exit status %d: %s", status, &m.err)
+	}
 }
 
 func TestExecStopsBackgroundProcessesBeforeTheNextBatch(t *testing.T) {

@@ -15,3 +15,9 @@ func FailureOffset(failure string) (offset int64, ok bool) {
 	_, err := fmt.Sscanf(failure, failurePrefix, &offset)
 	return offset, err == nil && offset >= 0
 }
+
+// SlowCall follows the callee's name in the consumer's warning about a slow call.
+const SlowCall = " is slow; the consumer waits for it"
+
+// CulpritUnknown ends the reason for a stall if any of a member's stalled partitions may have caused it.
+const CulpritUnknown = `; one call may hold up the member's other partitions, and Muster's consumer names that call in its log: "the handler` + SlowCall + `"`

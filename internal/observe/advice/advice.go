@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -77,7 +78,7 @@ func (c Commands) For(r groups.Report) string {
 		return c.Plain("cluster members")
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)
-	case r.Stall != nil:
+	case r.Stall != nil && !CulpritUnknown(r.Trouble):
 		return c.Record(*r.Stall)
 	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
 		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper, r.Kind == groups.TroubleCertificate, r.Kind == groups.TroubleTLSFile:
@@ -101,6 +102,9 @@ func (c Commands) For(r groups.Report) string {
 	}
 	return c.On("groups describe", *r.Group)
 }
+
+// CulpritUnknown reports whether t is a stall for which no single record may be blamed.
+func CulpritUnknown(t groups.Trouble) bool { return strings.HasSuffix(t.Why, keys.CulpritUnknown) }
 
 // Record returns the command that prints the record at which a partition has stalled.
 func (c Commands) Record(s groups.Stall) string { return c.Plain(consumeOne(s.Record())) }

@@ -70,6 +70,9 @@ func (w *Watch) cause(ctx context.Context, stage *Stage) string {
 		return safetext.More(strings.Join(causes[:min(len(causes), shownCauses)], ", and "), len(causes)-shownCauses)
 	}
 	if retried := w.retried.Load(); retried != nil {
+		if failure, ok := strings.CutPrefix(*retried, "handler failed, trying again: "); ok { // only --exec retries its handler
+			return "the command of --exec to succeed: " + failure
+		}
 		return "the cluster: " + strings.Replace(*retried, ", trying again", "", 1)
 	}
 	if stage.Otherwise == nil {

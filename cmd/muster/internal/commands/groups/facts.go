@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -85,7 +86,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		}
 	}
 	printTransactions(w, f, now)
-	if len(f.Stalls) > 0 && f.Kind != groups.KindShare && !named {
+	if len(f.Stalls) > 0 && f.Kind != groups.KindShare && !named && !slices.ContainsFunc(f.Troubles, advice.CulpritUnknown) {
 		output.Say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
 	}
 }
