@@ -50,7 +50,7 @@ func TestLateRenewalLeadsToAnotherMemberInTime(t *testing.T) {
 
 func TestDoubtAsksTheOthersOneAfterAnother(t *testing.T) {
 	firsts := map[string]bool{}
-	for _, seed := range soak.Seeds(t, 30) {
+	for seed := range uint64(30) {
 		w := newQuietWorld(seed)
 		w.run(t, time.Second)
 		for _, m := range w.members {

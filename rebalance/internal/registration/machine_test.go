@@ -202,7 +202,7 @@ func (d *driver) disturb(r *rand.Rand) {
 // After any events, a member becomes registered as the drains say, and its stop leaves no lease.
 func TestRandomEvents(t *testing.T) {
 	first, reached := soak.Seed(t), map[State]bool{}
-	for i := range uint64(soak.Rounds(2000, 200_000)) {
+	for i := range uint64(max(2000, soak.Rounds(2000, 200_000))) { // fewer runs miss states
 		r := rand.New(rand.NewPCG(first+i, 1))
 		d := newDriver(t, Config{Group: "g", RestartWindow: time.Duration(r.IntN(2)) * time.Minute, Seed: first + i})
 		for n := r.IntN(150); n > 0 && !d.Done(); n-- {
