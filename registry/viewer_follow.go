@@ -69,11 +69,15 @@ func (v *View) follow(parent context.Context) (remedy, error) {
 	defer f.work.Wait()
 	defer cancel()
 	defer f.retry.Stop()
-	if v.o.Quiet && f.wanted() == 0 {
-		f.retry.Stop() // the store would ignore a request for progress now
-	}
 	f.askedAt = f.began
 	responses := f.watch(ctx)
+	if v.o.Quiet && f.wanted() == 0 {
+		// etcd mostly ignores a request now, so only a prompt store gets one, and only the tick repeats it.
+		f.retry.Stop()
+		if v.took < firstProgressRetry {
+			f.requestProgress(ctx)
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -221,6 +225,10 @@ func (f *follower) ask(ctx context.Context) {
 	if wait := f.retryPause(); wait < f.o.Stall/4 && (f.asked != 0 || len(f.silent) > 0) {
 		f.retry.Reset(wait)
 	}
+	f.requestProgress(ctx)
+}
+
+func (f *follower) requestProgress(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, f.o.Stall/4)
 	defer cancel()
 	if err := f.store.RequestProgress(limited); err != nil && ctx.Err() == nil {

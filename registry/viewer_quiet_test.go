@@ -44,7 +44,7 @@ func TestQuietViewAsksSeldomAndSeesChangesAtOnce(t *testing.T) {
 		put(t, st, "/ids/a", "1", "/topics/t", "4")
 		w := newWire(st)
 		v := openQuietView(t, w)
-		w.wantRequests(t, "a list and two watches", 3)
+		w.wantRequests(t, "a list, two watches and a request for progress", 4)
 		time.Sleep(2 * time.Minute)
 		w.wantRequests(t, "two idle minutes", 10)
 		if len(v.Trouble()) > 0 {

@@ -413,37 +413,34 @@ func TestIDTakenWhileLeaving(t *testing.T) {
 	})
 }
 
-// A member for which others will release partitions registers when it sees at once what follows; while
-// the store brings it nothing it waits a moment, and no longer.
+// A member registers when it sees at once what follows; while the store brings it
+// nothing it waits a moment, and no longer.
 func TestRegistersWhenItsViewIsUpToDate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := newArena(t)
-		a.topic("t", 3)
-		join := func(cfg membership.Config, least, most time.Duration) *member {
-			began, m := time.Now(), a.join(cfg, nil)
-			for len(a.list(a.group.ID(cfg.ID))) == 0 && time.Since(began) < time.Second {
+		a.topic("t", 1)
+		registered := func(began time.Time) time.Duration {
+			for len(a.list(a.group.IDs())) == 0 && time.Since(began) < time.Second {
 				time.Sleep(5 * time.Millisecond)
 			}
-			if took := time.Since(began); took < least || took > most {
-				t.Errorf("%s has registered after %s, want %s to %s", cfg.ID, took, least, most)
-			}
-			return m
+			return time.Since(began)
 		}
-		first := join(membership.Config{ID: "c1"}, 0, 50*time.Millisecond)
+		began := time.Now()
 		a.st.HoldWatches(true)
-		second := join(membership.Config{ID: "c2"}, 100*time.Millisecond, 200*time.Millisecond)
+		m := a.join(membership.Config{ID: "c1"}, nil)
+		if took := registered(began); took < 100*time.Millisecond || took > 200*time.Millisecond {
+			t.Errorf("registered after %s, and its watches said nothing", took)
+		}
 		a.st.HoldWatches(false)
-		view := a.sharedView()
-		defer view.Close()
-		third := join(membership.Config{ID: "c3", View: view}, 0, 50*time.Millisecond)
-		a.ownedAs(time.Second, "t/0:c1-0 t/1:c2-0 t/2:c3-0")
-		a.endAll(first, second, third)
-	})
-}
+		a.ownedAs(time.Second, "t/0:c1-0")
+		m.leave()
 
-// sharedView opens a view that is up to date at once, so that its members register without a pause.
-func (a *arena) sharedView() *membership.View {
-	view, err := membership.OpenView(a.t.Context(), a.st, a.root, "g", registry.ViewOptions{})
-	a.must(err)
-	return view
+		began = time.Now()
+		m = a.join(membership.Config{ID: "c2"}, nil)
+		if took := registered(began); took > 50*time.Millisecond {
+			t.Errorf("registered after %s", took)
+		}
+		m.leave()
+		a.nothingLeft()
+	})
 }

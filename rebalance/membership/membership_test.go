@@ -247,21 +247,18 @@ func TestCase10(t *testing.T) {
 			delay := func() { time.Sleep(time.Duration(r.IntN(51)) * time.Millisecond) }
 			pause := time.Duration(r.IntN(51)) * time.Millisecond
 			slow := a.beforeClaims(func(registry.Txn) { time.Sleep(pause) })
-			view1, view2 := a.sharedView(), a.sharedView()
-			defer view1.Close()
-			defer view2.Close()
 			var c2 *member
 			if round%2 == 1 {
-				c2 = a.join(membership.Config{ID: "c2", View: view2}, nil)
+				c2 = a.join(membership.Config{ID: "c2"}, nil)
 				a.ownedAs(time.Second, "t/0:c2-0 t/1:c2-0")
 			}
-			c1 := a.join(membership.Config{ID: "c1", Store: slow, View: view1}, nil)
+			c1 := a.join(membership.Config{ID: "c1", Store: slow}, nil)
 			delay()
 			if round%2 == 1 {
 				c2.leave()
 				a.ownedAs(time.Second, "t/0:c1-0 t/1:c1-0")
 			} else {
-				c2 = a.join(membership.Config{ID: "c2", View: view2}, nil)
+				c2 = a.join(membership.Config{ID: "c2"}, nil)
 				a.ownedAs(time.Second, "t/0:c1-0 t/1:c2-0")
 				c2.leave()
 			}

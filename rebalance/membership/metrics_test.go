@@ -53,9 +53,7 @@ func TestMetrics(t *testing.T) {
 		})
 		a.ownedAs(time.Second, "t/0:c1-0 t/1:c1-0 t/2:c1-0 t/3:c1-0")
 		others := membership.NewMetrics()
-		view := a.sharedView()
-		defer view.Close()
-		second := a.join(membership.Config{ID: "c2", View: view, Metrics: others}, nil)
+		second := a.join(membership.Config{ID: "c2", Metrics: others}, nil)
 		time.Sleep(2 * time.Second)
 		if got := counted(t, others); !strings.Contains(got, "claims_total g held 2") || strings.Contains(got, "owned") {
 			t.Errorf("while it waits:\n%s", got)

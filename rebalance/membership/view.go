@@ -122,7 +122,9 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 // because they grow, appear and disappear. The watches start before the member registers, so that
 // it sees what its registration causes.
 func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
+	began := m.store.Now()
 	view, err := m.findView(ctx)
+	listed := m.store.Now() - began
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +144,7 @@ func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
 	if !seated {
 		m.leaveSeat(s)
 	}
-	s.await(ctx)
+	s.await(ctx, listed)
 	return s.view.Snapshot().Under(ViewIDs), nil
 }
 
@@ -261,15 +263,16 @@ func (v *View) sit(id string) *seat {
 }
 
 // watchPatience bounds how long a member waits for its view before it registers. By then etcd
-// has brought a new watch up to date, even if it has not reported that.
-const watchPatience = 110 * time.Millisecond
+// has brought a new watch up to date, even if it has not reported that. The view creates its four
+// watches in turn, so the member adds the time of its list for each, up to maxWatchPatience in all.
+const watchPatience, maxWatchPatience = 110 * time.Millisecond, 750 * time.Millisecond
 
 // await waits until the view sees new writes without delay. The other members release
 // partitions as soon as a member registers. If its view lagged, those partitions would have
-// no owner for that time. Nobody releases anything for the first member, or for a successor.
-func (s *seat) await(ctx context.Context) {
-	keys := s.view.Snapshot()
-	if _, succeeds := keys.Get(ViewIDs, s.group.ID(s.id)); succeeds || len(keys.Under(ViewIDs)) == 0 {
+// no owner for that time. Nobody releases anything for a successor. The first member waits too: if a
+// whole group is starting, it would claim all partitions just before the others register.
+func (s *seat) await(ctx context.Context, listed time.Duration) {
+	if _, succeeds := s.view.Snapshot().Get(ViewIDs, s.group.ID(s.id)); succeeds {
 		return
 	}
 	select {
@@ -277,7 +280,7 @@ func (s *seat) await(ctx context.Context) {
 		return
 	default:
 	}
-	patience := time.NewTimer(watchPatience)
+	patience := time.NewTimer(min(watchPatience+4*listed, maxWatchPatience))
 	defer patience.Stop()
 	select {
 	case <-s.view.Watching():
