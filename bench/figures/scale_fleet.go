@@ -155,7 +155,8 @@ func (b *bench) runPlan(ctx context.Context, plan fleetPlan) (failed error) {
 		results := map[string][]fleetResult{}
 		for _, kind := range plan.kinds {
 			for _, build := range builds {
-				if kind == "floor" && build.label != "" || ctx.Err() != nil {
+				repeatsFloor := kind == "floor" && build.label != ""
+				if repeatsFloor || ctx.Err() != nil {
 					continue
 				}
 				t := &trial{fleetPlan: plan, build: build, kind: kind}

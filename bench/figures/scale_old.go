@@ -150,7 +150,8 @@ func retryOld[T any](s *oldSession, request func() (T, error)) (result T, err er
 			result, err = request()
 		}
 		code, answered := errors.AsType[zkError](err)
-		if err == nil || answered && code != zkConnectionLoss {
+		refused := answered && code != zkConnectionLoss
+		if err == nil || refused {
 			break
 		}
 		s.disconnect()

@@ -96,7 +96,9 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			}
 		}
 		groups = append(groups, g)
-		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || g.migration == nil && (!g.hasRegistryOffsets() || g.memberStores() == Which{Topic: true}) {
+		mayUseTopic := !g.hasRegistryOffsets() || g.memberStores() == Which{Topic: true}
+		unmigratedInTopic := g.migration == nil && mayUseTopic
+		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || unmigratedInTopic {
 			ask = append(ask, name)
 		}
 	}
@@ -164,7 +166,8 @@ func (g *groupOffsets) lines(from Which) []Line {
 	}
 	var lines []Line
 	for p, pos := range g.registry {
-		if from.Registry || withCheckpoints && g.hasCheckpoints(p.Topic) {
+		wantedCheckpoint := withCheckpoints && g.hasCheckpoints(p.Topic)
+		if from.Registry || wantedCheckpoint {
 			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset})
 		}
 	}

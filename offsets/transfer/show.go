@@ -73,7 +73,9 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 	}
 	for _, p := range g.partitions() {
 		r := g.row(p)
-		differs := (r.Registry != nil) != (r.InTopic != nil) || r.Difference != nil && *r.Difference != 0
+		inOneStore := (r.Registry != nil) != (r.InTopic != nil)
+		unequal := r.Difference != nil && *r.Difference != 0
+		differs := inOneStore || unequal
 		if differs && !g.hasCheckpoints(p.Topic) {
 			c.Differ++
 		}

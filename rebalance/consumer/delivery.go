@@ -390,7 +390,10 @@ func (q *queue) low(limit int) bool {
 // even if the total is over the limit, because the other partitions' handlers may be waiting for
 // its records.
 func (q *queue) lowNow(limit int) bool {
-	return q.bytes+q.inHand == 0 || q.bytes <= limit/2 && !q.all.over()
+	if q.bytes+q.inHand == 0 {
+		return true
+	}
+	return q.bytes <= limit/2 && !q.all.over()
 }
 
 // resume ends the pause if the queue is low, and reports whether it did.

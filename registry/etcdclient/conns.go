@@ -512,7 +512,7 @@ func (m *conns) renew(c *conn) {
 	if err != nil {
 		return // the next use of c says what is wrong
 	}
-	next.awaitConnected(c.ctx) // gRPC gives up after connectTimeout
+	next.awaitConnected(c.ctx) // gRPC gives up after greetTimeout
 	if !m.tellAndWait(connEvent{conn: next, former: c}) {
 		next.close()
 	}

@@ -192,7 +192,7 @@ func (f *failover) involveOthers(now time.Duration) []string {
 	return others[:f.involved]
 }
 
-// awaitsMajority reports whether a quiet Store's questions wait at most of the members. The rest cannot
+// awaitsMajority reports whether a quiet Store's questions are pending at a majority of the members. The rest cannot
 // serve without one of those, so a fleet spares them its handshakes.
 func (f *failover) awaitsMajority() bool {
 	others := slices.Compact(slices.Sorted(maps.Values(f.learned)))
@@ -265,7 +265,9 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	if in.late && !waiting && !f.alone() {
 		f.urged = true
 	}
-	if !f.alone() && !f.doubt && (broken || waiting && now-f.silentFrom >= allowed) {
+	overdue := waiting && now-f.silentFrom >= allowed
+	suspect := broken || overdue
+	if !f.alone() && !f.doubt && suspect {
 		f.doubt = true
 		f.fails[f.current] = noAnswer
 	}
