@@ -1,7 +1,6 @@
 package vigil
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -41,7 +40,7 @@ func (s *Server) record(dead []session, noticed time.Time) {
 }
 
 func (s *Server) recordGroup(group registry.GroupPaths, members []string, noticed time.Time) error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
+	ctx, cancel := s.callContext()
 	defer cancel()
 	// An entry must not create a group that never owned anything, nor revive a deleted one.
 	res, err := s.o.Store.Range(ctx, registry.RangeRequest{Key: group.History(), Prefix: true, KeysOnly: true, Limit: history.Kept})

@@ -4,7 +4,6 @@ package vigil
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -40,7 +39,7 @@ func TestRecordOfADeath(t *testing.T) {
 			if c.returned {
 				put(registry.Put(key("a:1"), nil, 0))
 			}
-			s := &Server{o: ServerOptions{Store: st, call: patience}, log: slog.New(slog.DiscardHandler)}
+			s := newServer(ServerOptions{Store: st, call: patience})
 			s.record([]session{{key: key("a:1")}}, time.UnixMilli(5000))
 			list, _, err := registry.ReadHistory(t.Context(), st, group)
 			must(t, err)

@@ -34,8 +34,11 @@ const (
 var DeathResults = []DeathResult{DeathRevoked, DeathOver, DeathFailed}
 
 const (
-	// callLimit bounds one call to the registry.
-	callLimit = 3 * time.Second
+	// callLimit bounds one call to the registry. It is only a last resort, because the repetition of
+	// a call would wait behind that call in a slow etcd.
+	callLimit = 20 * time.Second
+	// closeLimit bounds a call once the server closes.
+	closeLimit = 3 * time.Second
 	// maxCalls is how many revocations are under way at a time, of all processes.
 	maxCalls = 32
 	// proofsAtOnce is how many registrations are read in one transaction.
@@ -47,10 +50,23 @@ const (
 	revokeLimit    = registry.MaxTTL
 )
 
+// callContext returns the context of one call. It outlasts the server's context, so that a revocation
+// that has begun when the server closes is finished.
+func (s *Server) callContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
+	stop := context.AfterFunc(s.ctx, func() {
+		pause.Sleep(ctx, closeLimit)
+		cancel()
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
 // standing returns those sessions whose registration stands as the asker said.
 func (s *Server) standing(list []session) ([]session, error) {
-	// Not under the server's context: what has begun when it closes is finished.
-	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
+	ctx, cancel := s.callContext()
 	defer cancel()
 	var t registry.Txn
 	for _, a := range list {
@@ -163,7 +179,7 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 }
 
 func (s *Server) revoke(lease registry.LeaseID) error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
+	ctx, cancel := s.callContext()
 	defer cancel()
 	return s.o.Store.Revoke(ctx, lease)
 }

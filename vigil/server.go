@@ -98,10 +98,8 @@ type Server struct {
 	watches map[*watch]struct{}
 }
 
-// Serve begins to watch. It fails only over Path; without the abstract socket, which
-// somebody else may have, it goes on. Where the system is not Linux there is nothing
-// to listen on, and a Path is an error.
-func Serve(o ServerOptions) (*Server, error) {
+// newServer returns a server that has no sockets yet.
+func newServer(o ServerOptions) *Server {
 	if o.MaxConnections == 0 {
 		o.MaxConnections = DefaultMaxConnections
 	}
@@ -122,6 +120,14 @@ func Serve(o ServerOptions) (*Server, error) {
 	}
 	s := &Server{o: o, log: o.Logger.With("part", "vigil"), watches: map[*watch]struct{}{}, calls: make(chan struct{}, maxCalls)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Serve begins to watch. It fails only over Path; without the abstract socket, which
+// somebody else may have, it goes on. Where the system is not Linux there is nothing
+// to listen on, and a Path is an error.
+func Serve(o ServerOptions) (*Server, error) {
+	s := newServer(o)
 	if o.Path != "" {
 		ln, err := listenPath(o.Path)
 		if err != nil {
