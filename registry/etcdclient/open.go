@@ -91,6 +91,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	s.conns = newConns(o, dial, c, first)
+	s.conns.work.Go(s.followLeader)
 	if secrets != nil {
 		s.conns.work.Go(s.followFiles)
 	}

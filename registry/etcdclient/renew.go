@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -39,6 +40,9 @@ const (
 type renewer struct {
 	idle    chan *renewStream
 	waiting chan renewal // unbuffered, so that a caller that gives up leaves nothing behind
+
+	leader       atomic.Pointer[conn] // nil while the renewals go to the member in use
+	leaderWanted chan struct{}
 }
 
 type renewal struct {
@@ -46,8 +50,8 @@ type renewal struct {
 	result chan error
 }
 
-func newRenewer() renewer {
-	r := renewer{make(chan *renewStream, renewStreams), make(chan renewal)}
+func newRenewer() *renewer {
+	r := &renewer{idle: make(chan *renewStream, renewStreams), waiting: make(chan renewal), leaderWanted: make(chan struct{}, 1)}
 	for range renewStreams {
 		r.idle <- &renewStream{}
 	}
@@ -55,8 +59,10 @@ func newRenewer() renewer {
 }
 
 // Renew renews a lease once, or returns [registry.ErrLeaseNotFound]. Concurrent calls share
-// a few streams, so it suits a process that holds thousands of leases. It waits for etcd
-// until the deadline of ctx, or for about 10 s if there is none.
+// a few streams, which go to etcd's leader if it can be reached, so Renew suits a process that holds
+// thousands of leases. It waits for etcd until the deadline of ctx, or for about 10 s if there is none.
+//
+// A lease that has expired delays the other calls until etcd has revoked it. Use KeepAlive for such a lease.
 func (s *Store) Renew(ctx context.Context, id registry.LeaseID) error {
 	_, bounded := ctx.Deadline()
 	for {
@@ -96,6 +102,10 @@ func (s *Store) renewWaiting(stream *renewStream, first renewal) {
 	}
 	ctx, cancel := context.WithTimeout(s.conns.ctx, renewLimit)
 	defer cancel()
+	defer func() { time.AfterFunc(time.Until(next), func() { s.renewer.idle <- stream }) }()
+	if batch = s.renewAtLeader(ctx, stream, batch); len(batch) == 0 {
+		return
+	}
 	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
 		reused := stream.client != nil
 		if batch, err = stream.exchange(ctx, c, batch); err != nil && reused {
@@ -110,7 +120,6 @@ func (s *Store) renewWaiting(stream *renewStream, first renewal) {
 	for _, r := range batch {
 		r.result <- err
 	}
-	time.AfterFunc(time.Until(next), func() { s.renewer.idle <- stream })
 }
 
 // duringElection reports whether a member has ended a stream for want of a leader. One that
@@ -122,13 +131,19 @@ func duringElection(err error) bool {
 // renewStream is a keep-alive stream that opens on demand and ends with its connection.
 type renewStream struct {
 	client pb.Lease_LeaseKeepAliveClient // nil while closed
+	conn   *conn                         // of client
 	cancel context.CancelFunc
 }
 
 // exchange answers the renewals of batch. After an error it returns the unanswered ones.
 func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (rest []renewal, err error) {
+	if s.client != nil && s.conn != c {
+		s.cancel()
+		s.client = nil
+	}
 	var life context.Context
 	if s.client == nil {
+		s.conn = c
 		life, s.cancel = context.WithCancel(clientv3.WithRequireLeader(c.ctx))
 	}
 	stop := context.AfterFunc(ctx, s.cancel)
@@ -141,7 +156,7 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 	}()
 	if s.client == nil {
 		if s.client, err = c.leases.LeaseKeepAlive(life, grpc.WaitForReady(true)); err != nil {
-			return batch, err
+			return batch, cmp.Or(ctx.Err(), err)
 		}
 	}
 	for _, r := range batch {

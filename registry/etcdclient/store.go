@@ -25,7 +25,7 @@ type Store struct {
 	secrets atomic.Pointer[tls.Config] // of new connections
 	unused  atomic.Pointer[error]      // see TLSError
 	conns   *conns
-	renewer renewer
+	renewer *renewer
 	reads   keyReads
 
 	keyWatches atomic.Int64 // the calls of WatchKey that have not ended
