@@ -275,6 +275,47 @@ func TestEndlessConflictClosesTheConnection(t *testing.T) {
 	})
 }
 
+func TestFailedBatchIsNotRetriedWriteByWrite(t *testing.T) {
+	for name, fail := range map[string]func(*shop) error{
+		"another daemon creates siblings": func(s *shop) error { s.put("/parent", ""); return nil },
+		"a lease has ended":               func(*shop) error { return registry.ErrLeaseNotFound },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inShop(t, func(t *testing.T, s *shop) {
+				const clients, failures, roundTrip = 100, 5, 100 * time.Millisecond
+				s.put("/parent", "")
+				var left atomic.Int32
+				daemon := startServer(t, zookeeper.Options{Store: meddlingStore{s.store, func(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+					time.Sleep(roundTrip)
+					if len(txn.Then) > clients/4 && left.Add(-1) >= 0 {
+						if err := fail(s); err != nil {
+							return registry.TxnResult{}, err
+						}
+					}
+					return s.store.Txn(ctx, txn)
+				}}})
+				var crowd []*zk.Client
+				for range clients {
+					crowd = append(crowd, daemon.attach(zk.Session{}))
+				}
+				left.Store(failures)
+				began := time.Now()
+				for i, c := range crowd {
+					c.Send(zk.Mkdir(fmt.Sprint("/parent/", i)))
+				}
+				for _, c := range crowd {
+					if code := c.Receive().Err; code != zk.OK {
+						t.Errorf("error %d", code)
+					}
+				}
+				if took := time.Since(began); left.Load() > 0 || took > 20*roundTrip {
+					t.Errorf("%d writes took %v, and %d failures were left", clients, took, left.Load())
+				}
+			})
+		})
+	}
+}
+
 func TestRevisionThatGoesBackClosesConnections(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		var restored atomic.Bool

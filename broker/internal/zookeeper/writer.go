@@ -16,7 +16,7 @@ const (
 	maxBatch = 256
 	// maxSharedOps bounds their transaction, if etcd takes that much.
 	maxSharedOps = 1024
-	// After this many conflicts a write goes alone, so that it cannot hold up others.
+	// From this many conflicts on, each further one splits the batch, so that no write can hold up the others.
 	maxSharedConflicts = 3
 )
 
@@ -25,11 +25,15 @@ type queuedWrite struct {
 	ctx       context.Context
 	arrived   time.Time
 	conflicts int
+	batchSize int // the largest batch that the write may be in
 	lean      bool
 	done      chan struct{}
 }
 
-func (w *queuedWrite) alone() bool { return w.lean || w.conflicts >= maxSharedConflicts }
+// splitBatch keeps the write out of batches as large as one that has failed. Halving finds the write at
+// fault in a few transactions. One transaction for each write would take a slow etcd longer than the
+// clients wait, and daemons conflict all the time while many new groups appear under one parent.
+func (w *queuedWrite) splitBatch(failed int) { w.batchSize = (failed + 1) / 2 }
 
 // submit runs a write, and returns once the tree shows it.
 func (r *replica) submit(ctx context.Context, s *session, items ...operation) ([]result, error) {
@@ -42,7 +46,7 @@ func (r *replica) catchUpInBatch(ctx context.Context) error { return r.share(ctx
 
 // share adds a write to the next transaction, and returns it with its outcome.
 func (r *replica) share(ctx context.Context, asked write) write {
-	w := &queuedWrite{write: asked, ctx: ctx, arrived: time.Now(), done: make(chan struct{})}
+	w := &queuedWrite{write: asked, ctx: ctx, arrived: time.Now(), batchSize: maxBatch, done: make(chan struct{})}
 	r.mu.Lock()
 	r.queue = append(r.queue, w)
 	r.mu.Unlock()
@@ -74,9 +78,9 @@ func (r *replica) writeLoop() {
 		refused := refusal.Final(err) || errors.Is(err, registry.ErrLeaseNotFound)
 		for _, w := range batch {
 			if len(batch) > 1 && refused { // it may be another write's fault
-				w.conflicts = maxSharedConflicts
+				w.splitBatch(len(batch))
 				r.queue = append(r.queue, w)
-			} else if w.settle(res, err) || res.Succeeded && r.stillLacksNode(w) {
+			} else if w.settle(res, err, len(batch)) || res.Succeeded && r.stillLacksNode(w) {
 				w.noteClaims(r.tree)
 				done = append(done, w)
 			} else {
@@ -121,12 +125,13 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 	}
 	p := r.newPlan(min(len(r.queue), maxBatch))
 	p.sharedOps = r.sharedOps
-	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
+	for size := maxBatch; len(r.queue) > 0; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {
 			continue
 		}
-		if len(batch) > 0 && (w.alone() || batch[0].alone()) {
+		size = min(size, w.batchSize)
+		if len(batch) >= size {
 			break
 		}
 		p.lean = w.lean
@@ -141,11 +146,12 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 }
 
 // settle takes the result of w's transaction. It returns false if w must be planned again.
-func (w *queuedWrite) settle(res registry.TxnResult, err error) bool {
+func (w *queuedWrite) settle(res registry.TxnResult, err error, batchSize int) bool {
 	full := errors.Is(err, registry.ErrNoSpace)
 	switch {
 	case full && !w.lean && !slices.ContainsFunc(w.items, func(o operation) bool { return o.op != opDelete }):
 		w.lean = true
+		w.batchSize = 1
 		return false
 	case full: // a dropped client would lose its session, because reattaching is a write
 		w.results, w.err = nil, errSystem.because("%v", err)
@@ -159,6 +165,9 @@ func (w *queuedWrite) settle(res registry.TxnResult, err error) bool {
 		w.current = true
 		if !res.Succeeded {
 			w.conflicts++
+			if w.conflicts >= maxSharedConflicts {
+				w.splitBatch(batchSize)
+			}
 		}
 		return false
 	}
