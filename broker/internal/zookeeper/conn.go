@@ -26,7 +26,7 @@ type conn struct {
 	stats   connStats
 
 	frameBytes   int                          // charged to the server for the current request
-	renewed      time.Duration                // on the store's clock
+	expires      time.Duration                // the lease lasts until then on the store's clock; 0 if that is unknown
 	offsetsRead  map[string]int64             // before a claim, by owner key
 	inherited    map[string]int64             // the revision of the topic at the last InheritOffsets, by directory of offsets
 	newTopics    map[string]map[string]string // the settings of topics that the client is about to create

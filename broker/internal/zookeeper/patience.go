@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/internal/base/pause"
 )
@@ -113,17 +115,44 @@ const (
 	crowdedQueue = 160
 	// maxYield keeps busy sessions from shutting new ones out.
 	maxYield, yieldPoll = time.Second, 10 * time.Millisecond
+	// While a renewal has taken more than lateRenewal, only one session opens in each maxYield.
+	lateRenewal, latePoll = 500 * time.Millisecond, 100 * time.Millisecond
+	maxRenewingAlone      = 8
 )
 
 // A door holds a token for each handshake under way.
 type door struct {
 	resuming, opening chan struct{}
 	waiting           map[*conn]time.Duration // the patience of each handshake; guarded by the replica's mu
+
+	renewingAlone chan struct{}
+	lateRenewals  atomic.Int32
+	trickle       *rate.Limiter // admits new sessions in spite of late renewals
 }
 
 func newDoor() door {
-	return door{make(chan struct{}, maxResuming), make(chan struct{}, maxOpening), map[*conn]time.Duration{}}
+	return door{
+		resuming:      make(chan struct{}, maxResuming),
+		opening:       make(chan struct{}, maxOpening),
+		waiting:       map[*conn]time.Duration{},
+		renewingAlone: make(chan struct{}, maxRenewingAlone),
+		trickle:       rate.NewLimiter(rate.Every(maxYield), 1),
+	}
 }
+
+// noteRenewal counts a renewal for as long as it is late. A newcomer only waits, whereas the session
+// of a late renewal may be lost.
+func (d *door) noteRenewal() (done func()) {
+	late := time.AfterFunc(lateRenewal, func() { d.lateRenewals.Add(1) })
+	return func() {
+		if !late.Stop() {
+			d.lateRenewals.Add(-1)
+		}
+	}
+}
+
+// admits reports whether the renewals leave room for one more session.
+func (d *door) admits() bool { return d.lateRenewals.Load() <= 0 || d.trickle.Allow() }
 
 // noteHandshake makes a connection known to endure before it has a session.
 func (c *conn) noteHandshake(h *handshake) (done func()) {
@@ -153,6 +182,12 @@ func (c *conn) awaitTurn(h *handshake) (leave func(), _ error) {
 	}
 	for waited := time.Duration(0); h.session == 0 && waited < maxYield && r.crowded(); waited += yieldPoll {
 		pause.Sleep(ctx, yieldPoll)
+	}
+	for h.session == 0 && !hangup.Happened(c.socket) && !r.door.admits() {
+		if !pause.Sleep(ctx, latePoll) {
+			<-tokens
+			return nil, fmt.Errorf("wait for the late renewals of other sessions: %w", context.Cause(ctx))
+		}
 	}
 	if hangup.Happened(c.socket) { // its session would only wait to expire
 		<-tokens

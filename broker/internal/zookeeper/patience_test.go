@@ -170,6 +170,41 @@ func TestNewSessionsQueueBehindThoseThatExist(t *testing.T) {
 	})
 }
 
+func TestNewSessionsTrickleInWhileARenewalIsLate(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		const late, newcomers = 4 * time.Second, 20
+		old := s.attach(zk.Session{})
+		time.Sleep(2 * time.Second) // its next request needs a renewal
+		var granted atomic.Int32
+		s.store.SetHooks(memory.Hooks{
+			KeepAlive: func(ctx context.Context, id registry.LeaseID) error {
+				if id == registry.LeaseID(old.Session.ID) {
+					pause.Sleep(ctx, late)
+				}
+				return nil
+			},
+			Before: func(_ context.Context, op string) error {
+				if op == "grant" {
+					granted.Add(1)
+				}
+				return nil
+			},
+		})
+		var crowd sync.WaitGroup
+		crowd.Go(func() { old.Must(zk.Exists("/", false)) })
+		time.Sleep(time.Second)
+		for range newcomers {
+			crowd.Go(func() { s.attach(zk.Session{}) })
+		}
+		time.Sleep(2500 * time.Millisecond)
+		meanwhile := granted.Load()
+		took, _ := pause.Timed(crowd.Wait)
+		if meanwhile != 3 || took > time.Second {
+			t.Errorf("%d sessions have opened within 2.5 s, want 3; the others came %v later", meanwhile, took)
+		}
+	})
+}
+
 // unansweredProgress counts the requests for progress, and drops them while dropping is set.
 type unansweredProgress struct {
 	registry.Store
@@ -208,3 +243,50 @@ func TestWaitingClientsShareRepeatedRequestsForProgress(t *testing.T) {
 		}
 	})
 }
+
+// etcd answers the renewal of an expired lease only when it has revoked the lease. After an outage that
+// takes seconds, and the renewals behind it on the same stream wait too.
+func TestExpiredSessionDelaysNoOtherRenewal(t *testing.T) {
+	for _, how := range []string{"resumes", "sends after a freeze"} {
+		t.Run(how, func(t *testing.T) {
+			inShop(t, func(t *testing.T, s *shop) {
+				st, stream := &thawedStore{Store: s.store}, make(chan struct{}, 1)
+				daemon := startServer(t, zookeeper.Options{Store: st, Renew: func(ctx context.Context, id registry.LeaseID) error {
+					stream <- struct{}{}
+					defer func() { <-stream }()
+					return zookeeper.RenewOnce(ctx, s.store, id)
+				}})
+				expired := daemon.client()
+				st.frozenFor.Store(int64(time.Minute))
+				live := daemon.client()
+				var held atomic.Bool
+				s.store.SetHooks(memory.Hooks{KeepAlive: func(ctx context.Context, id registry.LeaseID) error {
+					if id == registry.LeaseID(expired.Session.ID) && !held.Swap(true) {
+						pause.Sleep(ctx, 4*time.Second)
+					}
+					return nil
+				}})
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				if how == "resumes" {
+					waiting.Go(func() { daemon.attach(expired.Session) })
+				} else {
+					waiting.Go(func() { expired.Must(zk.Exists("/", false)) })
+				}
+				time.Sleep(2 * time.Second)
+				took, _ := pause.Timed(func() { live.Must(zk.Exists("/", false)) })
+				if !held.Load() || took > 0 {
+					t.Errorf("a renewal was held: %v; another session has waited for %v", held.Load(), took)
+				}
+			})
+		})
+	}
+}
+
+// thawedStore has the clock of a daemon that has stood still.
+type thawedStore struct {
+	registry.Store
+	frozenFor atomic.Int64
+}
+
+func (s *thawedStore) Now() time.Duration { return s.Store.Now() + time.Duration(s.frozenFor.Load()) }

@@ -53,6 +53,9 @@ func sessionTimeout(asked time.Duration) time.Duration {
 
 const minRenewRetry, maxRenewRetry = 100 * time.Millisecond, 500 * time.Millisecond
 
+// renewalTransit is the time that a renewal is given to reach etcd's leader.
+const renewalTransit = time.Second
+
 func hashPassword(password []byte) string { return fmt.Sprintf("%x", sha256.Sum256(password)) }
 
 // attach gives the connection its session, and turns h into the response.
@@ -130,7 +133,8 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 	if limit := c.server.limits.sessions; sessions >= limit {
 		return fmt.Errorf("the cluster has its maximum of %d sessions", limit)
 	}
-	c.timeout, c.renewed = sessionTimeout(h.timeout), c.server.opts.Store.Now()
+	c.timeout = sessionTimeout(h.timeout)
+	c.expires = c.server.opts.Store.Now() + c.ttl()
 	lease, err := c.server.opts.Store.Grant(ctx, c.ttl())
 	if err != nil {
 		return fmt.Errorf("grant a lease: %w", err)
@@ -162,18 +166,29 @@ func (c *conn) resume(ctx context.Context, h *handshake) error {
 // touch makes the lease last for the session's timeout from now. A packet is answered only
 // after that, so a client that gets answers has its session.
 func (c *conn) touch() error {
-	if c.server.opts.Store.Now()-c.renewed < c.ttl()-c.timeout {
+	if c.server.opts.Store.Now()+c.timeout < c.expires {
 		return nil
 	}
 	return c.call(c.renew)
 }
 
 func (c *conn) renew(ctx context.Context) error {
+	o := &c.server.opts
+	defer c.replica.door.noteRenewal()()
 	backoff := pause.Backoff{Min: minRenewRetry, Max: maxRenewRetry}
 	for {
-		c.renewed = c.server.opts.Store.Now()
-		switch err := c.server.opts.Renew(ctx, c.id); {
+		var err error
+		sent := o.Store.Now()
+		// etcd answers for an expired lease only when it has revoked it, which takes seconds after an
+		// outage. A lease that may have expired must therefore not share a stream with the others.
+		if sent < c.expires-renewalTransit {
+			err = o.Renew(ctx, c.id)
+		} else {
+			err = c.renewAlone(ctx)
+		}
+		switch {
 		case err == nil:
+			c.expires = sent + c.ttl()
 			return nil
 		case errors.Is(err, registry.ErrLeaseNotFound):
 			return errSessionExpired
@@ -183,7 +198,19 @@ func (c *conn) renew(ctx context.Context) error {
 	}
 }
 
-// RenewOnce is the default of Options.Renew.
+// renewAlone waits for one of a few streams, because a follower needs a connection to the leader for each.
+func (c *conn) renewAlone(ctx context.Context) error {
+	tokens := c.replica.door.renewingAlone
+	select {
+	case tokens <- struct{}{}:
+		defer func() { <-tokens }()
+		return RenewOnce(ctx, c.server.opts.Store, c.id)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// RenewOnce renews a lease on a stream of its own. It is the default of Options.Renew.
 func RenewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
