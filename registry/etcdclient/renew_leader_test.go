@@ -72,7 +72,8 @@ func TestRenewalsGoStraightToTheLeader(t *testing.T) {
 		taps[len(taps)-1].install(c)
 	})
 	leader := slices.Index(members, leaderOf(t, members))
-	_, renew := followerWithLease(t, members, leader)
+	st, renew := followerWithLease(t, members, leader)
+	defer st.conns.keepAsking()() // as for the watches of a daemon, so that the Store learns of an election at once
 	reach := func(member int) {
 		t.Helper()
 		before := taps[member].received.Load()
