@@ -539,10 +539,14 @@ func TestHoldsOfTwoClustersAtOnce(t *testing.T) {
 	r.want("commit", r.commit(2, holdsMember{}, "t", 5), int16(0))
 	other.hold()
 	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
-	r.kafka.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		return &kmsg.DescribeGroupsResponse{Version: req.GetVersion(), Groups: []kmsg.DescribeGroupsResponseGroup{{Group: r.group, State: "Empty"}}}, nil, true
+	// A look that no commit has caused may get the outdated answer instead.
+	wait.Until(r, "the other cluster to join and leave", func() bool {
+		r.kafka.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			return &kmsg.DescribeGroupsResponse{Version: req.GetVersion(), Groups: []kmsg.DescribeGroupsResponseGroup{{Group: r.group, State: "Empty"}}}, nil, true
+		})
+		other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)
+		return leaves.Hits() > 0
 	})
-	other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)
 	r.want("leaves", leaves.Hits(), 1)
 	r.want("in Kafka", r.inKafka("t").Offset, int64(5))
 	r.want("commit", r.commit(2, holdsMember{}, "t", 7), int16(0))
