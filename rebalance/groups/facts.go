@@ -44,6 +44,9 @@ type Facts struct {
 	Description *Description `json:"-"`
 	// Moves has the newest moves, oldest first. Only an Observer sets it.
 	Moves []GroupMove `json:"-"`
+	// LagHistory has the group's lag over the last half hour, oldest first. Each value holds until the
+	// next point, and the last until now. Only an Observer sets it.
+	LagHistory []LagPoint `json:"-"`
 
 	restless string // why the group counts as rebalancing all the time
 	ignored  bool   // by ObserverOptions.Ignore
@@ -169,9 +172,31 @@ type Progress struct {
 	Observed   *time.Time `json:"observed"` // when the Observer first saw the group
 	// Stalls lists the partitions that are owned, behind, and not moving.
 	Stalls []Stall `json:"stalls"`
+	// OldestUnread is the oldest of Unread. It is nil if the group has no lag, or if that is unknown.
+	OldestUnread *Unread `json:"oldest_unread,omitempty"`
+	// Unread has the oldest unread record of each partition that counts toward the lag, in the order of the rows.
+	Unread []Unread `json:"unread,omitempty"`
+	// CaughtUpAt is about when a group that is catching up will have no lag. It is nil if that is unknown.
+	CaughtUpAt *time.Time `json:"caught_up_at,omitempty"`
 
 	byJob   bool // the last commit came from a client without membership
 	silence silence
+}
+
+// Unread tells since when the record at a partition's committed offset has waited.
+type Unread struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Since is when the record was in the log, by the Observer's looks at the log's end.
+	Since time.Time `json:"since"`
+	// AtLeast reports that the Observer has not seen the record arrive, so that it may be much older.
+	AtLeast bool `json:"at_least"`
+}
+
+// LagPoint is a group's lag at a time. Lag is nil while it is unknown.
+type LagPoint struct {
+	Time time.Time `json:"time"`
+	Lag  *int64    `json:"lag"`
 }
 
 // Stall is a partition that is owned, behind, and not moving.
