@@ -14,7 +14,7 @@ var shareCodes = []Code{CodeDeadLettersStuck, CodeWindowFull, CodeRecordFailing,
 func (c *checker) checkShareGroups() {
 	for name, facts := range c.probes.observed {
 		for _, t := range facts.Troubles {
-			i := slices.IndexFunc(shareCodes, func(code Code) bool { return slices.Contains(code.row().troubles, t.Kind) })
+			i := slices.IndexFunc(shareCodes, func(code Code) bool { return code.row().Kind == string(t.Kind) })
 			if i >= 0 && t.Record != nil {
 				f := c.find(shareCodes[i], registry.KV{Key: c.root.Group(name).Prefix()}, t.Why)
 				f.Group, f.Topic, f.Partition, f.Record = &name, &t.Record.Topic, &t.Record.Partition, t.Record

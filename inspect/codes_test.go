@@ -4,7 +4,10 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestEveryCodeHasOneRow(t *testing.T) {
@@ -12,12 +15,22 @@ func TestEveryCodeHasOneRow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want []Code
+	constants := map[Code]bool{}
 	for _, m := range regexp.MustCompile(`Code = "(.*)"`).FindAllSubmatch(source, -1) {
-		want = append(want, Code(m[1]))
+		constants[Code(m[1])] = true
+		if !slices.Contains(Codes(), Code(m[1])) {
+			t.Errorf("%s has no row", m[1])
+		}
 	}
-	slices.Sort(want)
-	if got := slices.Sorted(slices.Values(Codes())); !slices.Equal(got, want) {
-		t.Errorf("the table has\n%v\nwant\n%v", got, want)
+	for _, c := range Codes() {
+		if !constants[c] && c.row().Kind == "" {
+			t.Errorf("%s has neither a constant nor a kind of trouble, so nothing reports it", c)
+		}
+	}
+}
+
+func TestAdviceHasTheFlagsOfCompaction(t *testing.T) {
+	if do := CodeEtcdFilling.Explain().Do; !strings.HasSuffix(do, " "+etcdclient.CompactionFlags) {
+		t.Errorf("%q lacks %q", do, etcdclient.CompactionFlags)
 	}
 }

@@ -56,7 +56,7 @@ func (f Finding) IsToldBy(t groups.Report) bool {
 	default:
 		sameSubject = f.Broker == nil || t.Broker == nil || *f.Broker == *t.Broker
 	}
-	return sameSubject && slices.Contains(f.Code.row().troubles, t.Kind)
+	return sameSubject && f.Code.row().IsToldBy(string(t.Kind))
 }
 
 // span is a key, or all keys that begin with it.

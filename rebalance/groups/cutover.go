@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"time"
@@ -87,16 +88,11 @@ func (d *Description) readInZooKeeper() bool {
 	return d.State == StateWaiting || !g.Here() && g.Record.Returned
 }
 
-// judgesProgress reports whether a kind of trouble presumes that the group is read at Muster.
-func judgesProgress(kind TroubleKind) bool {
-	return slices.Contains([]TroubleKind{TroubleStalled, TroubleRebalancing, TroubleNoMembers, TroubleMembersLost, TroublePastEnd, TroubleFallingBehind}, kind)
-}
-
-// cutoverProblem returns the group's problem of a kind of trouble, or the zero Problem.
-func (f *Facts) cutoverProblem(kind TroubleKind) cutover.Problem {
+// cutoverProblem returns the group's problem of a kind, or the zero Problem.
+func (f *Facts) cutoverProblem(kind cutover.Kind) cutover.Problem {
 	if c := f.Description.Cutover; c != nil {
 		for _, p := range c.group.Problems() {
-			if cutoverTroubles[p.Kind] == kind {
+			if p.Kind == kind {
 				return p
 			}
 		}
@@ -104,21 +100,16 @@ func (f *Facts) cutoverProblem(kind TroubleKind) cutover.Problem {
 	return cutover.Problem{}
 }
 
-var cutoverTroubles = [...]TroubleKind{
-	cutover.Split:   TroubleCutoverSplit,
-	cutover.Stray:   TroubleCutoverStray,
-	cutover.Blocked: TroubleCutoverBlocked,
-}
-
-// unexplainedAfter is how long members may wait for a move of which the coordinator reports nothing.
-const unexplainedAfter = time.Minute
-
-// cutoverSymptom has no grace, because the report's own time outlasts the observer.
-func cutoverSymptom(kind TroubleKind) symptom {
-	return symptom{kind, 0, func(f *Facts) (what, why string) {
-		p := f.cutoverProblem(kind)
-		return p.What, p.Why
-	}}
+// cutoverDetector takes its times from the coordinator's report, which outlasts the Observer.
+func cutoverDetector(kind cutover.Kind) detector {
+	return detector{
+		find: func(f *Facts) (what, why string) {
+			p := f.cutoverProblem(kind)
+			return p.What, p.Why
+		},
+		due:      func(f *Facts) time.Time { return f.cutoverProblem(kind).Due },
+		complete: func(t *Trouble, f *Facts, _ time.Time) { t.Since = cmp.Or(f.cutoverProblem(kind).Since, t.Since) },
+	}
 }
 
 func findUnexplainedWait(f *Facts) (what, why string) {

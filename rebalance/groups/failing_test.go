@@ -18,7 +18,7 @@ func TestFailingWorkNamesItsRecord(t *testing.T) {
 		kv := registry.KV{Key: registry.Root("").Group("g").Failing("a"), Lease: 1, Value: []byte(`{"version":1,"partitions":` + value + `}`)}
 		d := &Description{Partitions: []Row{{Topic: "shards", NoLog: true}, {Topic: "t"}, {Topic: "t", Partition: 2}}}
 		d.failing, d.failingAt = failingWork(keys.Parse("", "g", []registry.KV{kv}))
-		found := new(troubles).step(time.Unix(1e9, 0), &Facts{Description: d}, []symptom{{TroubleChildrenFailing, 0, findFailingWork}})
+		found := new(troubles).step(time.Unix(1e9, 0), &Facts{Description: d}, symptoms())
 		if got := found[0].Record; !equal(got, want) {
 			t.Errorf("%s: the record is %v, want %v", value, got, want)
 		}

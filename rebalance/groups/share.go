@@ -177,25 +177,19 @@ func (f *Facts) shareTrouble(kind TroubleKind) (first Trouble) {
 	return first
 }
 
-func shareSymptom(kind TroubleKind, grace time.Duration) symptom {
-	return symptom{kind, grace, func(f *Facts) (what, why string) {
-		t := f.shareTrouble(kind)
-		return t.What, t.Why
-	}}
-}
-
-// addRecord adds the record that a share group's trouble is about, and its start if the leader knows an earlier one.
-func (t *Trouble) addRecord(f *Facts) {
-	found := f.shareTrouble(t.Kind)
-	t.Record = found.Record
-	if !found.Since.IsZero() && found.Since.Before(t.Since) {
-		t.Since = found.Since
-	}
-	if t.Kind == TroubleChildrenFailing {
-		t.Record = f.Description.failedRecord()
-	}
-	if t.Kind == TroubleStalled && f.Kind == KindShare {
-		t.Record = new(f.latestStalls()[0].Record())
+func shareDetector(kind TroubleKind) detector {
+	return detector{
+		find: func(f *Facts) (what, why string) {
+			t := f.shareTrouble(kind)
+			return t.What, t.Why
+		},
+		complete: func(t *Trouble, f *Facts, _ time.Time) {
+			found := f.shareTrouble(kind)
+			t.Record = found.Record
+			if !found.Since.IsZero() && found.Since.Before(t.Since) { // the partition's leader has seen it begin
+				t.Since = found.Since
+			}
+		},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/problem"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -68,16 +69,18 @@ const (
 	TroubleBehind       TroubleKind = "observer_behind"
 )
 
+// TroubleNoCluster is what a tool reports of a registry root that no daemon uses.
+const TroubleNoCluster TroubleKind = "no_cluster"
+
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
-func ClusterTroubleKinds() []TroubleKind {
-	return []TroubleKind{TroubleNoQuorum, TroubleEtcdSlow, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleVoterSilent, TroubleKafkaDown,
-		TroubleOldZooKeeper, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow, TroubleTLSFile, TroubleCertificate, TroubleBehind}
-}
+func ClusterTroubleKinds() []TroubleKind { return kindsOf(problem.OfCluster()) }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.
-func GroupTroubleKinds() (kinds []TroubleKind) {
-	for _, s := range symptoms() {
-		kinds = append(kinds, s.kind)
+func GroupTroubleKinds() []TroubleKind { return kindsOf(problem.OfGroups()) }
+
+func kindsOf(rows []problem.Row) (kinds []TroubleKind) {
+	for _, row := range rows {
+		kinds = append(kinds, TroubleKind(row.Kind))
 	}
 	return kinds
 }
@@ -196,7 +199,7 @@ func (d doubt) text(groups string) string {
 	case doubtLeftEarly:
 		return "the members of " + groups + " left without a commit while records arrived; they may have crashed"
 	case doubtCollapsed:
-		return fmt.Sprintf("%s lost the last member just now; that is a problem unless one returns within %.0f s", groups, noMembersAfter.Seconds())
+		return fmt.Sprintf("%s lost the last member just now; that is a problem unless one returns within %.0f s", groups, TroubleMembersLost.row().Delay.Seconds())
 	case doubtDroppedTopic:
 		return "a job of " + groups + " no longer commits some of its topics; it may have given them up, or a task may have died"
 	case doubtIgnored:

@@ -18,17 +18,6 @@ import (
 )
 
 const (
-	// silentAfter is how long a registered daemon must fail to answer. A dead one has lost its
-	// registration by then, unless its session is longer than the default.
-	silentAfter = 10 * time.Second
-	// kafkaDownAfter lets all daemons notice, so that Kafka's outage is not reported as that of one.
-	kafkaDownAfter = 5 * time.Second
-
-	// voterAfter lets a new member start.
-	voterAfter = 15 * time.Second
-	// zooKeeperAfter lets another daemon become the coordinator, and ZooKeeper elect a leader.
-	zooKeeperAfter = 15 * time.Second
-
 	subjectZooKeeper = "the old ZooKeeper"
 	subjectEtcd      = "etcd"
 	subjectKafka     = "Kafka"
@@ -139,10 +128,10 @@ func (o outage) holdsUp(d *Description, coordinator int32) (subjects []string) {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// A suspicion becomes a Trouble when it has lasted for grace.
+// A suspicion becomes a Trouble when it has lasted for the delay of its kind, or at once if it is certain.
 type suspicion struct {
 	Report
-	grace time.Duration
+	certain bool
 }
 
 // status returns the state of the cluster. o says whether the registry answers.
@@ -158,7 +147,8 @@ func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
 		if silent := h.since[troubleKey{TroubleDaemonSilent, sus.Subject}]; sus.Kind == TroubleDaemonDown && !silent.IsZero() {
 			since[key] = silent
 		}
-		if sus.Since = since[key]; now.Sub(sus.Since) >= sus.grace {
+		sus.Since = since[key]
+		if sus.certain || now.Sub(sus.Since) >= sus.Kind.row().Delay {
 			s.troubles = append(s.troubles, sus.Report)
 		}
 	}
@@ -171,7 +161,7 @@ func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
 		silent, isSilent := since[troubleKey{TroubleDaemonSilent, subjectOf(id)}]
 		if h.daemons.Expected[id].Down {
 			d.State = DaemonDown
-		} else if isSilent && (noQuorum || now.Sub(silent) >= silentAfter) {
+		} else if isSilent && (noQuorum || now.Sub(silent) >= TroubleDaemonSilent.row().Delay) {
 			d.State = DaemonSilent
 		}
 		s.daemons = append(s.daemons, d)
@@ -187,61 +177,57 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 	var alarm string
 	var noLeader bool
 	for _, id := range slices.Sorted(maps.Keys(h.daemons.Expected)) {
-		add := func(kind TroubleKind, grace time.Duration, what, why string) {
-			list = append(list, suspicion{Report{Subject: subjectOf(id), Trouble: Trouble{Kind: kind, What: what, Why: why}, Broker: &id}, grace})
+		add := func(kind TroubleKind, what, why string) {
+			list = append(list, suspicion{Report: Report{Subject: subjectOf(id), Trouble: Trouble{Kind: kind, What: what, Why: why}, Broker: &id}})
 		}
 		d := h.daemons.Expected[id]
 		a, _ := h.answer(id)
 		alarm, noLeader = cmp.Or(alarm, a.Alarm), noLeader || a.NoLeader
 		switch {
 		case d.Down:
-			add(TroubleDaemonDown, 0, "is down", partitionsWait(d.Partitions))
+			add(TroubleDaemonDown, "is down", partitionsWait(d.Partitions))
 		case a.err != nil:
-			add(TroubleDaemonSilent, silentAfter, "does not answer", a.err.Error()+"; "+partitionsWait(d.Partitions))
+			add(TroubleDaemonSilent, "does not answer", a.err.Error()+"; "+partitionsWait(d.Partitions))
 		}
 		if a.Kafka != "" && kafka == "" {
-			add(TroubleKafkaDown, kafkaDownAfter, "cannot reach Kafka", a.Kafka)
+			add(TroubleKafkaDown, "cannot reach Kafka", a.Kafka)
 		}
-		if a.Delays != "" && kafka == "" { // the grace lets an outage show as one
-			add(TroubleKafkaSlow, kafkaDownAfter, "has clients that wait for Kafka", a.Delays)
+		if a.Delays != "" && kafka == "" {
+			add(TroubleKafkaSlow, "has clients that wait for Kafka", a.Delays)
 		}
 		if a.UnusableFiles != "" {
-			add(TroubleTLSFile, 0, "does not use a replaced file", a.UnusableFiles)
+			add(TroubleTLSFile, "does not use a replaced file", a.UnusableFiles)
 		}
 		if a.Certificates != "" {
-			add(TroubleCertificate, 0, "has a certificate to renew", a.Certificates)
+			add(TroubleCertificate, "has a certificate to renew", a.Certificates)
 		}
 		if a.Disk != "" {
-			add(TroubleDisk, 0, "cannot store records", a.Disk)
+			add(TroubleDisk, "cannot store records", a.Disk)
 		}
 		if a.Logs != "" {
-			add(TroubleLogsFailed, 0, "has logs that have failed", a.Logs)
+			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
 	}
 	if o.Err != nil && o.Err != errTooMany && o.Err != errPanicked {
-		sus := suspicion{etcdTrouble(o.At, o.Err, noLeader, h.outage().away), outdatedAfter}
-		if noLeader {
-			sus.grace = 0
-		}
-		list = append(list, sus)
+		list = append(list, suspicion{Report: etcdTrouble(o.At, o.Err, noLeader, h.outage().away), certain: noLeader})
 	}
 	if o.behind.groups > 0 && !o.Outdated() {
-		list = append(list, suspicion{o.behind.report(), 0})
+		list = append(list, suspicion{Report: o.behind.report()})
 	}
 	if voters := h.silentVoters(); len(voters) > len(h.outage().away) { // a daemon that is away has its own trouble
 		t := Trouble{Kind: TroubleVoterSilent, What: "has a voter that does not answer", Why: "it survives fewer failures without " + safetext.List(voters, 5) +
 			"; start that member, or remove it with: muster cluster remove " + safetext.ShellWord(voters[0])}
-		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: t}, voterAfter})
+		list = append(list, suspicion{Report: Report{Subject: subjectEtcd, Trouble: t}})
 	}
 	if alarm != "" {
-		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "rejects writes", Why: alarm}}, 0})
+		list = append(list, suspicion{Report: Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "rejects writes", Why: alarm}}})
 	}
 	if kafka != "" {
-		list = append(list, suspicion{Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "is unreachable from all daemons", Why: kafka}}, kafkaDownAfter})
+		list = append(list, suspicion{Report: Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "is unreachable from all daemons", Why: kafka}}})
 	}
 	if h.zooKeeper != "" {
 		t := Trouble{Kind: TroubleOldZooKeeper, What: "is out of reach", Why: h.zooKeeper}
-		list = append(list, suspicion{Report{Subject: subjectZooKeeper, Trouble: t}, zooKeeperAfter})
+		list = append(list, suspicion{Report: Report{Subject: subjectZooKeeper, Trouble: t}})
 	}
 	return list
 }

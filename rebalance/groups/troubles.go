@@ -9,81 +9,87 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/problem"
 	"github.com/muster-io/muster/registry"
 )
 
-// A group without members may count as waiting for them between these two times.
-const noMembersAfter, abandonedAfter = 30 * time.Second, 24 * time.Hour
+// abandonedAfter is how long a group without members may count as waiting for them.
+const abandonedAfter = 24 * time.Hour
 
-// symptom is a condition that becomes a Trouble when it has lasted for grace. find returns
-// empty texts unless the group has it.
+// noMembersAfter is how long a group may be without members, as during a restart.
+var noMembersAfter = TroubleNoMembers.row().Delay
+
+// A detector finds one kind of Trouble in the facts of a group. All else about that kind is in its
+// row in package problem.
+type detector struct {
+	// find returns empty texts unless the group has the condition.
+	find func(*Facts) (what, why string)
+	// due returns the time before which the condition is no Trouble. It may be nil.
+	due func(*Facts) time.Time
+	// complete sets the Record, or a better Since than the Observer's first sight. It may be nil.
+	// active is when the group was last at work.
+	complete func(t *Trouble, f *Facts, active time.Time)
+}
+
+// detectors returns one for each row of problem.OfGroups.
+func detectors() map[TroubleKind]detector {
+	return map[TroubleKind]detector{
+		TroubleKafka:             {find: findKafka},
+		TroubleCutoverBlocked:    cutoverDetector(cutover.Blocked),
+		TroubleCutoverStuck:      {find: findUnexplainedWait},
+		TroubleChildrenFailing:   {find: findFailingWork, complete: completeFailingWork},
+		TroubleOrdersUnreadable:  {find: findUnreadableOrders},
+		TroubleOrderIgnored:      {find: findIgnoredOrders},
+		TroublePausedButOwned:    {find: findPausedButOwned},
+		TroublePausedRecordsLost: {find: findPausedRecordsLost},
+		TroubleOnlyDrained:       {find: findOnlyDrained},
+		TroubleDeadLettersStuck:  shareDetector(TroubleDeadLettersStuck),
+		TroubleWindowFull:        shareDetector(TroubleWindowFull),
+		TroubleStalled:           {find: findStalled, complete: completeStalled},
+		TroubleTransaction:       {find: findTransaction, complete: sinceTransaction},
+		TroubleUnknown:           {find: findUnknown},
+		TroubleShared:            {find: findState(StateShared, StandingShared, "has partitions with several owners")},
+		TroubleRefused:           {find: findState(StateRefused, "", "cannot assign its partitions")},
+		TroubleRebalancing:       {find: findRestless},
+		TroubleOwnerless:         {find: findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
+		TroubleMoving:            {find: findState(StateMoving, StandingMoving, "is stuck in a rebalance")},
+		TroubleCutoverSplit:      cutoverDetector(cutover.Split),
+		TroubleCutoverStray:      cutoverDetector(cutover.Stray),
+		TroubleRecordFailing:     shareDetector(TroubleRecordFailing),
+		TroubleDeadLetters:       shareDetector(TroubleDeadLetters),
+		TroubleNoMembers:         {find: findNoMembers, complete: sinceActive},
+		TroubleMembersLost:       {find: findCollapse, complete: sinceActive},
+		TroublePastEnd:           {find: findPastEnd},
+		TroubleMissingTopic:      {find: findMissingTopic},
+		TroubleFallingBehind:     {find: findFallingBehind},
+		TroubleTooCostly:         {find: findTooCostly},
+	}
+}
+
+// symptom is a condition that becomes a Trouble when it has lasted for the delay of its row.
 type symptom struct {
-	kind  TroubleKind
-	grace time.Duration
-	find  func(*Facts) (what, why string)
+	kind TroubleKind
+	row  problem.Row
+	detector
 }
 
-// symptoms returns them all, the gravest first. Every rebalance and every restart of a
-// daemon shows some of them for a moment.
-func symptoms() []symptom {
-	return []symptom{
-		{TroubleKafka, 10 * time.Second, findKafka},
-		cutoverSymptom(TroubleCutoverBlocked),
-		{TroubleCutoverStuck, unexplainedAfter, findUnexplainedWait},
-		{TroubleChildrenFailing, 0, findFailingWork},
-		{TroubleOrdersUnreadable, 0, findUnreadableOrders},
-		{TroubleOrderIgnored, 10 * time.Second, findIgnoredOrders},
-		{TroublePausedButOwned, 30 * time.Second, findPausedButOwned},
-		{TroublePausedRecordsLost, 0, findPausedRecordsLost},
-		{TroubleOnlyDrained, 10 * time.Second, findOnlyDrained},
-		shareSymptom(TroubleDeadLettersStuck, 10*time.Second),
-		shareSymptom(TroubleWindowFull, 0),
-		{TroubleStalled, 0, findStalled},
-		{TroubleTransaction, 0, findTransaction},
-		{TroubleUnknown, 10 * time.Second, findUnknown},
-		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
-		{TroubleRefused, 0, findState(StateRefused, "", "cannot assign its partitions")},
-		{TroubleRebalancing, 30 * time.Second, findRestless},
-		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
-		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "is stuck in a rebalance")},
-		cutoverSymptom(TroubleCutoverSplit),
-		cutoverSymptom(TroubleCutoverStray),
-		shareSymptom(TroubleRecordFailing, 0),
-		shareSymptom(TroubleDeadLetters, 0),
-		{TroubleNoMembers, noMembersAfter, findNoMembers},
-		{TroubleMembersLost, noMembersAfter, findCollapse},
-		{TroublePastEnd, 10 * time.Second, findPastEnd},
-		{TroubleMissingTopic, 0, findMissingTopic},
-		{TroubleFallingBehind, time.Minute, findFallingBehind},
-		{TroubleTooCostly, 10 * time.Second, findTooCostly},
+// symptoms returns them all, the gravest first.
+func symptoms() (list []symptom) {
+	detectors := detectors()
+	for _, row := range problem.OfGroups() {
+		kind := TroubleKind(row.Kind)
+		list = append(list, symptom{kind, row, detectors[kind]})
 	}
+	return list
 }
 
-// explains reports whether one trouble is the cause of another, which is then not reported.
-func explains(cause, effect TroubleKind) bool {
-	switch cause {
-	case TroubleDeadLettersStuck:
-		return effect == TroubleWindowFull || effect == TroubleDeadLetters || explains(TroubleWindowFull, effect)
-	case TroubleChildrenFailing, TroubleWindowFull:
-		return effect == TroubleStalled || effect == TroubleFallingBehind
-	case TroubleOrderIgnored:
-		return effect == TroublePausedButOwned || effect == TroubleMoving
-	case TroublePausedButOwned:
-		return effect == TroubleMoving
-	case TroubleOnlyDrained:
-		return effect == TroubleOwnerless || effect == TroubleFallingBehind
-	case TroubleStalled:
-		return effect == TroubleNoMembers || effect == TroubleMembersLost || effect == TroubleFallingBehind
-	case TroubleNoMembers:
-		return effect == TroubleMembersLost
-	case TroubleTransaction:
-		return effect == TroubleFallingBehind
-	case TroubleRebalancing:
-		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleMembersLost, TroubleFallingBehind}, effect)
-	}
-	return false
+// row returns the zero Row for a kind that only a newer daemon knows.
+func (k TroubleKind) row() problem.Row {
+	row, _ := problem.OfKind(k)
+	return row
 }
 
 // troubles remembers since when a group has had each symptom. It is a state machine.
@@ -145,10 +151,13 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	t.waited = len(f.WaitsFor) > 0
 	t.bridgeBriefClaims(now, f)
 	found := []Trouble{}
-	for _, s := range symptoms {
+	var explained []string // the kinds that the troubles in found cause
+	for i := range symptoms {
+		s := &symptoms[i]
 		what, why := s.find(f)
-		abandoned := (s.kind == TroubleNoMembers || s.kind == TroubleMembersLost || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter
-		if what == "" || abandoned || f.Description.readInZooKeeper() && judgesProgress(s.kind) {
+		abandoned := s.row.WhileActive && now.Sub(active) > abandonedAfter
+		readElsewhere := s.row.OfProgress && f.Description.readInZooKeeper()
+		if what == "" || abandoned || readElsewhere {
 			delete(t.since, s.kind)
 			continue
 		}
@@ -157,29 +166,25 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		}
 		since := cmp.Or(t.since[s.kind], now)
 		t.since[s.kind] = since
-		if now.Sub(since) < s.grace || slices.ContainsFunc(found, func(t Trouble) bool { return explains(t.Kind, s.kind) }) {
+		notDue := s.due != nil && now.Before(s.due(f))
+		if now.Sub(since) < s.row.Delay || notDue || slices.Contains(explained, s.row.Kind) {
 			continue
 		}
-		switch s.kind {
-		case TroubleStalled:
-			since = slices.MinFunc(f.latestStalls(), func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
-		case TroubleTransaction:
-			since = f.longestWait().Since
-		case TroubleNoMembers, TroubleMembersLost:
-			since = active
-		case TroubleCutoverBlocked, TroubleCutoverSplit, TroubleCutoverStray:
-			p := f.cutoverProblem(s.kind)
-			if now.Before(p.Due) {
-				continue
-			}
-			since = cmp.Or(p.Since, since)
-		}
 		trouble := Trouble{Kind: s.kind, What: what, Why: why, Since: since}
-		trouble.addRecord(f)
+		if s.complete != nil {
+			s.complete(&trouble, f, active)
+		}
 		found = append(found, trouble)
+		explained = append(explained, s.row.Explains...)
 	}
 	return found
 }
+
+func sinceActive(t *Trouble, _ *Facts, active time.Time) { t.Since = active }
+
+func sinceTransaction(t *Trouble, f *Facts, _ time.Time) { t.Since = f.longestWait().Since }
+
+func completeFailingWork(t *Trouble, f *Facts, _ time.Time) { t.Record = f.Description.failedRecord() }
 
 func findFailingWork(f *Facts) (what, why string) {
 	if f.Description.failing == "" {
@@ -216,6 +221,14 @@ func findStalled(f *Facts) (what, why string) {
 		return "is stalled", why
 	}
 	return "", ""
+}
+
+func completeStalled(t *Trouble, f *Facts, _ time.Time) {
+	stalls := f.latestStalls()
+	t.Since = slices.MinFunc(stalls, func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
+	if f.Kind == KindShare {
+		t.Record = new(stalls[0].Record())
+	}
 }
 
 // sumStalls names the members and partitions of the stalls, and their lag.

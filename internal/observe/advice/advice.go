@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/problem"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -72,35 +73,31 @@ func (c Commands) On(words, argument string) string {
 // For returns the command that tells most about a trouble, or "" if there is none.
 func (c Commands) For(r groups.Report) string {
 	switch {
-	case r.Kind == groups.TroubleNoQuorum, r.Kind == groups.TroubleEtcdSlow, r.Kind == groups.TroubleBehind: // every command needs etcd
-		return ""
-	case r.Kind == groups.TroubleVoterSilent:
-		return c.Plain("cluster members")
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)
 	case r.Stall != nil && !CulpritUnknown(r.Trouble):
 		return c.Record(*r.Stall)
-	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
-		r.Kind == groups.TroubleTransaction, r.Kind == groups.TroubleOldZooKeeper, r.Kind == groups.TroubleCertificate, r.Kind == groups.TroubleTLSFile:
-		return c.Plain("registry doctor")
-	case r.Broker != nil:
-		return c.On("brokers describe", fmt.Sprint(*r.Broker))
-	case r.Group == nil, r.Kind == groups.TroubleUnknown:
+	}
+	row, known := problem.OfKind(r.Kind)
+	switch {
+	case !known && r.Group != nil: // a newer daemon has reported it
+		row.See = "groups describe " + problem.GroupArgument
+	case !known:
+		row.See = "brokers describe " + problem.BrokerArgument
+	case row.See == "":
+		return ""
+	}
+	words, ofGroup := strings.CutSuffix(row.See, " "+problem.GroupArgument)
+	words, ofBroker := strings.CutSuffix(words, " "+problem.BrokerArgument)
+	switch {
+	case ofGroup && r.Group != nil:
+		return c.On(words, *r.Group)
+	case ofBroker && r.Broker != nil:
+		return c.On(words, fmt.Sprint(*r.Broker))
+	case ofGroup, ofBroker: // it concerns all daemons
 		return c.Plain("brokers list")
 	}
-	switch r.Kind {
-	case groups.TroubleCutoverBlocked, groups.TroubleCutoverStuck, groups.TroubleCutoverSplit, groups.TroubleCutoverStray:
-		return c.On("cutover status", *r.Group)
-	case groups.TroubleMissingTopic:
-		return c.Plain("topics list")
-	case groups.TroublePastEnd:
-		return c.On("offsets show", *r.Group)
-	case groups.TroubleNoMembers, groups.TroubleMembersLost, groups.TroubleRebalancing:
-		return c.On("groups history", *r.Group)
-	case groups.TroubleShared, groups.TroubleRefused, groups.TroubleOwnerless, groups.TroubleMoving:
-		return c.On("groups verify", *r.Group)
-	}
-	return c.On("groups describe", *r.Group)
+	return c.Plain(words)
 }
 
 // CulpritUnknown reports whether t is a stall for which no single record may be blamed.

@@ -83,11 +83,11 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 	}
 	if empty { // or a monitor with a typo would be green for ever
 		status.Troubles = append(status.Troubles, groups.Report{Subject: "the registry root " + cl.Root.Key("/"), Affects: []string{},
-			Trouble: groups.Trouble{Kind: "no_cluster", What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
+			Trouble: groups.Trouble{Kind: groups.TroubleNoCluster, What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
 	}
 	if c.IsSet("wait") && len(status.Daemons) == 0 && !empty { // the first one has begun to fill the registry
 		status.Troubles = append(status.Troubles, groups.Report{Subject: "the cluster", Affects: []string{},
-			Trouble: groups.Trouble{Kind: "no_cluster", What: "has no daemon", Why: "none has registered yet", Since: time.Now()}})
+			Trouble: groups.Trouble{Kind: groups.TroubleNoCluster, What: "has no daemon", Why: "none has registered yet", Since: time.Now()}})
 	}
 	// The doctor may take a while, and an operator should not wait for it.
 	early := len(status.Troubles) > 0 && !output.WantsData(c)
