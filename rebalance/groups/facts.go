@@ -127,7 +127,9 @@ func (f *Facts) Adopt(observed *Facts) {
 	noLag := hadLag && (f.caughtUp() || f.Lag == nil && !f.LagPartial)
 	noStall := len(f.Stalls) == 0 && (len(observed.Stalls) > 0 || noLag)
 	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
-		return t.Kind == TroubleStalled && noStall || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
+		stallEnded := t.Kind == TroubleStalled && noStall
+		lagEnded := noLag && t.Kind.row().OfLag
+		return stallEnded || lagEnded
 	})
 	for _, t := range seen {
 		if !slices.ContainsFunc(f.Troubles, func(o Trouble) bool { return o.Kind == t.Kind }) {
@@ -236,42 +238,6 @@ type Trouble struct {
 	// Record is set if the trouble of a share group, or a consumer's failing work, is about one.
 	Record *RecordName `json:"record,omitempty"`
 }
-
-// TroubleKind names a kind of Trouble.
-type TroubleKind string
-
-// Kinds of Trouble that a group can have, the gravest first.
-const (
-	TroubleKafka             TroubleKind = "kafka"
-	TroubleCutoverBlocked    TroubleKind = "cutover_blocked"
-	TroubleCutoverStuck      TroubleKind = "cutover_stuck"
-	TroubleChildrenFailing   TroubleKind = "children_failing"
-	TroubleOrdersUnreadable  TroubleKind = "orders_unreadable"
-	TroubleOrderIgnored      TroubleKind = "order_ignored"
-	TroublePausedButOwned    TroubleKind = "paused_but_owned"
-	TroublePausedRecordsLost TroubleKind = "paused_records_lost"
-	TroubleOnlyDrained       TroubleKind = "only_drained"
-	TroubleDeadLettersStuck  TroubleKind = "dead_letters_stuck"
-	TroubleWindowFull        TroubleKind = "window_full"
-	TroubleStalled           TroubleKind = "stalled"
-	TroubleTransaction       TroubleKind = "transaction"
-	TroubleUnknown           TroubleKind = "unknown"
-	TroubleShared            TroubleKind = "shared"
-	TroubleRefused           TroubleKind = "refused"
-	TroubleRebalancing       TroubleKind = "rebalancing"
-	TroubleOwnerless         TroubleKind = "ownerless"
-	TroubleMoving            TroubleKind = "moving"
-	TroubleCutoverSplit      TroubleKind = "cutover_split"
-	TroubleCutoverStray      TroubleKind = "cutover_stray"
-	TroubleRecordFailing     TroubleKind = "record_failing"
-	TroubleDeadLetters       TroubleKind = "dead_letters"
-	TroubleNoMembers         TroubleKind = "no_members"
-	TroubleMembersLost       TroubleKind = "members_lost"
-	TroublePastEnd           TroubleKind = "past_end"
-	TroubleMissingTopic      TroubleKind = "missing_topic"
-	TroubleFallingBehind     TroubleKind = "falling_behind"
-	TroubleTooCostly         TroubleKind = "too_costly"
-)
 
 // Observation is what an Observer knows at one time. It is immutable. A group whose facts
 // have not changed has the same *Facts in the next Observation.
