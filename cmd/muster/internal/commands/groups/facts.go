@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/problem"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -79,9 +80,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 			output.Say(w, "to see that record: %s", commands.ShareRecord(*t.Record))
 			continue
 		}
-		switch t.Kind { // other lines explain the others
-		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroubleMembersLost, groups.TroublePastEnd, groups.TroubleFallingBehind,
-			groups.TroubleChildrenFailing, groups.TroubleRebalancing, groups.TroubleOrdersUnreadable:
+		if row, _ := problem.OfKind(t.Kind); !row.Described {
 			output.Say(w, "%s", troubleText(f.Group, t, now))
 		}
 	}
