@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -98,6 +95,9 @@ type Member struct {
 	Address string `json:"address,omitempty"` // at which callers reach it; they replace {partition}
 	// Reserved reports that it has stopped, and that its registration keeps its place.
 	Reserved bool `json:"reserved,omitempty"`
+	// Failing counts the partitions on which its work keeps failing. Their rows are marked, as far
+	// as the member's record has room for their names.
+	Failing int `json:"failing,omitempty"`
 	// Drained reports that it takes no partitions. Subscription is what it would read otherwise.
 	Drained bool `json:"drained,omitempty"`
 
@@ -154,6 +154,10 @@ type Row struct {
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
 	// Paused reports that a pause has the partition. Its Standing is "paused" once it has no owner.
 	Paused bool `json:"paused,omitempty"`
+	// Failing reports that a member's work on the partition keeps failing, or hangs.
+	Failing bool `json:"failing,omitempty"`
+	// Failure is the latest error of that work. A member records it for only one of its partitions.
+	Failure string `json:"failure,omitempty"`
 	// Transaction is the open transaction for which the partition waits, once that is 5 s old.
 	Transaction *TransactionWait `json:"transaction,omitempty"`
 	// Share is set in a share group. Offset is then the start offset, Lag omits the finished records
@@ -393,57 +397,10 @@ func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Descr
 		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
 	}
 	out.failing, out.failingAt = failingWork(g)
+	d.markFailing(g, out.Members)
 	d.missing = g.Missing(topics, d.picture.Snapshot.Members)
 	return out
 }
-
-// failingWork words the first of the members' records about their failing work, and counts the others.
-// A record has only the error of its first partition.
-func failingWork(g *keys.Group) (text string, at *RecordName) {
-	others := 0
-	for _, k := range g.Failing {
-		switch rec := k.Record; {
-		case k.Err != nil || k.Lease == 0:
-		case text != "":
-			others++
-		default:
-			id, _ := registry.UnescapeName(path.Base(k.Key)) // the key has a valid name
-			shown := min(len(rec.Partitions), 3)
-			text = fmt.Sprintf("%s at %s: %s", safetext.More(strings.Join(rec.Partitions[:shown], ", "), len(rec.Partitions)-shown+rec.More), id, rec.Failure)
-			text = safetext.Abridge(text, maxFailingText)
-			at = failingRecord(rec)
-		}
-	}
-	if others > 0 {
-		text += "; also at " + safetext.Count(others, "other member")
-	}
-	return text, at
-}
-
-// failingRecord returns the record at which a consumer fails or hangs, or nil.
-func failingRecord(rec registry.FailingRecord) *RecordName {
-	offset, ok := keys.FailureOffset(rec.Failure)
-	if !ok || len(rec.Partitions) == 0 {
-		return nil
-	}
-	topic, digits, _ := strings.Cut(rec.Partitions[0], "/")
-	number, err := strconv.ParseInt(digits, 10, 32)
-	if err != nil {
-		return nil
-	}
-	return &RecordName{topic, int32(number), offset}
-}
-
-// failedRecord returns failingAt if its partition has a log. A worker's own error may read like a consumer's.
-func (d *Description) failedRecord() *RecordName {
-	at := d.failingAt
-	if at == nil || !slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.Topic == at.Topic && !r.NoLog }) {
-		return nil
-	}
-	return at
-}
-
-const maxFailingText = 1024
 
 func (d *describer) members() []Member {
 	owns := map[string]int{}

@@ -1,10 +1,13 @@
 package groups
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,6 +24,44 @@ func TestFailingWorkNamesItsRecord(t *testing.T) {
 		found := new(troubles).step(time.Unix(1e9, 0), &Facts{Description: d}, symptoms())
 		if got := found[0].Record; !equal(got, want) {
 			t.Errorf("%s: the record is %v, want %v", value, got, want)
+		}
+	}
+}
+
+func TestEveryFailingPartitionIsMarked(t *testing.T) {
+	for _, c := range []struct {
+		name, record string
+		leased       bool
+		rows         string
+		count        int
+	}{
+		{"all are named", `["t/3","t/0"]`, true, "0 3:broken", 2},
+		{"those not named are all that it owns", `["t/1"],"more":2`, true, "0 1:broken 3", 3},
+		{"those not named are unknown", `["t/1"],"more":1`, true, "1:broken", 2},
+		{"the names are nonsense", `["t","t/x","u/0","t/9"]`, true, "", 4},
+		{"the record has outlived its member", `["t/1"]`, false, "", 0},
+	} {
+		g := registry.Root("").Group("g")
+		kvs := []registry.KV{{Key: g.Failing("a"), Value: []byte(`{"version":1,"failure":"broken","partitions":` + c.record + `}`)}}
+		if c.leased {
+			kvs[0].Lease = 1
+		}
+		for _, id := range []string{"a", "b"} {
+			kvs = append(kvs, registry.KV{Key: g.ID(id), Lease: 1, Value: []byte(`{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`)})
+		}
+		for n, id := range []string{"a", "a", "b", "a"} {
+			kvs = append(kvs, registry.KV{Key: g.Owner(registry.Partition{Topic: "t", Home: 1, Number: int32(n)}), Lease: 1, Value: []byte(id + "-0")})
+		}
+		topics := IndexTopics("", []registry.KV{{Key: "/brokers/topics/t", Value: []byte(`{"version":1,"partitions":{"0":[1],"1":[1],"2":[1],"3":[1]}}`)}})
+		l, _ := Read("", "g", 1, kvs, topics, groupapi.Classic{})
+		var marked []string
+		for _, r := range l.Partitions {
+			if r.Failing {
+				marked = append(marked, strings.TrimSuffix(fmt.Sprint(r.Partition, ":", r.Failure), ":"))
+			}
+		}
+		if got := strings.Join(marked, " "); got != c.rows || l.Members[0].Failing != c.count || l.Members[1].Failing != 0 {
+			t.Errorf("%s: the rows %q are marked, want %q; members %+v", c.name, got, c.rows, l.Members)
 		}
 	}
 }

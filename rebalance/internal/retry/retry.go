@@ -167,7 +167,7 @@ func (b *Board) Changed() <-chan struct{} { return b.changed }
 
 // These limits keep the record small.
 const (
-	maxNamed       = 10
+	maxNamesText   = 16 << 10 // over 1,000 names like "shards/123"
 	maxFailureText = 256
 )
 
@@ -180,11 +180,17 @@ func (b *Board) Record() string {
 		return ""
 	}
 	failure := cmp.Or(b.hangs[all[0]], b.failing[all[0]])
-	named := all[:min(len(all), maxNamed)]
-	rec := registry.FailingRecord{Version: 1, More: len(all) - len(named), Failure: safetext.Abridge(failure, maxFailureText)}
-	for _, p := range named {
-		rec.Partitions = append(rec.Partitions, fmt.Sprint(p.Topic, "/", p.Number))
+	rec := registry.FailingRecord{Version: 1, Failure: safetext.Abridge(failure, maxFailureText)}
+	size := 0
+	for _, p := range all {
+		name := fmt.Sprint(p.Topic, "/", p.Number)
+		size += len(name) + len(`"",`)
+		if size > maxNamesText {
+			break
+		}
+		rec.Partitions = append(rec.Partitions, name)
 	}
+	rec.More = len(all) - len(rec.Partitions)
 	value, _ := registry.Encode(rec) // it has only text and numbers
 	return string(value)
 }

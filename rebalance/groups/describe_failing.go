@@ -1,0 +1,118 @@
+package groups
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// markFailing copies the members' records about their failing work to the rows and the members.
+func (d *describer) markFailing(g *keys.Group, members []Member) {
+	if len(g.Failing) == 0 {
+		return
+	}
+	rows, owned := map[groupapi.Partition]*Row{}, map[string][]*Row{}
+	for p, r := range d.rows {
+		rows[onBroker(p)] = r
+		if r.Member != nil {
+			owned[*r.Member] = append(owned[*r.Member], r)
+		}
+	}
+	counts := map[string]int{}
+	for _, k := range g.Failing {
+		if !isCurrent(k) {
+			continue
+		}
+		id, rec := failingMember(k), k.Record
+		counts[id] = len(rec.Partitions) + max(rec.More, 0)
+		for i, name := range rec.Partitions {
+			p, ok := parseFailingName(name)
+			if !ok || rows[p] == nil {
+				continue
+			}
+			rows[p].Failing = true
+			if i == 0 {
+				rows[p].Failure = safetext.Abridge(rec.Failure, maxFailingText)
+			}
+		}
+		// Older members name only ten partitions. The others are known if no further one is left.
+		unnamed := slices.DeleteFunc(owned[id], func(r *Row) bool { return r.Failing })
+		if len(unnamed) == rec.More {
+			for _, r := range unnamed {
+				r.Failing = true
+			}
+		}
+		delete(owned, id)
+	}
+	for i := range members {
+		members[i].Failing = counts[members[i].ID]
+	}
+}
+
+// isCurrent reports whether a record can be read, and ends with its member.
+func isCurrent(k keys.Key[registry.FailingRecord]) bool { return k.Err == nil && k.Lease != 0 }
+
+func failingMember(k keys.Key[registry.FailingRecord]) string {
+	id, _ := registry.UnescapeName(path.Base(k.Key)) // the key has a valid name
+	return id
+}
+
+// parseFailingName reads one of the Partitions of a registry.FailingRecord.
+func parseFailingName(name string) (_ groupapi.Partition, ok bool) {
+	topic, digits, _ := strings.Cut(name, "/")
+	number, err := strconv.ParseInt(digits, 10, 32)
+	return groupapi.Partition{Topic: topic, Number: int32(number)}, err == nil
+}
+
+// failingWork words the first of the members' records about their failing work, and counts the others.
+// A record has only the error of its first partition.
+func failingWork(g *keys.Group) (text string, at *RecordName) {
+	others := 0
+	for _, k := range g.Failing {
+		switch rec := k.Record; {
+		case !isCurrent(k):
+		case text != "":
+			others++
+		default:
+			shown := min(len(rec.Partitions), 3)
+			text = fmt.Sprintf("%s at %s: %s", safetext.More(strings.Join(rec.Partitions[:shown], ", "), len(rec.Partitions)-shown+rec.More), failingMember(k), rec.Failure)
+			text = safetext.Abridge(text, maxFailingText)
+			at = failingRecord(rec)
+		}
+	}
+	if others > 0 {
+		text += "; also at " + safetext.Count(others, "other member")
+	}
+	return text, at
+}
+
+// failingRecord returns the record at which a consumer fails or hangs, or nil.
+func failingRecord(rec registry.FailingRecord) *RecordName {
+	offset, ok := keys.FailureOffset(rec.Failure)
+	if !ok || len(rec.Partitions) == 0 {
+		return nil
+	}
+	p, ok := parseFailingName(rec.Partitions[0])
+	if !ok {
+		return nil
+	}
+	return &RecordName{p.Topic, p.Number, offset}
+}
+
+// failedRecord returns failingAt if its partition has a log. A worker's own error may read like a consumer's.
+func (d *Description) failedRecord() *RecordName {
+	at := d.failingAt
+	if at == nil || !slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.Topic == at.Topic && !r.NoLog }) {
+		return nil
+	}
+	return at
+}
+
+const maxFailingText = 1024
