@@ -136,6 +136,11 @@ func (f *Facts) Adopt(observed *Facts) {
 			f.Troubles = append(f.Troubles, t)
 		}
 	}
+	if f.Lag == nil || f.caughtUp() {
+		f.OldestUnread = nil
+		f.CaughtUpAt = nil
+		f.Slowest = nil
+	}
 	switch {
 	case f.caughtUp() && len(f.Stalls) == 0:
 		f.Trend = TrendCaughtUp
@@ -174,15 +179,20 @@ type Progress struct {
 	Observed   *time.Time `json:"observed"` // when the Observer first saw the group
 	// Stalls lists the partitions that are owned, behind, and not moving.
 	Stalls []Stall `json:"stalls"`
-	// OldestUnread is the oldest of Unread. It is nil if the group has no lag, or if that is unknown.
+	// OldestUnread is the oldest of Unread in the topics that the members read. It is nil if the group
+	// has no lag, or if that is unknown.
 	OldestUnread *Unread `json:"oldest_unread,omitempty"`
-	// Unread has the oldest unread record of each partition that counts toward the lag, in the order of the rows.
+	// Unread has the oldest unread record of each partition with lag, in the order of the rows.
 	Unread []Unread `json:"unread,omitempty"`
 	// CaughtUpAt is about when a group that is catching up will have no lag. It is nil if that is unknown.
 	CaughtUpAt *time.Time `json:"caught_up_at,omitempty"`
+	// Slowest is nil unless the group is falling behind.
+	Slowest *Slowest `json:"slowest,omitempty"`
 
-	byJob   bool // the last commit came from a client without membership
-	silence silence
+	byJob        bool // the last commit came from a client without membership
+	silence      silence
+	fallingSince time.Time // zero unless falling behind is a problem
+	troughsRise  bool      // of some partition
 }
 
 // Unread tells since when the record at a partition's committed offset has waited.

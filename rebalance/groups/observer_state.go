@@ -467,6 +467,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		f.Troubles = []Trouble{}
 	}
 	f.Moves = g.layout.moves
+	f.LagHistory = g.progress.history
 	if !reflect.DeepEqual(f, g.facts) {
 		g.facts, s.shown = f, nil
 	}

@@ -39,6 +39,10 @@ type progress struct {
 	points       []point       // the first step and those with a commit
 	silence      silence
 	habit        habit
+
+	growth         growth
+	history        []LagPoint
+	inflowsShifted time.Time
 }
 
 type point struct {
@@ -77,6 +81,7 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 			p.stall = p.stallOf(r)
 		}
 		shift += p.count(now, r, moved)
+		p.followLag(now, g.at, r, p.offset-before)
 		if p.counts {
 			g.lag, backlog, known = g.lag+max(*p.lag(r), 0), backlog+p.backlog, true
 		}
@@ -91,6 +96,8 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 	}
 	g.at = now
 	g.forget(f)
+	g.shiftInflows()
+	g.history = withLag(g.history, now, f)
 	if committed && g.cadence.hasJob() {
 		g.dropIdleTopics()
 	}
@@ -99,6 +106,7 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		g.points[i].lag = max(g.points[i].lag+shift, 0)
 	}
 	g.notePoint(backlog, known, committed)
+	g.growth.step(now, g.points, committed)
 }
 
 // noteCommit takes in a partition's new offset. At the first step, only the topic knows its time.
@@ -119,8 +127,12 @@ func (g *progress) noteCommit(now time.Time, p *pace, inTopic groupapi.Offset, f
 
 // interrupt keeps a time in which nothing could be observed from counting as a wait.
 func (g *progress) interrupt() {
+	if !g.growth.lasting {
+		g.growth = growth{}
+	}
 	for _, p := range g.partitions {
 		p.waiting = false
+		p.arrivals.lose()
 	}
 }
 
@@ -130,6 +142,7 @@ func (g *progress) forgetTopics(deleted map[string]bool) {
 	maps.DeleteFunc(g.partitions, func(p registry.Partition, _ *pace) bool { return deleted[p.Topic] })
 	if len(g.partitions) < known {
 		g.points, g.behindSince, g.silence = nil, time.Time{}, silence{}
+		g.growth = growth{}
 	}
 }
 
@@ -187,6 +200,11 @@ func (g *progress) report(f *Facts) Progress {
 	}
 	out.silence.stalls = stillBehind(g.silence.stalls, f.Description)
 	out.Trend = g.trend(f, &out)
+	g.reportAges(f, &out)
+	g.reportFallingBehind(f, &out)
+	if out.Trend == TrendCatchingUp {
+		out.CaughtUpAt = g.caughtUpAt()
+	}
 	return out
 }
 
@@ -220,7 +238,16 @@ func (g *progress) trend(f *Facts, found *Progress) Trend {
 	if len(g.points) == 1 && (last.lag > 0 || f.Members == 0 || g.lastCommit.IsZero()) {
 		return ""
 	}
-	for _, first := range g.points {
+	if g.growth.lasting {
+		return TrendFallingBehind
+	}
+	return trendOf(g.points)
+}
+
+// trendOf returns the trend of the group's sum over the points, of which there is at least one.
+func trendOf(points []point) Trend {
+	last := points[len(points)-1]
+	for _, first := range points {
 		consumed, grown := last.consumed-first.consumed, last.lag-first.lag
 		switch {
 		case first.lag <= consumed: // that backlog is gone

@@ -35,6 +35,11 @@ type pace struct {
 
 	stall     *Stall    // as it was last seen; it outlasts its owner
 	idleSince time.Time // when it last ceased to wait, or was taken after it was vacated
+
+	arrivals    arrivals
+	troughs     *troughs // nil without lag
+	end         int64    // of its log, when that was last known
+	earlierEnds [2]int64 // see shiftInflows
 }
 
 // habit tells whether a group's clients commit the offset of the last record that they have read, as

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/problem"
-	"github.com/muster-io/muster/registry"
 )
 
 // abandonedAfter is how long a group without members may count as waiting for them.
@@ -64,7 +63,7 @@ func detectors() map[TroubleKind]detector {
 		TroubleMembersLost:       {find: findCollapse, complete: sinceActive},
 		TroublePastEnd:           {find: findPastEnd},
 		TroubleMissingTopic:      {find: findMissingTopic},
-		TroubleFallingBehind:     {find: findFallingBehind},
+		TroubleFallingBehind:     {find: findFallingBehind, complete: sinceFalling},
 		TroubleTooCostly:         {find: findTooCostly},
 	}
 }
@@ -350,21 +349,6 @@ func findMissingTopic(f *Facts) (what, why string) {
 		return "lacks a permission in Kafka", kafkagroup.Names(f.Description.Waiting)
 	}
 	return "waits for a topic that does not exist", kafkagroup.Names(f.Description.Waiting)
-}
-
-func findFallingBehind(f *Facts) (what, why string) {
-	if f.Trend != TrendFallingBehind || len(f.Stalls) > 0 {
-		return "", ""
-	}
-	why = "records arrive faster than it commits them"
-	overdue := func(r *Row) bool {
-		_, found := slices.BinarySearchFunc(f.silence.overdue, r.partition(), registry.ComparePartitions)
-		return found
-	}
-	if names := rowNames(f, overdue); names != "" {
-		why = "nobody commits " + names
-	}
-	return "is falling behind", why + "; " + lagText(*f.Lag)
 }
 
 func findTooCostly(f *Facts) (what, why string) {

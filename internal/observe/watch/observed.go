@@ -87,7 +87,11 @@ func Tell(ctx context.Context, o *groups.Observer, group string, tags *kmsg.Tags
 	defer cancel()
 	list := []entry{}
 	for _, f := range o.Current(ctx, group) {
-		list = append(list, entry{[]byte(f.Group), f.Progress, f.Troubles, f.WaitsFor})
+		e := entry{[]byte(f.Group), f.Progress, f.Troubles, f.WaitsFor}
+		if group == "" { // no list shows partitions, and they would be most of the answer
+			e.Progress.Unread = nil
+		}
+		list = append(list, e)
 	}
 	value, err := json.Marshal(list)
 	if err != nil {

@@ -25,7 +25,6 @@ type lagCollector struct {
 	inFlight, redelivered, givenUp *prometheus.Desc
 
 	age, partitionLag *prometheus.Desc
-	backlogs          *backlogs
 }
 
 // RegisterLag exports the lag, the stalls and the records of share groups in the latest Observation.
@@ -37,8 +36,7 @@ func RegisterLag(r prometheus.Registerer, latest func() *groups.Observation) {
 		metric.Desc("group_records_redelivered_total", "Deliveries to a share group after a record's first.", "group", "topic"),
 		metric.Desc("group_records_given_up_total", "Records that a share group has rejected, or that have reached its delivery limit.", "group", "topic"),
 		metric.Desc("group_lag_seconds", "Time for which a group's oldest uncommitted record in a topic has waited, at least.", "group", "topic"),
-		metric.Desc("group_partition_lag", "Records between a group's committed offset and the end of a partition's log.", "group", "topic", "partition"),
-		new(backlogs)})
+		metric.Desc("group_partition_lag", "Records between a group's committed offset and the end of a partition's log.", "group", "topic", "partition")})
 }
 
 func (c *lagCollector) Describe(to chan<- *prometheus.Desc) {
@@ -61,7 +59,6 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 		return
 	}
 	c.collectPartitions(latest, to)
-	ages := c.backlogs.advance(latest)
 	var list []lagSeries
 	for _, f := range latest.Groups {
 		byTopic := map[string]lagSeries{}
@@ -70,7 +67,13 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 				t.Records = nil
 			}
 			if t.Lag != nil {
-				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0, t.Records, ages[groupTopic{f.Group, t.Topic}]}
+				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0, t.Records, 0}
+			}
+		}
+		for _, u := range f.Unread {
+			if s, known := byTopic[u.Topic]; known {
+				s.age = max(s.age, latest.At.Sub(u.Since))
+				byTopic[u.Topic] = s
 			}
 		}
 		for _, stall := range f.Stalls {

@@ -41,29 +41,17 @@ func TestLagSeriesAreLimited(t *testing.T) {
 	}
 }
 
-func TestLagInSecondsIsACloseLowerBound(t *testing.T) {
-	var all backlogs
-	age := func(now, end int64, lag *int64) int64 {
-		d := &groups.Description{Group: "g", Partitions: []groups.Row{{Topic: "t", LogEnd: &end, Lag: lag}}}
-		return int64(all.advance(&groups.Observation{At: time.Unix(now, 0), Groups: []*groups.Facts{d.Facts()}})[groupTopic{"g", "t"}].Seconds())
+func TestLagInSecondsIsThatOfTheOldestRecord(t *testing.T) {
+	now := time.Now()
+	f := &groups.Facts{Group: "g", Topics: []groups.TopicLag{{Topic: "t", Lag: new(int64(9))}}}
+	for i, age := range []time.Duration{5, 200, 30} {
+		f.Unread = append(f.Unread, groups.Unread{Topic: "t", Partition: int32(i), Since: now.Add(-age * time.Second)})
 	}
-	// A record arrives each second, so the lag is the true age. The group reads half, and then catches up.
-	for now := int64(15); now <= 9000; now += 15 {
-		lag := min(now/2, 9000-now)
-		if got := age(now, now, &lag); got > lag || got < lag*8/10-15 {
-			t.Fatalf("at %d s the age is %d s, want nearly %d", now, got, lag)
-		}
-		if n := len(all.of[groupPartition{groupTopic{"g", "t"}, 0}]); n > maxSightings || lag == 0 && n > 0 {
-			t.Fatalf("%d sightings at a lag of %d", n, lag)
-		}
-	}
-	age(10_000, 9001, new(int64(1)))
-	age(10_100, 9001, nil)
-	if got := age(10_200, 9001, new(int64(1))); got != 200 {
-		t.Errorf("%d s after a time in which the lag was unknown, want 200", got)
-	}
-	if got := age(10_300, 5, new(int64(5))); got != 0 {
-		t.Errorf("%d s in a topic that was created again", got)
+	r := prometheus.NewPedanticRegistry()
+	RegisterLag(r, func() *groups.Observation { return &groups.Observation{At: now, Groups: []*groups.Facts{f}} })
+	families, err := r.Gather()
+	if err != nil || families[1].GetName() != "muster_group_lag_seconds" || families[1].Metric[0].Gauge.GetValue() != 200 {
+		t.Fatal(families, err)
 	}
 }
 
