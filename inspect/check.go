@@ -82,7 +82,7 @@ func (m *model) questions() Questions {
 			q.Claimed = append(q.Claimed, name)
 		}
 		mayBeOvertaken := q.coordinated && m.unknownToKafka(g)
-		if _, store := soleStore(g); inBoth(g) || store != "" || mayBeOvertaken {
+		if _, store := soleStore(g); g.InBothStores() || store != "" || mayBeOvertaken {
 			q.Groups = append(q.Groups, name)
 		}
 		for _, o := range g.Offsets {

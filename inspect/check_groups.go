@@ -36,11 +36,8 @@ func (c *checker) checkGroups() {
 
 // checkGroup takes the Layout of the group's registered members, or nil if it has none.
 func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
-	for id, m := range g.Members {
-		if m.Lease == 0 {
-			f := c.find(CodeMemberWithoutLease, m.KV, "the registration of "+id+" has no lease")
-			f.Repair = deleteKey(m.KV)
-		}
+	for _, fault := range g.MembersWithoutLease() {
+		c.find(CodeMemberWithoutLease, fault.KV, fault.Text).Repair = deleteKey(fault.KV)
 	}
 	for _, o := range g.Owners {
 		c.checkOwner(g, o)
@@ -53,7 +50,9 @@ func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
 	}
 	c.checkPlacement(name, g, l)
 	c.checkStores(name, g)
-	c.checkIntruders(g)
+	for _, fault := range g.Intruders() {
+		c.find(CodeMemberInClassicGroup, fault.KV, fault.Text)
+	}
 	c.checkMixedPhase(g)
 }
 
@@ -124,25 +123,20 @@ func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
 
 func (c *checker) checkOwner(g *keys.Group, o keys.Key[string]) {
 	value := o.Record
-	id, _, registered := rebalance.ParseThread(value, func(id string) bool {
-		m, ok := g.Members[id]
-		return ok && m.Lease != 0
-	})
-	member := g.Members[id]
+	fault, member, text := g.JudgeOwner(o)
 	switch {
 	case c.deleted(o.Partition.Topic):
 		f := c.suspect(CodeOwnerOfDeletedTopic, o.KV, fmt.Sprintf("owned by %q; topic %s does not exist", value, o.Partition.Topic),
 			c.aroundTopic(o.Partition.Topic)...)
 		f.lease = 0 // its owner may be alive
 		f.Repair = deleteKey(o.KV, c.noTopic(o.Partition.Topic)...)
-	case o.Lease == 0:
-		c.ownerWithoutLease(o, member.KV, registered)
-	case !registered:
-		f := c.suspect(CodeOwnerWithoutMember, o.KV, fmt.Sprintf("owned by %q, who is not registered", value), span{g.Paths.IDs(), true})
+	case fault == keys.OwnerWithoutLease:
+		c.ownerWithoutLease(o, member, text)
+	case fault == keys.OwnerWithoutMember:
+		f := c.suspect(CodeOwnerWithoutMember, o.KV, text, span{g.Paths.IDs(), true})
 		f.Repair = deleteKey(o.KV, nobodyNamed(g, value)...)
-	case member.Lease != o.Lease:
-		c.suspect(CodeOwnerOtherLease, o.KV, fmt.Sprintf("owned by %q under lease %s; that member is registered under lease %s",
-			value, registry.LeaseText(o.Lease), registry.LeaseText(member.Lease)), span{member.Key, false})
+	case fault == keys.OwnerUnderOtherLease:
+		c.suspect(CodeOwnerOtherLease, o.KV, text, span{member.Key, false})
 	case c.foreign(o.Partition):
 		t := c.topics[o.Partition.Topic]
 		f := c.suspect(CodeOwnerUnknownPartition, o.KV, fmt.Sprintf("owned by %q; the topic record has no partition %s", value, o.Partition.Name()),
@@ -159,9 +153,9 @@ func (c *checker) foreign(p registry.Partition) bool {
 }
 
 // ownerWithoutLease is not a matter of time: nobody writes an owner key like that.
-func (c *checker) ownerWithoutLease(o keys.Key[string], member registry.KV, registered bool) {
-	f := c.find(CodeOwnerWithoutLease, o.KV, fmt.Sprintf("owned by %q without a lease", o.Value))
-	if !registered {
+func (c *checker) ownerWithoutLease(o keys.Key[string], member registry.KV, text string) {
+	f := c.find(CodeOwnerWithoutLease, o.KV, text)
+	if member.Key == "" {
 		f.Repair = deleteKey(o.KV)
 		return
 	}
@@ -186,8 +180,8 @@ func nobodyNamed(g *keys.Group, value string) []registry.Cond {
 }
 
 func (c *checker) checkOffset(o keys.Key[int64]) {
-	if n, below := belowZero(o.KV); below {
-		f := c.find(CodeOffsetBelowZero, o.KV, fmt.Sprintf("the offset is %d", n))
+	if text := keys.BelowZero(o.KV); text != "" {
+		f := c.find(CodeOffsetBelowZero, o.KV, text)
 		f.Repair = deleteKey(o.KV)
 		return
 	}

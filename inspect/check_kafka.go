@@ -60,27 +60,6 @@ func describeActive(ctx context.Context, client *groupapi.Client, q Questions) (
 	return client.DescribeClassic(ctx, names...), protocols
 }
 
-// checkIntruders names the registered consumers of a Kafka group. No change under way
-// looks like that, because the key is created only while nobody is registered. Stand-ins
-// are the exception: they must exist before the key goes.
-func (c *checker) checkIntruders(g *keys.Group) {
-	if g.Protocol.Key == "" {
-		return
-	}
-	for id, m := range g.Members {
-		if m.Record.StandIn == nil || g.Mixed.Key == "" {
-			c.find(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record))
-		}
-	}
-}
-
-func intruderText(id string, rec registry.ConsumerRecord) string {
-	if rec.Host != "" {
-		id += " on host " + rec.Host
-	}
-	return "consumer " + id + " is registered in a group that uses Kafka's group protocol"
-}
-
 // checkKafkaGroups compares what the coordinators said with the keys. They answered
 // later than the keys were read, so every difference is only a suspicion.
 func (c *checker) checkKafkaGroups() {
@@ -105,7 +84,7 @@ func (c *checker) checkKafkaGroups() {
 			mixing := span{c.root.Group(name).Mixed(), false}
 			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %s of group %s", safetext.Count(len(d.Members), "member"), name), mixing)
 			for id, m := range g.Members {
-				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record), mixing).lease = 0
+				c.suspect(CodeMemberInClassicGroup, m.KV, keys.IntruderText(id, m.Record), mixing).lease = 0
 			}
 		}
 		// The keys are older than the answer, so the assignment is judged without them.

@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -12,10 +11,11 @@ import (
 
 // checkMixedPhase suspects a mixed group whose kinds of members do not see each other's commits.
 func (c *checker) checkMixedPhase(g *keys.Group) {
-	if g.Mixed.Key == "" || inBoth(g) {
+	text := g.MixedOutsideDual()
+	if text == "" {
 		return
 	}
-	f := c.suspect(CodeMixedOutsideDual, g.Mixed, "the group has proxy members in phase "+cmp.Or(g.Migration.Record.Phase, registry.StorageRegistry))
+	f := c.suspect(CodeMixedOutsideDual, g.Mixed, text)
 	f.quiet = []span{{g.Paths.Migration(), false}} // every move rewrites the mixed key
 }
 
@@ -27,8 +27,8 @@ func (c *checker) checkStandIns(g *keys.Group, d groupapi.Classic) {
 		return
 	}
 	for id, m := range g.Members {
-		if s := m.Record.StandIn; s != nil && kafkagroup.MemberFor(s, d) == nil {
-			c.suspect(CodeStandInWithoutMember, m.KV, "the coordinator has no member for proxy member "+id)
+		if text := kafkagroup.Deserted(id, m.Record.StandIn, d); text != "" {
+			c.suspect(CodeStandInWithoutMember, m.KV, text)
 		}
 	}
 	c.checkProgress(g.Mixed, d)

@@ -11,15 +11,13 @@ import (
 // checkStores looks at what a group has in the registry and in the topic, and who
 // commits where.
 func (c *checker) checkStores(name string, g *keys.Group) {
-	for _, s := range g.Storages {
-		if why := misplaced(g, s.Record); s.Err == nil && why != "" {
-			c.suspect(CodeMemberInOtherStore, s.KV, why, span{g.Paths.Migration(), false})
-		}
+	for _, fault := range g.MembersInOtherStore() {
+		c.suspect(CodeMemberInOtherStore, fault.KV, fault.Text, span{g.Paths.Migration(), false})
 	}
 	for _, r := range g.Resets {
 		c.checkReset(g, r)
 	}
-	if !inBoth(g) {
+	if !g.InBothStores() {
 		return
 	}
 	what := "phase " + g.Migration.Record.Phase
@@ -65,35 +63,6 @@ func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]in
 			c.differ(g, q, registry.KV{Key: g.Paths.Offset(q)}, fmt.Sprintf("offset %d in the topic, none in the registry", offset))
 		}
 	}
-}
-
-// inBoth tells whether the group's migration has it commit to both stores.
-func inBoth(g *keys.Group) bool {
-	return g.Migration.Valid() != nil && g.Migration.Record.Phase == registry.StorageDual
-}
-
-// misplaced says why a consumer that keeps its offsets like that does not fit its
-// group: it leaves out a store from which others may read. Both stores at once always fit.
-func misplaced(g *keys.Group, rec registry.StorageRecord) string {
-	if rec.Offsets == registry.StorageDual {
-		return ""
-	}
-	// The phase that a Kafka group leaves behind binds nobody: the next join carries the offsets.
-	if g.Migration.Valid() != nil && !g.Migration.Record.Automatic {
-		if rec.Offsets == g.Migration.Record.Phase {
-			return ""
-		}
-		return fmt.Sprintf("it commits to the %s; the group is in phase %s", rec.Offsets, g.Migration.Record.Phase)
-	}
-	if rec.Offsets == registry.StorageRegistry {
-		return ""
-	}
-	for id, other := range g.Storages {
-		if other.Err == nil && other.Record.Offsets == registry.StorageRegistry {
-			return fmt.Sprintf("it commits to the topic alone, and %s to the registry alone", id)
-		}
-	}
-	return ""
 }
 
 // checkReset suspects a request that stays: an owner obeys within moments.

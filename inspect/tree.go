@@ -3,7 +3,6 @@ package inspect
 import (
 	"errors"
 	"strconv"
-	"strings"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
@@ -189,18 +188,10 @@ func (m *model) addGroupKey(p registry.Location, kv registry.KV) error {
 	if p.Kind == registry.KindOwner && len(kv.Value) == 0 {
 		return errors.New("the owner key names nobody")
 	}
-	if p.Kind == registry.KindOffset {
-		if _, below := belowZero(kv); below {
-			return nil // a finding of its own
-		}
+	if p.Kind == registry.KindOffset && keys.BelowZero(kv) != "" {
+		return nil // a finding of its own
 	}
 	return err
-}
-
-// belowZero reads an offset that is a number, and below 0.
-func belowZero(kv registry.KV) (int64, bool) {
-	n, err := strconv.ParseInt(strings.TrimSpace(string(kv.Value)), 10, 64)
-	return n, err == nil && n < 0
 }
 
 func (m *model) note(c Code, p registry.Location, kv registry.KV, what string) *Finding {

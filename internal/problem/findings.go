@@ -6,12 +6,6 @@ const compactionFlags = "--auto-compaction-mode=periodic --auto-compaction-reten
 // ofDoctor has the findings that only the doctor looks for.
 var ofDoctor = []Row{
 	{
-		Code:     "member-in-classic-group",
-		Severity: Error,
-		Means:    "a consumer has registered in a group of Kafka clients, so both read the same records; older Muster consumers ignore the protocol key",
-		Do:       "stop the named consumer, then upgrade it or give it another group",
-	},
-	{
 		Code:     "kafka-refuses",
 		Severity: Error,
 		Means:    "Kafka refuses the daemons a topic or a group, usually because their user lacks a permission",
@@ -52,18 +46,6 @@ var ofDoctor = []Row{
 		Do:       "delete it with muster topics delete, and create it again with a current muster, which makes it in Kafka",
 	},
 	{
-		Code:     "target-not-stored",
-		Severity: Error,
-		Means:    "the coordinator cannot store the next target of a consumer-protocol group, so new members get no partitions and those of departed ones stay unread",
-		Do:       "remove the named cause; if the group is too large for its store, split it or raise max.message.bytes of the offsets topic",
-	},
-	{
-		Code:     "clients-incompatible",
-		Severity: Error,
-		Means:    "a group has clients that cannot agree on an assignment, so a rebalance may fail or leave partitions unread",
-		Do:       "stop one kind, or give it another group; of ZooKeeper's clients, only Kafka's JVM consumer can share one with other kinds",
-	},
-	{
 		Code:     "zookeeper-member-stuck",
 		Severity: Error,
 		Means:    "a consumer of Kafka 0.8 has not claimed its share; after rebalance.max.retries attempts it gives up and reads nothing",
@@ -71,41 +53,11 @@ var ofDoctor = []Row{
 			"all members need the same partition.assignment.strategy, which must be range beside Muster's members",
 	},
 	{
-		Code:     "stand-in-without-member",
-		Severity: Error,
-		Means:    "a mixed group has a proxy member for a Kafka client that is no member, so nobody reads the proxy member's partitions",
-		Do:       "only the group's coordinator can remove a proxy member's keys safely, and its log says why it has not; restart that daemon",
-	},
-	{
 		Code:     "stand-ins-without-coordinator",
 		Severity: Error,
 		Means:    "the coordinator of a mixed group does not answer, so its Kafka clients cannot commit, and their partitions cannot move",
 		Do:       "start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the Kafka clients and run muster registry repair KEY --delete",
 		ToldBy:   []string{"daemon_down", "daemon_silent"},
-	},
-	{
-		Code:     "mixed-group-outside-dual",
-		Severity: Error,
-		Means:    "a mixed group is not in phase dual, so a partition that moves to another kind of member may start at an old offset",
-		Do:       "stop one kind of members, or return to phase dual; muster offsets migrate status names the step",
-	},
-	{
-		Code:     "owner-without-member",
-		Severity: Error,
-		Means:    "an owner key names a consumer that is not registered, so no member may claim the partition",
-		Do:       "repair it; the members claim the partition at once",
-	},
-	{
-		Code:     "owner-without-lease",
-		Severity: Error,
-		Means:    "an owner key has no lease, so it would outlive its owner and block a takeover",
-		Do:       "repair it: the key gets the lease of the member that it names, or is deleted if it names none",
-	},
-	{
-		Code:     "owner-under-other-lease",
-		Severity: Error,
-		Means:    "an owner key names a registered member but has another session's lease: two processes may share one consumer id",
-		Do:       "find the second process (muster registry get shows the lease) and stop it",
 	},
 	{
 		Code:     "owner-of-deleted-topic",
@@ -120,12 +72,6 @@ var ofDoctor = []Row{
 		Do:       "repair it; if it comes back, restart the consumer that the key names",
 	},
 	{
-		Code:     "member-without-lease",
-		Severity: Error,
-		Means:    "a registration has no lease, so it would outlive its process; the members ignore it",
-		Do:       "repair it; a running process registers again by itself",
-	},
-	{
 		Code:     "partition-unowned",
 		Severity: Error,
 		Means:    "the member assigned to this partition did not claim it during the check, so nobody reads it",
@@ -138,18 +84,6 @@ var ofDoctor = []Row{
 		Means:    "a member ignores a pause or a drain, or a topic's only subscribers are drained",
 		Do:       "upgrade or stop the named member, or end the pause or the drain; for an unread topic, start another member or undo a drain",
 		ToldBy:   []string{"order_ignored", "only_drained"},
-	},
-	{
-		Code:     "member-in-other-store",
-		Severity: Error,
-		Means:    "a member commits to a store that its group does not read, so the next owner of its partitions starts at an old offset",
-		Do:       "muster offsets migrate status names the member; restart it without offsets.storage and dual.commit.enabled, or with those of its group",
-	},
-	{
-		Code:     "offset-below-zero",
-		Severity: Error,
-		Means:    "an offset is negative, so the group cannot start from it",
-		Do:       "repair it: the offset is deleted, and the group starts according to auto.offset.reset",
 	},
 	{
 		Code:     "broker-without-lease",
@@ -180,6 +114,7 @@ var ofDoctor = []Row{
 		Severity: Error,
 		Means:    "a value cannot be parsed, so daemons and consumers ignore it",
 		Do:       "inspect it with muster registry get, and correct or delete it with muster registry repair",
+		ToldBy:   []string{"unreadable_key", "orders_unreadable"},
 	},
 	{
 		Code:     "unreadable-name",

@@ -74,6 +74,7 @@ type Description struct {
 	failing       string             // on which partitions the work keeps failing, and how
 	failingAt     *RecordName        // the record that failing names, or nil
 	faults        placementFaults
+	keyFaults     []keyFault
 	resetAt       time.Time // of the last reset by one of Muster's tools
 }
 
@@ -168,6 +169,7 @@ type Row struct {
 
 	interval   time.Duration // between its owner's commits, if that has stated it
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
+	unheard    bool          // a keyFault keeps Offset from moving, so no record is to blame for that
 	endUnknown bool          // it has a log, whose broker did not answer
 	expired    bool          // its log has no records left
 	overtaken  bool          // its log starts after Offset

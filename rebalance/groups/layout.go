@@ -110,6 +110,7 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 		l.index[partition] = i
 	}
 	l.subscribed = l.subscribedTopics()
+	l.addKeyFaults(answer)
 	return l, slices.Concat(l.bad, bad, g.Errors(g.Paths.Offsets()))
 }
 
@@ -208,6 +209,9 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
 		}
+	}
+	if !l.kind.IsKafka() {
+		out.addOffsetFaults(at.inRegistry)
 	}
 	out.storeUnstated = len(g.Clients) > 0
 	if !out.storeUnstated {

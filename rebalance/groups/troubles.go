@@ -65,6 +65,19 @@ func detectors() map[TroubleKind]detector {
 		TroubleMissingTopic:      {find: findMissingTopic},
 		TroubleFallingBehind:     {find: findFallingBehind, complete: sinceFalling},
 		TroubleTooCostly:         {find: findTooCostly},
+
+		TroubleMemberInClassicGroup: keyDetector(TroubleMemberInClassicGroup, "has two kinds of members that read the same records"),
+		TroubleMemberInOtherStore:   keyDetector(TroubleMemberInOtherStore, "has a member that commits to another store"),
+		TroubleMixedOutsideDual:     keyDetector(TroubleMixedOutsideDual, "has kinds of members that do not see each other's commits"),
+		TroubleClientsIncompatible:  keyDetector(TroubleClientsIncompatible, "has clients that cannot share it"),
+		TroubleTargetNotStored:      keyDetector(TroubleTargetNotStored, "cannot store its next assignment"),
+		TroubleStandInWithoutMember: keyDetector(TroubleStandInWithoutMember, "has a proxy member without a client"),
+		TroubleMemberWithoutLease:   keyDetector(TroubleMemberWithoutLease, "has a registration without a lease"),
+		TroubleOwnerWithoutLease:    keyDetector(TroubleOwnerWithoutLease, "has an owner key without a lease"),
+		TroubleOwnerWithoutMember:   keyDetector(TroubleOwnerWithoutMember, "has an owner that is not registered"),
+		TroubleOwnerUnderOtherLease: keyDetector(TroubleOwnerUnderOtherLease, "has an owner key of another session"),
+		TroubleOffsetBelowZero:      keyDetector(TroubleOffsetBelowZero, "has a negative offset"),
+		TroubleUnreadableKey:        keyDetector(TroubleUnreadableKey, "has a key that cannot be read"),
 	}
 }
 

@@ -3,7 +3,7 @@ package groups
 // TroubleKind names a kind of Trouble.
 type TroubleKind string
 
-// Kinds of Trouble that a group can have, the gravest first.
+// Kinds of Trouble that a group can have. GroupTroubleKinds has them in the order of their gravity.
 const (
 	TroubleKafka             TroubleKind = "kafka"
 	TroubleCutoverBlocked    TroubleKind = "cutover_blocked"
@@ -34,4 +34,20 @@ const (
 	TroubleMissingTopic      TroubleKind = "missing_topic"
 	TroubleFallingBehind     TroubleKind = "falling_behind"
 	TroubleTooCostly         TroubleKind = "too_costly"
+)
+
+// Kinds of Trouble that the doctor also finds in the keys of a group.
+const (
+	TroubleMemberInClassicGroup TroubleKind = "member_in_classic_group"
+	TroubleMemberInOtherStore   TroubleKind = "member_in_other_store"
+	TroubleMixedOutsideDual     TroubleKind = "mixed_group_outside_dual"
+	TroubleClientsIncompatible  TroubleKind = "clients_incompatible"
+	TroubleTargetNotStored      TroubleKind = "target_not_stored"
+	TroubleStandInWithoutMember TroubleKind = "stand_in_without_member"
+	TroubleMemberWithoutLease   TroubleKind = "member_without_lease"
+	TroubleOwnerWithoutLease    TroubleKind = "owner_without_lease"
+	TroubleOwnerWithoutMember   TroubleKind = "owner_without_member"
+	TroubleOwnerUnderOtherLease TroubleKind = "owner_under_other_lease"
+	TroubleOffsetBelowZero      TroubleKind = "offset_below_zero"
+	TroubleUnreadableKey        TroubleKind = "unreadable_key"
 )

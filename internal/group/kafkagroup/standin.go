@@ -18,3 +18,11 @@ func MemberFor(s *registry.StandIn, c groupapi.Classic) *groupapi.ClassicMember 
 	}
 	return nil
 }
+
+// Deserted describes the stand-in of a registration if c has no member for it. Otherwise, and if s is nil, it returns "".
+func Deserted(id string, s *registry.StandIn, c groupapi.Classic) string {
+	if s == nil || MemberFor(s, c) != nil {
+		return ""
+	}
+	return "the coordinator has no member for proxy member " + id
+}
