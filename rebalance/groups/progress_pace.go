@@ -158,10 +158,11 @@ func (p *pace) overdue(now time.Time) bool {
 	return p.counts && waited > longestPatience && waited > 2*p.usual()
 }
 
-// stallOf describes the partition as a Stall, or returns nil unless it is owned and behind.
+// stallOf describes the partition as a Stall, or returns nil unless it is owned and behind, and a
+// commit would show.
 func (p *pace) stallOf(r *Row) *Stall {
 	lag := p.lag(r)
-	if r.Owner == nil || lag == nil || *lag <= 0 {
+	if r.Owner == nil || r.unheard || lag == nil || *lag <= 0 {
 		return nil
 	}
 	return &Stall{r.Topic, r.Partition, *cmp.Or(r.Offset, &p.offset), *lag, r.holder(), p.since, p.uncommitted}
