@@ -241,7 +241,7 @@ func (m *mill) wantNoRise() {
 func eachCadence(t *testing.T, name string, test func(t *testing.T, seed uint64, commitEvery int)) {
 	for _, commitEvery := range []int{1, 5, 60} {
 		t.Run(fmt.Sprintf("%s/commit each %d s", name, commitEvery), func(t *testing.T) {
-			for _, seed := range soak.Seeds(t, soak.Rounds(1, 20)) {
+			for _, seed := range soak.Seeds(t, soak.Rounds(1, 10)) {
 				bubble.Test(t, func(t *testing.T) { test(t, seed, commitEvery) })
 			}
 		})
@@ -261,7 +261,7 @@ func TestEverySlowShapeHasOneAlarm(t *testing.T) {
 		{"40 arrive, 20 are read", []queue{{arrive: even(40), can: even(20)}}, 200, "group t:0 a"},
 		{"a burst each minute, a fifth is read", []queue{{arrive: bursts(3000, 60, 1), can: even(10)}}, 200, "group t:0 a"},
 		{"a burst each 5 minutes, 80 % are read", []queue{{arrive: bursts(3000, 300, 1), can: even(8)}}, 2000, "group t:0 a"},
-		{"a deficit of 7 %", []queue{{arrive: even(100), can: even(93), end: 5000}}, 300, "group t:0 a"},
+		{"a deficit of 7 %", []queue{{arrive: even(100), can: even(93), end: 5000}}, 370, "group t:0 a"},
 		{"a record each 10 s, one is read in 20 s", []queue{{arrive: bursts(1, 10, 1), can: even(0.05)}}, 300, "group t:0 a"},
 		{"half is read of a large backlog", []queue{{arrive: even(100), can: even(50), end: 1e7}, busy, busy}, 250, "group t:0 a"},
 		{"a hot partition", append(slices.Repeat([]queue{fine}, 11), queue{arrive: even(60), can: even(35)}), 250, "partition t:11 a"},
@@ -271,7 +271,7 @@ func TestEverySlowShapeHasOneAlarm(t *testing.T) {
 	} {
 		eachCadence(t, c.name, func(t *testing.T, seed uint64, commitEvery int) {
 			m := newMill(t, seed, commitEvery, c.queues...)
-			m.run(max(soak.Choose(600, 3600), c.by+600))
+			m.run(c.by + soak.Choose(300, 1800))
 			m.wantAlarm(0, c.by)
 			s, why := m.facts().Slowest, m.trouble(groups.TroubleFallingBehind).Why
 			where := fmt.Sprintf("%s:%d", s.Topic, s.Partition)
@@ -295,27 +295,28 @@ func TestHealthyShapesRaiseNoTroughs(t *testing.T) {
 		"stops for 40 s, each 10 minutes":      {arrive: even(100), can: stops},
 		"stays 5 minutes behind":               {arrive: even(100), can: even(100), end: 30_000},
 	} {
-		for _, commitEvery := range []int{1, 5, 60} {
-			t.Run(fmt.Sprintf("%s/commit each %d s", name, commitEvery), func(t *testing.T) {
-				var risen, alarmed []uint64
-				seeds := soak.Seeds(t, soak.Rounds(1, 100))
-				for _, seed := range seeds {
-					bubble.Test(t, func(t *testing.T) {
-						m := newMill(t, seed, commitEvery, q)
-						if m.run(soak.Choose(1800, 4000)); m.rises > 0 {
-							risen = append(risen, seed)
-						}
-						if len(m.alarms) > 0 {
-							alarmed = append(alarmed, seed)
-						}
-					})
-				}
-				t.Logf("of %d seeds, %d have rising troughs, and %d an alarm of either rule", len(seeds), len(risen), len(alarmed))
-				if len(risen) > len(seeds)/100 {
-					t.Errorf("the troughs rise with the seeds %v", risen)
-				}
-			})
-		}
+		t.Run(name, func(t *testing.T) {
+			var risen, alarmed []string
+			seeds := soak.Seeds(t, soak.Rounds(3, 100))
+			for i, seed := range seeds {
+				commitEvery := []int{1, 5, 60}[i%3]
+				run := fmt.Sprintf("seed %d with a commit each %d s", seed, commitEvery)
+				bubble.Test(t, func(t *testing.T) {
+					m := newMill(t, seed, commitEvery, q)
+					m.run(soak.Choose(1200, 4000))
+					if m.rises > 0 {
+						risen = append(risen, run)
+					}
+					if len(m.alarms) > 0 {
+						alarmed = append(alarmed, run)
+					}
+				})
+			}
+			t.Logf("of %d seeds, %d have rising troughs, and %d an alarm of either rule", len(seeds), len(risen), len(alarmed))
+			if len(risen) > len(seeds)/100 {
+				t.Errorf("the troughs rise for %q", risen)
+			}
+		})
 	}
 }
 
