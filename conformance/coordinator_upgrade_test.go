@@ -49,6 +49,9 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	c.use(old)
 	c.startAll()
 	w := newCrowd(c)
+	// For a dual group, this version tells observers the larger of both stores, and the release tells the topic's
+	// offset. After a commit that has reached only the registry, the downgrade would seem to lose it.
+	w.topicOnly.Store(true)
 	w.addGroups(byKadm, 12, 0) // the released version has no classic groups
 	w.addGroups("topic", 1, 1)
 	w.addGroups("dual", 1, 0)
