@@ -27,6 +27,10 @@ const (
 	waitPerDelay = 8
 	waitedShare  = 2
 	maxTurnWait  = 10 * time.Second
+	// A read each maxTurnWait costs etcd most of what a working member does, and so keeps a saturated etcd
+	// saturated. The limit therefore grows with a long wait, up to maxCrowdedWait, but only for the part that
+	// follows the delay.
+	maxCrowdedWait = time.Minute
 	// A consumer's join costs the daemons about three times as much as a worker's. So a consumer waits
 	// that many times as long between its reads, once a second slow read has shown that there is a crowd.
 	consumerCost = 3
@@ -67,7 +71,8 @@ func (c Config) untilTurn(now time.Time, delay, waited time.Duration) time.Durat
 	if c.Consumer && waited > 0 {
 		cost = consumerCost
 	}
-	reach := min(max(cost*waitPerDelay*delay, waited/waitedShare), cost*maxTurnWait)
+	limit := max(cost*maxTurnWait, min(waited/waitedShare, maxCrowdedWait))
+	reach := max(min(cost*waitPerDelay*delay, limit), min(waited/waitedShare, cost*maxTurnWait))
 	h := fnv.New64a()
 	h.Write([]byte(c.Group))
 	name := h.Sum64()

@@ -74,3 +74,20 @@ func TestGroupsSpreadAndTheirMembersMeet(t *testing.T) {
 		t.Errorf("%d groups read again at %d moments; by quarters of the longest wait, they are %v", groups, moments, quarters)
 	}
 }
+
+func TestOnlyAnEtcdThatStaysVerySlowIsAskedMoreSeldom(t *testing.T) {
+	for _, c := range []struct{ delay, waited, reach time.Duration }{
+		{5 * time.Second, 15 * time.Second, maxTurnWait},
+		{5 * time.Second, time.Minute, 30 * time.Second},
+		{20 * time.Second, time.Hour, maxCrowdedWait},
+		{time.Second, time.Hour, maxTurnWait},
+	} {
+		var longest time.Duration
+		for g := range 100 {
+			longest = max(longest, Config{Group: fmt.Sprint("g", g)}.untilTurn(time.Unix(1e9, 0), c.delay, c.waited))
+		}
+		if longest > c.reach || longest < c.reach*9/10 {
+			t.Errorf("after %s, a read of %s is repeated within %s, want %s", c.waited, c.delay, longest, c.reach)
+		}
+	}
+}
