@@ -32,6 +32,9 @@ func (s *Store) renewAtLeader(ctx context.Context, stream *renewStream, batch []
 	ctx, cancel := context.WithTimeout(ctx, leaderSilence)
 	defer cancel()
 	rest, err := stream.exchange(ctx, c, batch)
+	if err != nil {
+		s.options.Logger.Debug("etcd's leader has not renewed all leases; the member in use passes them on", "error", err)
+	}
 	if errors.Is(err, context.DeadlineExceeded) || transportFailed(err) {
 		c.leave()
 	}

@@ -120,7 +120,7 @@ const (
 	maxRenewingAlone      = 8
 )
 
-// A door holds a token for each handshake under way.
+// A door holds a token for each handshake under way, and for each renewal on a stream of its own.
 type door struct {
 	resuming, opening chan struct{}
 	waiting           map[*conn]time.Duration // the patience of each handshake; guarded by the replica's mu

@@ -80,7 +80,11 @@ func (r *replica) writeLoop() {
 			if len(batch) > 1 && refused { // it may be another write's fault
 				w.splitBatch(len(batch))
 				r.queue = append(r.queue, w)
-			} else if w.settle(res, err, len(batch)) || res.Succeeded && r.stillLacksNode(w) {
+				continue
+			}
+			settled := w.settle(res, err, len(batch))
+			failsAgain := !settled && res.Succeeded && r.stillLacksNode(w)
+			if settled || failsAgain {
 				w.noteClaims(r.tree)
 				done = append(done, w)
 			} else {
