@@ -389,7 +389,8 @@ var ofDoctor = []Row{
 		Code:     "offset-before-log-start",
 		Severity: Notice,
 		Means:    "retention deleted records that the group had not read; it continues according to auto.offset.reset",
-		Do:       "nothing if the group is unused; otherwise consume faster or keep records longer",
+		Do:       "nothing if the group is unused; otherwise reset it with --to-earliest, and consume faster or keep records longer",
+		ToldBy:   []string{"records_lost"},
 	},
 	{
 		Code:     "certificate-unfit",

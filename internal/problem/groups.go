@@ -128,6 +128,16 @@ var ofGroups = []Row{
 		See:      "groups describe GROUP",
 	},
 	{
+		Kind:        "records_lost",
+		Code:        "records-lost",
+		Severity:    Error,
+		Means:       "retention has passed the committed offset of a group that runs, or ran within a day; the group has lost those records, unless a consumer had read beyond its commit",
+		Do:          "before a consumer starts and follows its auto.offset.reset, reset the named partitions with --to-earliest, so that it reads the remaining records; then read faster, or keep records longer",
+		See:         "groups describe GROUP",
+		OfProgress:  true,
+		WhileActive: true,
+	},
+	{
 		Kind:      "only_drained",
 		Code:      "only-drained",
 		Severity:  Error,

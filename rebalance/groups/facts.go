@@ -109,7 +109,7 @@ func (f *Facts) caughtUp() bool { return f.Lag != nil && *f.Lag == 0 && !f.LagPa
 
 func (f *Facts) mayStall() bool {
 	return len(f.Stalls) > 0 || f.Trend == TrendStandingStill && f.Owned > 0 ||
-		slices.ContainsFunc(f.Troubles, func(t Trouble) bool { return t.Kind == TroubleTransaction })
+		slices.ContainsFunc(f.Troubles, func(t Trouble) bool { return t.Kind == TroubleTransaction || t.Kind == TroubleRecordsLost })
 }
 
 // Adopt adds what an Observer knew of the group a moment earlier, which may be nil.
@@ -188,11 +188,17 @@ type Progress struct {
 	CaughtUpAt *time.Time `json:"caught_up_at,omitempty"`
 	// Slowest is nil unless the group is falling behind.
 	Slowest *Slowest `json:"slowest,omitempty"`
+	// Overtaken has the partitions whose logs have dropped records that the group has not committed, by
+	// topic. It omits those that are paused.
+	Overtaken map[string][]int32 `json:"overtaken,omitempty"`
+	// Loss is set for an hour after such an offset has moved on.
+	Loss *Loss `json:"loss,omitempty"`
 
 	byJob        bool // the last commit came from a client without membership
 	silence      silence
 	fallingSince time.Time // zero unless falling behind is a problem
 	troughsRise  bool      // of some partition
+	losing       string    // the partitions that are overtaken again and again, but not now
 }
 
 // Unread tells since when the record at a partition's committed offset has waited.

@@ -30,6 +30,7 @@ type poll struct {
 	brokers map[int32]registry.BrokerRecord
 	topics  *keys.Topics
 	unmoved map[registry.Partition]bool // whose starts it reads
+	lagging map[registry.Partition]bool // likewise
 	doubted []string                    // topics about whose rights it asks; nil if that is not due
 
 	names   map[string]bool // of the registry if crowded, as from listNames
@@ -52,6 +53,7 @@ type polled struct {
 	askHold     bool // ask who has the group in Kafka
 
 	positions
+	starts map[registry.Partition]int64 // of the whole poll
 	answer groupapi.Classic
 	hold   *groupapi.Hold // nil if it is unknown
 	err    error          // why inRegistry is unknown
@@ -89,6 +91,7 @@ type poller struct {
 	client  brokerClient
 	err     error // why client is nil
 	probes  groupapi.Probes
+	silent  map[groupapi.Partition]bool // the logs whose ends it has last asked for in vain
 }
 
 func (r *poller) close() {
@@ -97,14 +100,15 @@ func (r *poller) close() {
 	}
 }
 
-// run reads the offsets before the ends of the logs, so that no offset is past its end.
+// run reads the offsets before the ends of the logs, so that no offset is past its end. It reads them
+// after the starts, so that a deletion up to the committed offset does not seem to have passed it.
 func (r *poller) run(ctx context.Context, p *poll) {
 	if r.client == nil || !reflect.DeepEqual(r.brokers, p.brokers) { // a record points to its listeners
 		r.close()
 		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
 	}
-	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readShares, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble, r.readDenials} {
+	for _, step := range []func(context.Context, *poll){r.readStarts, r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readShares, r.readHolds, r.readEnds, r.readKafkaTrouble, r.readDenials} {
 		ctx, cancel := context.WithTimeout(ctx, pollLimit)
 		step(ctx, p)
 		cancel()
@@ -261,18 +265,40 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 	if p.all {
 		r.probes.Sweep()
 	}
+	if p.all || r.silent == nil {
+		r.silent = map[groupapi.Partition]bool{}
+	}
+	for partition := range logs {
+		if _, answered := p.ends.Offsets[partition]; answered {
+			delete(r.silent, partition)
+		} else {
+			r.silent[partition] = true
+		}
+	}
 }
 
-// readStarts does not wait again for a broker that has failed.
+// readStarts does not wait again for a broker that has failed in the previous poll.
 func (r *poller) readStarts(ctx context.Context, p *poll) {
 	var logs []registry.Partition
-	for partition := range p.unmoved {
-		if _, answered := p.ends.Offsets[onBroker(partition)]; answered {
+	want := func(partition registry.Partition) {
+		if _, exists := p.topics.Logs[partition.Topic][partition.Number]; exists && !r.silent[onBroker(partition)] {
 			logs = append(logs, partition)
 		}
 	}
-	if len(logs) > 0 {
-		p.starts, _ = listOffsets(ctx, r.client, logs, groupapi.Earliest) // without a start, a log counts as having records
+	for partition := range p.lagging {
+		want(partition)
+	}
+	for partition := range p.unmoved {
+		if !p.lagging[partition] {
+			want(partition)
+		}
+	}
+	if len(logs) == 0 || r.err != nil {
+		return
+	}
+	p.starts, _ = listOffsets(ctx, r.client, logs, groupapi.Earliest) // without a start, a log counts as having records
+	for i := range p.groups {
+		p.groups[i].starts = p.starts
 	}
 }
 

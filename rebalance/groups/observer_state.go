@@ -61,8 +61,9 @@ type observerState struct {
 	lastAll, lastUrgent round
 	polled              time.Time // when the latest poll of the stalled groups began
 
-	starts      map[registry.Partition]int64 // of the logs in which some group does not move
+	starts      map[registry.Partition]int64 // of the logs in which some group has lag
 	startsAsked time.Time
+	newLosses   []Loss // that the driver has yet to log
 
 	denials      map[string]string // of the topics that were last asked about; empty for none
 	denialsAsked time.Time
@@ -110,6 +111,7 @@ type observed struct {
 	unchanged  bool // its offsets in the topic were the same in the last two polls
 
 	progress progress
+	losses   losses
 	troubles troubles
 	facts    *Facts // nil until it has been read and polled
 }
@@ -146,6 +148,9 @@ func (s *observerState) setCluster(m *daemons.Map) {
 	topics := m.Topics
 	differ, deleted := s.topics.Differences(topics), s.topics.DeletedIn(topics)
 	s.brokers, s.topics, s.coordinator = m.Registered, topics, m.Coordinator
+	if len(deleted) > 0 {
+		maps.DeleteFunc(s.starts, func(p registry.Partition, _ int64) bool { return deleted[p.Topic] })
+	}
 	for name, g := range s.groups {
 		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
 			s.changed[name] = g
@@ -154,6 +159,7 @@ func (s *observerState) setCluster(m *daemons.Map) {
 			continue
 		}
 		g.progress.forgetTopics(deleted)
+		g.losses.forgetTopics(deleted)
 		if g.facts.Description.hasRows(deleted) {
 			s.changed[name] = g
 		}
@@ -272,6 +278,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 	}
 	s.planStarts(now, p)
+	s.planLosses(p)
 	s.planDenials(now, p)
 	p.stalled = p.all || len(wanted) > 0
 	s.polling = true
@@ -461,6 +468,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		g.progress.step(now, f, g.last.inTopic)
 	}
 	f.Progress = g.progress.report(f)
+	s.judgeLosses(now, g, f, polled)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
 	f.ignored = s.ignore != nil && s.ignore.MatchString(g.name)
 	if _, behind := s.unreadSince(now, g); behind || f.ignored { // the Status says so

@@ -1,9 +1,11 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -41,6 +43,7 @@ const (
 // watcher is the driver of an Observer. It reads what its state asks for.
 type watcher struct {
 	out          *Observer
+	log          *slog.Logger
 	store        registry.Store
 	filtered     registry.Store
 	root         registry.Root
@@ -75,6 +78,7 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 		}
 	})
 	w.state.ignore = opts.Ignore
+	w.log = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.Filter != nil {
 		w.filtered = opts.Filter(w.keeper())
 	}
@@ -159,6 +163,7 @@ func (w *watcher) run(ctx context.Context) error {
 		case <-w.out.wake:
 		case <-timer.C:
 		}
+		w.logLosses()
 		w.takeInbox()
 		if !time.Now().Before(w.clusterDue) && w.clusterChanged.Swap(false) {
 			w.readCluster(view.Snapshot())
@@ -205,6 +210,14 @@ func (w *watcher) poll(ctx context.Context, p *poll, to chan<- *poll) {
 		p.names, _, _ = w.listNames(ctx)
 	}
 	w.poller.run(ctx, p)
+}
+
+// logLosses leaves a trace that outlasts the Observer's memory.
+func (w *watcher) logLosses() {
+	for _, l := range w.state.newLosses {
+		w.log.Warn("a group may have lost records", "group", l.Group, "reason", l.Text())
+	}
+	w.state.newLosses = nil
 }
 
 func (w *watcher) fail(err error) {

@@ -23,6 +23,9 @@ type Status struct {
 	// Placements has the pauses, drains and reserved places of all groups, the oldest first. They are
 	// no troubles.
 	Placements []Placement `json:"placements,omitempty"`
+	// Losses has the groups that may have skipped records within the last hour, the latest first. They are
+	// no troubles.
+	Losses []Loss `json:"losses,omitempty"`
 	// Unknown has a sentence for each thing that cannot be observed.
 	Unknown []string `json:"unknown"`
 }
@@ -49,6 +52,8 @@ type Report struct {
 	Group   *string  `json:"group"`   // nil unless the subject is a group
 	Affects []string `json:"affects"` // the groups that wait for the subject, by name
 	Stall   *Stall   `json:"stall"`   // the group's first; nil unless Kind is TroubleStalled
+	// Overtaken has the partitions of a TroubleRecordsLost whose remaining records a reset saves, by topic.
+	Overtaken map[string][]int32 `json:"overtaken,omitempty"`
 }
 
 // Kinds of Trouble that the cluster can have, the gravest first.
@@ -97,6 +102,9 @@ func (f *Facts) Reports() (list []Report) {
 		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
 		if t.Kind == TroubleStalled && len(f.latestStalls()) > 0 {
 			r.Stall, _ = f.likeliestStall()
+		}
+		if t.Kind == TroubleRecordsLost && f.Kind != KindShare {
+			r.Overtaken = f.Overtaken
 		}
 		list = append(list, r)
 	}
@@ -147,10 +155,14 @@ func (o *Observation) Status() Status {
 		if d := f.doubt(); d != noDoubt {
 			doubted[d] = append(doubted[d], f.Group)
 		}
+		if f.Loss != nil {
+			s.Losses = append(s.Losses, *f.Loss)
+		}
 		if f.Description != nil {
 			s.Placements = append(s.Placements, f.Description.Placements...)
 		}
 	}
+	slices.SortStableFunc(s.Losses, func(a, b Loss) int { return b.Time.Compare(a.Time) })
 	slices.SortStableFunc(s.Placements, func(a, b Placement) int {
 		return cmp.Or(a.Since, &time.Time{}).Compare(*cmp.Or(b.Since, &time.Time{}))
 	})

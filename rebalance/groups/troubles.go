@@ -44,6 +44,7 @@ func detectors() map[TroubleKind]detector {
 		TroubleOrderIgnored:      {find: findIgnoredOrders},
 		TroublePausedButOwned:    {find: findPausedButOwned},
 		TroublePausedRecordsLost: {find: findPausedRecordsLost},
+		TroubleRecordsLost:       {find: findRecordsLost},
 		TroubleOnlyDrained:       {find: findOnlyDrained},
 		TroubleDeadLettersStuck:  shareDetector(TroubleDeadLettersStuck),
 		TroubleWindowFull:        shareDetector(TroubleWindowFull),

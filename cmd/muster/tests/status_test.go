@@ -100,10 +100,6 @@ var situations = []situation{
 			}
 		}
 	}},
-	{"has-skipped-deleted-records", append(memberKinds, "job"), "", func(p *play) func(int) {
-		a := p.join("expired")
-		return func(int) { a.commit("expired", 2) }
-	}},
 	{"is-reset-before-its-start", []string{"job"}, "", func(p *play) func(int) {
 		p.muster("offsets reset", p.group, "--topic busy --to-earliest --store topic --execute")
 		return nil
@@ -150,6 +146,10 @@ var situations = []situation{
 	{"falls-behind", append(memberKinds, "job"), groups.TroubleFallingBehind, func(p *play) func(int) {
 		a := p.join("busy")
 		return func(int) { a.commit("busy", *p.end/2) }
+	}},
+	{"has-skipped-deleted-records", append(memberKinds, "job"), groups.TroubleRecordsLost, func(p *play) func(int) {
+		a := p.join("expired")
+		return func(int) { a.commit("expired", 2) }
 	}},
 	{"misspells-its-topic", []string{"muster", "zookeeper"}, groups.TroubleMissingTopic, func(p *play) func(int) { p.join("bsuy"); return nil }},
 	{"commits-past-the-end", []string{"job"}, groups.TroublePastEnd, func(p *play) func(int) {

@@ -73,6 +73,8 @@ func (c Commands) On(words, argument string) string {
 // For returns the command that tells most about a trouble, or "" if there is none.
 func (c Commands) For(r groups.Report) string {
 	switch {
+	case len(r.Overtaken) > 0 && r.Group != nil:
+		return c.ResetToEarliest(*r.Group, r.Overtaken)
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)
 	case r.Stall != nil && !CulpritUnknown(r.Trouble):

@@ -215,6 +215,7 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 		output.Say(w, "%s", summary)
 	}
 	doctor.PrintRepairs(w, &rest, c.Bool("fix"))
+	printLosses(w, c, s.Losses)
 	printPlacements(w, c, s.Placements)
 	for _, text := range s.Unknown {
 		output.Say(w, "unknown: %s", text)

@@ -1,0 +1,27 @@
+package status
+
+import (
+	"io"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// printLosses lists the groups whose offsets have moved on from records that the log had dropped.
+func printLosses(w io.Writer, c *cli.Context, list []groups.Loss) {
+	now := time.Now()
+	for i, l := range list {
+		if i == shownStatusTroubles && c.String("output") != output.Wide {
+			output.Say(w, "and %d more; -o wide shows all", len(list)-i)
+			break
+		}
+		output.Say(w, "notice: group %s may have lost records, at %s (%s): %s", l.Group, l.Time.Local().Format(time.TimeOnly), output.Age(&l.Time, now), l.Text())
+		if command := profile.Commands(c).ResetToEarliest(l.Group, l.Partitions()); command != "" {
+			output.Say(w, "  to read all that is left there, also what it has read since: %s", command)
+		}
+	}
+}
