@@ -168,7 +168,7 @@ func TestDemoScenes(t *testing.T) {
 		for _, pattern := range want[s.Name] {
 			d.await(pattern)
 		}
-		command := d.await(`Why (?s:.*?)Try muster (.*) \\\n --etcd-endpoints http://127.0.0.1:\d+\n`)[0]
+		command := d.await(`Why (?s:.*?)Try muster (.*) --etcd-endpoints http://127.0.0.1:\d+\n`)[0]
 		if l := cmdline.Parse(app.Root(), strings.Fields(command)); l.Err != nil || cmdline.IsMenu(l.Command) {
 			t.Errorf("muster %s is no command: %v", command, l.Err)
 		}

@@ -120,11 +120,15 @@ func TestHostileNames(t *testing.T) {
 	}
 }
 
-// wantSafe checks that text has nothing unprintable and, unless width is 0, that it fits.
+// wantSafe checks that text has nothing unprintable and, unless width is 0, that it fits. Only a command
+// on a line of its own may be wider.
 func wantSafe(t *testing.T, what, text string, width int) {
 	t.Helper()
 	for line := range strings.SplitSeq(text, "\n") {
-		if safetext.Escape(line) != line || width > 0 && terminal.TextWidth(line) > width {
+		words := terminal.Words(strings.TrimSpace(line))
+		isCommand := len(words) == 1 && strings.Contains(words[0], " ")
+		tooWide := width > 0 && terminal.TextWidth(line) > width && !isCommand
+		if safetext.Escape(line) != line || tooWide {
 			t.Errorf("%s: unsafe or too wide: %q", what, line)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
@@ -81,4 +82,26 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 // atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
 func atDefaultEndpoint(output string) string {
 	return regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
+}
+
+// The tools add their cluster to the commands that they suggest, and to nothing that a user has written.
+func TestUsersTextIsNotRewritten(t *testing.T) {
+	parallel(t)
+	const root, name, id, reason = "/users-text", "muster topics list", "muster users list", "muster acls list was red"
+	s := newStage(t, root)
+	s.paths = s.root.Group(name)
+	s.topic("t", 2)
+	plant(t, s.st, s.paths.ID(id), `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","strategy":["range"],"obeys":true}`, s.lease)
+	s.claimed(id, "t", time.Now(), id+" joined", 0)
+	plant(t, s.st, s.paths.Offset(s.partition("t", 1)), "5", 0)
+	plant(t, s.st, s.paths.Paused(), `{"version":1,"pauses":[{"topic":"t","partitions":[1],"by":"ops","reason":"`+reason+`","timestamp":"1"}]}`, 0)
+	rewritten := regexp.MustCompile(`muster (topics list|users list|acls list( was red)?)( [a-z]+)* --etcd-endpoints`)
+	for _, command := range []string{"groups describe", "groups history", "groups plan", "offsets show", "offsets lag", "groups resume"} {
+		for _, format := range []string{"table", "json"} {
+			_, out, stderr := ask(t, "", append(strings.Fields(command), name, "-o", format, "--registry-root", root)...)
+			if rewritten.MatchString(out+stderr) || !strings.Contains(out+stderr, "muster ") {
+				t.Errorf("%s -o %s:\n%s%s", command, format, out, stderr)
+			}
+		}
+	}
 }

@@ -8,7 +8,8 @@ import (
 // ShellWord quotes s for a POSIX shell. The result has no character that a terminal would
 // interpret or that could disguise the command, except for newlines at the end of s.
 func ShellWord(s string) string {
-	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
+	// In a sentence, final punctuation would seem to end the command.
+	if s != "" && !strings.ContainsFunc(s, needsQuotes) && !strings.ContainsAny(s[len(s)-1:], ",.:") {
 		return s
 	}
 	// Command substitution drops final newlines, so those can only be written as they are.

@@ -93,7 +93,7 @@ func Progress(c groupapi.Classic) string {
 		text = "waiting for a client that has asked for a member id"
 	}
 	if c.Reason != "" {
-		text = c.Reason + "; " + text
+		text = safetext.Cite(c.Reason) + "; " + text
 	}
 	return text
 }
@@ -102,5 +102,5 @@ const shownNames = 3
 
 // Names joins the first few ids and counts the others.
 func Names(ids []string) string {
-	return safetext.List(ids, shownNames)
+	return safetext.Cite(safetext.List(ids, shownNames))
 }

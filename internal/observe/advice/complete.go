@@ -12,9 +12,14 @@ import (
 // its reader reaches the cluster. So the flags are added when a message is shown. They may stand
 // between any two arguments, so a wrong guess at a command's end only makes it look odd.
 
+// quoted matches a Go string literal, such as a user's text from safetext.Cite. A quote within a word begins none.
+const quoted = `\B"(?:[^"\\\n]|\\.)*"`
+
 var (
+	// recovery matches the command that needs a daemon's --config, or else quoted text.
+	recovery = regexp.MustCompile(quoted + `|\bmuster recover\b`)
 	// suggestion matches the name of a command that uses a registry, or else quoted text.
-	suggestion = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|\bmuster (?:status|doctor|consume|produce|cluster (?:members|remove)|offsets migrate (?:status|advance|rollback)|` +
+	suggestion = regexp.MustCompile(quoted + `|\bmuster (?:status|doctor|consume|produce|cluster (?:members|remove)|offsets migrate (?:status|advance|rollback)|` +
 		`(?:topics|groups|offsets|cutover|brokers|users|profiles|acls|registry) [a-z][a-z-]*)(?:$|[\s,.:;)])`)
 	// argument matches a space and a word of the shell.
 	argument = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\'|[^\s'"();])+`)
@@ -25,7 +30,12 @@ var (
 // Complete adds the flags to each command that text suggests, unless it has them or is in quotes.
 func (c Commands) Complete(text string) string {
 	if c.Config != "" && !strings.Contains(text, "muster recover --config") {
-		text = strings.ReplaceAll(text, "muster recover", "muster recover --config "+safetext.ShellWord(c.Config))
+		text = recovery.ReplaceAllStringFunc(text, func(match string) string {
+			if match[0] == '"' {
+				return match
+			}
+			return match + " --config " + safetext.ShellWord(c.Config)
+		})
 	}
 	if c.flags == "" || !strings.Contains(text, "muster ") {
 		return text

@@ -33,7 +33,7 @@ func PrintHelp(out io.Writer, c *cli.Command) error {
 			fmt.Fprintln(&b, name)
 			name = ""
 		}
-		for _, line := range terminal.FillLines(strings.SplitAfter(text, " "), width-helpIndent) {
+		for _, line := range terminal.FillLines(terminal.Words(text), width-helpIndent) {
 			fmt.Fprintln(&b, terminal.PadRight(name, min(helpIndent, width-terminal.TextWidth(line)))+line) // a long word starts further left
 			name = ""
 		}

@@ -70,7 +70,7 @@ func (s *show) migrateToKafka(ctx context.Context) error {
 		return errors.New("expected each record once, and two intact moves")
 	}
 	s.say("Why", "One side has the group at a time, and its offsets follow it. The steps for your own groups are in docs/migrate.md.")
-	s.say("Try", "muster cutover status \\\n--etcd-endpoints %s", m.registry)
+	s.say("Try", "muster cutover status --etcd-endpoints %s", m.registry)
 	return nil
 }
 

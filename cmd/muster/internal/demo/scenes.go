@@ -50,7 +50,7 @@ func (s *show) explain(fits bool, expected, why, command string) error {
 		return errors.New("expected " + expected)
 	}
 	s.say("Why", "%s", why)
-	s.say("Try", "muster %s \\\n--etcd-endpoints %s", command, s.etcd)
+	s.say("Try", "muster %s --etcd-endpoints %s", command, s.etcd)
 	return nil
 }
 

@@ -36,10 +36,13 @@ func CompleteErrors(action cli.ActionFunc) cli.ActionFunc {
 	}
 }
 
+// logSentences are the keys of a log line whose values Muster words. Others hold names and values of users.
+var logSentences = []string{slog.MessageKey, "advice", "cause", "err", "error", "reason"}
+
 // completeLog returns the ReplaceAttr function of a log.
 func completeLog(commands advice.Commands) func([]string, slog.Attr) slog.Attr {
 	return func(_ []string, a slog.Attr) slog.Attr {
-		if kind := a.Value.Kind(); a.Key != "group" && a.Key != "action" && (kind == slog.KindString || kind == slog.KindAny) {
+		if slices.Contains(logSentences, a.Key) {
 			if text := a.Value.String(); strings.Contains(text, "muster ") {
 				return slog.String(a.Key, commands.Complete(text))
 			}

@@ -79,6 +79,7 @@ func RestoredText(h registry.BackupHeader, root registry.Root) string {
 
 // PlacementText words a pause, a drain or a reserved place, with its age.
 func PlacementText(p groups.Placement, now time.Time) string {
+	p.Member, p.Host, p.Reason = safetext.Cite(p.Member), safetext.Cite(p.Host), safetext.Cite(p.Reason)
 	if p.Since == nil {
 		return p.Kind + ": " + p.Text()
 	}

@@ -44,7 +44,8 @@ func abridgeTables(blocks []printBlock, width int) (changed bool) {
 					ids = append(ids, &cells[i])
 				}
 				// These names are arguments of other commands.
-				if !slices.Contains([]string{"GROUP", "TOPIC", "KEY", "NAME", "USER", "PRINCIPAL"}, head) {
+				isArgument := slices.Contains([]string{"GROUP", "TOPIC", "KEY", "NAME", "USER", "PRINCIPAL"}, head)
+				if !isArgument && commandWidth(cells[i]) == 0 {
 					all = append(all, &cells[i])
 				}
 			}
@@ -120,7 +121,7 @@ func fitColumns(rows [][]string, width int) (widths []int, gap int) {
 		for _, word := range cellWord.FindAllString(text, -1) {
 			n = max(n, terminal.TextWidth(strings.TrimRight(word, " ")))
 		}
-		return min(n, maxWordWidth)
+		return max(min(n, maxWordWidth), commandWidth(text))
 	}))
 	for i, head := range heads {
 		for part := range strings.SplitAfterSeq(head, "-") {
@@ -155,16 +156,16 @@ func writeWrapped(w io.Writer, rows [][]string, width int) {
 		for i, text := range cells {
 			switch {
 			case i < len(widths):
-				for n, part := range terminal.FillLines(splitCell(text, widths[i], cellBreaks), widths[i]) {
+				for n, part := range terminal.FillLines(splitCell(text, widths[i]), widths[i]) {
 					if n == len(lines) {
 						lines = append(lines, make([]string, len(widths)))
 					}
 					lines[n][i] = part
 				}
 			case i >= len(heads):
-				below = append(below, splitCell(text+"  ", width-2, cellBreaks)...)
+				below = append(below, splitCell(text+"  ", width-2)...)
 			case r > 0 && text != "-":
-				below = append(below, splitCell(heads[i]+": "+text+"  ", width-2, cellBreaks)...)
+				below = append(below, splitCell(heads[i]+": "+text+"  ", width-2)...)
 			}
 		}
 		for _, line := range lines {
@@ -176,13 +177,40 @@ func writeWrapped(w io.Writer, rows [][]string, width int) {
 	}
 }
 
-// splitCell splits text into pieces of at most width, by the first of breaks that suffices.
-func splitCell(text string, width int, breaks []*regexp.Regexp) (pieces []string) {
+// commandWidth returns the width of the longest command that text suggests, or 0.
+func commandWidth(text string) (n int) {
+	for part, isCommand := range terminal.SplitCommands(text) {
+		if isCommand {
+			n = max(n, terminal.TextWidth(strings.TrimRight(part, " ")))
+		}
+	}
+	return n
+}
+
+// splitCell splits text into whole commands, and other pieces of at most width.
+func splitCell(text string, width int) (pieces []string) {
+	for part, isCommand := range terminal.SplitCommands(text) {
+		switch {
+		case isCommand:
+			pieces = append(pieces, part)
+		case part == text:
+			return splitProse(text, width, cellBreaks)
+		default: // any of its words may share a line with the command
+			for _, word := range cellWord.FindAllString(part, -1) {
+				pieces = append(pieces, splitProse(word, width, cellBreaks)...)
+			}
+		}
+	}
+	return pieces
+}
+
+// splitProse splits text into pieces of at most width, by the first of breaks that suffices.
+func splitProse(text string, width int, breaks []*regexp.Regexp) (pieces []string) {
 	if len(breaks) == 0 || terminal.TextWidth(strings.TrimRight(text, " ")) <= width {
 		return []string{text}
 	}
 	for _, piece := range breaks[0].FindAllString(text, -1) {
-		pieces = append(pieces, splitCell(piece, width, breaks[1:])...)
+		pieces = append(pieces, splitProse(piece, width, breaks[1:])...)
 	}
 	return pieces
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/observe/advice"
 )
 
 func fitted(t *testing.T, width int, rows ...[]any) string {
@@ -108,5 +110,24 @@ func TestRowsHaveAllFields(t *testing.T) {
 	Row(&b, "", "x", 5)
 	if got := strings.Fields(b.String()); len(got) != 3 || got[0] != "-" {
 		t.Errorf("%q", b.String())
+	}
+}
+
+func TestCommandInACellStaysWhole(t *testing.T) {
+	const command = "muster groups drain shop rdkafka-79c5605a-df44-4889-a1ce-5e3945712dcb --undo --profile staging"
+	for width := terminal.MinWidth; width < 160; width++ {
+		got := fitted(t, width, []any{"CODE", "NEXT", "WHAT"}, []any{"drained", command, "the member stays drained; to end that, run: " + command + "; then wait"})
+		if strings.Count(got, command) != 2 {
+			t.Fatalf("width %d:\n%s", width, got)
+		}
+	}
+}
+
+func TestLogLeavesUsersTextAlone(t *testing.T) {
+	complete := completeLog(advice.New(nil, "/prod"))
+	for key, want := range map[string]string{"member": "", "client": "", "how": "", "key": "", "error": " --registry-root /prod", slog.MessageKey: " --registry-root /prod"} {
+		if got := complete(nil, slog.String(key, "muster status")).Value.String(); got != "muster status"+want {
+			t.Errorf("%s=%q", key, got)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"iter"
 	"os"
 	"regexp"
 	"slices"
@@ -77,33 +78,69 @@ func FillLines(pieces []string, columns int) (lines []string) {
 	return append(lines, strings.TrimRight(line, " "))
 }
 
-// WrapLine breaks text at spaces and indents the continuation. Long words stay whole, so
-// that they can be copied. If columns is 0, text is unchanged.
+// WrapLine breaks text at spaces and indents the continuation. Long words and commands stay whole,
+// so that they can be copied. If columns is 0, text is unchanged.
 func WrapLine(text string, columns int) string {
-	// A line break would split the command that prints a record, which is meant to be pasted.
-	if columns == 0 || TextWidth(text) <= columns || strings.Contains(text, ": muster consume --topic ") {
+	if columns == 0 || TextWidth(text) <= columns {
 		return text
 	}
 	body := strings.TrimLeft(text, " ")
 	indent := text[:len(text)-len(body)]
-	commands := commandWithCluster.FindAllStringIndex(body, -1)
-	if commands != nil {
-		columns -= len(continuation)
-	}
-	lines, end := FillLines(strings.SplitAfter(body, " "), columns-len(indent)-2), 0
-	for i, line := range lines {
-		end += strings.Index(body[end:], line) + len(line)
-		if slices.ContainsFunc(commands, func(span []int) bool { return span[0] < end && end < span[1] }) {
-			lines[i] += continuation
-		}
-	}
-	return indent + strings.Join(lines, "\n  "+indent)
+	return indent + strings.Join(FillLines(Words(body), columns-len(indent)-2), "\n  "+indent)
 }
 
-// continuation ends a line within a command, which would otherwise be pasted without its cluster.
-const continuation = ` \`
+// Words splits text after each space that is not within a command.
+func Words(text string) (words []string) {
+	for part, isCommand := range SplitCommands(text) {
+		if isCommand {
+			words = append(words, part)
+		} else {
+			words = slices.AppendSeq(words, strings.SplitAfterSeq(part, " "))
+		}
+	}
+	return words
+}
 
-var commandWithCluster = regexp.MustCompile(`muster .*?( --(etcd-[a-z-]+|registry-root) \S+)+`)
+var (
+	// program matches the first word of a command that a message may suggest.
+	program = regexp.MustCompile(`(?:^| )([("]?(?:muster|etcdctl|openssl|chmod|ulimit|kafka-[a-z-]+\.sh)) `)
+	// shellWord matches a space and an argument, with any punctuation that follows it.
+	shellWord = regexp.MustCompile(`^ (?:(?:'[^']*'|"[^"]*"|\\')+[^ ]*|[^ (][^ ]*)`)
+)
+
+// SplitCommands divides text into prose and the commands that it suggests, each with its final space.
+// The first line of a broken command would be pasted without the flags that name its cluster. So a
+// command lasts until the next punctuation, even if some prose comes before that.
+func SplitCommands(text string) iter.Seq2[string, bool] {
+	return func(yield func(part string, isCommand bool) bool) {
+		for rest := text; rest != ""; {
+			at := program.FindStringSubmatchIndex(rest)
+			if at == nil {
+				yield(rest, false)
+				return
+			}
+			start, end := at[2], at[3]
+			for {
+				word := shellWord.FindString(rest[end:])
+				punctuated := strings.ContainsAny(rest[end-1:end], ",.:;)") || strings.HasSuffix(rest[:end], " -")
+				// A flag shows that the punctuation was part of an argument.
+				endsClause := punctuated && !strings.HasPrefix(word, " -")
+				if word == "" || endsClause {
+					break
+				}
+				end += len(word)
+			}
+			end = min(end+1, len(rest))
+			if start > 0 && !yield(rest[:start], false) {
+				return
+			}
+			if !yield(rest[start:end], true) {
+				return
+			}
+			rest = rest[end:]
+		}
+	}
+}
 
 // SaysYes reads an answer, and reports whether it is "yes".
 func SaysYes(ctx context.Context, from io.Reader) bool { return ReadAnswer(ctx, from) == "yes" }

@@ -100,7 +100,7 @@ func printParagraph(w io.Writer, label, text string) error {
 	}
 	var b strings.Builder
 	for part := range strings.SplitSeq(text, "\n") {
-		for _, line := range terminal.FillLines(strings.SplitAfter(part, " "), width-indent) {
+		for _, line := range terminal.FillLines(terminal.Words(part), width-indent) {
 			fmt.Fprintln(&b, strings.TrimRight(terminal.PadRight(label, indent)+line, " "))
 			label = ""
 		}

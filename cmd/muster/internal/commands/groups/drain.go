@@ -75,7 +75,7 @@ func drainMembers(c *cli.Context) error {
 		}
 		concerns := func(r steer.Result) bool { return len(r.Members)+len(r.Reservations) > 0 }
 		if d.Host != "" && !undo && err == nil && !slices.ContainsFunc(results, concerns) {
-			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", d.Host)
+			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", safetext.Cite(d.Host))
 		}
 		return errors.Join(err, output.Show(c, results, func(w io.Writer) { printDrains(w, results, d, undo, len(names) == 0) }))
 	})
@@ -86,7 +86,7 @@ func printDrains(w io.Writer, results []steer.Result, d placement.Drain, undo, a
 	others := 0
 	for _, r := range results {
 		for _, id := range r.Reservations {
-			output.Say(w, "ended the reservation of member %s in group %s", id, r.Group)
+			output.Say(w, "ended the reservation of member %s in group %s", safetext.Cite(id), safetext.Cite(r.Group))
 		}
 		subject := r.Subject
 		if d.Host != "" && len(r.Members) > 0 {
@@ -99,13 +99,13 @@ func printDrains(w io.Writer, results []steer.Result, d placement.Drain, undo, a
 				others++
 			}
 		case undo && r.Changed:
-			output.Say(w, "ended the drain of %s in group %s", subject, r.Group)
+			output.Say(w, "ended the drain of %s in group %s", safetext.Cite(subject), safetext.Cite(r.Group))
 		case undo:
-			output.Say(w, "group %s has no drain of %s", r.Group, r.Subject)
+			output.Say(w, "group %s has no drain of %s", safetext.Cite(r.Group), r.Subject)
 		case len(r.Pending) > 0:
-			output.Say(w, "draining %s in group %s; the hand-over has not finished", subject, r.Group)
+			output.Say(w, "draining %s in group %s; the hand-over has not finished", safetext.Cite(subject), safetext.Cite(r.Group))
 		default:
-			output.Say(w, "drained %s in group %s", subject, r.Group)
+			output.Say(w, "drained %s in group %s", safetext.Cite(subject), safetext.Cite(r.Group))
 		}
 	}
 	switch {

@@ -185,7 +185,7 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		output.Say(w, "%s", v.Text())
 	}
 	for _, id := range r.Waiting {
-		output.Say(w, "waits for member %s", id)
+		output.Say(w, "waits for member %s", safetext.Cite(id))
 	}
 	if len(r.Silent) > 0 {
 		output.Say(w, "does not report its store, so the daemons or offsets.Manual copy its commits: %s", strings.Join(r.Silent, ", "))
