@@ -155,7 +155,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
 	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items:2-3: b waits for a, which has not been notified yet$")
 	a.listen()
-	await("rebalancing: b joined; waiting", "waiting for a to revoke partitions")
+	await("rebalancing: b joined, on host 127.0.0.1; waiting", "waiting for a to revoke partitions")
 	s.expectOnPage("groups describe cart")
 	d := parse[groups.Description](t, s.expect("groups describe cart -o json", 0))
 	m := d.Members[0].Consumer
@@ -177,7 +177,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expectMetrics(`_partitions_ownerless{group="cart"} 2`, `_partitions_revoking{group="cart"} 0`, `_revocation_age_seconds{group="cart"} 0`)
 	b.obey()
 	await("partition=3 claimed by b", "stable: 2 members")
-	s.expect("groups describe cart", 0, ", stable$", "^last change: b joined$", "^items 3 1 0 0 0 b 127.0.0.1 - - ")
+	s.expect("groups describe cart", 0, ", stable$", "^last change: b joined, on host 127.0.0.1$", "^items 3 1 0 0 0 b 127.0.0.1 - - ")
 	s.expect("registry doctor", 0, `^healthy.* 0 findings`)
 	s.expect("offsets show cart", 0, "2 members, consumer-protocol group, in the topic")
 	s.expect("offsets lag cart -o json", 0, `"consumer": true`, `"members": 2`, `"owner": "b"`)

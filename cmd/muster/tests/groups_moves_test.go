@@ -73,14 +73,15 @@ func TestMovesOfKafkaClients(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := newConsumerStage(t)
 			s.reader("a", c.opts...)
-			s.awaitMove(1, "A joined", "nobody to A: 4")
+			const host = ", on host 127.0.0.1"
+			s.awaitMove(1, "A joined"+host, "nobody to A: 4")
 			b := s.reader("b", c.opts...)
-			s.awaitMove(2, "B joined", c.joined...)
+			s.awaitMove(2, "B joined"+host, c.joined...)
 			b.Close()
-			s.awaitMove(3, `B left( \(.*\))?`, c.left...)
+			s.awaitMove(3, `B left( \(.*\))?`+host, c.left...)
 
 			b = s.reader("b", append(c.opts, kgo.InstanceID("pod"))...)
-			s.awaitMove(4, "C joined", strings.Split(strings.ReplaceAll(strings.Join(c.joined, ","), "B", "C"), ",")...)
+			s.awaitMove(4, "C joined"+host, strings.Split(strings.ReplaceAll(strings.Join(c.joined, ","), "B", "C"), ",")...)
 			b.Close()
 			await := s.watch("groups watch g")
 			restarted := time.Now().Truncate(time.Millisecond)

@@ -63,7 +63,7 @@ func clientReason(reason *string) string {
 func (s *step) rebalance(cause Cause, mb *member, event string) {
 	g, id := s.g, ""
 	if mb != nil {
-		id = mb.id
+		id, event = mb.id, onHost(event, mb.host)
 	}
 	if g.state == CompletingRebalance {
 		s.abortSync(kerr.RebalanceInProgress.Code)

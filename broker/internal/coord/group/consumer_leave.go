@@ -48,7 +48,7 @@ func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
 	}
 	s.stopGrants(mb, slices.Collect(mb.partitions), stopped)
 	s.dropConsumer(mb)
-	s.noteChange(cause, mb.id, event)
+	s.noteChange(cause, mb.id, onHost(event, mb.host))
 	if s.isMixed() {
 		s.g.mixed.noteDeparture(mb, cause)
 	}

@@ -65,10 +65,10 @@ func (s *step) setProfile(mb *consumer, p profile) {
 		mb.sub, mb.resubscribed = s.subscribe(p.names, p.regex), true
 		s.unsubscribe(old)
 		if c.needsTarget(old, mb.sub) {
-			s.bump(cause, mb.id, event)
+			s.bump(cause, mb.id, onHost(event, mb.host))
 		}
 	}
 	if now := s.preferredAssignor(c); now != preferred {
-		s.bump(cause, mb.id, "made "+now+" the assignor")
+		s.bump(cause, mb.id, onHost("made "+now+" the assignor", mb.host))
 	}
 }

@@ -208,9 +208,13 @@ func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []
 		_, exists := s.env.Topic(name)
 		return exists && !kept
 	}
+	host := ""
+	if mb := s.g.consumer.member(member); mb != nil {
+		host = mb.host
+	}
 	switch i := slices.IndexFunc(found.Topics, isNew); {
 	case old.replaces:
-		s.bump(CauseRejoined, member, eventResubscribed+" to "+safetext.Clip(expr, maxClientText))
+		s.bump(CauseRejoined, member, onHost(eventResubscribed+" to "+safetext.Clip(expr, maxClientText), host))
 	case s.cfg.HidesTopics && slices.ContainsFunc(old.Topics, isHidden):
 		s.bump(CauseTopics, "", "the ACLs now hide a topic that matches "+safetext.Clip(expr, maxClientText))
 	case i < 0:
@@ -219,6 +223,6 @@ func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []
 	case old.resolved:
 		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+safetext.Clip(expr, maxClientText))
 	default:
-		s.bump(CauseJoined, member, "subscribed to "+safetext.Clip(expr, maxClientText))
+		s.bump(CauseJoined, member, onHost("subscribed to "+safetext.Clip(expr, maxClientText), host))
 	}
 }

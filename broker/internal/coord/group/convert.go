@@ -187,7 +187,7 @@ func (s *step) downgradeFor(mb *consumer, p profile, owned []partition) bool {
 		s.reconcile(mb, mb.epoch, owned)
 	}
 	busy := slices.ContainsFunc(c.members, func(o *consumer) bool { return o.deadline != never })
-	s.noteChange(CauseRejoined, mb.id, eventRestarted)
+	s.noteChange(CauseRejoined, mb.id, onHost(eventRestarted, mb.host))
 	s.downgrade(!same || busy || c.behind > 0)
 	return true
 }

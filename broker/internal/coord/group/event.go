@@ -1,8 +1,10 @@
 package group
 
 import (
+	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 )
@@ -32,6 +34,15 @@ const (
 // removed returns the event of a member that the coordinator removes.
 func removed(why string) string { return "was removed (" + why + ")" }
 
+// onHost adds a member's host to its event, because the id of a Kafka client tells nothing, and
+// changes with each process. host may be empty.
+func onHost(event, host string) string {
+	if host == "" {
+		return event
+	}
+	return event + ", on host " + safetext.Clip(strings.TrimPrefix(host, "/"), maxClientText)
+}
+
 // Rebalance reports a join phase that has ended. For a consumer group it reports a new target
 // in Output.Targets, and that all members have reached their target in Output.Rebalances.
 type Rebalance struct {
@@ -44,7 +55,7 @@ type Rebalance struct {
 	Cause  Cause
 	Member string // whose event started it; may be empty for CauseCoordinator
 	// Reason describes that event and the next few, such as "x died (its session
-	// expired)". It contains text from clients.
+	// expired), on host 10.0.0.5". It contains text from clients.
 	Reason string
 
 	Started, Ended time.Time

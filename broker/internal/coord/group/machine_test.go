@@ -116,11 +116,11 @@ func TestRebalanceReasons(t *testing.T) {
 	}
 	d.tick(0)
 	want := []string{
-		"c-00001 joined",
-		"c-00001 rejoined (its metadata changed)",
-		"c-00002 joined; c-00001 was removed (it did not rejoin within 5 s)",
-		"c-00002 died (its session expired)",
-		"c-00003 joined; c-00004 joined; c-00005 joined; and 2 more",
+		"c-00001 joined, on host host",
+		"c-00001 rejoined (its metadata changed), on host host",
+		"c-00002 joined, on host host; c-00001 was removed (it did not rejoin within 5 s), on host host",
+		"c-00002 died (its session expired), on host host",
+		"c-00003 joined, on host host; c-00004 joined, on host host; c-00005 joined, on host host; and 2 more",
 	}
 	if !slices.Equal(d.reasons, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(d.reasons, "\n"), strings.Join(want, "\n"))

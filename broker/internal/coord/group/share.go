@@ -143,7 +143,7 @@ func (s *step) removeSharer(mb *sharer, cause Cause, event string) {
 	s.unsubscribe(mb.sub)
 	s.touchSharer(mb.id)
 	s.bumped = false // each removal counts, as in Kafka
-	s.bump(cause, mb.id, event)
+	s.bump(cause, mb.id, onHost(event, mb.host))
 	if len(sh.members) == 0 {
 		s.completeShareTarget()
 		s.unwatchTopics()

@@ -144,7 +144,7 @@ func (s *step) updateSharer(mb, next *sharer) *sharer {
 		next.since = s.time.UnixMilli()
 		s.addSharer(next, next.sub.names)
 		s.touchSharer(next.id)
-		s.bump(CauseJoined, next.id, "joined")
+		s.bump(CauseJoined, next.id, onHost("joined", next.host))
 		return next
 	}
 	s.charge(s.g, next.size()-mb.size())
@@ -153,7 +153,7 @@ func (s *step) updateSharer(mb, next *sharer) *sharer {
 	if old := mb.sub; !slices.Equal(old.names, next.sub.names) {
 		mb.sub = s.subscribeSharer(next.sub.names)
 		s.unsubscribe(old)
-		s.bump(CauseRejoined, mb.id, eventResubscribed)
+		s.bump(CauseRejoined, mb.id, onHost(eventResubscribed, mb.host))
 	}
 	return mb
 }

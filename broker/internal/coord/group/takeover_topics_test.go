@@ -66,7 +66,7 @@ func TestStaticRestartRebalancesOnlyForOtherTopics(t *testing.T) {
 				}
 				wantErr(t, d.join(staticJoin(words[0], words[1], tt.after)), nil)
 				g, _ := d.Describe(name)
-				if rebalances := g.State != "Stable"; rebalances != tt.rebalances || rebalances && !strings.HasSuffix(g.Reason, "restarted and changed its subscription") {
+				if rebalances := g.State != "Stable"; rebalances != tt.rebalances || rebalances && !strings.HasSuffix(g.Reason, "restarted and changed its subscription, on host host") {
 					t.Errorf("the group is %s: %s", g.State, g.Reason)
 				}
 			})

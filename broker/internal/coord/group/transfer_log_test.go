@@ -35,7 +35,7 @@ func (list entries) wantLast(t *testing.T, want ...string) {
 	}
 	var got []string
 	for _, e := range list[max(len(list)-len(want), 0):] {
-		text := e.Reason
+		text := strings.ReplaceAll(e.Reason, ", on host host", "") // TestRebalanceReasons checks the host
 		for _, m := range e.Transfers {
 			text += fmt.Sprintf(", %d %s>%s %s-%s", m.Partition, m.From, m.To, at(m.Stopped), at(m.Resumed))
 		}
