@@ -95,7 +95,9 @@ func TestSituationsOfACluster(t *testing.T) {
 			t.Errorf("%s: want %d brokers: %s", args, want, out)
 		}
 	}
-	f.want(1, "brokers describe 2", "daemon 2 is down; it last ran at 127.0.0.1", "orders")
+	if out := f.want(1, "brokers describe 2", "daemon 2 is down; it last ran at 127.0.0.1", "Replace a lost node", "orders"); strings.Contains(out, "brokers forget") {
+		t.Errorf("the advice would be refused: %s", out)
+	}
 	f.want(0, "groups list", "a held-up 1", "daemon 2 blocks 2 groups")
 	f.want(1, "brokers forget 2", "stores 1 partition", "(orders)")
 	f.want(1, "doctor --settle 1ms", "leader-not-alive")

@@ -192,7 +192,15 @@ func describeBroker(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			err = output.Show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics) })
+			stored := 0
+			if b.Down {
+				all, err := daemons.Read(ctx, cl.Store, cl.Root)
+				if err != nil {
+					return err
+				}
+				stored = all.Expected[id].Partitions
+			}
+			err = output.Show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics, stored) })
 			if err == nil && b.Down { // health checks rely on the status
 				err = fmt.Errorf("%w: %d", inspect.ErrNoSuchBroker, id)
 			}
@@ -202,9 +210,10 @@ func describeBroker(c *cli.Context) error {
 	})
 }
 
-func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
+// printBroker gets the number of partitions on the disk of a daemon that is down.
+func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic, stored int) {
 	if b.Down {
-		printDownBroker(w, b)
+		printDownBroker(w, b, stored)
 	} else {
 		printLiveBroker(w, b)
 	}
@@ -215,12 +224,16 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 	}
 }
 
-func printDownBroker(w io.Writer, b inspect.Broker) {
+func printDownBroker(w io.Writer, b inspect.Broker, stored int) {
 	where := ""
 	if b.Host != "" {
 		where = fmt.Sprintf("; it last ran at %s port %d", b.Host, b.Port)
 	}
 	output.Say(w, "daemon %d is down%s", b.ID, where)
+	if stored > 0 { // brokers forget would refuse
+		output.Say(w, `start it again, because its disk has %s; if that disk is lost, follow "Replace a lost node" in docs/troubleshoot.md`, safetext.Count(stored, "partition"))
+		return
+	}
 	output.Say(w, "start it again; if it is gone for good, run: muster brokers forget %d", b.ID)
 }
 
