@@ -65,6 +65,12 @@
 //   - never_committed: The number of owned partitions that have records and no offset. It is
 //     omitted if 0.
 //   - trend: How the lag develops.
+//   - oldest_unread: The "topic" and "partition" of the oldest unread record, "since" when it has
+//     waited, and at_least if it may be older. "describe" has the same for each partition with
+//     lag in "unread". Both are omitted if there is no lag, or if they are unknown.
+//   - caught_up_at: About when a group that is catching up will have no lag. "offsets lag" also
+//     has this field and the two before.
+//   - at_kafka: The group is empty at Muster, and its clients read at Kafka. It is omitted if false.
 //   - last_commit, "observed": When an offset last changed. The registry stores no times, so this
 //     is null if no offset there has changed since the daemon began to observe the group. The table
 //     then shows >5m00s.

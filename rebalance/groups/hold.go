@@ -91,6 +91,13 @@ func (d *Description) SetHold(h groupapi.Hold) {
 	}
 }
 
+// AtKafka reports whether the group has no members at Muster, and clients that read at Kafka itself.
+// It is false until SetHold is called.
+func (d *Description) AtKafka() bool {
+	k := d.InKafka
+	return d.State == StateEmpty && k != nil && k.Holder == nil && len(k.Clients) > 0
+}
+
 func findKafka(f *Facts) (what, why string) {
 	switch k := f.Description.InKafka; {
 	case k == nil:

@@ -221,11 +221,17 @@ var _ groupHider = (*groupapi.Client)(nil)
 // addTopic adds the groups of the topic to those found in the registry.
 func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	groups, listErr := topic.Groups(ctx)
-	var names []string
+	asked := map[string]bool{}
+	for name, s := range l {
+		if s.Members == 0 { // its clients may read at Kafka, and the daemons do not list such groups
+			asked[name] = true
+		}
+	}
 	for _, g := range groups {
-		names = append(names, g.Name)
+		asked[g.Name] = true
 		l.group(g.Name).joined = g.ProtocolType != ""
 	}
+	names := slices.Collect(maps.Keys(asked))
 	hider, mayHide := topic.(groupHider)
 	hidesGroups := mayHide && hider.HidesGroups()
 	if listErr != nil || hidesGroups { // an unlisted group may have offsets too

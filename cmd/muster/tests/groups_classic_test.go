@@ -165,7 +165,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 		t.Errorf("testdata/kafka-groups.txt lacks\n%s", out)
 	}
 	s.expect("groups describe shop -o json", 0, `"kind": "classic"`, `"state": "Stable"`, `"assignor": "range"`, `"instance_id": "pod1"`, `"store": "topic"`)
-	s.expect("groups list -o csv", 0, `STATE,LAG,TREND,LAST-COMMIT\nold,1,2,0,0,registry,stable,-,-,-\nshop,2,2,0,1,classic,stable,2,.*\n\z`)
+	s.expect("groups list -o csv", 0, `STATE,LAG,TREND,LAST-COMMIT,LAG-TIME,DONE-IN,AT-KAFKA\nold,1,2,0,0,registry,stable,-,-,-,-,-,-\nshop,2,2,0,1,classic,stable,2,.*\n\z`)
 	s.expect("groups describe old -o json", 0, `"kind": "registry"`)
 	s.expect("groups plan shop --add 1", 1, "leader assigns")
 	s.expect("groups delete shop", 1, `has members: pod1-\S+ on 127.0.0.1, web-`)

@@ -68,7 +68,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 		}
 	}
 	finish(done)
-	s.expect("groups list --sort lag", 0, `\nkafka stable 1 8 .* classic 2 0 1\nown stable 1 7 .* registry 2 1 0\ndone stable 1 0 caught-up .* classic 2 0 1$`)
+	s.expect("groups list --sort lag", 0, `\nkafka stable 1 8 .* classic 2 0 1 \S+ -\nown stable 1 7 .* registry 2 1 0 \S+ -\ndone stable 1 0 caught-up .* classic 2 0 1 - -$`)
 	s.expect("groups list --sort size", 2, "want name or lag")
 
 	stalled := func() (names string) {
@@ -82,7 +82,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 	s.awaitText(stalled, "^kafka own $")
 	s.expect("groups list", 0, `^kafka needs-you 1 8 standing-still \d`, `^own needs-you 1 7 standing-still >\d`,
 		`^group own is stalled, for \S+: no commit from node:1 for orders:0; lag 7$`)
-	s.expect("groups describe kafka", 0, `^lag 8, standing still, last commit \S+ ago$`, "stalled, .* no commit from web-")
+	s.expect("groups describe kafka", 0, `^lag 8, standing still, last commit \S+ ago; the oldest unread record, in orders:0, has waited at least \S+$`, "stalled, .* no commit from web-")
 	s.expect("groups verify own", 0, "successful", "^group own is stalled")
 	s.expect("groups verify kafka -o json", 0, `"right": true`, `"lag": 8`)
 	s.expect("registry doctor", 1, "partition-stalled /consumers/kafka/ ", "partition-stalled /consumers/own/ .*stalled", " 2 findings$")
@@ -92,6 +92,25 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 	s.awaitText(stalled, `\A\z`)
 	s.expect("groups verify own", 0, `\ARebalance operation successful`)
 	s.expect("registry doctor", 0, "^healthy")
+}
+
+func TestToolsTellLagInTime(t *testing.T) {
+	parallel(t)
+	s := newClassicStage(t)
+	s.produce(9)
+	plant(t, s.st, registry.Root("").Group("late").Offset(registry.Partition{Topic: "orders", Home: 1}), "2", 0)
+	s.awaitText(func() string {
+		for _, f := range s.daemon.(*broker.Daemon).Observer().Latest().Groups {
+			return fmt.Sprint(f.OldestUnread != nil)
+		}
+		return ""
+	}, "true")
+	const sentence = `the oldest unread record, in orders:0, has waited at least \d\S*$`
+	s.expect("groups list", 0, `IN-TOPIC LAG-TIME DONE-IN$`, `^late .* >\d\S* -$`)
+	for _, command := range []string{"groups describe late", "offsets lag late"} {
+		s.expect(command, 0, sentence, ` LAG-TIME$`, `^orders 0 .* >\d\S*$`)
+		s.expect(command+" -o json", 0, `"oldest_unread": \{`, `"unread": \[`, `"at_least": true`)
+	}
 }
 
 func TestLagMetricFollowsTheStoreThatCounts(t *testing.T) {

@@ -78,7 +78,8 @@ var fleeting = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+ +\d+|- +\d+ +(node)|\b\d+
 
 // withoutProgress removes what depends on how far the daemon has come in observing a group.
 func withoutProgress(text string) string {
-	return regexp.MustCompile(`(?m)^(lag \d+), .*`).ReplaceAllString(text, "$1")
+	text = regexp.MustCompile(`(?m)^the oldest unread record.*\n`).ReplaceAllString(withoutColumns(text, "LAG-TIME"), "")
+	return regexp.MustCompile(`(?m)^(lag \d+)[,;] .*`).ReplaceAllString(text, "$1")
 }
 
 // withoutLastMove is for the history of a coordinator, which is written after the move.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,6 +64,7 @@ var corrections = []substitution{
 	{`is due it`, "is assigned to it"},
 	{`no owner before is known`, "the previous owner is unknown"},
 	{`is not in order`, "failed verification"},
+	{`, on host 127\.0\.0\.1`, ""},
 }
 
 // variations remove what differs between two runs.
@@ -78,7 +80,7 @@ var variations = []substitution{
 	// What the daemon's observer adds depends on how long it has run.
 	{`"trend":.*?"troubles":\[.*?\]`, `"trend":…`},
 	{`"stalls":(null|\[.*?\])`, `"stalls":…`},
-	{`^(lag \d+), .*`, "$1"},
+	{`^(lag \d+)[,;] .*`, "$1"},
 	{`^(\S+ \d+ \d+ \d+ \d+ (registry|classic|consumer) \S+ \S+) .*`, "$1 …"},
 	{`^(stderr: )?group \S+ (has|is|does) .*, for AGE: .*\n`, ""},
 	{`^(never committed: |stderr: trends, stalls and problems ).*\n|,"never_committed":\d+`, ""},
@@ -343,7 +345,28 @@ func (r *recording) add(line, output string) {
 	if json.Compact(&compact, []byte(output)) == nil {
 		output = compact.String() + "\n"
 	}
-	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, output)
+	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, withoutColumns(output, newColumns...))
+}
+
+// newColumns have been added since the release. They may only follow the released ones.
+var newColumns = []string{"LAG-TIME", "DONE-IN", "AT-KAFKA"}
+
+// withoutColumns removes the last columns of each table, as far as they have one of the headings. A table ends at a shorter line.
+func withoutColumns(output string, headings ...string) string {
+	lines, n := strings.Split(output, "\n"), 0
+	for i, line := range lines {
+		fields := strings.Fields(line)
+		if len(fields) <= n {
+			n = 0
+		}
+		for n < len(fields) && slices.Contains(headings, fields[len(fields)-1-n]) {
+			n++
+		}
+		for _, field := range slices.Backward(fields[len(fields)-n:]) {
+			lines[i] = strings.TrimRight(strings.TrimSuffix(lines[i], field), " ")
+		}
+	}
+	return strings.Join(lines, "\n")
 }
 
 // expiredLeases is a Store whose leases are long over, so that a Doctor waits for none.

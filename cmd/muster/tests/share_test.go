@@ -122,7 +122,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	poison := c.work(first, 3)
 	c.awaitFrame("offset 1 of orders:0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders:0 was rejected by ")
 	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 redelivered, 1 dead-lettered",
-		"HOLDER orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
+		"HOLDER LAG-TIME orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
 	c.paste(c.want(1, "status"), "poison wrong")
 	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeRecordFailing, inspect.CodeDeadLetters)
@@ -186,7 +186,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 	}
 	c.want(1, "topics create __share_group_state", "exists")
 	c.want(1, "topics delete __share_group_state", "internal")
-	c.want(0, "offsets lag jobs", "0 members, share group, empty lag 3 ", "orders 0 1 4 3 ")
+	c.want(0, "offsets lag jobs", "0 members, share group, empty lag 3", "orders 0 1 4 3 ")
 	c.want(1, "offsets delete jobs --topic orders:0", "only whole topics")
 	c.want(0, "offsets delete jobs", "deleted the state of share group jobs in orders")
 	c.want(1, "offsets delete jobs", "nothing is committed")

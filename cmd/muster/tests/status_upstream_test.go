@@ -81,3 +81,24 @@ func TestForeignCommitIsNotTheGroupsProgress(t *testing.T) {
 	f.want(0, "groups describe early", "lag 3", "3 records ahead")
 	says(t, f.awaitFindings(inspect.CodeKafkaOffsetsAhead), "3 records ahead")
 }
+
+func TestGroupAtKafkaHasNotStopped(t *testing.T) {
+	f := newFront(t)
+	f.write("a")
+	f.write("b")
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 1, -1)
+	for _, group := range []string{"audit", "stopped"} {
+		f.putOffset(group, "orders", 1)
+		if err := kadm.NewClient(f.direct).CommitAllOffsets(t.Context(), group, offsets); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.joinAtKafka("audit")
+	f.await("groups list", "audit at-kafka 0 1 ")
+	if out := f.want(0, "groups list --topic orders --state empty", "stopped empty 0 1 "); strings.Contains(out, "\naudit") {
+		t.Error(out)
+	}
+	f.want(0, "groups list --state at-kafka -o csv", "audit,0,0,1,1,registry,empty,1,", ",yes")
+	f.want(0, "groups list --state at-kafka -o json", `"state": "empty"`, `"at_kafka": true`)
+}

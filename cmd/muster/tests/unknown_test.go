@@ -18,7 +18,7 @@ func TestDenialIsNotTakenForAbsence(t *testing.T) {
 		mustCall(t, 0, line+n.admin)
 	}
 	worker, right := n.as("crawler"), "permission denied: that needs the right describe on the "
-	matches(t, mustCall(t, 0, "groups list"+worker, "problems of groups are unknown: "+right+"cluster", right+"group"), `(?m)^foreign .* unknown$`, `(?m)^crawl .* 1$`)
+	matches(t, mustCall(t, 0, "groups list"+worker, "problems of groups are unknown: "+right+"cluster", right+"group"), `(?m)^foreign .* unknown +unknown +-$`, `(?m)^crawl .* 1 +- +-$`)
 	for line, status := range map[string]int{"groups list --state needs-you": 1, "groups list --state held-up -o json": 1, "groups list -o json": 0,
 		"groups describe crawl": 0, "groups verify crawl": 0, "brokers clients": 1, "offsets export --store topic": 0} {
 		got, stdout, stderr := call(t, strings.Fields(line+worker)...)

@@ -84,22 +84,27 @@ func (cl *Client) blameKafka(ctx context.Context, c *cli.Context, f func() error
 func (cl *Client) AskHold(ctx context.Context, group string) (wait func() (_ groupapi.Hold, ok bool)) {
 	var asking sync.WaitGroup
 	var holds map[string]groupapi.Hold
-	asking.Go(func() {
-		if !cl.InKafka(ctx) {
-			return
-		}
-		seeds, _ := cl.Seeds(ctx) // the description reports what fails here
-		daemons, err := groupapi.OpenWith(cl.Dialer, seeds...)
-		if err == nil {
-			defer daemons.Close()
-			holds, _ = daemons.Holds(ctx, group)
-		}
-	})
+	asking.Go(func() { holds, _ = cl.AskHolds(ctx, group) })
 	return func() (groupapi.Hold, bool) {
 		asking.Wait()
 		h, ok := holds[group]
 		return h, ok
 	}
+}
+
+// AskHolds asks who has some groups in Kafka, and omits those whose coordinator does not answer. It reports
+// false if there is nothing to ask.
+func (cl *Client) AskHolds(ctx context.Context, groups ...string) (holds map[string]groupapi.Hold, asked bool) {
+	if len(groups) == 0 || !cl.InKafka(ctx) {
+		return nil, false
+	}
+	seeds, _ := cl.Seeds(ctx) // the caller's own reads report what fails here
+	daemons, err := groupapi.OpenWith(cl.Dialer, seeds...)
+	if err == nil {
+		defer daemons.Close()
+		holds, _ = daemons.Holds(ctx, groups...)
+	}
+	return holds, true
 }
 
 // AskDenials returns the argument of groups.Description.SetDenials.

@@ -31,17 +31,6 @@ func SecurityText(s inspect.Security) string {
 	return strings.Join(append([]string{"--acls " + cmp.Or(s.ACLs, access.ModeOff)}, ListenerTexts(s)...), ", listener ")
 }
 
-// LagText shows a group's lag, with "+" if a part of it is unknown.
-func LagText(f *groups.Facts) string {
-	switch {
-	case f.LagPartial && f.Lag == nil:
-		return "unknown"
-	case f.LagPartial:
-		return fmt.Sprintf("%d+", *f.Lag)
-	}
-	return Or(f.Lag, "-")
-}
-
 // PrintShareHeading prints the first line about a share group.
 func PrintShareHeading(w io.Writer, d *groups.Description) {
 	if d.State == groups.StateUnknown {
@@ -52,19 +41,25 @@ func PrintShareHeading(w io.Writer, d *groups.Description) {
 }
 
 // PrintSharePartitions prints the table of a share group.
-func PrintSharePartitions(w io.Writer, d *groups.Description) {
+func PrintSharePartitions(w io.Writer, f *groups.Facts, now time.Time) {
 	fmt.Fprintln(w)
-	Row(w, "TOPIC", "PARTITION", "START", "LOG-END", "LAG", "MEMBERS", "IN-FLIGHT", "AGAIN", "GIVEN-UP", "HOLDER")
-	for _, r := range d.Partitions {
+	heads := []any{"TOPIC", "PARTITION", "START", "LOG-END", "LAG", "MEMBERS", "IN-FLIGHT", "AGAIN", "GIVEN-UP", "HOLDER"}
+	if AnyBehind(f.Description.Partitions) {
+		heads = append(heads, LagTimeHeading)
+	}
+	Row(w, heads...)
+	unread := UnreadByPartition(f.Progress)
+	for _, r := range f.Description.Partitions {
 		s, holder := r.Share, ""
 		if s.Oldest != nil {
 			holder = s.Oldest.Member
 		}
+		cells := []any{Cell(r.Topic), r.Partition, Or(r.Offset, "none"), Or(r.LogEnd, "-"), Or(r.Lag, "-"), len(s.Members), s.InFlight, s.Redelivered, s.GivenUp, Cell(holder),
+			LagTime(IsBehind(r.Lag), unread[safetext.Partition(r.Topic, r.Partition)], now)}
 		if r.OffsetUnknown || s.Error != "" {
-			Row(w, Cell(r.Topic), r.Partition, "unknown", Or(r.LogEnd, "-"), "-", len(s.Members), "-", "-", "-", "-")
-		} else {
-			Row(w, Cell(r.Topic), r.Partition, Or(r.Offset, "none"), Or(r.LogEnd, "-"), Or(r.Lag, "-"), len(s.Members), s.InFlight, s.Redelivered, s.GivenUp, Cell(holder))
+			cells = []any{Cell(r.Topic), r.Partition, "unknown", Or(r.LogEnd, "-"), "-", len(s.Members), "-", "-", "-", "-", "-"}
 		}
+		Row(w, cells[:len(heads)]...)
 	}
 }
 

@@ -137,6 +137,14 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 	if setAside {
 		heads = append(heads, "STANDING")
 	}
+	failing := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.Failing })
+	if failing {
+		heads = append(heads, "FAILING")
+	}
+	behind, unread := output.AnyBehind(d.Partitions), output.UnreadByPartition(f.Progress)
+	if behind {
+		heads = append(heads, output.LagTimeHeading)
+	}
 	output.Row(w, heads...)
 	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
 	for _, r := range d.Partitions {
@@ -158,6 +166,12 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 		}
 		if setAside {
 			cells = append(cells, r.Standing)
+		}
+		if failing {
+			cells = append(cells, output.YesNo(r.Failing))
+		}
+		if behind {
+			cells = append(cells, output.LagTime(output.IsBehind(r.Lag), unread[safetext.Partition(r.Topic, r.Partition)], now))
 		}
 		output.Row(w, cells...)
 	}

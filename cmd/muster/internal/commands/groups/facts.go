@@ -27,10 +27,11 @@ type lagFacts struct {
 	WaitsFor       []string              `json:"waits_for,omitempty"`
 	NeverCommitted int                   `json:"never_committed,omitempty"`
 	Records        *groupapi.ShareCounts `json:"records,omitempty"`
+	AtKafka        bool                  `json:"at_kafka,omitempty"`
 }
 
 func newLagFacts(f *groups.Facts) lagFacts {
-	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles, f.WaitsFor, f.NeverCommitted, f.Records}
+	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles, f.WaitsFor, f.NeverCommitted, f.Records, f.Description.AtKafka()}
 	if f.State == groups.StateUnknown {
 		out.Ownerless = nil
 	}
@@ -58,11 +59,12 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		if f.LastCommit != nil || f.Observed != nil {
 			text += ", " + last + " " + lastCommitText(f, now) + " ago"
 		}
-		output.Say(w, "%s", text)
+		output.Say(w, "%s", strings.Join(append([]string{text}, output.LagTimeClauses(f.Progress, now)...), "; "))
 	}
 	if f.Records != nil {
 		output.Say(w, "records: %s", f.Records.Text())
 	}
+	printRows(w, "failing", f, func(r *groups.Row) bool { return r.Failing })
 	printRows(w, never, f, (*groups.Row).NeverCommitted)
 	printRows(w, "no longer read, and not in the lag", f, func(r *groups.Row) bool { return r.Unsubscribed })
 	if len(f.WaitsFor) > 0 {
@@ -131,14 +133,16 @@ func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Ro
 	}
 }
 
-// stateText is the answer to whether a group needs an operator, or else its state. A pause or a drain
-// takes the place of a state that is in order.
+// stateText is the answer to whether a group needs an operator, or else its state. Clients at Kafka, a pause
+// or a drain take the place of a state that is in order.
 func stateText(f *groups.Facts) string {
 	switch {
 	case len(f.Reports()) > 0:
 		return stateNeedsYou
 	case len(f.WaitsFor) > 0:
 		return stateHeldUp
+	case f.Description.AtKafka():
+		return stateAtKafka
 	case (f.State == groups.StateStable || f.State == groups.StateEmpty) && len(f.Description.Placements) > 0:
 		return f.Description.Placements[0].Kind
 	}

@@ -38,7 +38,7 @@ type listedGroup struct {
 func listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "list groups with their state and lag",
-		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both.",
+		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both. It is at-kafka for a group whose clients read at Kafka itself.",
 		Flags: connect.TableFlags(
 			&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"},
 			&cli.StringSliceFlag{Name: "topic", Usage: "only groups that subscribe to `TOPIC,…` or have offsets there"},
@@ -77,6 +77,7 @@ func listGroups(c *cli.Context) error {
 			if len(found)+len(bad) == 0 && !known.Denied && !output.WantsData(c) {
 				output.Notice(c, "none yet: a group appears when a consumer joins or commits, as with muster consume --group NAME --topic TOPIC")
 			}
+			findAtKafka(ctx, c, cl, found)
 			list := make([]listedGroup, len(found))
 			for i := range found {
 				list[i] = newListedGroup(&found[i], known.Groups)
@@ -114,6 +115,34 @@ func listGroups(c *cli.Context) error {
 	})
 }
 
+// findAtKafka asks who has the groups without members, because their clients may read at Kafka itself.
+func findAtKafka(ctx context.Context, c *cli.Context, cl *connect.Client, found []groups.Surveyed) {
+	empty := map[string]*groups.Description{}
+	for _, s := range found {
+		if s.Facts.State == groups.StateEmpty {
+			empty[s.Facts.Group] = s.Facts.Description
+		}
+	}
+	names := slices.Sorted(maps.Keys(empty))
+	holds, inKafka := cl.AskHolds(ctx, names...)
+	if !inKafka {
+		return
+	}
+	var doubted []string
+	for _, name := range names {
+		h, answered := holds[name]
+		if answered {
+			empty[name].SetHold(h)
+		}
+		if failed := h.Problem != "" && !h.Known; failed || !answered {
+			doubted = append(doubted, safetext.Name(name))
+		}
+	}
+	if len(doubted) > 0 {
+		output.Notice(c, "these groups are empty at Muster, but their clients at Kafka are unknown: %s", safetext.List(doubted, output.ShownTroubles))
+	}
+}
+
 func newListedGroup(s *groups.Surveyed, known map[string]*groups.Facts) listedGroup {
 	o, f := &s.Overview, s.Facts
 	f.Adopt(known[o.Group])
@@ -135,25 +164,42 @@ func (g listedGroup) sortedLag() int64 {
 
 // printGroupList leads with the answer to "who needs me?".
 func printGroupList(w io.Writer, list []listedGroup, topicAsked, brief bool, now time.Time) {
-	heads := []any{"GROUP", "STATE", "MEMBERS", "LAG", "TREND", "LAST-COMMIT", "KIND", "OWNED", "IN-REGISTRY", "IN-TOPIC"}
-	if brief {
-		heads = heads[:5]
+	anyDone := slices.ContainsFunc(list, func(g listedGroup) bool { return output.DoneIn(g.facts.Progress, now) != "" })
+	row := func(cells ...any) {
+		if brief && !anyDone {
+			cells = cells[:len(cells)-1]
+		}
+		if brief {
+			cells = slices.Delete(cells, 5, 10) // from LAST-COMMIT to IN-TOPIC
+		}
+		output.Row(w, cells...)
 	}
-	output.Row(w, heads...)
+	row("GROUP", "STATE", "MEMBERS", "LAG", "TREND", "LAST-COMMIT", "KIND", "OWNED", "IN-REGISTRY", "IN-TOPIC", output.LagTimeHeading, "DONE-IN")
 	for _, g := range list {
-		cells := []any{output.Cell(g.Group), stateText(g.facts), output.Or(g.Members, "unknown"), output.LagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
-			g.facts.Kind, output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked)}
-		output.Row(w, cells[:len(heads)]...)
+		row(output.Cell(g.Group), stateText(g.facts), output.Or(g.Members, "unknown"), output.LagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
+			g.facts.Kind, output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked), g.lagTimeText(now), output.DoneIn(g.facts.Progress, now))
 	}
 }
 
 // printGroupCSV has the columns and values that programs rely on.
 func printGroupCSV(w io.Writer, list []listedGroup, topicAsked bool, now time.Time) {
-	output.Row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC", "KIND", "STATE", "LAG", "TREND", "LAST-COMMIT")
+	output.Row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC", "KIND", "STATE", "LAG", "TREND", "LAST-COMMIT", output.LagTimeHeading, "DONE-IN", "AT-KAFKA")
 	for _, g := range list {
 		output.Row(w, output.Cell(g.Group), output.Or(g.Members, "unknown"), output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked), g.facts.Kind, g.State,
-			output.LagText(g.facts), strings.ReplaceAll(string(g.Trend), " ", "-"), lastCommitText(g.facts, now))
+			output.LagText(g.facts), strings.ReplaceAll(string(g.Trend), " ", "-"), lastCommitText(g.facts, now), g.lagTimeText(now), output.DoneIn(g.facts.Progress, now), g.atKafkaText())
 	}
+}
+
+func (g listedGroup) lagTimeText(now time.Time) string {
+	return output.LagTime(output.IsBehind(g.facts.Lag) || g.facts.LagPartial, g.facts.OldestUnread, now)
+}
+
+// atKafkaText has no value unless Kafka has answered about the group.
+func (g listedGroup) atKafkaText() string {
+	if k := g.facts.Description.InKafka; k == nil || k.Error != nil && !k.Known {
+		return ""
+	}
+	return output.YesNo(g.AtKafka)
 }
 
 func (g listedGroup) topicOffsetsText(asked bool) string {

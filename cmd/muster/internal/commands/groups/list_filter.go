@@ -20,13 +20,16 @@ const (
 	stateHeldUp   = "held-up"
 )
 
+// stateAtKafka takes the place of the state empty while the group's clients read at Kafka itself.
+const stateAtKafka = "at-kafka"
+
 // stateSynonyms are the words of muster status and of the web page.
 var stateSynonyms = map[string]string{"unhealthy": stateNeedsYou, "blocked": stateHeldUp}
 
 func stateNames() (names []string) {
 	for _, s := range []groups.State{
 		groups.StateStable, groups.StateEmpty, groups.StateMoving, groups.StateOwnerless, groups.StateShared,
-		groups.StateRefused, groups.StateWaiting, groups.StateUnknown, groups.StateReserved, "paused", "drained", stateNeedsYou, stateHeldUp,
+		groups.StateRefused, groups.StateWaiting, groups.StateUnknown, groups.StateReserved, "paused", "drained", stateAtKafka, stateNeedsYou, stateHeldUp,
 	} {
 		names = append(names, string(s))
 	}
@@ -82,10 +85,15 @@ func (f listFilter) apply(c *cli.Context, all []listedGroup, incomplete bool) []
 	return list
 }
 
-// admitsState takes the state in the table, the one in JSON, and the kind of any placement.
+// admitsState takes the state in the table, the one in JSON, and the kind of any placement. A group at
+// Kafka does not count as empty, because it has not stopped.
 func (f listFilter) admitsState(g *groups.Facts) bool {
+	state := string(g.State)
+	if g.Description.AtKafka() {
+		state = stateAtKafka
+	}
 	placed := slices.ContainsFunc(g.Description.Placements, func(p groups.Placement) bool { return slices.Contains(f.states, p.Kind) })
-	return len(f.states) == 0 || placed || slices.Contains(f.states, stateText(g)) || slices.Contains(f.states, string(g.State))
+	return len(f.states) == 0 || placed || slices.Contains(f.states, stateText(g)) || slices.Contains(f.states, state)
 }
 
 func (f listFilter) admitsTopics(d *groups.Description) bool {

@@ -31,7 +31,7 @@ func printShareGroup(w io.Writer, f *groups.Facts, commands advice.Commands, now
 		output.Row(w, output.Cell(m.ID), output.Cell(strings.Join(slices.Sorted(maps.Keys(m.Subscription)), ",")), topicsText(m.Assigned, inCell),
 			output.Cell(m.Host), output.Cell(output.Or(m.ClientID, "-")), output.Age(m.Since, now))
 	}
-	output.PrintSharePartitions(w, d)
+	output.PrintSharePartitions(w, f, now)
 }
 
 // printDeadLetters lists the latest records that the group has given up.

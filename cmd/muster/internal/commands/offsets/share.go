@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -30,8 +31,13 @@ func showShareOffsets(ctx context.Context, c *cli.Context, cl *connect.Client, g
 		return err
 	}
 	return cl.WithBrokers(ctx, c, func(topic groups.Topic, logs groups.Logs) error {
-		d, bad, err := groups.DescribeWith(ctx, cl.Store, cl.Root, group, logs, topic)
-		cl.WarnOfGaps(c, bad)
+		var d *groups.Description
+		known, err := cl.WithObserved(ctx, group, func() (err error) {
+			var bad []error
+			d, bad, err = groups.DescribeWith(ctx, cl.Store, cl.Root, group, logs, topic)
+			cl.WarnOfGaps(c, bad)
+			return err
+		})
 		if err != nil {
 			return err
 		}
@@ -39,14 +45,22 @@ func showShareOffsets(ctx context.Context, c *cli.Context, cl *connect.Client, g
 			return fmt.Errorf("group %s is no longer a share group", safetext.Name(group))
 		}
 		f := d.Facts()
+		f.Adopt(known.Groups[group])
 		if f.LagPartial {
 			err = transfer.ErrIncomplete
 		}
 		out := map[string]any{"group": group, "share": true, "members": f.Members, "lag": f.Lag, "records": f.Records, "partitions": d.Partitions}
+		if f.OldestUnread != nil {
+			out["oldest_unread"], out["unread"] = f.OldestUnread, f.Unread
+		}
+		if f.CaughtUpAt != nil {
+			out["caught_up_at"] = f.CaughtUpAt
+		}
+		now := time.Now()
 		return errors.Join(err, output.Show(c, out, func(w io.Writer) {
 			output.PrintShareHeading(w, d)
-			output.Say(w, "lag %s", output.LagText(f))
-			output.PrintSharePartitions(w, d)
+			output.Say(w, "%s", strings.Join(append([]string{"lag " + output.LagText(f)}, output.LagTimeClauses(f.Progress, now)...), "; "))
+			output.PrintSharePartitions(w, f, now)
 		}))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -15,6 +16,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -149,8 +151,13 @@ func showLag(c *cli.Context) error {
 			return showShareOffsets(ctx, c, cl, group)
 		}
 		return cl.ReadStores(ctx, want, func(s connect.Stores) error {
-			l, bad, err := s.Lag(ctx, group, s.Logs(c))
-			cl.Warn(bad)
+			var l *transfer.Lag
+			known, err := cl.WithObserved(ctx, group, func() (err error) {
+				var bad []error
+				l, bad, err = s.Lag(ctx, group, s.Logs(c))
+				cl.Warn(bad)
+				return err
+			})
 			if l == nil {
 				return err
 			}
@@ -164,19 +171,36 @@ func showLag(c *cli.Context) error {
 				output.Notice(c, "the group has migrated, so the effective lag is that in the registry, except for consumers with offsets.storage=kafka")
 			}
 			noticeAll(c, l.Notes)
-			var facts any = l
+			var progress groups.Progress
+			if f := known.Groups[group]; f != nil && slices.ContainsFunc(l.Rows, isBehind) {
+				progress = f.Progress
+			}
+			timed := timedLag{l, progress.OldestUnread, progress.Unread, progress.CaughtUpAt}
+			var facts any = timed
 			if err != nil { // null for the total that is unknown
 				facts = struct {
-					*transfer.Lag
+					timedLag
 					InTopic *transfer.Total `json:"in_topic"`
-				}{Lag: l}
+				}{timedLag: timed}
 			}
-			return errors.Join(err, output.Show(c, facts, func(w io.Writer) { printLag(w, l, want) }))
+			return errors.Join(err, output.Show(c, facts, func(w io.Writer) { printLag(w, l, want, progress, time.Now()) }))
 		})
 	})
 }
 
-func printLag(w io.Writer, l *transfer.Lag, want transfer.Which) {
+// timedLag adds what a daemon has observed, which concerns the store that counts.
+type timedLag struct {
+	*transfer.Lag
+	OldestUnread *groups.Unread  `json:"oldest_unread,omitempty"`
+	Unread       []groups.Unread `json:"unread,omitempty"`
+	CaughtUpAt   *time.Time      `json:"caught_up_at,omitempty"`
+}
+
+func isBehind(r transfer.LagRow) bool {
+	return output.IsBehind(r.RegistryLag) || output.IsBehind(r.TopicLag)
+}
+
+func printLag(w io.Writer, l *transfer.Lag, want transfer.Which, progress groups.Progress, now time.Time) {
 	output.Say(w, "group %s, %s", safetext.Name(l.Group), safetext.Count(l.Members, "member"))
 	if want.Registry {
 		output.Say(w, "in the registry: %s", totalText(l.Registry, len(l.Rows)))
@@ -186,11 +210,24 @@ func printLag(w io.Writer, l *transfer.Lag, want transfer.Which) {
 	} else if want.Topic {
 		output.Say(w, "in the topic: %s", totalText(l.InTopic, len(l.Rows)))
 	}
+	if clauses := output.LagTimeClauses(progress, now); clauses != nil {
+		output.Say(w, "%s", strings.Join(clauses, "; "))
+	}
 	fmt.Fprintln(w)
-	output.Row(w, "TOPIC", "PARTITION", "BROKER", "LOG-END", "IN-REGISTRY", "IN-REGISTRY-LAG", "IN-TOPIC", "IN-TOPIC-LAG", "OWNER")
+	heads := []any{"TOPIC", "PARTITION", "BROKER", "LOG-END", "IN-REGISTRY", "IN-REGISTRY-LAG", "IN-TOPIC", "IN-TOPIC-LAG", "OWNER"}
+	if slices.ContainsFunc(l.Rows, isBehind) {
+		heads = append(heads, output.LagTimeHeading)
+	}
+	output.Row(w, heads...)
+	unread := output.UnreadByPartition(progress)
 	for _, r := range l.Rows {
-		output.Row(w, r.Topic, r.Partition, output.Or(r.Broker, "-"), output.Or(r.LogEnd, "-"), stored(r.Registry, want.Registry), output.Or(r.RegistryLag, "-"),
-			storedInTopic(r.InTopic, want.Topic, l.TopicError), output.Or(r.TopicLag, "-"), output.Cell(output.Or(r.Owner, "none")))
+		u := unread[safetext.Partition(r.Topic, r.Partition)]
+		// One store may be left behind, while the group has read everything by the other.
+		caughtUpInOne := r.RegistryLag != nil && r.TopicLag != nil && min(*r.RegistryLag, *r.TopicLag) <= 0
+		behind := isBehind(r) && (u != nil || !caughtUpInOne)
+		cells := []any{r.Topic, r.Partition, output.Or(r.Broker, "-"), output.Or(r.LogEnd, "-"), stored(r.Registry, want.Registry), output.Or(r.RegistryLag, "-"),
+			storedInTopic(r.InTopic, want.Topic, l.TopicError), output.Or(r.TopicLag, "-"), output.Cell(output.Or(r.Owner, "none")), output.LagTime(behind, u, now)}
+		output.Row(w, cells[:len(heads)]...)
 	}
 }
 
