@@ -91,9 +91,9 @@ func (p *pageRun) watchMembersChange() {
 	w.shows("#picture tbody tr", `^orders 4(–5)? .*node-3 <?[\d.]+ m?s node-2$`)
 
 	p.members["node-2"].signal(syscall.SIGTERM)
-	w.shows("#moves li", `\A\S+ node-2 left .*from node-2 to node-1, paused `)
+	w.shows("#moves li", `\A\S+ node-2 left .*from node-2 to node-1, gap of `)
 	p.join("node-4")
-	w.shows("#moves li", `\A\S+ node-4 joined .*from node-1 to node-4, paused `)
+	w.shows("#moves li", `\A\S+ node-4 joined .*from node-1 to node-4, gap of `)
 	if text := w.text("body"); strings.Contains(text, "deleted") {
 		p.t.Errorf("nobody deleted a key, but the page says: %s", text)
 	}

@@ -47,6 +47,10 @@ type placementRow struct {
 	Since int64  `json:"since"`
 }
 
+func newPlacementRow(p groups.Placement) placementRow {
+	return placementRow{p.Kind, text(p.Text()), millis(p.Since)}
+}
+
 type memberRow struct {
 	ID         name   `json:"id"`
 	Label      text   `json:"label"`
@@ -61,6 +65,7 @@ type memberRow struct {
 	Lag        *int64 `json:"lag"`
 	Since      int64  `json:"since"`
 	Stalled    bool   `json:"stalled,omitempty"`
+	Failing    int    `json:"failing,omitempty"` // partitions
 	Command    string `json:"command"`
 }
 
@@ -79,6 +84,11 @@ type partitionRow struct {
 
 	NeverCommitted bool `json:"neverCommitted,omitempty"`
 	Unsubscribed   bool `json:"unsubscribed,omitempty"`
+
+	Unread  *unread `json:"unread,omitempty"`
+	Slowest bool    `json:"slowest,omitempty"` // in a group that is falling behind
+	Failing bool    `json:"failing,omitempty"`
+	Failure text    `json:"failure,omitempty"`
 
 	Waits    int64 `json:"waits,omitempty"`    // since when the transaction that it waits for is open
 	Producer text  `json:"producer,omitempty"` // of that transaction
@@ -116,6 +126,7 @@ func (v *groupView) render(o *groups.Observation, f *frame) {
 	d := cmp.Or(g.Description, &groups.Description{})
 	labels := labelMembers(d, g.Moves)
 	single(f, "head", v.head(g, d))
+	single(f, "plot", drawPlot(g.LagHistory))
 	f.list("members", v.members(g, d, labels))
 	f.list("partitions", v.partitions(g, d, labels))
 	if old == nil || !reflect.DeepEqual(old.Moves, g.Moves) || !slices.EqualFunc(orZero(old.Description).Partitions, d.Partitions, sameOwner) {
@@ -134,7 +145,7 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
 	h.InKafka, h.Records = text(orZero(d.InKafka).Summary), g.Records
 	for _, p := range d.Placements {
-		h.Placements = append(h.Placements, placementRow{p.Kind, text(p.Text()), millis(p.Since)})
+		h.Placements = append(h.Placements, newPlacementRow(p))
 	}
 	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, orZero(d.Share).Problem, d.TopicError} {
 		if note != nil {
@@ -176,7 +187,7 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
 			Address: name(m.Address), Reserved: m.Reserved, Drained: m.Drained,
-			Client: client, Stalled: stalled[m.ID], Command: command}})
+			Client: client, Stalled: stalled[m.ID], Failing: m.Failing, Command: command}})
 	}
 	return rows
 }
@@ -185,6 +196,10 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 	stalls := map[partition]groups.Stall{}
 	for _, s := range g.Stalls {
 		stalls[partition{s.Topic, s.Partition}] = s
+	}
+	unread := map[partition]*groups.Unread{}
+	for i, u := range g.Unread {
+		unread[partition{u.Topic, u.Partition}] = &g.Unread[i]
 	}
 	arrivals := lastHandovers(g.Moves) // a coordinator does not say since when a member has a partition
 	var rows []row
@@ -195,6 +210,9 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
 		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		r.Unread = newUnread(unread[partition{p.Topic, p.Partition}])
+		r.Slowest = g.Slowest != nil && g.Slowest.Topic == p.Topic && g.Slowest.Partition == p.Partition
+		r.Failing, r.Failure = p.Failing, text(p.Failure)
 		if p.Standing == groups.StandingPaused || p.Standing == groups.StandingReserved {
 			r.SetAside, r.Problem = r.Problem, ""
 		}

@@ -1,7 +1,9 @@
 package page
 
 import (
+	"encoding/json"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -14,4 +16,29 @@ func TestGroupViewShowsPlacementsAsNoProblem(t *testing.T) {
 	frame := follow(t, newSite(Sources{Observer: observe(d.Facts())}), "group=g")()
 	wantIn(t, frame, `"placed":"paused, drained"`, `"what":"t, by ops: bad record"`, `"address":"node-a:80"`, `"drained":true`,
 		`"since":0,"setAside":"paused by an operator"`)
+}
+
+func TestPlotBeginsWithTheFirstKnownLag(t *testing.T) {
+	at := time.UnixMilli
+	if p := drawPlot([]groups.LagPoint{{Time: at(1)}}); p != nil {
+		t.Errorf("an unknown lag is drawn: %+v", p)
+	}
+	got, _ := json.Marshal(drawPlot([]groups.LagPoint{{Time: at(1)}, {Time: at(2), Lag: new(int64(0))}, {Time: at(3)}}))
+	if want := `{"points":[{"time":2,"lag":0},{"time":3,"lag":null}]}`; string(got) != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestRowsTellFailingWorkAndLagInTime(t *testing.T) {
+	d := &groups.Description{Partitions: []groups.Row{{Topic: "t"}, {Topic: "t", Partition: 1, Failing: true, Failure: "exit status 1"}}}
+	f := d.Facts()
+	f.Unread = []groups.Unread{{Topic: "t", Since: time.UnixMilli(7), AtLeast: true}}
+	rows := (&groupView{site: &site{}}).partitions(f, d, nil)
+	waiting, failing := rows[0].value.(partitionRow), rows[1].value.(partitionRow)
+	if orZero(waiting.Unread) != (unread{7, true}) || waiting.Failing {
+		t.Errorf("%+v", waiting)
+	}
+	if !failing.Failing || failing.Failure != "exit status 1" || failing.Unread != nil {
+		t.Errorf("%+v", failing)
+	}
 }

@@ -1,6 +1,7 @@
 package page
 
 import (
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -51,7 +52,34 @@ type groupRow struct {
 	Troubles       []troubleRow `json:"troubles"`
 	WaitsFor       text         `json:"waitsFor,omitempty"` // the subjects of the cluster's troubles that hold it up
 	NeverCommitted bool         `json:"neverCommitted,omitempty"`
+	AtKafka        bool         `json:"atKafka,omitempty"`
+	Unread         *unread      `json:"unread,omitempty"`
+	CaughtUpAt     int64        `json:"caughtUpAt,omitempty"`
 	Command        string       `json:"command"`
+}
+
+// unread tells since when the oldest unread record has waited.
+type unread struct {
+	Since   int64 `json:"since"`
+	AtLeast bool  `json:"atLeast,omitempty"`
+}
+
+// newUnread returns nil for nil.
+func newUnread(u *groups.Unread) *unread {
+	if u == nil {
+		return nil
+	}
+	return &unread{millis(&u.Since), u.AtLeast}
+}
+
+// maxPlacements is how many pauses, drains and reserved places the overview lists.
+const maxPlacements = 200
+
+// groupPlacementRow is a placementRow in the overview.
+type groupPlacementRow struct {
+	ID   string `json:"id"`
+	Name name   `json:"name"`
+	placementRow
 }
 
 type troubleRow struct {
@@ -85,6 +113,23 @@ func (v *overview) render(o *groups.Observation, f *frame) {
 	}
 	v.rendered = byName
 	f.list("groups", rows)
+	f.list("placements", listPlacements(o.Groups))
+}
+
+// listPlacements orders them by the names of their groups, so that they keep their places.
+func listPlacements(all []*groups.Facts) (rows []row) {
+	placed := slices.DeleteFunc(slices.Clone(all), func(g *groups.Facts) bool { return g.Description == nil || len(g.Description.Placements) == 0 })
+	slices.SortFunc(placed, func(a, b *groups.Facts) int { return strings.Compare(a.Group, b.Group) })
+	for _, g := range placed {
+		id := url.QueryEscape(g.Group)
+		for i, p := range g.Description.Placements {
+			if len(rows) == maxPlacements {
+				return rows
+			}
+			rows = append(rows, row{fmt.Sprint(id, "/", i), groupPlacementRow{id, name(g.Group), newPlacementRow(p)}})
+		}
+	}
+	return rows
 }
 
 // isNews reports whether more has changed than lag and commits. old may be nil.
@@ -93,7 +138,7 @@ func isNews(old, g *groups.Facts) bool {
 		return old == nil
 	}
 	return old.State != g.State || old.Members != g.Members || old.Owned != g.Owned || (old.Lag == nil) != (g.Lag == nil) ||
-		placed(old) != placed(g) || !slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
+		atKafka(old) != atKafka(g) || placed(old) != placed(g) || !slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
 		!slices.EqualFunc(old.Troubles, g.Troubles, func(a, b groups.Trouble) bool { return a.Kind == b.Kind })
 }
 
@@ -103,7 +148,8 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 		Topics: []name{}, LastCommit: millis(g.LastCommit), Observed: millis(g.Observed), Migration: text(g.Migration),
 		Troubles: []troubleRow{}, WaitsFor: text(strings.Join(g.WaitsFor, ", ")), NeverCommitted: g.NeverCommitted > 0,
 		Command: s.commands.On("groups describe", g.Group)}
-	r.Placed = placed(g)
+	r.Placed, r.AtKafka = placed(g), atKafka(g)
+	r.Unread, r.CaughtUpAt = newUnread(g.OldestUnread), millis(g.CaughtUpAt)
 	for _, t := range g.Topics {
 		r.Topics = append(r.Topics, name(t.Topic))
 	}
@@ -115,6 +161,8 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 	}
 	return r
 }
+
+func atKafka(g *groups.Facts) bool { return g.Description != nil && g.Description.AtKafka() }
 
 // placed names the kinds of a group's placements that its state does not tell.
 func placed(g *groups.Facts) string {

@@ -16,17 +16,35 @@ export function setClock(time, root) {
   now = time;
   if (sameStep) return;
   for (const element of root.querySelectorAll('[data-since]:not([data-asleep] *)')) {
-    fill(element, ageText(Number(element.getAttribute('data-since')), element.hasAttribute('data-ago')));
+    fill(element, ageText(Number(element.getAttribute('data-since')), /** @type {Form} */ (element.getAttribute('data-form'))));
+  }
+}
+
+export function currentTime() {
+  return now;
+}
+
+/** @typedef {'age' | 'ago' | 'least' | 'left'} Form */
+
+/**
+ * @param {number} time
+ * @param {Form} form
+ */
+function ageText(time, form) {
+  switch (form) {
+    case 'ago': return now - time < 10_000 ? 'just now' : `${age(now - time)} ago`;
+    case 'least': return now - time < ageStepMs ? 'unknown' : `at least ${age(now - time, Math.floor)}`;
+    case 'left': return age(Math.max(time - now, ageStepMs));
+    default: return age(now - time);
   }
 }
 
 /**
  * @param {number} time
- * @param {boolean} ago
+ * @param {Form} form
  */
-function ageText(time, ago) {
-  if (!ago) return age(now - time);
-  return now - time < 10_000 ? 'just now' : `${age(now - time)} ago`;
+function ticking(time, form) {
+  return h('span', { class: 'age', 'data-since': time, 'data-form': form }, ageText(time, form));
 }
 
 /**
@@ -34,7 +52,7 @@ function ageText(time, ago) {
  * @param {number} time
  */
 export function since(time) {
-  return time ? h('span', { class: 'age', 'data-since': time }, ageText(time, false)) : '–';
+  return time ? ticking(time, 'age') : '–';
 }
 
 /**
@@ -42,7 +60,23 @@ export function since(time) {
  * @param {number} time
  */
 export function ago(time) {
-  return h('span', { class: 'age', 'data-since': time, 'data-ago': '' }, ageText(time, true));
+  return ticking(time, 'ago');
+}
+
+/**
+ * "at least 4 min"
+ * @param {number} time
+ */
+export function atLeastSince(time) {
+  return ticking(time, 'least');
+}
+
+/**
+ * "4 min", for a time to come
+ * @param {number} time
+ */
+export function until(time) {
+  return ticking(time, 'left');
 }
 
 /**

@@ -57,13 +57,18 @@ export function draw(node, child) {
     else node = document.createTextNode(child || '');
   } else {
     const reuse = typeof old === 'object' && old.tag === child.tag;
-    const element = reuse ? /** @type {Element} */ (node) : document.createElement(child.tag);
+    const element = reuse ? /** @type {Element} */ (node) : create(child.tag);
     setAttributes(element, reuse ? old.attributes : {}, child.attributes);
     fill(element, ...child.children);
     node = element;
   }
   drawn.set(node, child);
   return node;
+}
+
+/** @param {string} tag */
+function create(tag) {
+  return tag === 'svg' || tag === 'path' ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);
 }
 
 /**

@@ -33,18 +33,19 @@ export function timeOfDay(time, now) {
 /**
  * Writes an age in one unit.
  * @param {number} ms
+ * @param {(n: number) => number} [round] for hours and days
  */
-export function age(ms) {
+export function age(ms, round = Math.round) {
   const s = Math.floor(ms / ageStepMs) * (ageStepMs / 1000);
   if (s <= 0) return `<${ageStepMs / 1000} s`;
   if (s < 60) return `${s} s`;
   if (s < 100 * 60) return `${Math.floor(s / 60)} min`;
-  if (s < 48 * 3600) return `${Math.round(s / 3600)} h`;
-  return `${Math.round(s / 86400)} d`;
+  if (s < 48 * 3600) return `${round(s / 3600)} h`;
+  return `${round(s / 86400)} d`;
 }
 
 /**
- * Writes the length of a pause.
+ * Writes the length of a gap.
  * @param {number} ms
  */
 export function duration(ms) {

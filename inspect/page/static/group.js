@@ -8,9 +8,11 @@ import { count, duration, number } from './format.js';
 import { List } from './list.js';
 import { migration } from './migration.js';
 import {
-  cell, commandCell, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lastCommit, member, rowHead, status, trouble,
+  cell, commandCell, doneIn, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, member, placement, rowHead,
+  stateName, status, trouble,
 } from './parts.js';
 import { renderPicture } from './picture.js';
+import { renderPlot } from './plot.js';
 
 /** @typedef {import('./types.js').Partition} Partition */
 
@@ -43,7 +45,7 @@ export function readAddress() {
 /** Empties the view for another group. */
 export function clear() {
   for (const list of [members, partitions, moves]) list.clear();
-  for (const id of ['group-state', 'group-head', 'migration', 'picture']) fill(byId(id));
+  for (const id of ['group-state', 'group-head', 'migration', 'plot', 'picture']) fill(byId(id));
   fill(byId('group-name'), 'Reading the group…');
   show(byId('group-body'), false);
   forgetHues();
@@ -66,13 +68,15 @@ export function render(store) {
   fill(byId('offset-head'), share ? 'Start' : 'Offset');
   fill(byId('held-head'), share ? 'In flight' : 'Held for');
   const compare = orders.get(order.value) ?? (() => 0);
-  members.update(store.list('members').sort(([, a], [, b]) => Number(!a.stalled) - Number(!b.stalled)));
+  members.update(store.list('members').sort(([, a], [, b]) => Number(isNeedy(b)) - Number(isNeedy(a))));
   partitions.update(store.list('partitions').sort(([, a], [, b]) => compare(a, b)));
   moves.update(store.list('moves'));
   renderPicture(store.single('picture'));
+  renderPlot(store.single('plot'));
   const note = (/** @type {'members' | 'partitions' | 'moves'} */ name, /** @type {string} */ text) =>
     fill(byId(`no-${name}`), store.list(name).length === 0 && text);
-  note('members', g.state === 'unknown' ? 'The members are unknown, because the coordinator does not answer.' : 'No consumer is running in this group.');
+  note('members', g.state === 'unknown' ? 'The members are unknown, because the coordinator does not answer.'
+    : g.atKafka ? 'The group has no members at Muster. Its clients read at Kafka itself.' : 'No consumer is running in this group.');
   note('partitions', 'The group has no partitions and no offsets.');
   note('moves', g.lastMove ? 'Reading the moves…' : 'No move is on record.');
 }
@@ -89,14 +93,15 @@ function unknownGroup() {
 function facts(g, head) {
   const fact = (/** @type {string} */ name, /** @type {import('./dom.js').Child[]} */ ...value) => h('div', '', h('dt', '', name), h('dd', '', ...value));
   return [
-    h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && g.state].filter(Boolean).join(' · '), copyButton(g.command)),
+    h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && stateName(g)].filter(Boolean).join(' · '), copyButton(g.command)),
     g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
     g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is blocked by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
       fact('Members', groupMembers(g)),
       fact(g.kind === 'share' ? 'Partitions assigned' : 'Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
-      fact('Trend', groupTrend(g) || '–'),
+      fact('Oldest unread record', lagTime(g) || '–'),
+      fact('Trend', groupTrend(g) || '–', doneIn(g)),
       fact(g.kind === 'share' ? 'Last acknowledged' : 'Last commit', lastCommit(g)),
       ...(head.records ? [
         fact('In flight', number(head.records.in_flight)),
@@ -104,21 +109,27 @@ function facts(g, head) {
         fact('Dead-lettered', number(head.records.given_up)),
       ] : [])),
     head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
-    ...(head.placements ?? []).map((p) => h('p', 'remark', status('idle', p.kind, p.since > 0 && ' for ', p.since > 0 && since(p.since), `: ${p.what}`))),
+    ...(head.placements ?? []).map((p) => h('p', 'remark', status('idle', ...placement(p)))),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
   ];
 }
 
+/** @param {import('./types.js').Member | Partition} row */
+function isNeedy(row) {
+  return Boolean(row.stalled || row.failing);
+}
+
 /** @param {import('./types.js').Member} m */
 function memberRow(m) {
-  return h('tr', m.stalled ? 'needy' : '',
+  return h('tr', isNeedy(m) ? 'needy' : '',
     rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
       m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
       !!m.reserved && h('span', 'detail', status('idle', 'reserved')),
       !!m.drained && h('span', 'detail', status('idle', 'drained')),
+      m.failing !== undefined && h('span', 'detail', status('bad', `failing on ${count(m.failing, 'partition')}`)),
       !!m.stalled && h('span', 'detail', status('bad', 'stalled'))),
-    cell('host', 'name', m.host || '–', m.address !== undefined && h('span', 'detail name', m.address)),
+    cell('host', 'name', m.host ? h('span', 'word', m.host) : '–', m.address !== undefined && h('span', 'detail name', h('span', 'word', m.address))),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
     cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),
     cell('age', 'num', since(m.since)),
@@ -127,7 +138,7 @@ function memberRow(m) {
 
 /** @param {Partition} p */
 function isTroubled(p) {
-  return Boolean(p.stalled || p.overdue || p.problem) || (p.lag ?? 0) < 0;
+  return isNeedy(p) || Boolean(p.slowest || p.overdue || p.problem) || (p.lag ?? 0) < 0;
 }
 
 /** @param {Partition} p */
@@ -138,13 +149,17 @@ function partitionRow(p) {
         : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
           : p.neverCommitted ? status('idle', p.share ? 'never fetched' : 'never committed')
             : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
-  return h('tr', p.stalled ? 'needy' : '',
-    rowHead(`${p.topic} ${p.partition}`),
-    cell('', 'state', ...readers(p), problem && h('span', 'detail', problem),
+  return h('tr', isNeedy(p) ? 'needy' : '',
+    rowHead(h('span', 'word', `${p.topic} ${p.partition}`)),
+    cell('', 'state', ...readers(p),
+      !!p.failing && h('span', 'detail', status('bad', p.failure ? `failing: ${p.failure}` : 'failing')),
+      !!p.slowest && h('span', 'detail', status('warn', 'falls behind most')),
+      problem && h('span', 'detail', problem),
       p.setAside !== undefined && h('span', 'detail', status('idle', p.setAside))),
     cell(p.share ? 'start' : 'offset', 'num', number(p.offset)),
     cell('log end', 'num', number(p.end)),
     cell('lag', p.lag ? 'num strong' : 'num', number(p.lag)),
+    cell('lag time', 'num', lagTime(p)),
     p.share ? cell('in flight', 'num', number(p.share.records?.in_flight ?? null)) : cell('held for', 'num', p.owner ? since(p.since) : '–'),
     commandCell(p.command));
 }
@@ -171,7 +186,7 @@ function moveItem(m) {
     h('div', '',
       h('p', 'cause', m.cause),
       ...m.handovers.map(handover),
-      m.more > 0 && h('p', '', `And ${count(m.more, 'more handover')}`, m.pause !== null && `; the longest pause was ${duration(m.pause)}`, '.'),
+      m.more > 0 && h('p', '', `And ${count(m.more, 'more handover')}`, m.pause !== null && `; the longest gap was ${duration(m.pause)}`, '.'),
       m.partial && h('p', '', 'The history has only a part of this move.')),
     copyButton(m.command));
 }
@@ -183,5 +198,5 @@ function handover({ partitions, from, to, pause }) {
     : !to ? [' left ', name(from), ' and had no owner']
       : !from ? [' to ', name(to)]
         : [' from ', name(from), ' to ', name(to)];
-  return h('p', '', partitions, ...words, pause !== null && ', ', pause !== null && h('span', 'paused', `paused ${duration(pause)}`));
+  return h('p', '', partitions, ...words, pause !== null && ', ', pause !== null && h('span', 'gap', `gap of ${duration(pause)}`));
 }

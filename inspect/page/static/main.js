@@ -74,7 +74,8 @@ function receive(next) {
 
 /** @param {import('./types.js').Frame} f */
 function verdict(f) {
-  return JSON.stringify([f.groups, f.needy, f.waiting, f.causes, f.unknown, f.cutover]);
+  const plotStep = view === 'group' && Math.floor(f.now / 15_000); // the plot moves on while the lag stands still
+  return JSON.stringify([plotStep, f.groups, f.needy, f.waiting, f.causes, f.unknown, f.cutover]);
 }
 
 function render() {

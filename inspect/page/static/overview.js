@@ -5,7 +5,9 @@ import { ago } from './clock.js';
 import { byId, fill, h, show } from './dom.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
-import { cell, commandCell, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lastCommit, rowHead, trouble } from './parts.js';
+import {
+  cell, commandCell, doneIn, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, placement, rowHead, stateName, status, trouble,
+} from './parts.js';
 
 /** @typedef {import('./types.js').Group} Group */
 
@@ -26,6 +28,7 @@ const filter = /** @type {HTMLInputElement} */ (byId('filter'));
 const sort = /** @type {HTMLSelectElement} */ (byId('sort'));
 const sortButtons = document.querySelectorAll('[data-sort]');
 const cards = new List('needy', card);
+const placements = new List('placements', placementItem, maxCards);
 const table = new List('groups', row);
 
 // Drawing hundreds of rows costs more than all the rest, so the table ends a little below the
@@ -110,6 +113,7 @@ export function render(store, frame) {
   fill(byId('unknown'), ...(frame.unknown ?? []).map((text) => h('p', '', sentence(text))));
   cards.update(noQuorum ? [] : needy.slice(0, maxCards));
   fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "unhealthy" in the list.`);
+  placements.update(store.list('placements'));
   show(byId('all'), all.length > 0);
   fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
     frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
@@ -144,7 +148,7 @@ function drawRows() {
  * @param {string[]} words
  */
 function matches(g, words) {
-  const text = [g.name, g.state, g.placed ?? '', g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
+  const text = [g.name, stateName(g), g.placed ?? '', g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 
@@ -164,6 +168,11 @@ function card(g) {
   return h('li', 'card', ...g.troubles.map((t) => trouble(groupLink(g.id, g.name), t)));
 }
 
+/** @param {import('./types.js').GroupPlacement} p */
+function placementItem(p) {
+  return h('li', '', status('idle', groupLink(p.id, p.name), ', ', ...placement(p)));
+}
+
 /** @param {Group} g */
 function row(g) {
   return h('tr', g.troubles.length ? 'needy' : '',
@@ -172,7 +181,8 @@ function row(g) {
     cell('members', 'num', groupMembers(g)),
     cell('owned', 'num', groupOwned(g)),
     cell('lag', g.lag ? 'num strong' : 'num', groupLag(g)),
-    cell('', g.lag ? '' : 'quiet', groupTrend(g)),
+    cell('lag time', 'num', lagTime(g)),
+    cell('', g.lag ? 'trend' : 'trend quiet', groupTrend(g), doneIn(g)),
     cell('last commit', '', lastCommit(g)),
     g.lastMove ? cell('last move', 'cause', ago(g.lastMove), ' ', h('span', { class: 'quiet', title: g.lastCause }, g.lastCause)) : cell('', 'cause'),
     commandCell(g.command));

@@ -1,6 +1,6 @@
 // Pieces that several views share.
 
-import { ago, at, since } from './clock.js';
+import { ago, at, atLeastSince, since, until } from './clock.js';
 import { commandLine, copyButton } from './copy.js';
 import { h } from './dom.js';
 import { number } from './format.js';
@@ -51,12 +51,40 @@ export function groupState(g) {
   if (g.troubles.length) return status('bad', 'unhealthy');
   if (g.waitsFor) return status('warn', 'blocked');
   const atRest = g.state === 'empty' || g.state === 'reserved';
-  return status(g.state === 'stable' ? 'good' : atRest ? 'idle' : 'warn', g.placed ? `${g.state}, ${g.placed}` : g.state);
+  return status(g.state === 'stable' ? 'good' : atRest ? 'idle' : 'warn', g.placed ? `${stateName(g)}, ${g.placed}` : stateName(g));
+}
+
+/** @param {Group} g */
+export function stateName(g) {
+  return g.atKafka ? 'at Kafka' : g.state;
 }
 
 /** @param {Group} g */
 export function groupTrend(g) {
   return g.trend || (g.neverCommitted ? 'never committed' : '');
+}
+
+/** @param {Group} g */
+export function doneIn(g) {
+  return g.caughtUpAt !== undefined && h('span', 'detail', 'done in about ', until(g.caughtUpAt));
+}
+
+/**
+ * How long the oldest unread record of a group or partition has waited.
+ * @param {{lag: import('./types.js').Amount, lagPartial?: boolean, unread?: import('./types.js').Unread}} of
+ */
+export function lagTime({ lag, lagPartial, unread }) {
+  if (unread) return unread.atLeast ? atLeastSince(unread.since) : since(unread.since);
+  return lagPartial || (lag ?? 0) > 0 ? 'unknown' : '';
+}
+
+/**
+ * "paused for 3 h: orders:7, by ops"
+ * @param {import('./types.js').Placement} p
+ * @returns {Child[]}
+ */
+export function placement(p) {
+  return [p.kind, p.since > 0 && ' for ', p.since > 0 && since(p.since), `: ${p.what}`];
 }
 
 /** @param {Group} g */
@@ -93,6 +121,7 @@ export function trouble(subject, t) {
   return h('div', 'trouble',
     h('p', 'what', status('bad', subject, ` ${t.what}`)),
     t.since > 0 && h('p', 'when', 'since ', at(t.since), ...age),
+    h('p', 'tag', t.kind),
     h('p', 'why', t.why),
     commandLine(t.command));
 }

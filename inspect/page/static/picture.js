@@ -13,7 +13,7 @@ export function renderPicture(picture) {
   show(byId('picture-section'), picture !== undefined);
   if (!picture || picture === drawn) return;
   drawn = picture;
-  fill(byId('picture-note'), 'one column for each move; stripes mark a pause',
+  fill(byId('picture-note'), 'one column for each move; stripes mark a gap between owners',
     picture.omitted > 0 && `; ${count(picture.omitted, 'partition')} that moved less recently not shown`);
   fill(byId('picture'), h('table', { 'aria-labelledby': 'picture-title' },
     h('thead', '', h('tr', '', h('th', { scope: 'col' }, 'Partitions'), ...picture.columns.map(column))),
@@ -28,13 +28,13 @@ function trackHead({ topic, numbers }) {
 
 /** @param {{time: number, cause: string}} c */
 function column({ time, cause }) {
-  return h('th', { scope: 'col', title: cause || false }, time ? at(time) : 'Before', ' ', h('span', 'clip', cause.replace(/ \(.*\)$/, '')));
+  return h('th', { scope: 'col', title: cause || false }, time ? at(time) : 'Before', ' ', h('span', 'clip', cause.replace(/( \(.*\))?(, on host [^ ;]+)?$/, '')));
 }
 
 /** @param {import('./types.js').Bar} b */
 function bar({ owner, columns, pause, untimed }) {
   return h('td', { colspan: columns }, h('div', 'span',
-    untimed === true && h('span', { class: 'pause', role: 'img', 'aria-label': 'paused for an unknown time, then' }, '?'),
-    !untimed && pause !== null && h('span', { class: 'pause', role: 'img', 'aria-label': `paused ${duration(pause)}, then` }, duration(pause)),
+    untimed === true && h('span', { class: 'pause', role: 'img', 'aria-label': 'a gap of unknown length, then' }, '?'),
+    !untimed && pause !== null && h('span', { class: 'pause', role: 'img', 'aria-label': `a gap of ${duration(pause)}, then` }, duration(pause)),
     h('span', owner && owner !== '(unknown)' ? `owner ${hue(owner)}` : 'owner nobody', h('span', 'name', owner || 'nobody'))));
 }
