@@ -11,20 +11,37 @@ import (
 // notices holds the connection through which a daemon on this host notices the death of the
 // process. All members of a View share it.
 type notices struct {
-	mu     sync.Mutex
-	client *vigil.Client // nil until a member asks for it and the cluster has an id
+	mu        sync.Mutex
+	clusterID string        // empty until it has been read
+	client    *vigil.Client // nil until a member asks for it and the cluster has an id
 }
 
 // watcher returns the shared client, and creates it on first use. It returns nil if the
 // registry has no cluster id, and so no daemon. The member's death is then noticed only when
 // its lease expires.
 func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
+	id := v.clusterID(ctx, m)
+	if id == "" {
+		return nil
+	}
 	n := &v.notices
 	n.mu.Lock()
-	client := n.client
+	defer n.mu.Unlock()
+	if n.client == nil {
+		n.client = vigil.Ask(vigil.ClientOptions{ClusterID: id, Logger: m.log})
+	}
+	return n.client
+}
+
+// clusterID returns the registry's id, or "" if it has none. A member that no daemon watches reads it too,
+// because the store learns it from that read, and then recognizes the registry after a restore.
+func (v *View) clusterID(ctx context.Context, m *Membership) string {
+	n := &v.notices
+	n.mu.Lock()
+	id := n.clusterID
 	n.mu.Unlock()
-	if client != nil {
-		return client
+	if id != "" {
+		return id
 	}
 	// Read without holding mu, or the View's other members would wait for the registry too.
 	ctx, cancel := context.WithTimeout(ctx, m.patience())
@@ -32,14 +49,12 @@ func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 	kv, _, err := registry.GetKey(ctx, m.store, v.root.ClusterID())
 	if err != nil || kv == nil {
 		m.log.Debug("no daemon watches this process: the cluster has no id", "error", err)
-		return nil
+		return ""
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.client == nil {
-		n.client = vigil.Ask(vigil.ClientOptions{ClusterID: string(kv.Value), Logger: m.log})
-	}
-	return n.client
+	n.clusterID = string(kv.Value)
+	return n.clusterID
 }
 
 func (n *notices) close() {

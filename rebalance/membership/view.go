@@ -136,6 +136,8 @@ func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
 	var watcher *vigil.Client
 	if m.cfg.Watched {
 		watcher = view.watcher(ctx, m)
+	} else {
+		view.clusterID(ctx, m)
 	}
 	seated := m.post(func() {
 		m.seat, m.vigil = s, watcher

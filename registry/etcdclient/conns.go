@@ -34,6 +34,7 @@ type conn struct {
 	reach    context.CancelFunc
 	secrets  *tls.Config     // nil without TLS files
 	isMember atomic.Bool     // checkMember has passed
+	greeted  atomic.Int64    // the revision that checkMember has seen
 	ctx      context.Context // for streams: ends when the Store turns away
 	leave    context.CancelFunc
 	calls    context.Context // for calls: ends soon after that
@@ -111,6 +112,7 @@ type conns struct {
 
 	renewing sync.Mutex // one at a time
 	findings findings
+	identity identity
 
 	watches atomic.Int64 // that are running and not quiet
 	renews  atomic.Bool  // a session has used the Store
@@ -310,7 +312,7 @@ func (m *conns) run(f *failover) {
 				if e.conn != nil && e.conn.ctx.Err() != nil && e.answer.endpoint == m.current.endpoint {
 					// It was asked on a connection that was replaced meanwhile.
 					c := m.current
-					m.work.Go(func() { m.ask(c.endpoint, c) })
+					m.work.Go(func() { m.ask(c.endpoint, c, false) })
 					continue
 				}
 				in.answer = e.answer
@@ -325,11 +327,13 @@ func (m *conns) run(f *failover) {
 		}
 		in.late, in.reached, in.renewed = e.late, e.reached, e.renewed
 		f.quiet = m.watches.Load() == 0
+		f.lineage = m.identity.lineage()
 		act := f.step(time.Since(m.began), in)
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
 			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "reason", m.doubt())
 			m.turnTo(c, act.slack)
+			m.identity.revision.Store(f.lineage.revision)
 		}
 		if act.elected {
 			m.elected(act.slack)
@@ -349,7 +353,8 @@ func (m *conns) run(f *failover) {
 			if endpoint == m.current.endpoint {
 				c = m.current
 			}
-			m.work.Go(func() { m.ask(endpoint, c) })
+			identify := f.suspects[endpoint]
+			m.work.Go(func() { m.ask(endpoint, c, identify) })
 		}
 		wake.Reset(act.wake)
 	}
@@ -387,8 +392,8 @@ func (m *conns) turnTo(c *conn, linger time.Duration) {
 	})
 }
 
-// ask puts the question to a member, on a new connection if c is nil.
-func (m *conns) ask(endpoint string, c *conn) {
+// ask puts the question to a member, on a new connection if c is nil. With identify, it also reads the member's lineage.
+func (m *conns) ask(endpoint string, c *conn, identify bool) {
 	fresh := c == nil
 	if fresh {
 		ctx, cancel := context.WithTimeout(m.ctx, dialLimit)
@@ -413,6 +418,12 @@ func (m *conns) ask(endpoint string, c *conn) {
 		a = failedAnswer(endpoint, err)
 	} else {
 		m.findings.clear()
+		a.lineage.revision = c.greeted.Load()
+	}
+	if err == nil && identify {
+		if read := m.identity.read(ctx, c); read.revision > 0 {
+			a.lineage = read
+		}
 	}
 	if !m.tell(connEvent{answer: a, conn: c}) && fresh {
 		c.close()

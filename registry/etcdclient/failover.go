@@ -30,6 +30,11 @@ type failover struct {
 	// random number, which spreads the Stores of a fleet over the other members and over time.
 	quiet    bool
 	rotation int
+	lineage  lineage // of the member in use
+
+	// suspects are the others whose last answer did not fit. Only a question to one of those reads its lineage,
+	// which costs a request.
+	suspects map[string]bool
 
 	slowest time.Duration // of the recent answers; it fades with each new one
 	timed   time.Duration // when slowest was last updated
@@ -89,6 +94,8 @@ type answer struct {
 	member   uint64
 	term     uint64   // of its leader
 	members  []member // of its cluster
+	// lineage has only the revision at which the connection began, unless the member is a suspect.
+	lineage lineage
 }
 
 type member struct {
@@ -120,7 +127,7 @@ type failoverAction struct {
 
 // newFailover begins with a member that has just said that it can serve.
 func newFailover(now time.Duration, given []string, a *answer) *failover {
-	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term, reached: map[uint64]bool{},
+	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term, reached: map[uint64]bool{}, suspects: map[string]bool{},
 		asked: map[string]time.Duration{}, next: map[string]time.Duration{}, fails: map[string]string{}, passed: map[string]bool{}}
 	f.settle(now, a)
 	return f
@@ -213,6 +220,7 @@ func (f *failover) settle(now time.Duration, a *answer) {
 	f.current = a.endpoint
 	f.trust()
 	clear(f.next)
+	clear(f.suspects)
 	f.learned = map[string]uint64{}
 	for _, m := range a.members {
 		if m.id == a.member {
@@ -311,7 +319,7 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	took := now - f.asked[a.endpoint]
 	delete(f.asked, a.endpoint)
 	f.next[a.endpoint] = now + askAgain
-	id, isLearned := f.learned[a.endpoint]
+	id := f.learned[a.endpoint]
 	switch {
 	case a.refused && a.endpoint == f.current:
 		f.next[f.current] = now + askEvery
@@ -320,12 +328,9 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	case a.err != "":
 	case a.cluster != f.cluster && a.endpoint == f.current:
 		f.cluster = a.cluster // it was rebuilt, as for a restore
-	case a.cluster != f.cluster:
-		// What an address means depends on where one stands: 127.0.0.1 is
-		// somebody else here.
-		a.err = "it belongs to another cluster"
-	case isLearned && a.member != id:
-		a.err = "it is another member"
+	default:
+		a.err = f.misfit(a)
+		f.suspects[a.endpoint] = a.err != "" || f.suspects[a.endpoint]
 	}
 	if a.err != "" {
 		if a.endpoint != f.current && !f.doubt {
@@ -367,8 +372,27 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		}
 		return ""
 	}
+	f.cluster = a.cluster
+	f.lineage.revision = max(f.lineage.revision, a.lineage.revision)
 	f.settle(now, a)
 	return a.endpoint
+}
+
+// misfit says why a member that can serve must not be turned to, or returns "".
+func (f *failover) misfit(a *answer) string {
+	id, isLearned := f.learned[a.endpoint]
+	switch {
+	case a.endpoint == f.current, a.lineage.continues(f.lineage):
+	case a.cluster != f.cluster:
+		// What an address means depends on where one stands: 127.0.0.1 is
+		// somebody else here.
+		return "it belongs to another cluster"
+	case isLearned && a.member != id:
+		return "it is another member"
+	case a.lineage.precedesRecovery(f.lineage):
+		return "it has the data from before a recovery"
+	}
+	return ""
 }
 
 // why spells what the members said last that cannot serve.

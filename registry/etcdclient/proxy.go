@@ -36,6 +36,7 @@ func (c *conn) checkMember(ctx context.Context) error {
 	if res.Header.GetClusterId() == 0 {
 		return errProxy
 	}
+	c.greeted.Store(res.Header.GetRevision())
 	c.isMember.Store(true)
 	return nil
 }

@@ -112,6 +112,7 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 	if r.Since != 0 && !res.More {
 		result.Older = res.Count - int64(len(kvs))
 	}
+	s.conns.identity.noteRange(r, result)
 	return result, nil
 }
 

@@ -28,6 +28,9 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 		return registry.TxnResult{}, s.txnError(ctx, t, err)
 	}
 	result, err := s.checkedResult(ctx, sent, res)
+	if err == nil {
+		s.conns.identity.revision.Store(result.Revision)
+	}
 	if err == nil && wrapped {
 		if !result.Succeeded { // the wrapper has no conditions
 			return registry.TxnResult{}, s.txnError(ctx, t, errIncomplete)
