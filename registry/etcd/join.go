@@ -147,6 +147,12 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err := checkMemberDir(o); err != nil {
 		return o, err
 	}
+	if _, ok := unfinishedSwap(o.Dir); ok {
+		return o, fmt.Errorf("a recovery of %s was interrupted: run muster recover again", o.Dir)
+	}
+	if err := dropDraft(o.Dir); err != nil {
+		return o, err
+	}
 	if len(others) > 0 && savedID(o.Dir) == "" {
 		if err := a.checkHost(ctx); err != nil {
 			return o, err
@@ -165,12 +171,15 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		return o, fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
 	}
 	if len(others) == 0 {
-		return o, nil
+		return o, a.setDataAside()
 	}
 	for due := time.Now(); ; {
 		waits, err := a.try(ctx)
-		if waits == "" || err != nil {
+		if err != nil {
 			return a.o, err
+		}
+		if waits == "" {
+			return a.o, a.setDataAside()
 		}
 		if !time.Now().Before(due) && o.Logger != nil {
 			due = time.Now().Add(waitSaid)
@@ -258,14 +267,25 @@ func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) e
 	case unused && (ofAnother || otherCluster):
 		return a.setDataAside()
 	case ofAnother:
-		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or move that directory away", a.o.Dir, owner.Name, a.o.Name)
+		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or rename %s", a.o.Dir, owner.Name, a.o.Name, datadir.ToMemberDir(a.o.Dir))
 	}
 	return nil
 }
 
+// setDataAside makes room for a new member. etcd would overwrite a database that has lost its log.
 func (a *admission) setDataAside() error {
-	dir := datadir.ToMemberDir(a.o.Dir)
-	return os.Rename(dir, fmt.Sprintf("%s.unused-%d", dir, time.Now().UnixMilli()))
+	name := asideName(a.o.Dir)
+	if err := setAside(a.o.Dir, name); err != nil {
+		return err
+	}
+	if kept := keptIn(a.o.Dir, name); kept != "" && a.o.Logger != nil {
+		a.o.Logger.Warn("kept the former etcd data; delete it when all is well", "dir", kept)
+	}
+	// With the record of the former member, a start that fails would pass for one that has run.
+	if err := os.Remove(memberFile(a.o.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("forget the former etcd member: %w", err)
+	}
+	return nil
 }
 
 // checkData looks for a majority of a cluster that does not know this member's data. If the member has
@@ -295,7 +315,7 @@ func (a *admission) checkData(ctx context.Context) error {
 		case len(strangers) <= len(p.members)/2:
 		case ran:
 			return fmt.Errorf("the etcd at %s does not know the data in %s. If those nodes have started on empty disks, stop them, empty their data directories, and run muster recover here. "+
-				"If they have the cluster's data, move %[2]s away and start this node again", strings.Join(strangers, " and "), a.o.Dir)
+				"If they have the cluster's data, rename %s and start this node again", strings.Join(strangers, " and "), a.o.Dir, datadir.ToMemberDir(a.o.Dir))
 		default:
 			if err := setMark(a.o.Dir, markJoins); err != nil {
 				return err

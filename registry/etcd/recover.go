@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,7 +25,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -40,55 +40,72 @@ type Recovery struct {
 // Recovered describes the result of [Recover].
 type Recovered struct {
 	Revision int64  // from which the registry goes on
-	Former   string // where the member's data from before is kept; empty after a backup
+	Former   string // where the member's data from before is kept; empty if there was none
 }
 
 // Recover makes a stopped member the only one of its cluster, which the others can then join
 // through [Admit]. The cluster keeps its id, so running clients accept it. All leases end, and the
 // revision jumps above any that the lost members can have reached.
 //
-// It refuses while another member runs. It works on a copy, so a failure changes nothing. The
-// caller must keep the member from starting meanwhile.
-func Recover(ctx context.Context, o ServerOptions, r Recovery) (_ Recovered, err error) {
+// It refuses while another member runs. It works on a copy, so a failure changes nothing, and it
+// deletes none of the former data. It can be called again after a crash. The caller must keep the
+// member from starting meanwhile.
+func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered, err error) {
 	cfg, err := serverConfig(o)
 	if err != nil {
 		return Recovered{}, err
 	}
-	switch had := hasData(o.Dir); {
-	case had && r.Keys != nil:
-		return Recovered{}, fmt.Errorf("%s has etcd data: to recover from it, leave out --backup; to replace it by the backup, move it away first, on every node", o.Dir)
-	case !had && r.Keys == nil:
-		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
-	}
 	if err := checkMemberDir(o); err != nil {
 		return Recovered{}, err
 	}
-	draft := o
-	draft.Dir = o.Dir + ".recovering"
-	cfg.Dir = draft.Dir
-	defer func() { err = errors.Join(err, os.RemoveAll(draft.Dir)) }()
-	if err := errors.Join(os.RemoveAll(draft.Dir), os.Mkdir(draft.Dir, 0o700)); err != nil {
-		return Recovered{}, err
+	if unfinished, ok := unfinishedSwap(o.Dir); ok {
+		if _, _, err := checkFounders(ctx, cfg); err != nil {
+			return Recovered{}, err
+		}
+		err := swapInDraft(o, unfinished)
+		result = unfinished.recovered(o.Dir)
+		if anotherBackup := r.Keys != nil && r.Revision != unfinished.Backup; err != nil || !anotherBackup {
+			return result, err
+		}
 	}
-	var result Recovered
-	err = withoutPanic(func() (err error) {
-		if err := prepareDraft(ctx, cfg, o.Dir, r); err != nil {
+	unused := marked(o.Dir, markRecovered) && savedID(o.Dir) == "" // no member has run since a recovery
+	switch had := hasData(o.Dir); {
+	case had && r.Keys != nil && !unused:
+		return Recovered{}, fmt.Errorf("%s has etcd data: to recover from it, leave out --backup; to replace it by the backup, rename %s first, on every node", o.Dir, datadir.ToMemberDir(o.Dir))
+	case !had && r.Keys == nil:
+		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
+	}
+	cfg.Dir = draftDir(o.Dir)
+	revision, err := buildDraft(ctx, cfg, o.Dir, r)
+	if err != nil {
+		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
+	}
+	s := swap{Revision: revision, Aside: asideName(o.Dir), Backup: r.Revision}
+	if err := errors.Join(s.save(o.Dir), ctx.Err()); err != nil {
+		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
+	}
+	err = swapInDraft(o, s)
+	last := s.recovered(o.Dir)
+	last.Former = cmp.Or(result.Former, last.Former)
+	return last, err
+}
+
+// buildDraft makes cfg.Dir the directory of a recovered member, and returns its revision.
+func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (revision int64, _ error) {
+	if err := errors.Join(os.RemoveAll(cfg.Dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
+		return 0, err
+	}
+	err := withoutPanic(func() (err error) {
+		if err := prepareDraft(ctx, cfg, dir, r); err != nil {
 			return err
 		}
 		if err := runAlone(ctx, cfg); err != nil {
 			return err
 		}
-		result.Revision, err = rewriteKeys(ctx, draft.Dir, r, time.Now())
+		revision, err = rewriteKeys(ctx, cfg.Dir, r, time.Now())
 		return err
 	})
-	if err == nil {
-		err = errors.Join(saveMember(draft, ""), setMark(draft.Dir, markRecovered), ctx.Err())
-	}
-	if err != nil {
-		return Recovered{}, fmt.Errorf("recover %s: %w", o.Dir, err)
-	}
-	result.Former, err = replaceDir(o.Dir, draft.Dir)
-	return result, err
+	return revision, err
 }
 
 // withoutPanic returns the panic with which etcd reports a damaged file.
@@ -110,10 +127,7 @@ func quiet() *zap.Logger {
 
 // prepareDraft fills cfg.Dir with a member of the whole cluster, unless another one runs.
 func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) error {
-	founded, others, err := founders(cfg)
-	if err == nil {
-		err = refuseLivePeers(ctx, cfg, others)
-	}
+	founded, others, err := checkFounders(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -142,6 +156,15 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 	return refuseLivePeers(ctx, cfg, later)
 }
 
+// checkFounders is founders, but fails if one of the others runs.
+func checkFounders(ctx context.Context, cfg *embed.Config) (founded *membership.RaftCluster, others []string, err error) {
+	founded, others, err = founders(cfg)
+	if err == nil {
+		err = refuseLivePeers(ctx, cfg, others)
+	}
+	return founded, others, err
+}
+
 // livePeerLimit outlasts a few lost packets, since a member that is overlooked splits the cluster.
 const livePeerLimit = 5 * time.Second
 
@@ -155,8 +178,10 @@ func refuseLivePeers(ctx context.Context, cfg *embed.Config, urls []string) erro
 
 // copyMember copies the database and the log, and syncs them.
 func copyMember(from, to string) error {
-	if err := os.CopyFS(datadir.ToMemberDir(to), os.DirFS(datadir.ToMemberDir(from))); err != nil {
-		return err
+	for _, part := range memberParts() {
+		if err := os.CopyFS(filepath.Join(datadir.ToMemberDir(to), part), os.DirFS(filepath.Join(datadir.ToMemberDir(from), part))); err != nil {
+			return err
+		}
 	}
 	return filepath.WalkDir(to, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
@@ -263,7 +288,8 @@ func runAlone(ctx context.Context, cfg *embed.Config) error {
 	return nil
 }
 
-// revisionGap is for a clock that is behind: it is the writes of a day at 10,000 a second.
+// revisionGap is for a clock that is behind: it is the writes of a day at 10,000 a second. Clients
+// recognize a survivor of the former cluster by it.
 const revisionGap = 1_000_000_000
 
 // rewriteKeys changes the database of a stopped member, and returns its new revision.
@@ -329,21 +355,4 @@ func scanKeys(ctx context.Context, store mvcc.KV, f func(registry.KV)) error {
 			from = append(slices.Clone(kv.Key), 0)
 		}
 	}
-}
-
-// replaceDir puts draft in the place of dir. It returns where it keeps dir, if that had data.
-func replaceDir(dir, draft string) (former string, err error) {
-	if hasData(dir) {
-		former = fmt.Sprintf("%s.before-%d", dir, time.Now().UnixMilli())
-		err = os.Rename(dir, former)
-	} else {
-		err = os.RemoveAll(dir)
-	}
-	if err != nil {
-		return "", fmt.Errorf("move the former data away (%s must not be a mount point): %w", dir, err)
-	}
-	if err := os.Rename(draft, dir); err != nil {
-		return former, fmt.Errorf("put the recovered data in place: %w; the former data is in %s", err, former)
-	}
-	return former, atomicfile.SyncDir(filepath.Dir(dir))
 }

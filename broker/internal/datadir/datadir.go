@@ -254,13 +254,49 @@ func (d *Dir) HandOver() error {
 			return fmt.Errorf("find the owner of %s: %w", d.path, err)
 		}
 	}
-	chown := func(path string, _ fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
+	return errors.Join(chownTree(root, "lock", owner), chownTree(root, "etcd", owner))
+}
+
+// chownTree gives a tree to owner. It follows a link in the place of etcd's directory or its member's.
+func chownTree(root *os.Root, top string, owner syscall.Stat_t) error {
+	info, err := root.Lstat(top)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
+		return chownLinked(filepath.Join(root.Name(), top), owner)
+	}
+	return fs.WalkDir(root.FS(), top, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
 			return nil
+		case err == nil && entry.Type()&fs.ModeSymlink != 0 && entry.Name() == "member":
+			return chownLinked(filepath.Join(root.Name(), path), owner)
 		}
 		return errors.Join(err, root.Lchown(path, int(owner.Uid), int(owner.Gid)))
+	})
+}
+
+// chownLinked refuses a directory of another user, since the daemon's user may have made the link.
+func chownLinked(link string, owner syscall.Stat_t) error {
+	root, err := os.OpenRoot(link)
+	if err != nil {
+		return err
 	}
-	return errors.Join(fs.WalkDir(root.FS(), "lock", chown), fs.WalkDir(root.FS(), "etcd", chown))
+	defer root.Close()
+	info, err := root.Stat(".")
+	if err != nil {
+		return err
+	}
+	if stat, ok := info.Sys().(*syscall.Stat_t); !ok || stat.Uid != owner.Uid {
+		return fmt.Errorf("%s leads to a directory that the daemon's user does not own: give that directory and its files to user %d", link, owner.Uid)
+	}
+	if filepath.Base(link) == "member" { // a link below it is not followed again
+		return fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+			return errors.Join(err, root.Lchown(path, int(owner.Uid), int(owner.Gid)))
+		})
+	}
+	return chownTree(root, ".", owner)
 }
 
 // Keep makes the identity of a new directory permanent.

@@ -8,7 +8,8 @@
 //   - etcd/: the embedded etcd's data, and a muster.json with the member's name and etcd version;
 //     the empty file "recovered" lets it run alone after a recovery, and "joins" keeps it from
 //     founding a cluster. Its PEM files are the checked copies that etcd reads.
-//   - etcd.before-<time>/: etcd's data from before "muster recover"; you may delete it.
+//   - etcd/member/before-<time>/: etcd's data from before "muster recover" or a rejoin; you may delete
+//     it, as well as the etcd.before-<time>/ of earlier releases. A recovery works in etcd/member/recovering/.
 //   - backups/: backups of the registry; see package backups.
 //   - logs/<topic>-<number>/: one partition's log.
 //   - journal/: the journal of the internal topics.

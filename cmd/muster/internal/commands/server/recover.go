@@ -53,7 +53,8 @@ func recoverNode(c *cli.Context) error {
 	w := c.App.Writer
 	if backup != nil {
 		output.Say(w, "%s", output.RestoredText(r.Backup, cfg.Root))
-	} else {
+	}
+	if r.Former != "" {
 		output.Say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
 	}
 	output.Say(w, "recovered %s at revision %d: start this node, and then any others without their etcd data", cfg.DataDir, r.Revision)
