@@ -24,6 +24,8 @@ const (
 	pollCost   = 2 * time.Millisecond
 	// holdPoll is the least time between two questions about a group in Kafka, which cost Kafka work.
 	holdPoll = 5 * time.Second
+	// idleHoldPoll takes its place for a group that seems to have stopped.
+	idleHoldPoll = time.Minute
 	// restCost is how long each group beyond minResting delays the next question about one that rests.
 	restCost, minResting = 100 * time.Millisecond, 100
 	// startPoll is the least time between two questions about the starts of logs.
@@ -348,11 +350,17 @@ func (s *observerState) applyDenials(p *poll) {
 // poll will renew.
 func (s *observerState) planHold(now time.Time, p *poll, g *observed, wanted bool) bool {
 	unused := len(g.layout.Members) == 0 && !g.active && !wanted
-	if !s.topics.AnyInKafka || !p.hasCoordinators() || unused {
+	mayBeAtKafka := g.last != nil && len(g.last.inTopic) > 0
+	if !s.topics.AnyInKafka || !p.hasCoordinators() || unused && !mayBeAtKafka {
 		g.hold, g.holdAsked = nil, time.Time{}
 		return false
 	}
-	if now.Sub(g.holdAsked) < holdPoll {
+	interval := holdPoll
+	taken := g.hold != nil && g.hold.Taken()
+	if unused && g.listed && g.unchanged && !taken { // nothing suggests that it has clients at Kafka
+		interval = idleHoldPoll
+	}
+	if now.Sub(g.holdAsked) < interval {
 		return false
 	}
 	g.holdAsked = now

@@ -101,4 +101,13 @@ func TestGroupAtKafkaHasNotStopped(t *testing.T) {
 	}
 	f.want(0, "groups list --state at-kafka -o csv", "audit,0,0,1,1,registry,empty,1,", ",yes")
 	f.want(0, "groups list --state at-kafka -o json", `"state": "empty"`, `"at_kafka": true`)
+	f.until(func() (bool, string) {
+		list := f.daemon.Observer().Current(t.Context(), "stopped")
+		for _, g := range f.daemon.Observer().Latest().Groups {
+			if g.Group == "audit" && g.Description.AtKafka() {
+				return len(list) == 1 && !list[0].Description.AtKafka(), "the stopped group is at Kafka"
+			}
+		}
+		return false, "the page would not know that audit is at Kafka"
+	})
 }
