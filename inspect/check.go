@@ -29,6 +29,7 @@ type Probes struct {
 	advertised   map[int32]error          // why a broker that answers does not at its advertised address
 	disks        map[int32]diskState      // by broker
 	observed     map[string]*groups.Facts // by group; nil if no daemon tells
+	troubles     []groups.Report          // of the status that a daemon tells
 	links        map[int32]*KafkaLink     // by broker
 	certificates map[int32]checkup.Report // by broker
 	kafka        kafkaProbes

@@ -23,6 +23,9 @@ func TestEveryCodeHasOneRow(t *testing.T) {
 		}
 	}
 	for _, c := range Codes() {
+		if constants[c] && c.row().Kind != "" && !c.row().Examined {
+			t.Errorf("%s has a constant for a check, but its row is not Examined", c)
+		}
 		if !constants[c] && c.row().Kind == "" {
 			t.Errorf("%s has neither a constant nor a kind of trouble, so nothing reports it", c)
 		}

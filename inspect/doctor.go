@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/zkport"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -65,7 +66,8 @@ func (r *Report) settle() {
 }
 
 // Examine looks at the registry: once if nothing is suspicious, else twice, or more often while keys
-// keep changing. If the Store is an etcd, it also checks its alarms, size and version.
+// keep changing. It adds the troubles that a daemon has observed. If the Store is an etcd, it also
+// checks its alarms, size and version.
 func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	found, open, err := d.checkEtcd(ctx)
 	if err != nil {
@@ -75,7 +77,7 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if slices.ContainsFunc(found, func(f Finding) bool { return f.Code == CodeEtcdCorrupt }) {
 		return &Report{Findings: found}, nil
 	}
-	report, err := d.examineKeys(ctx)
+	report, troubles, err := d.examineKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +91,14 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	}
 	found = append(found, ofRoot...)
 	report.Findings = append(append(report.Findings, found...), ofAccess...)
+	report.addTroubles(d.Root, troubles)
 	inOrder(report.Findings)
 	report.settle()
 	return report, nil
 }
 
-func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
+// examineKeys also returns the troubles that a daemon has told of last.
+func (d *Doctor) examineKeys(ctx context.Context) (*Report, []groups.Report, error) {
 	changes := &recorder{changes: Changes{}, deletions: map[string]int{}}
 	settle := d.Settle
 	if settle == 0 {
@@ -102,39 +106,40 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 	}
 	view, err := keys.OpenViewWithSessions(ctx, d.Store, d.Root, d.Root.Parts(), registry.ViewOptions{Stall: silenceLimit}, changes.note)
 	if err != nil {
-		return nil, fmt.Errorf("read the registry: %w", err)
+		return nil, nil, fmt.Errorf("read the registry: %w", err)
 	}
 	defer view.Close()
-	tree, first := d.look(ctx, view)
+	tree, first, troubles := d.look(ctx, view)
 	report := &Report{Revision: first.Revision, Keys: len(tree.Keys), Findings: first.Findings, Security: tree.security()}
 	if n := suspicions(first.Findings); n > 0 {
 		wait, err := d.wait(ctx, settle, first.Findings)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if d.Waiting != nil {
 			d.Waiting(n, wait)
 		}
 		if err := quietFor(ctx, view, wait); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if err := d.catchUp(ctx, view); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		tree, second := d.look(ctx, view)
+		var second Look
+		tree, second, troubles = d.look(ctx, view)
 		report.Revision, report.Keys, report.Security = second.Revision, len(tree.Keys), tree.security()
 		report.Findings, report.Unsettled = Confirm(first, second, changes.taken())
 		if err := d.addRestless(ctx, view, changes, first, second, wait, report); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	if report.Findings == nil {
 		report.Findings = []Finding{}
 	}
-	return report, nil
+	return report, troubles, nil
 }
 
-func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
+func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look, []groups.Report) {
 	tree := treeOf(d.Root, view.Snapshot())
 	m := tree.read()
 	questions := m.questions()
@@ -149,7 +154,7 @@ func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
 	for i := range found {
 		found[i].suspicion = found[i].suspicion && (d.Known == nil || !d.Known(found[i]))
 	}
-	return tree, Look{tree.Revision, found}
+	return tree, Look{tree.Revision, found}, probes.troubles
 }
 
 func suspicions(list []Finding) (n int) {

@@ -81,6 +81,9 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Go(func() {
 		observed := watch.AskBrokers(ctx, q.dialer, q.root, keys, "")
 		p.observed = observed.Groups
+		if observed.Status != nil {
+			p.troubles = observed.Status.Troubles
+		}
 		if observed.Late {
 			q.timeouts.add("the progress of groups")
 		}

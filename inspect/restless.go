@@ -60,7 +60,7 @@ func (d *Doctor) addRestless(ctx context.Context, view *registry.View, rec *reco
 		if err := d.catchUp(ctx, view); err != nil {
 			return err
 		}
-		_, look := d.look(ctx, view)
+		_, look, _ := d.look(ctx, view)
 		seen := identities(look.Findings)
 		open = slices.DeleteFunc(open, func(f Finding) bool { return !seen[f.identity()] })
 	}

@@ -47,6 +47,7 @@ var ofCluster = []Row{
 		Means:    "etcd refuses writes, because it is full or corrupt",
 		Do:       "follow the advice of the doctor, which names the alarm",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "daemon_down",
@@ -66,6 +67,7 @@ var ofCluster = []Row{
 		Do:       "check that the address (--advertise) is reachable from here and that the daemon does not hang",
 		See:      "brokers describe BROKER",
 		ToldBy:   []string{"daemon_down"},
+		Examined: true,
 	},
 	{
 		// The delay lets a new member start.
@@ -86,6 +88,7 @@ var ofCluster = []Row{
 		Means:    "a daemon gets no answer from the Kafka of --kafka, so it can neither write nor read records",
 		Do:       "if all daemons have this finding, check Kafka and the daemons' credentials; otherwise check that daemon's network and its --kafka flags",
 		See:      "brokers describe BROKER",
+		Examined: true,
 	},
 	{
 		// The delay lets another daemon become the coordinator, and ZooKeeper elect a leader.
@@ -96,6 +99,7 @@ var ofCluster = []Row{
 		Means:    "no daemon reaches the ZooKeeper of --zookeeper-from, so no group can change sides, and new groups wait; groups that Muster has go on",
 		Do:       "start that ZooKeeper or a daemon with the flag; if it is switched off for good, restart each of those daemons without the flag",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "disk",
@@ -104,6 +108,7 @@ var ofCluster = []Row{
 		Means:    "a daemon has no disk space left for logs, so it refuses records",
 		Do:       "enlarge the disk, delete topics or lower their retention; the daemon resumes by itself",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Code:     "coordinator-offline",
@@ -119,6 +124,7 @@ var ofCluster = []Row{
 		Means:    "a running daemon cannot open or write partitions that it leads, so their producers and consumers wait",
 		Do:       "the daemon's log names the cause; raise its limit of open files (ulimit -n), delete topics, or repair its disk",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		// The delay lets an outage show as one.
@@ -137,6 +143,7 @@ var ofCluster = []Row{
 		Means:    "a daemon cannot use a replaced TLS or login file; its next start may fail",
 		Do:       "install this node's own file; for a new CA, restart the daemon",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "certificate_expiring",
@@ -145,6 +152,7 @@ var ofCluster = []Row{
 		Means:    "a certificate or CA of a daemon or a running member expires within 30 days and a quarter of its life, or has expired; an expired one fails each new connection",
 		Do:       "replace the named files, such as with those of muster cluster renew; the daemon reads them again by itself, but needs a restart for a new CA of etcd, Kafka or ZooKeeper",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "observer_behind",

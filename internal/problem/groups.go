@@ -13,6 +13,7 @@ var ofGroups = []Row{
 		Do:        "follow the advice of the doctor, which tells these cases apart",
 		See:       "registry doctor",
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:      "cutover_blocked",
@@ -22,6 +23,7 @@ var ofGroups = []Row{
 		Do:        "remove the named cause; the group then moves by itself",
 		See:       "cutover status GROUP",
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:      "cutover_stuck",
@@ -42,6 +44,7 @@ var ofGroups = []Row{
 		Do:       "stop the named consumer, then upgrade it or give it another group",
 		See:      "registry doctor",
 		Explains: []string{"shared"},
+		Examined: true,
 	},
 	{
 		Kind:     "member_in_other_store",
@@ -52,6 +55,7 @@ var ofGroups = []Row{
 		Do:       "muster offsets migrate status names the member; restart it without offsets.storage and dual.commit.enabled, or with those of its group",
 		See:      "offsets migrate status GROUP",
 		Explains: []string{"falling_behind"},
+		Examined: true,
 	},
 	{
 		Kind:     "mixed_group_outside_dual",
@@ -61,6 +65,7 @@ var ofGroups = []Row{
 		Means:    "a mixed group is not in phase dual, so a partition that moves to another kind of member may start at an old offset",
 		Do:       "stop one kind of members, or return to phase dual; muster offsets migrate status names the step",
 		See:      "offsets migrate status GROUP",
+		Examined: true,
 	},
 	{
 		Kind:     "offset_below_zero",
@@ -70,6 +75,7 @@ var ofGroups = []Row{
 		Means:    "an offset is negative, so the group cannot start from it",
 		Do:       "repair it: the offset is deleted, and the group starts according to auto.offset.reset",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "unreadable_key",
@@ -79,6 +85,7 @@ var ofGroups = []Row{
 		Means:    "a group's registration, offset or phase of migration cannot be parsed, so a member is ignored or cannot start",
 		Do:       "inspect it with muster registry get, and correct or delete it with muster registry repair",
 		See:      "registry doctor",
+		Examined: true,
 	},
 	{
 		Kind:     "children_failing",
@@ -157,6 +164,7 @@ var ofGroups = []Row{
 		Do:       "stop one kind, or give it another group; of ZooKeeper's clients, only Kafka's JVM consumer can share one with other kinds",
 		See:      "groups verify GROUP",
 		Explains: []string{"ownerless", "moving"},
+		Examined: true,
 	},
 	{
 		Kind:     "target_not_stored",
@@ -167,6 +175,7 @@ var ofGroups = []Row{
 		Do:       "remove the named cause; if the group is too large for its store, split it or raise max.message.bytes of the offsets topic",
 		See:      "groups describe GROUP",
 		Explains: []string{"ownerless", "moving"},
+		Examined: true,
 	},
 	{
 		Kind:     "stand_in_without_member",
@@ -177,6 +186,7 @@ var ofGroups = []Row{
 		Do:       "only the group's coordinator can remove a proxy member's keys safely, and its log says why it has not; restart that daemon",
 		See:      "registry doctor",
 		Explains: []string{"falling_behind"},
+		Examined: true,
 	},
 	{
 		Kind:     "member_without_lease",
@@ -187,6 +197,7 @@ var ofGroups = []Row{
 		Do:       "repair it; a running process registers again by itself",
 		See:      "registry doctor",
 		Explains: []string{"owner_without_lease", "owner_without_member"},
+		Examined: true,
 	},
 	{
 		Kind:     "owner_without_lease",
@@ -197,6 +208,7 @@ var ofGroups = []Row{
 		Do:       "repair it: the key gets the lease of the member that it names, or is deleted if it names none",
 		See:      "registry doctor",
 		Explains: []string{"moving", "falling_behind"},
+		Examined: true,
 	},
 	{
 		// The delay is that of moving, and lets the keys of a session that has ended expire.
@@ -208,6 +220,7 @@ var ofGroups = []Row{
 		Do:       "repair it; the members claim the partition at once",
 		See:      "registry doctor",
 		Explains: []string{"moving", "falling_behind"},
+		Examined: true,
 	},
 	{
 		Kind:     "owner_under_other_lease",
@@ -218,6 +231,7 @@ var ofGroups = []Row{
 		Do:       "find the second process (muster registry get shows the lease) and stop it",
 		See:      "registry doctor",
 		Explains: []string{"moving"},
+		Examined: true,
 	},
 	{
 		Kind:     "dead_letters_stuck",
@@ -228,6 +242,7 @@ var ofGroups = []Row{
 		Do:       "create the topic with errors.deadletterqueue.group.enable=true, or start its daemon, or change the group's errors.deadletterqueue.topic.name",
 		See:      "groups describe GROUP",
 		Explains: []string{"window_full", "dead_letters", "stalled", "falling_behind"},
+		Examined: true,
 	},
 	{
 		Kind:     "window_full",
@@ -237,6 +252,7 @@ var ofGroups = []Row{
 		Do:       "check the member that holds the record; if you stop it, another member gets the record; if such work is normal, raise share.partition.max.record.locks",
 		See:      "groups describe GROUP",
 		Explains: []string{"stalled", "falling_behind"},
+		Examined: true,
 	},
 	{
 		Kind:       "stalled",
@@ -247,6 +263,7 @@ var ofGroups = []Row{
 		See:        "groups describe GROUP",
 		Explains:   []string{"no_members", "members_lost", "falling_behind"},
 		OfProgress: true,
+		Examined:   true,
 	},
 	{
 		Kind:      "transaction",
@@ -257,6 +274,7 @@ var ofGroups = []Row{
 		See:       "registry doctor",
 		Explains:  []string{"falling_behind"},
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:      "unknown",
@@ -326,6 +344,7 @@ var ofGroups = []Row{
 		Do:        "move the consumers on the named hosts to Muster, or move the group by force with muster cutover take",
 		See:       "cutover status GROUP",
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:      "cutover_stray",
@@ -335,6 +354,7 @@ var ofGroups = []Row{
 		Do:        "stop the consumers on the named hosts or point them to Muster, unless you are rolling the group back",
 		See:       "cutover status GROUP",
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:        "record_failing",
@@ -344,6 +364,7 @@ var ofGroups = []Row{
 		Do:          "look at the record and at the members' logs; if the work outlasts the lock, renew the lock or raise share.record.lock.duration.ms",
 		See:         "groups describe GROUP",
 		WhileActive: true,
+		Examined:    true,
 	},
 	{
 		Kind:     "dead_letters",
@@ -352,6 +373,7 @@ var ofGroups = []Row{
 		Means:    "a share group has dead-lettered a record in the last 5 minutes, because a member rejected it or it reached the delivery limit",
 		Do:       "muster groups describe lists such records; after removing the cause, produce them again",
 		See:      "groups describe GROUP",
+		Examined: true,
 	},
 	{
 		Kind:        "no_members",
@@ -386,6 +408,7 @@ var ofGroups = []Row{
 		Do:         "decide where the group should continue, stop its consumers, and set the offset",
 		See:        "offsets show GROUP",
 		OfProgress: true,
+		Examined:   true,
 	},
 	{
 		Kind:      "missing_topic",
@@ -395,6 +418,7 @@ var ofGroups = []Row{
 		Do:        "correct the subscription, create the topic, or grant the named permission",
 		See:       "topics list",
 		Described: true,
+		Examined:  true,
 	},
 	{
 		Kind:       "falling_behind",
@@ -415,5 +439,6 @@ var ofGroups = []Row{
 		Do:        "simplify its filters, or give its members fewer streams and the same subscription; the members work as before",
 		See:       "groups describe GROUP",
 		Described: true,
+		Examined:  true,
 	},
 }

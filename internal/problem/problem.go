@@ -57,6 +57,9 @@ type Row struct {
 	WhileActive bool
 	// Described marks a problem that other lines of muster groups describe already tell.
 	Described bool
+	// Examined marks a problem for which the doctor has a check of its own, whose verdict is fresher
+	// than a daemon's. The doctor repeats the other problems as a daemon tells them.
+	Examined bool
 	// OnlyTools marks a problem that no daemon can have, and that therefore has no metric.
 	OnlyTools bool
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -12,6 +13,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/doctor"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/problem"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 func doctorCommand() *cli.Command {
@@ -33,9 +37,24 @@ func runDoctor(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		if empty, _ := cl.RootIsEmpty(ctx); empty { // or a monitor with a typo would be green for ever
+			report.Findings, report.Healthy = slices.Insert(report.Findings, 0, noCluster()), false
+		}
 		if err := output.Show(c, report, func(w io.Writer) { doctor.PrintReport(w, report, c.Bool("fix")) }); err != nil {
 			return err
 		}
 		return errors.Join(cmdline.OneLine(failed), doctor.Remaining(report))
 	})
+}
+
+func noCluster() inspect.Finding {
+	row, _ := problem.OfKind(groups.TroubleNoCluster)
+	return inspect.Finding{
+		Code:     inspect.Code(row.Code),
+		Severity: inspect.Severity(row.Severity),
+		Key:      "/",
+		What:     "the registry root has no cluster",
+		Means:    row.Means,
+		Do:       row.Do,
+	}
 }

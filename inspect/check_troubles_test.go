@@ -1,0 +1,62 @@
+package inspect
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"github.com/muster-io/muster/internal/problem"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+func examineWith(t *testing.T, troubles ...groups.Report) *Report {
+	t.Helper()
+	d := Doctor{Store: memory.New(), Ask: func(context.Context, Questions) Probes { return Probes{troubles: troubles} }}
+	r, err := d.Examine(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func troubleOf(group string, kind groups.TroubleKind) groups.Report {
+	t := groups.Report{Subject: "the subject", Trouble: groups.Trouble{Kind: kind, What: "suffers", Why: "a cause"}}
+	if group != "" {
+		t.Group = &group
+	}
+	return t
+}
+
+func TestDoctorRepeatsTheTroublesThatItCannotSee(t *testing.T) {
+	for group, kinds := range map[string][]groups.TroubleKind{"": groups.ClusterTroubleKinds(), "a/b": groups.GroupTroubleKinds()} {
+		for _, kind := range kinds {
+			trouble := troubleOf(group, kind)
+			row, _ := problem.OfKind(kind)
+			r := examineWith(t, trouble)
+			told := len(r.Findings) == 1 && r.Findings[0].IsToldBy(trouble) && r.Findings[0].Means == row.Means
+			if r.Healthy != row.Examined || told == row.Examined {
+				t.Errorf("%s: healthy is %t, with the findings %+v", kind, r.Healthy, r.Findings)
+			}
+		}
+	}
+	if r := examineWith(t, troubleOf("g", "of_a_newer_daemon")); r.Healthy || r.Findings[0].Code != "of_a_newer_daemon" {
+		t.Errorf("an unknown kind gives %+v", r)
+	}
+}
+
+func TestFindingsTellATroubleOnce(t *testing.T) {
+	r := Report{Findings: []Finding{
+		{Code: CodePartitionUnowned, Severity: Error, Group: new("a")},
+		{Code: CodeTopicAwaited, Severity: Notice, Group: new("a")},
+		{Code: CodeTopicAwaited, Severity: Notice, Group: new("b")},
+	}}
+	r.addTroubles("", []groups.Report{troubleOf("a", groups.TroubleOwnerless), troubleOf("a", groups.TroubleMissingTopic), troubleOf("b", groups.TroubleOwnerless)})
+	var got []string
+	for _, f := range r.Findings {
+		got = append(got, *f.Group+" "+string(f.Code)+" "+string(f.Severity))
+	}
+	if want := []string{"a partition-unowned error", "a topic-awaited warning", "b topic-awaited notice", "b group-ownerless error"}; !slices.Equal(got, want) {
+		t.Errorf("findings %q, want %q", got, want)
+	}
+}
