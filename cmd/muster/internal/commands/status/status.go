@@ -72,6 +72,7 @@ func check(c *cli.Context, only []inspect.Code, show showFunc) error {
 	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c)}
 	return errors.Join(show(c, r, func(w io.Writer) {
 		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
+		printCode(w, r.Troubles[0])
 	}), err)
 }
 
@@ -181,15 +182,20 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 		if command := profile.Commands(c).For(t); command != "" {
 			output.Say(w, "  see: %s", command)
 		}
+		printCode(w, t)
 	}
 }
+
+// printCode prints the name under which the manual, the metrics and the alerts have a trouble.
+func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", t.Kind) }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
 func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
-		told := !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+		repairable := f.Repair != nil && f.Repair.Loses == "" // a trouble does not offer the repair
+		told := !f.Repaired && !repairable && slices.ContainsFunc(s.Troubles, f.IsToldBy)
 		return listed || told
 	})
 	word := "healthy"
