@@ -48,7 +48,7 @@ type Description struct {
 	// Placements has the pauses, drains and reserved places. Warnings says what keeps one from working.
 	Placements []Placement `json:"placements,omitempty"`
 	// IdleButForSticky names the members without a partition to which the strategy sticky would give
-	// some. Only Describe sets it.
+	// some. An Observer does not set it, because that needs a second assignment.
 	IdleButForSticky []string `json:"-"`
 
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -65,7 +65,7 @@ type Description struct {
 	// a Kafka behind the daemons, or a reader that never registers. An Observer does not set it.
 	Authority string `json:"authority,omitempty"`
 
-	users         *authority.Facts
+	users         *authority.Facts   // An Observer does not set it.
 	readers       kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble  string             // why no daemon reaches Kafka; only an Observer sets it
 	missing       []Missing          // the details of Waiting

@@ -22,7 +22,8 @@ const abandonedAfter = 24 * time.Hour
 var noMembersAfter = TroubleNoMembers.row().Delay
 
 // A detector finds one kind of Trouble in the facts of a group. All else about that kind is in its
-// row in package problem.
+// row in package problem. It gets an Observer's Description, which lacks the fields of which their
+// comments say so. TestDetectorsReadOnlyWhatAnObserverSets checks that.
 type detector struct {
 	// find returns empty texts unless the group has the condition.
 	find func(*Facts) (what, why string)
