@@ -120,8 +120,8 @@ const (
 
 // Codes are all codes, in the order in which findings are shown.
 func Codes() (codes []Code) {
-	for _, row := range problem.All() {
-		codes = append(codes, Code(row.Code))
+	for _, code := range problem.Codes() {
+		codes = append(codes, Code(code))
 	}
 	return codes
 }

@@ -72,7 +72,7 @@ func (r Row) IsToldBy(kind string) bool {
 
 var all = slices.Concat(ofCluster, ofGroups, ofDoctor)
 
-// All returns all rows. The doctor shows the findings of one severity in this order.
+// All returns all rows.
 func All() []Row { return slices.Clone(all) }
 
 // OfCluster returns the rows of the problems that daemons observe in the cluster, the gravest first.
