@@ -26,12 +26,15 @@ func (r *Report) addTroubles(root registry.Root, troubles []groups.Report) {
 			telling = ofGroup[*t.Group]
 		}
 		telling = slices.DeleteFunc(slices.Clone(telling), func(i int) bool { return !r.Findings[i].IsToldBy(t) })
-		for _, i := range telling {
-			if r.Findings[i].Severity == Notice {
+		row, _ := problem.OfKind(t.Kind)
+		grave := slices.ContainsFunc(telling, func(i int) bool { return r.Findings[i].Severity != Notice })
+		switch {
+		case grave:
+		case row.Examined: // only the daemon knows that a notice has lasted
+			for _, i := range telling {
 				r.Findings[i].Severity = Warning
 			}
-		}
-		if row, _ := problem.OfKind(t.Kind); len(telling) == 0 && !row.Examined {
+		default:
 			r.Findings = append(r.Findings, findingOf(root, t))
 		}
 	}

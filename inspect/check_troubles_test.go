@@ -50,13 +50,17 @@ func TestFindingsTellATroubleOnce(t *testing.T) {
 		{Code: CodePartitionUnowned, Severity: Error, Group: new("a")},
 		{Code: CodeTopicAwaited, Severity: Notice, Group: new("a")},
 		{Code: CodeTopicAwaited, Severity: Notice, Group: new("b")},
+		{Code: CodeOffsetBeforeStart, Severity: Notice, Group: new("b")},
 	}}
-	r.addTroubles("", []groups.Report{troubleOf("a", groups.TroubleOwnerless), troubleOf("a", groups.TroubleMissingTopic), troubleOf("b", groups.TroubleOwnerless)})
+	r.addTroubles("", []groups.Report{troubleOf("a", groups.TroubleOwnerless), troubleOf("a", groups.TroubleMissingTopic),
+		troubleOf("b", groups.TroubleOwnerless), troubleOf("b", groups.TroubleRecordsLost)})
 	var got []string
 	for _, f := range r.Findings {
 		got = append(got, *f.Group+" "+string(f.Code)+" "+string(f.Severity))
 	}
-	if want := []string{"a partition-unowned error", "a topic-awaited warning", "b topic-awaited notice", "b group-ownerless error"}; !slices.Equal(got, want) {
+	want := []string{"a partition-unowned error", "a topic-awaited warning", "b topic-awaited notice", "b offset-before-log-start notice",
+		"b group-ownerless error", "b records-lost error"}
+	if !slices.Equal(got, want) {
 		t.Errorf("findings %q, want %q", got, want)
 	}
 }
