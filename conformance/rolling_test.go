@@ -332,7 +332,7 @@ func (s *rolling) doctor(member *cluster) {
 	s.t.Helper()
 	p := s.start("doctor", nil, nil, s.muster, "registry", "doctor", "--etcd-endpoints", member.etcd)
 	<-p.Done
-	if p.Cmd.ProcessState.ExitCode() != 0 {
+	if p.Cmd.ProcessState.ExitCode() != 0 && !findsOnlyRebalances(tail(p.stdout)) {
 		s.t.Errorf("registry doctor, %s:\n%s%s", p.State(), tail(p.stdout), tail(p.stderr))
 	}
 }

@@ -562,11 +562,16 @@ func (s *script) drain() {
 	})
 }
 
+// findsOnlyRebalances reports whether the doctor has found nothing but what the test does to its members.
+func findsOnlyRebalances(output string) bool {
+	return strings.Contains(output, "group-rebalancing") && strings.Contains(output, ", 1 finding\n")
+}
+
 func (s *script) doctor() {
 	s.t.Helper()
 	p := s.start("doctor", nil, nil, s.muster, "registry", "doctor", "--etcd-endpoints", s.etcd)
 	<-p.Done
-	if p.Cmd.ProcessState.ExitCode() != 0 {
+	if p.Cmd.ProcessState.ExitCode() != 0 && !findsOnlyRebalances(tail(p.stdout)) {
 		s.t.Errorf("registry doctor, %s:\n%s%s", p.State(), tail(p.stdout), tail(p.stderr))
 	}
 }
