@@ -54,7 +54,7 @@ var ofCluster = []Row{
 		Code:     "daemon-down",
 		Severity: Warning,
 		Means:    "a daemon that the cluster should have is not registered, so the partitions on its disk wait",
-		Do:       "start that daemon; if it is gone for good, replace it or run muster brokers forget",
+		Do:       "start that daemon; if its disk is lost, follow \"Replace a lost node\" in docs/troubleshoot.md",
 		See:      "brokers describe BROKER",
 	},
 	{

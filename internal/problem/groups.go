@@ -54,7 +54,7 @@ var ofGroups = []Row{
 		Means:    "a member commits to a store that its group does not read, so the next owner of its partitions starts at an old offset",
 		Do:       "muster offsets migrate status names the member; restart it without offsets.storage and dual.commit.enabled, or with those of its group",
 		See:      "offsets migrate status GROUP",
-		Explains: []string{"falling_behind"},
+		Explains: []string{"records_lost", "falling_behind"},
 		Examined: true,
 	},
 	{

@@ -318,6 +318,9 @@ func findState(state State, standing Standing, what string) func(*Facts) (string
 
 func findNoMembers(f *Facts) (what, why string) {
 	what = "has lag but no members"
+	if f.Description.AtKafka() {
+		what = "has lag, and its clients at Kafka do not commit"
+	}
 	if f.State == StateEmpty && len(f.silence.deserted) > 0 {
 		return what, stallsText(f.silence.deserted)
 	}
@@ -326,6 +329,9 @@ func findNoMembers(f *Facts) (what, why string) {
 		return "", ""
 	}
 	why = lagText(*f.Lag)
+	if f.Description.AtKafka() {
+		return what, why
+	}
 	if f.byJob {
 		why += "; a client without membership has stopped committing"
 	} else if f.LastMove != nil {
