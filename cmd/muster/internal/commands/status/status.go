@@ -236,7 +236,7 @@ func printPlacements(w io.Writer, c *cli.Context, list []groups.Placement) {
 			output.Say(w, "and %d more; -o wide shows all", len(list)-i)
 			break
 		}
-		output.Say(w, "group %s, %s", p.Group, output.PlacementText(p, now))
+		output.Say(w, "group %s, %s", safetext.Cite(p.Group), output.PlacementText(p, now))
 	}
 }
 
