@@ -36,6 +36,7 @@ type groupHead struct {
 	Notes    []text    `json:"notes"`
 
 	Placements []placementRow `json:"placements,omitempty"`
+	Loss       *lossRow       `json:"loss,omitempty"`
 
 	Records *groupapi.ShareCounts `json:"records,omitempty"` // of a share group
 }
@@ -85,10 +86,11 @@ type partitionRow struct {
 	NeverCommitted bool `json:"neverCommitted,omitempty"`
 	Unsubscribed   bool `json:"unsubscribed,omitempty"`
 
-	Unread  *unread `json:"unread,omitempty"`
-	Slowest bool    `json:"slowest,omitempty"` // in a group that is falling behind
-	Failing bool    `json:"failing,omitempty"`
-	Failure text    `json:"failure,omitempty"`
+	Unread    *unread `json:"unread,omitempty"`
+	Slowest   bool    `json:"slowest,omitempty"`   // in a group that is falling behind
+	Overtaken bool    `json:"overtaken,omitempty"` // the log starts after its offset
+	Failing   bool    `json:"failing,omitempty"`
+	Failure   text    `json:"failure,omitempty"`
 
 	Waits    int64 `json:"waits,omitempty"`    // since when the transaction that it waits for is open
 	Producer text  `json:"producer,omitempty"` // of that transaction
@@ -144,6 +146,9 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
 	h.InKafka, h.Records = text(orZero(d.InKafka).Summary), g.Records
+	if g.Loss != nil {
+		h.Loss = new(v.lossRow(*g.Loss))
+	}
 	for _, p := range d.Placements {
 		h.Placements = append(h.Placements, newPlacementRow(p))
 	}
@@ -212,9 +217,13 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
 		r.Unread = newUnread(unread[partition{p.Topic, p.Partition}])
 		r.Slowest = g.Slowest != nil && g.Slowest.Topic == p.Topic && g.Slowest.Partition == p.Partition
+		_, r.Overtaken = slices.BinarySearch(g.Overtaken[p.Topic], p.Partition)
 		r.Failing, r.Failure = p.Failing, text(p.Failure)
 		if p.Standing == groups.StandingPaused || p.Standing == groups.StandingReserved {
 			r.SetAside, r.Problem = r.Problem, ""
+		}
+		if d.AtKafka() {
+			r.SetAside = "the group reads at Kafka"
 		}
 		if t := p.Transaction; t != nil {
 			r.Waits, r.Producer, r.Overdue = millis(&t.Since), text(t.Producer()), t.Overdue()

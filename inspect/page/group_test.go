@@ -2,6 +2,7 @@ package page
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -40,5 +41,28 @@ func TestRowsTellFailingWorkAndLagInTime(t *testing.T) {
 	}
 	if !failing.Failing || failing.Failure != "exit status 1" || failing.Unread != nil {
 		t.Errorf("%+v", failing)
+	}
+}
+
+func TestViewsTellOfLossesAndPlacements(t *testing.T) {
+	d := &groups.Description{Group: "g", Partitions: []groups.Row{{Topic: "t"}}, Placements: []groups.Placement{{Kind: "paused", Topic: "t", By: "ops"}}}
+	g := d.Facts()
+	g.Overtaken = map[string][]int32{"t": {0}}
+	g.Loss = &groups.Loss{Group: "g", Ranges: []groups.LostRange{{Topic: "t", From: 10, To: 200}}}
+	o := &groups.Observation{At: time.Now(), Groups: []*groups.Facts{g}}
+	for view, want := range map[interface {
+		render(*groups.Observation, *frame)
+	}]string{
+		&overview{site: &site{}}:              `"what":"t, by ops"`,
+		&groupView{site: &site{}, group: "g"}: `"overtaken":true`,
+	} {
+		f := newFrame(o, 1, map[string]*sentList{})
+		view.render(o, f)
+		sent, _ := json.Marshal(f)
+		for _, part := range []string{want, "from 10 to 200 in t:0", "--topic t:0 --to-earliest"} {
+			if !strings.Contains(string(sent), part) {
+				t.Errorf("%s is not in %s", part, sent)
+			}
+		}
 	}
 }

@@ -72,8 +72,21 @@ func newUnread(u *groups.Unread) *unread {
 	return &unread{millis(&u.Since), u.AtLeast}
 }
 
-// maxPlacements is how many pauses, drains and reserved places the overview lists.
-const maxPlacements = 200
+// maxRemarks is how many placements the overview lists, and how many losses.
+const maxRemarks = 200
+
+// lossRow is the notice that a group may have lost records.
+type lossRow struct {
+	ID      string `json:"id"`
+	Name    name   `json:"name"`
+	Time    int64  `json:"time"`
+	What    text   `json:"what"`
+	Command string `json:"command"`
+}
+
+func (s *site) lossRow(l groups.Loss) lossRow {
+	return lossRow{url.QueryEscape(l.Group), name(l.Group), millis(&l.Time), text(l.Text()), s.commands.ResetToEarliest(l.Group, l.Partitions())}
+}
 
 // groupPlacementRow is a placementRow in the overview.
 type groupPlacementRow struct {
@@ -114,6 +127,15 @@ func (v *overview) render(o *groups.Observation, f *frame) {
 	v.rendered = byName
 	f.list("groups", rows)
 	f.list("placements", listPlacements(o.Groups))
+	f.list("losses", v.listLosses(o.Status().Losses))
+}
+
+func (s *site) listLosses(losses []groups.Loss) (rows []row) {
+	for _, l := range losses[:min(len(losses), maxRemarks)] {
+		r := s.lossRow(l)
+		rows = append(rows, row{r.ID, r})
+	}
+	return rows
 }
 
 // listPlacements orders them by the names of their groups, so that they keep their places.
@@ -123,7 +145,7 @@ func listPlacements(all []*groups.Facts) (rows []row) {
 	for _, g := range placed {
 		id := url.QueryEscape(g.Group)
 		for i, p := range g.Description.Placements {
-			if len(rows) == maxPlacements {
+			if len(rows) == maxRemarks {
 				return rows
 			}
 			rows = append(rows, row{fmt.Sprint(id, "/", i), groupPlacementRow{id, name(g.Group), newPlacementRow(p)}})
@@ -138,7 +160,7 @@ func isNews(old, g *groups.Facts) bool {
 		return old == nil
 	}
 	return old.State != g.State || old.Members != g.Members || old.Owned != g.Owned || (old.Lag == nil) != (g.Lag == nil) ||
-		atKafka(old) != atKafka(g) || placed(old) != placed(g) || !slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
+		(old.Loss == nil) != (g.Loss == nil) || atKafka(old) != atKafka(g) || placed(old) != placed(g) || !slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
 		!slices.EqualFunc(old.Troubles, g.Troubles, func(a, b groups.Trouble) bool { return a.Kind == b.Kind })
 }
 

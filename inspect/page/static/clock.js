@@ -24,7 +24,7 @@ export function currentTime() {
   return now;
 }
 
-/** @typedef {'age' | 'ago' | 'least' | 'left'} Form */
+/** @typedef {'age' | 'ago' | 'at least' | '≥' | 'left'} Form */
 
 /**
  * @param {number} time
@@ -33,7 +33,8 @@ export function currentTime() {
 function ageText(time, form) {
   switch (form) {
     case 'ago': return now - time < 10_000 ? 'just now' : `${age(now - time)} ago`;
-    case 'least': return now - time < ageStepMs ? 'unknown' : `at least ${age(now - time, Math.floor)}`;
+    case 'at least':
+    case '≥': return now - time < ageStepMs ? 'unknown' : `${form} ${age(now - time, Math.floor)}`;
     case 'left': return age(Math.max(time - now, ageStepMs));
     default: return age(now - time);
   }
@@ -66,9 +67,10 @@ export function ago(time) {
 /**
  * "at least 4 min"
  * @param {number} time
+ * @param {'at least' | '≥'} words
  */
-export function atLeastSince(time) {
-  return ticking(time, 'least');
+export function atLeastSince(time, words) {
+  return ticking(time, words);
 }
 
 /**

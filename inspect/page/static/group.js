@@ -8,8 +8,8 @@ import { count, duration, number } from './format.js';
 import { List } from './list.js';
 import { migration } from './migration.js';
 import {
-  cell, commandCell, doneIn, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, member, placement, rowHead,
-  stateName, status, trouble,
+  cell, commandCell, doneIn, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, member, placement,
+  rowHead, stateName, status, trouble,
 } from './parts.js';
 import { renderPicture } from './picture.js';
 import { renderPlot } from './plot.js';
@@ -95,12 +95,13 @@ function facts(g, head) {
   return [
     h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && stateName(g)].filter(Boolean).join(' · '), copyButton(g.command)),
     g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
+    head.loss !== undefined && h('div', 'card warning', loss('This group', head.loss)),
     g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is blocked by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
       fact('Members', groupMembers(g)),
       fact(g.kind === 'share' ? 'Partitions assigned' : 'Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
-      fact('Oldest unread record', lagTime(g) || '–'),
+      fact('Oldest unread record', lagTime(g, 'at least') || '–'),
       fact('Trend', groupTrend(g) || '–', doneIn(g)),
       fact(g.kind === 'share' ? 'Last acknowledged' : 'Last commit', lastCommit(g)),
       ...(head.records ? [
@@ -114,9 +115,9 @@ function facts(g, head) {
   ];
 }
 
-/** @param {import('./types.js').Member | Partition} row */
+/** @param {{stalled?: number | boolean, failing?: number | boolean, overtaken?: boolean}} row of a member or a partition */
 function isNeedy(row) {
-  return Boolean(row.stalled || row.failing);
+  return Boolean(row.stalled || row.failing || row.overtaken);
 }
 
 /** @param {import('./types.js').Member} m */
@@ -153,6 +154,7 @@ function partitionRow(p) {
     rowHead(h('span', 'word', `${p.topic} ${p.partition}`)),
     cell('', 'state', ...readers(p),
       !!p.failing && h('span', 'detail', status('bad', p.failure ? `failing: ${p.failure}` : 'failing')),
+      !!p.overtaken && h('span', 'detail', status('bad', 'the log starts after this offset')),
       !!p.slowest && h('span', 'detail', status('warn', 'falls behind most')),
       problem && h('span', 'detail', problem),
       p.setAside !== undefined && h('span', 'detail', status('idle', p.setAside))),

@@ -6,7 +6,8 @@ import { byId, fill, h, show } from './dom.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
 import {
-  cell, commandCell, doneIn, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, placement, rowHead, stateName, status, trouble,
+  cell, commandCell, doneIn, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, placement, rowHead, stateName,
+  status, trouble,
 } from './parts.js';
 
 /** @typedef {import('./types.js').Group} Group */
@@ -28,6 +29,7 @@ const filter = /** @type {HTMLInputElement} */ (byId('filter'));
 const sort = /** @type {HTMLSelectElement} */ (byId('sort'));
 const sortButtons = document.querySelectorAll('[data-sort]');
 const cards = new List('needy', card);
+const losses = new List('losses', lossCard, maxCards);
 const placements = new List('placements', placementItem, maxCards);
 const table = new List('groups', row);
 
@@ -113,6 +115,7 @@ export function render(store, frame) {
   fill(byId('unknown'), ...(frame.unknown ?? []).map((text) => h('p', '', sentence(text))));
   cards.update(noQuorum ? [] : needy.slice(0, maxCards));
   fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "unhealthy" in the list.`);
+  losses.update(store.list('losses'));
   placements.update(store.list('placements'));
   show(byId('all'), all.length > 0);
   fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
@@ -166,6 +169,11 @@ function noMatch() {
 /** @param {Group} g */
 function card(g) {
   return h('li', 'card', ...g.troubles.map((t) => trouble(groupLink(g.id, g.name), t)));
+}
+
+/** @param {import('./types.js').Loss} l */
+function lossCard(l) {
+  return h('li', 'card warning', loss(groupLink(l.id, l.name), l));
 }
 
 /** @param {import('./types.js').GroupPlacement} p */

@@ -66,15 +66,16 @@ export function groupTrend(g) {
 
 /** @param {Group} g */
 export function doneIn(g) {
-  return g.caughtUpAt !== undefined && h('span', 'detail', 'done in about ', until(g.caughtUpAt));
+  return g.caughtUpAt !== undefined && h('span', 'detail', 'about ', until(g.caughtUpAt), ' left');
 }
 
 /**
  * How long the oldest unread record of a group or partition has waited.
  * @param {{lag: import('./types.js').Amount, lagPartial?: boolean, unread?: import('./types.js').Unread}} of
+ * @param {'at least' | '≥'} [words] for a lower bound; a column has room only for the sign
  */
-export function lagTime({ lag, lagPartial, unread }) {
-  if (unread) return unread.atLeast ? atLeastSince(unread.since) : since(unread.since);
+export function lagTime({ lag, lagPartial, unread }, words = '≥') {
+  if (unread) return unread.atLeast ? atLeastSince(unread.since, words) : since(unread.since);
   return lagPartial || (lag ?? 0) > 0 ? 'unknown' : '';
 }
 
@@ -124,6 +125,20 @@ export function trouble(subject, t) {
     h('p', 'tag', t.kind),
     h('p', 'why', t.why),
     commandLine(t.command));
+}
+
+/**
+ * The notice that a group's offsets have moved on from records that the log had dropped.
+ * @param {Child} subject
+ * @param {import('./types.js').Loss} l
+ */
+export function loss(subject, l) {
+  return h('div', 'trouble',
+    h('p', 'what', status('warn', subject, ' may have lost records')),
+    h('p', 'when', 'at ', at(l.time), ' (', ago(l.time), ')'),
+    h('p', 'tag', 'notice'),
+    h('p', 'why', `${l.what}. To read all that is left there, also what it has read since:`),
+    commandLine(l.command));
 }
 
 const hueCount = 6; // see page.css

@@ -20,7 +20,8 @@
 
 /**
  * The type of each list's rows.
- * @typedef {{groups: Group, placements: GroupPlacement, head: Head, plot: Plot, members: Member, partitions: Partition, moves: Move, picture: Picture, migration: Migration,
+ * @typedef {{groups: Group, placements: GroupPlacement, losses: Loss,
+ *   head: Head, plot: Plot, members: Member, partitions: Partition, moves: Move, picture: Picture, migration: Migration,
  *   doctor: Examination, findings: Finding, inventory: {problem: string, kafka?: string}, daemons: Daemon, topics: Topic,
  *   estate: Estate, places: Placed}} Lists
  */
@@ -34,6 +35,7 @@
  *   atKafka?: boolean, unread?: Unread, caughtUpAt?: number, command: string}} Group
  * @typedef {{since: number, atLeast?: boolean}} Unread since when the oldest unread record has waited
  * @typedef {{kind: string, what: string, since: number}} Placement
+ * @typedef {{id: string, name: string, time: number, what: string, command: string}} Loss
  * @typedef {Placement & {id: string, name: string}} GroupPlacement
  * @typedef {{kind: string, what: string, why: string, since: number, command: string}} Trouble
  * @typedef {Trouble & {subject: string}} Cause
@@ -41,14 +43,14 @@
 
 /**
  * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[], records?: Records,
- *   placements?: Placement[]}} Head
+ *   placements?: Placement[], loss?: Loss}} Head
  * @typedef {{points: {time: number, lag: Amount}[]}} Plot
  * @typedef {{in_flight: number, redelivered: number, given_up: number}} Records of a share group
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
  *   kind?: string, client?: string, address?: string, reserved?: boolean, drained?: boolean, stalled?: boolean, failing?: number, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
  *   waits?: number, producer?: string, overdue?: boolean, share?: {members: number, records: Records | null},
- *   unread?: Unread, slowest?: boolean, failing?: boolean, failure?: string,
+ *   unread?: Unread, slowest?: boolean, overtaken?: boolean, failing?: boolean, failure?: string,
  *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, setAside?: string, command: string}} Partition
  * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move
  * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -79,4 +80,12 @@ func PlacementText(p groups.Placement, now time.Time) string {
 		return p.Kind + ": " + p.Text()
 	}
 	return p.Kind + " for " + Age(p.Since, now) + ": " + p.Text()
+}
+
+// PrintLoss prints the notice that a group's offsets have moved on from records that the log had dropped.
+func PrintLoss(w io.Writer, l groups.Loss, commands advice.Commands, now time.Time) {
+	Say(w, "notice: group %s may have lost records, at %s (%s): %s", safetext.Cite(l.Group), l.Time.Local().Format(time.TimeOnly), Age(&l.Time, now), l.Text())
+	if command := commands.ResetToEarliest(l.Group, l.Partitions()); command != "" {
+		Say(w, "  to read all that is left there, also what it has read since: %s", command)
+	}
 }

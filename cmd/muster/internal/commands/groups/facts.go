@@ -65,6 +65,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		output.Say(w, "records: %s", f.Records.Text())
 	}
 	printRows(w, "failing", f, func(r *groups.Row) bool { return r.Failing })
+	printRows(w, "offset before the log's start", f, func(r *groups.Row) bool { return slices.Contains(f.Overtaken[r.Topic], r.Partition) })
 	printRows(w, never, f, (*groups.Row).NeverCommitted)
 	printRows(w, "no longer read, and not in the lag", f, func(r *groups.Row) bool { return r.Unsubscribed })
 	if len(f.WaitsFor) > 0 {
@@ -86,6 +87,16 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		if row, _ := problem.OfKind(t.Kind); !row.Described {
 			output.Say(w, "%s", troubleText(f.Group, t, now))
 		}
+	}
+	for _, r := range f.Reports() {
+		if command := commands.ResetToEarliest(f.Group, r.Overtaken); len(r.Overtaken) > 0 && command != "" {
+			output.Say(w, "to read the remaining records: %s", command)
+		}
+	}
+	if f.Loss != nil {
+		loss := *f.Loss
+		loss.Group = f.Group // JSON may have changed a name that is not UTF-8
+		output.PrintLoss(w, loss, commands, now)
 	}
 	printTransactions(w, f, now)
 	if len(f.Stalls) > 0 && f.Kind != groups.KindShare && !named && !slices.ContainsFunc(f.Troubles, advice.CulpritUnknown) {

@@ -57,3 +57,15 @@ func TestDescribeMarksEachFailingPartition(t *testing.T) {
 	wantPrinted(t, func(w io.Writer) { printGroup(w, d.Facts(), advice.Commands{}, false, time.Now()) },
 		`^failing: sh:1,3,5,7,9,11$`, `DUE +FAILING$`, `^sh +10 .* no$`, `^sh +11 .* yes$`)
 }
+
+func TestDescribeTellsOfLostRecords(t *testing.T) {
+	d := &groups.Description{Group: "g", Kind: groups.KindRegistry, State: groups.StateEmpty, Partitions: []groups.Row{{Topic: "t"}, {Topic: "t", Partition: 1}}}
+	f := d.Facts()
+	f.Troubles = []groups.Trouble{{Kind: groups.TroubleRecordsLost, What: "may have lost records", Why: "why"}}
+	f.Overtaken = map[string][]int32{"t": {1}}
+	f.Loss = &groups.Loss{Group: "g", Ranges: []groups.LostRange{{Topic: "t", From: 10, To: 200}}}
+	wantPrinted(t, func(w io.Writer) { printGroup(w, f, advice.Commands{}, false, time.Now()) },
+		`^offset before the log's start: t:1$`, `^group g may have lost records, for `,
+		`^to read the remaining records: muster offsets reset .*--topic t:1 --to-earliest --execute`,
+		`^notice: group g may have lost records, at .* from 10 to 200 in t:0\n.*: muster offsets reset .*--topic t:0 `)
+}

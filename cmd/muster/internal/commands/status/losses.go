@@ -8,7 +8,6 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -20,9 +19,6 @@ func printLosses(w io.Writer, c *cli.Context, list []groups.Loss) {
 			output.Say(w, "and %d more; -o wide shows all", len(list)-i)
 			break
 		}
-		output.Say(w, "notice: group %s may have lost records, at %s (%s): %s", safetext.Cite(l.Group), l.Time.Local().Format(time.TimeOnly), output.Age(&l.Time, now), l.Text())
-		if command := profile.Commands(c).ResetToEarliest(l.Group, l.Partitions()); command != "" {
-			output.Say(w, "  to read all that is left there, also what it has read since: %s", command)
-		}
+		output.PrintLoss(w, l, profile.Commands(c), now)
 	}
 }
