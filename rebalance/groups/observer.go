@@ -88,8 +88,12 @@ func (o *Observer) Subscribe(group string) (changed <-chan struct{}, cancel func
 
 // Current returns the facts of the group, or of all groups if it is empty. It first polls
 // those that stand still again, as long as ctx allows: they may just have stalled or recovered.
+// For all groups, it also waits until the latest changes of the registry have been read.
 func (o *Observer) Current(ctx context.Context, group string) (list []*Facts) {
 	asked := time.Now()
+	if group == "" {
+		o.awaitChanges(ctx)
+	}
 	var changed <-chan struct{}
 	for {
 		latest, unconfirmed := o.Latest(), false

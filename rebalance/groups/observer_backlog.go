@@ -28,6 +28,11 @@ const (
 type backlog struct {
 	groups int
 	since  time.Time // of the oldest change that has not been read
+
+	// These also cover the changes that are too young to make a group outdated.
+	noted        time.Time // when the watcher last looked for changes
+	oldestUnread time.Time // when it noted the oldest that it has not read; zero if there is none
+	undecided    bool      // some group awaits its first poll, or the read that confirms its end
 }
 
 func (b backlog) report() Report {
@@ -42,15 +47,28 @@ func (s *observerState) unreadSince(now time.Time, g *observed) (since time.Time
 	if now.Sub(s.lateEvent.arrived) < maxUnread {
 		return s.lateEvent.happened, true
 	}
-	since = g.changedAt
-	if g.reading {
-		since = g.readingSince
-	}
+	since = g.unreadChange()
 	return since, !since.IsZero() && now.Sub(since) >= maxUnread
 }
 
+// unreadChange returns when the oldest change was noted that the group's layout lacks, or zero.
+func (g *observed) unreadChange() time.Time {
+	if g.reading {
+		return g.readingSince
+	}
+	return g.changedAt
+}
+
 func (s *observerState) backlog(now time.Time) (b backlog) {
+	b.noted = s.changesNoted
 	for _, g := range s.groups {
+		mayBeGone := !g.hasKeys && s.outdated(g)
+		b.undecided = b.undecided || g.facts == nil || mayBeGone
+		at := g.unreadChange()
+		isOldest := b.oldestUnread.IsZero() || at.Before(b.oldestUnread)
+		if !at.IsZero() && isOldest {
+			b.oldestUnread = at
+		}
 		if since, behind := s.unreadSince(now, g); behind {
 			b.groups++
 			if b.since.IsZero() || since.Before(b.since) {
@@ -63,6 +81,7 @@ func (s *observerState) backlog(now time.Time) (b backlog) {
 
 // dateChanges gives the groups that have just become changed their time.
 func (s *observerState) dateChanges(now time.Time) {
+	s.changesNoted = now
 	for _, g := range s.changed {
 		if g.changedAt.IsZero() {
 			g.changedAt = now

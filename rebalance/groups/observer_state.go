@@ -51,12 +51,13 @@ type observerState struct {
 	estate       cutover.Estate
 	coordinator  func(group string) int32
 
-	groups     map[string]*observed
-	changed    map[string]*observed // whose keys have to be read
-	partitions int                  // of the groups
-	omitted    map[string]bool      // true for groups with members
-	ignore     *regexp.Regexp       // see ObserverOptions
-	lateEvent  lateEvent            // the latest
+	groups       map[string]*observed
+	changed      map[string]*observed // whose keys have to be read
+	partitions   int                  // of the groups
+	omitted      map[string]bool      // true for groups with members
+	ignore       *regexp.Regexp       // see ObserverOptions
+	lateEvent    lateEvent            // the latest
+	changesNoted time.Time            // when dateChanges last ran
 
 	polling             bool
 	rounds              int // polls of all groups
