@@ -35,6 +35,9 @@ func TestReleasedScheduledBackup(t *testing.T) {
 	a.serveWith("--data-dir", data, "--backup-interval", "1s", "--backup-keep", "1000")
 	a.checkOrders()
 
+	mustCall(t, 0, "offsets delete shop --etcd-endpoints "+a.etcd)
+	mustCall(t, 0, "offsets import "+released+" --group shop --etcd-endpoints "+a.etcd, "2 offsets written")
+
 	// The schedule goes on with the release's serial numbers.
 	wait.Until(t, "another backup", func() bool { return a.newestBackup() != released })
 	mustCall(t, 0, "registry restore --check "+a.newestBackup())

@@ -77,6 +77,9 @@ func deleteEach(ctx context.Context, c *cli.Context, cl *connect.Client, topic g
 			output.Say(w, "deleted group %s, %s%s", safetext.Cite(d.Group), safetext.Count(*d.Keys, "key"), more)
 		}
 	})
+	if i := slices.IndexFunc(list, func(d deletedGroup) bool { return d.Keys != nil }); i >= 0 {
+		output.NoticeWayBack(c, list[i].Group)
+	}
 	return errors.Join(err, cmdline.OneLine(failed))
 }
 

@@ -54,6 +54,7 @@ func deleteOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d tran
 		return err
 	}
 	s.Client.AwaitCopies(ctx, c, d.Group)
+	defer output.NoticeWayBack(c, d.Group)
 	topic := "the topic"
 	if s.Client.InKafka(ctx) {
 		topic = "Kafka"

@@ -1,6 +1,7 @@
 package offsets
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -67,32 +68,48 @@ func rangeHint(err error) error {
 		"use --out-of-range keep if you copy the records before the group starts", err)
 }
 
-// readFile reads a file of offsets; - is stdin. Offsets without a group get the given one.
-func readFile(c *cli.Context, name, group string) ([]transfer.Line, error) {
+// withFile calls read with the content of a file; - is stdin. It adds the file's name to the error.
+func withFile(c *cli.Context, name string, read func(r *bufio.Reader, name string) error) error {
 	r := c.App.Reader
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, fmt.Errorf("read offsets: %w", err)
+			return fmt.Errorf("read offsets: %w", err)
 		}
 		defer f.Close()
 		r = f
 	} else {
 		name = "stdin"
 	}
-	lines, notes, err := transfer.Parse(r, group)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+	if err := read(bufio.NewReader(r), name); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
+	return nil
+}
+
+// readFile reads a file of offsets; - is stdin. Offsets without a group get the given one.
+func readFile(c *cli.Context, name, group string) (lines []transfer.Line, err error) {
+	err = withFile(c, name, func(r *bufio.Reader, name string) (err error) {
+		if offsetsource.IsBackup(r) {
+			return errors.New("it is a backup of the registry, which only muster offsets import reads")
+		}
+		lines, err = parseFile(c, r, name, group)
+		return err
+	})
+	return lines, err
+}
+
+func parseFile(c *cli.Context, r io.Reader, name, group string) ([]transfer.Line, error) {
+	lines, notes, err := transfer.Parse(r, group)
 	for _, note := range notes {
 		output.Notice(c, "%s: %s", name, note)
 	}
-	return lines, nil
+	return lines, err
 }
 
 func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "write offsets from a file, a ZooKeeper, a Kafka or a spout of Storm into the stores", ArgsUsage: "[FILE]",
+		Name: "import", Usage: "write offsets from a file, a backup, a ZooKeeper, a Kafka or a spout of Storm into the stores", ArgsUsage: "[FILE]",
 		Flags: connect.Flags(slices.Concat([]cli.Flag{
 			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
@@ -313,8 +330,20 @@ func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from o
 	if len(groups) == 1 {
 		only = groups[0]
 	}
-	from.Lines, err = readFile(c, name, only)
-	if err == nil && len(groups) > 0 {
+	isBackup := false
+	err = withFile(c, name, func(r *bufio.Reader, name string) (err error) {
+		isBackup = offsetsource.IsBackup(r)
+		switch {
+		case !isBackup:
+			from.Lines, err = parseFile(c, r, name, only)
+		case len(groups) == 0:
+			err = cmdline.WrongUse("it is a backup of the registry; name the group to bring back with --group")
+		default:
+			from, err = offsetsource.ReadBackup(ctx, c, cl, r, groups)
+		}
+		return err
+	})
+	if err == nil && len(groups) > 0 && !isBackup {
 		from.Lines, err = onlyGroups(c, name, from.Lines, groups)
 	}
 	return from, err
