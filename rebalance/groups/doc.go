@@ -73,6 +73,11 @@
 //
 // A drained member keeps the topics that it had: it is described with them, and their lag counts.
 //
+// # Wrong keys
+//
+// An Observer shares those checks of the doctor that need only one group's keys, such as that for a
+// member which commits to another store. A partition whose offset such a key keeps still is no stall.
+//
 // # Jobs
 //
 // A job commits without being a member, as a client does that calls "assign". It gets the same time
