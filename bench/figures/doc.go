@@ -58,6 +58,8 @@
 //	scale_old.go    a fleet of old consumers
 //	scale_distant.go  a lone member behind a slow network
 //	scale_daemon.go  thousands of old consumers beside thousands of topics: memory, starts, dual commits
+//	lag.go         how soon slow groups have a problem
+//	lag_cost.go    the daemon's CPU time and memory with 1,000 groups that lag
 //	paired.go      two daemons in turns, for small differences
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared
@@ -260,6 +262,20 @@
 //     costs each member and each stopped daemon is not counted.
 //   - An idle fleet is not throttled. The daemons' CPU includes what they use without members. The
 //     memory for each member is the growth of VmRSS since before the start. Both need hundreds of members.
+//
+// # Lag
+//
+// With -baseline, both builds run at the same time, each with a daemon and clients of its own. The daemons
+// have --http, and nobody looks at the page.
+//
+//   - The part slow runs five slow groups and a healthy one on one daemon. Each partition has its own
+//     member, a kcat with librdkafka's commit interval of 5 s, whose output is read at a fixed rate. The
+//     pipe holds about 64 records. The time runs from the first records until muster status, which runs
+//     each 5 s, reports any problem of the group. A group without one has no row.
+//   - In the part lagging, 1,000 classic groups of one member share a topic of 12 partitions. Each partition
+//     gets 10 records a second. Each 5 s, a group commits half of the log on a raw connection; it fetches
+//     nothing. The figures are of the whole daemon, so they include the commits. Resident memory is the
+//     median of a look each second, and the live heap is read at the end.
 //
 // # ACLs
 //

@@ -33,6 +33,8 @@ type options struct {
 	rate      int
 	idle      time.Duration
 	failing   time.Duration
+	slow      time.Duration
+	lagging   time.Duration
 	limit     time.Duration
 	keep      bool
 	kafkas    bool
@@ -93,6 +95,7 @@ var sections = []part{
 	{"cutover", (*bench).measureCutover},
 	{"security", (*bench).measureSecurity},
 	{"scale", (*bench).measureScale},
+	{"lag", (*bench).measureLag},
 }
 
 func main() {
@@ -111,11 +114,11 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts) {
+	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, baseline, zookeeper, cutover and scale")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, baseline, zookeeper, cutover, scale and lag")
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
@@ -128,12 +131,14 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
 	flag.DurationVar(&o.failing, "failing", 5*time.Minute, "how long one partition keeps failing in section deploys")
+	flag.DurationVar(&o.slow, "slow", 5*time.Minute, "how long the groups of the part slow run")
+	flag.DurationVar(&o.lagging, "lagging", 216*time.Second, "how long the groups of the part lagging run; the first third is not counted")
 	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in deploys, commits, dual, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover, security and scale, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	o.fleets.defineFlags()
@@ -143,6 +148,9 @@ func parseFlags() (o options, err error) {
 	}
 	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 || o.synced <= 0 {
 		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits, -seconds and -synced more")
+	}
+	if min(o.slow, o.lagging) < 3*time.Second {
+		return o, errors.New("-slow and -lagging must be at least 3s")
 	}
 	if f := o.fleets; f.rounds < 1 || f.members < 0 || f.bound <= 0 || f.quiet <= 0 {
 		return o, errors.New("-rounds must be at least 1, -members at least 0, -bound and -quiet more")
