@@ -27,7 +27,7 @@ const (
 	lossShownFor = time.Hour
 	// resetExcuses is how long after a reset an offset may move because of it. An owner obeys within that time.
 	resetExcuses = 30 * time.Second
-	// A partition that keeps losing records has the trouble for twice the time between its last two
+	// A partition that keeps losing records has the trouble for twice the longest time between two of its
 	// jumps, within these bounds. By default, retention deletes records every 5 minutes.
 	minLosingFor, maxLosingFor = 30 * time.Second, 15 * time.Minute
 	// purgesFor is how long a group counts as deleting what it has committed.
@@ -223,7 +223,7 @@ func (m *margin) leaps(now time.Time, offset, start int64) bool {
 type jump struct {
 	from, to    int64
 	first, last time.Time
-	pause       time.Duration // between the last two; zero if there is only one
+	pause       time.Duration // the longest between two of the latest series; zero if that has only one
 }
 
 // then returns both jumps as one. Either may be zero.
@@ -234,12 +234,20 @@ func (j jump) then(next jump) jump {
 	case next.last.IsZero():
 		return j
 	}
-	return jump{min(j.from, next.from), max(j.to, next.to), j.first, next.last, cmp.Or(next.pause, next.last.Sub(j.last))}
+	pause := next.pause
+	if between := next.first.Sub(j.last); between <= maxLosingFor {
+		pause = max(pause, j.pause, between)
+	}
+	return jump{min(j.from, next.from), max(j.to, next.to), j.first, next.last, pause}
 }
 
-// repeats reports whether the next jump is still to be expected.
-func (j jump) repeats(now time.Time) bool {
-	return j.pause > 0 && j.pause <= maxLosingFor && now.Sub(j.last) <= min(max(2*j.pause, minLosingFor), maxLosingFor)
+// repeats reports whether the next jump is still to be expected. A consumer that has just skipped to the
+// end does not trail yet.
+func (j jump) repeats(now time.Time, r *Row, m *margin) bool {
+	since := now.Sub(j.last)
+	justSkipped := r.Owner != nil && since <= minLosingFor
+	trailsAgain := m.trails() && since <= min(max(2*j.pause, minLosingFor), maxLosingFor)
+	return j.pause > 0 && (justSkipped || trailsAgain)
 }
 
 // jumps are those of one partition. A recent one may yet turn out to be a reset, because a poll can be
@@ -386,7 +394,7 @@ func (l *losses) report(now time.Time, f *Facts) {
 				f.Overtaken = map[string][]int32{}
 			}
 			f.Overtaken[r.Topic] = append(f.Overtaken[r.Topic], r.Partition)
-		case j != nil && m.trails() && j.settled.then(j.recent).repeats(now):
+		case j != nil && j.settled.then(j.recent).repeats(now, r, m):
 			losing = append(losing, safetext.Partition(r.Topic, r.Partition))
 		}
 	}

@@ -425,13 +425,18 @@ func TestRunningConsumerThatSkipsRecordsHasTheProblem(t *testing.T) {
 	})
 }
 
-func TestRunningConsumerThatSkipsToTheEndLeavesANotice(t *testing.T) {
+func TestRunningConsumerThatSkipsToTheEndIsFound(t *testing.T) {
 	eachRace(t, map[string]race{
 		"small segments":  {reads: steadily(40), toLatest: true, deleteEvery: 1, retention: 200},
 		"larger segments": {reads: steadily(40), toLatest: true, deleteEvery: 120, retention: 200},
 	}, func(t *testing.T, c race, seed uint64, commitEvery int) {
-		firstSkip := 0
+		firstSkip, secondSkip := 0, 0
 		c.run(t, seed, commitEvery, func(s *lossStage, second, skips int) {
+			if skips < 2 {
+				secondSkip = second
+			} else if commitEvery < 60 && second > secondSkip+commitEvery+5 && !strings.Contains(s.shown(), "problem") {
+				t.Fatalf("seed %d: no problem at second %d, after a second skip at %d", seed, second, secondSkip)
+			}
 			if skips == 0 {
 				firstSkip = second
 			} else if second > firstSkip+commitEvery+5 && !strings.Contains(s.shown(), "notice") {
