@@ -163,7 +163,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 		fmt.Sprint(m.Current, m.Target, m.Revoking) != "map[items:[0 1 2 3]] map[items:[0 1]] map[items:[2 3]]" || m.Deadline.Sub(*m.Asked).Round(time.Minute) != 50*time.Minute {
 		t.Errorf("%+v, %+v, %+v", d, d.Consumer, m)
 	}
-	s.expect("groups list", 0, "^cart moving 2 0 caught-up .* consumer 4 0 4$")
+	s.expect("groups list", 0, "^cart moving 2 0 caught-up .* consumer 4 0 4 - -$")
 	s.expect("groups verify cart", 1, "is rebalancing: b joined", "for 1 reason$")
 	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to revoke items.2 and 1 more", " 1 finding$")
 	s.expectMetrics(`s{kind="consumer",state="reconciling"} 1`, `s{kind="classic",state="stable"} 0`, `_partitions_revoking{group="cart"} 2`,

@@ -150,7 +150,7 @@ func (g *group) cause(ctx context.Context, name, did string) (cause string, err 
 		}
 		return fmt.Errorf("the history does not say that %s %s", name, did)
 	})
-	return cause, err
+	return strings.ReplaceAll(cause, ", on host 127.0.0.1", ""), err // all members of the demo are on one host
 }
 
 // committed returns the offset that the registry has for the first partition.
