@@ -55,7 +55,7 @@ func detectors() map[TroubleKind]detector {
 		TroubleShared:            {find: findState(StateShared, StandingShared, "has partitions with several owners")},
 		TroubleRefused:           {find: findState(StateRefused, "", "cannot assign its partitions")},
 		TroubleRebalancing:       {find: findRestless},
-		TroubleOwnerless:         {find: findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
+		TroubleOwnerless:         {find: findOwnerless},
 		TroubleMoving:            {find: findState(StateMoving, StandingMoving, "is stuck in a rebalance")},
 		TroubleCutoverSplit:      cutoverDetector(cutover.Split),
 		TroubleCutoverStray:      cutoverDetector(cutover.Stray),
@@ -314,6 +314,14 @@ func findState(state State, standing Standing, what string) func(*Facts) (string
 		}
 		return what, names + ": " + *why
 	}
+}
+
+// findOwnerless leaves out members that wait for Kafka's own clients, because findKafka names that cause.
+func findOwnerless(f *Facts) (what, why string) {
+	if k := f.Description.InKafka; k != nil && k.conflict == kafkagroup.Taken {
+		return "", ""
+	}
+	return findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")(f)
 }
 
 func findNoMembers(f *Facts) (what, why string) {
