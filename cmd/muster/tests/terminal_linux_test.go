@@ -125,7 +125,7 @@ func TestHostileNames(t *testing.T) {
 func wantSafe(t *testing.T, what, text string, width int) {
 	t.Helper()
 	for line := range strings.SplitSeq(text, "\n") {
-		words := terminal.Words(strings.TrimSpace(line))
+		words := terminal.Words(strings.TrimSpace(strings.TrimPrefix(line, "Try "))) // the demo has a label
 		isCommand := len(words) == 1 && strings.Contains(words[0], " ")
 		tooWide := width > 0 && terminal.TextWidth(line) > width && !isCommand
 		if safetext.Escape(line) != line || tooWide {
