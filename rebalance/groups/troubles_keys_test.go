@@ -107,3 +107,21 @@ func kindsOf(f *groups.Facts) string {
 	}
 	return strings.Join(kinds, " ")
 }
+
+func TestObserverNamesAMemberBesideKafkaClients(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, o := stageWithObserver(t)
+		s.member("a", nil, map[string]int32{"t": 1})
+		s.own("a", 0, "t", 0, 1)
+		s.put(s.paths.Protocol(), `{"version":1,"type":"classic"}`, 0)
+		time.Sleep(time.Minute)
+		if got := kindsOf(o.Latest().Groups[0]); !strings.Contains(got, "member_in_classic_group") {
+			t.Errorf("troubles %q beside a protocol key", got)
+		}
+		s.put(s.paths.Mixed(), `{"version":1}`, 0)
+		time.Sleep(time.Minute)
+		if got := kindsOf(o.Latest().Groups[0]); !strings.Contains(got, "mixed_group_outside_dual") {
+			t.Errorf("troubles %q beside a mixed key", got)
+		}
+	})
+}
