@@ -457,3 +457,33 @@ func TestAGroupThatCatchesUpTellsItsAgeAndItsEnd(t *testing.T) {
 		}
 	})
 }
+
+func TestTheEndOfCatchingUpIsNotForetoldWrongly(t *testing.T) {
+	t.Parallel()
+	eachCadence(t, "a group that recovers", func(t *testing.T, seed uint64, commitEvery int) {
+		const end = 130 + 260 // the lag rises by 16 a second, and then falls by 8
+		m := newMill(t, seed, commitEvery, queue{arrive: even(26).from(130, even(2)), can: even(10)})
+		foretold := 0
+		for m.second < end-20 {
+			m.run(1)
+			if at := m.facts().CaughtUpAt; at != nil {
+				foretold++
+				if left := time.Duration(end-m.second) * time.Second; (time.Until(*at) - left).Abs() > left/3+20*time.Second {
+					t.Fatalf("second %d: done in %s, want about %s", m.second, time.Until(*at), left)
+				}
+			}
+		}
+		if foretold < 60 {
+			t.Errorf("the end is foretold for %d s", foretold)
+		}
+	})
+	eachCadence(t, "bursts that add up", func(t *testing.T, seed uint64, commitEvery int) {
+		m := newMill(t, seed, commitEvery, queue{arrive: bursts(300, 30, 1), can: even(5)})
+		for range 300 {
+			m.run(1)
+			if at := m.facts().CaughtUpAt; at != nil {
+				t.Fatalf("second %d: done in %s", m.second, time.Until(*at))
+			}
+		}
+	})
+}

@@ -117,24 +117,3 @@ func (g *progress) reportAges(f *Facts, out *Progress) {
 		out.OldestUnread = &out.Unread[oldest]
 	}
 }
-
-// caughtUpAt returns when the last partition will have no lag, or nil if one has an old backlog that does not shrink.
-func (g *progress) caughtUpAt() *time.Time {
-	var last time.Time
-	for _, p := range g.partitions {
-		if p.troughs == nil || !p.counts {
-			continue
-		}
-		at := p.troughs.clearedAt()
-		if since, _ := p.arrivals.oldest(); at.IsZero() && g.at.Sub(since) > longestPatience {
-			return nil
-		}
-		if at.After(last) {
-			last = at
-		}
-	}
-	if !last.After(g.at) {
-		return nil
-	}
-	return &last
-}

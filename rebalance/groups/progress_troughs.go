@@ -33,6 +33,7 @@ type troughs struct {
 	looks      [lookBacks]lookBack
 	lastCommit time.Time
 	age        time.Duration // of the oldest record that the last commit has left unread
+	fall       fall
 
 	since time.Time // when the lag began to rise; zero unless the partition is falling behind
 	judge int       // the shortest look back that has seen it rise, and that decides when it has stopped
@@ -48,7 +49,7 @@ type commitSeen struct {
 }
 
 func newTroughs(now time.Time, lag int64) *troughs {
-	t := &troughs{lastCommit: now}
+	t := &troughs{lastCommit: now, fall: fall{from: float32(lag), to: float32(lag)}}
 	for i := range t.looks {
 		t.looks[i].close(period{least: float32(lag), most: float32(lag)})
 	}
@@ -59,14 +60,15 @@ func newTroughs(now time.Time, lag int64) *troughs {
 func (t *troughs) rising() bool { return t != nil && !t.since.IsZero() }
 
 func (t *troughs) commit(c commitSeen) {
-	if t.rising() && t.looks[t.judge].hasLevelled(float32(c.lag)) {
-		*t = *newTroughs(c.at, c.lag) // the longer looks back would raise the alarm again
-		t.age = c.age
-		return
-	}
 	gap := float32(c.at.Sub(t.lastCommit).Seconds())
 	t.lastCommit = c.at
 	t.age = c.age
+	t.fall.add(float32(c.lag), gap)
+	if t.rising() && t.looks[t.judge].hasLevelled(float32(c.lag)) {
+		t.looks = newTroughs(c.at, c.lag).looks // the longer looks back would raise the alarm again
+		t.since = time.Time{}
+		return
+	}
 	for i := lookBacks - 1; i >= 0; i-- {
 		l := &t.looks[i]
 		if !l.add(c, gap, periodSeconds()[i]) || !l.hasRisen(c.blur) {
@@ -168,30 +170,3 @@ func (l *lookBack) hasLevelled(lag float32) bool {
 	before, last := l.closed[2], l.closed[3]
 	return lag <= min(before.least, last.least)+(before.consumed+last.consumed)/300
 }
-
-// clearedAt returns when the lag will be gone if its troughs go on falling. It is zero if they do not fall.
-func (t *troughs) clearedAt() time.Time {
-	l := &t.looks[0]
-	last := len(l.closed) - 1
-	first, seconds := last, float32(0)
-	for first > len(l.closed)-int(l.count) && l.closed[first-1].least > l.closed[first].least {
-		seconds += l.closed[first].seconds
-		first--
-	}
-	least, before := l.closed[last].least, l.open.seconds
-	// While no whole period has fallen, the open one has to do.
-	if seconds < periodSeconds()[0]/2 && l.open != (period{}) && l.open.least < least {
-		least, seconds, before = l.open.least, seconds+l.open.seconds, 0
-	}
-	if seconds == 0 {
-		return time.Time{}
-	}
-	left := least/(l.closed[first].least-least)*seconds - before
-	if left < 0 || left > float32(longestForecast.Seconds()) {
-		return time.Time{}
-	}
-	return t.lastCommit.Add(time.Duration(left) * time.Second)
-}
-
-// longestForecast is the most that clearedAt foretells.
-const longestForecast = 30 * 24 * time.Hour
