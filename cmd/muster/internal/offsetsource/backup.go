@@ -46,7 +46,7 @@ func ReadBackup(ctx context.Context, c *cli.Context, cl *connect.Client, r io.Re
 		lines, gap := b.linesOf(group), b.gapOf(group)
 		switch {
 		case len(lines) == 0 && gap != "":
-			return from, fmt.Errorf("it has no offsets of group %s, and %s", safetext.Name(group), gap)
+			return from, fmt.Errorf("it has no offsets of group %s; it %s", safetext.Name(group), gap)
 		case len(lines) == 0:
 			return from, fmt.Errorf("it has no offsets of group %s; %s", safetext.Name(group), b.describeGroups())
 		case gap != "":
@@ -196,9 +196,9 @@ func (b *backup) gapOf(group string) string {
 	switch {
 	case hasSome || b.migrations[group].Phase == registry.StorageRegistry:
 	case b.inKafka:
-		return "cannot have those that are committed to Kafka"
+		return "cannot have the offsets that are committed to Kafka"
 	case b.onDisk:
-		return "cannot have those in " + private.OffsetsTopic + ", which was on the daemons' disks"
+		return "cannot have the offsets in " + private.OffsetsTopic + ", which was on the daemons' disks"
 	}
 	return ""
 }
