@@ -50,6 +50,8 @@ type LostRange struct {
 	Partition int32  `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
+	// Ongoing reports that the log keeps overtaking the consumer, which a reset would only make skip more.
+	Ongoing bool `json:"ongoing,omitempty"`
 }
 
 // Text words all but the group and the time. The caller must escape the result.
@@ -61,11 +63,13 @@ func (l Loss) Text() string {
 	return "the log dropped records that it had not committed, and its offset went " + safetext.More(strings.Join(first, ", "), len(l.Ranges)-len(first))
 }
 
-// Partitions returns the partitions of the Ranges, by topic.
+// Partitions returns the partitions of the Ranges that are not Ongoing, by topic.
 func (l Loss) Partitions() map[string][]int32 {
 	all := map[string][]int32{}
 	for _, r := range l.Ranges {
-		all[r.Topic] = append(all[r.Topic], r.Partition)
+		if !r.Ongoing {
+			all[r.Topic] = append(all[r.Topic], r.Partition)
+		}
 	}
 	return all
 }
@@ -79,7 +83,7 @@ func findRecordsLost(f *Facts) (what, why string) {
 		})
 		why = "the log has dropped uncommitted records of " + names
 		if f.Kind != KindShare { // a share group goes on at the log's start
-			why += ", so a consumer follows its auto.offset.reset; to read the remaining records, reset the offset to the earliest"
+			why += ", so a consumer follows its auto.offset.reset; to read any remaining records, reset the offset to the earliest"
 		}
 		return mayHaveLost, why
 	}
@@ -142,6 +146,15 @@ func (m *margin) reaches(now time.Time, offset int64) bool {
 	waited := float32(now.Sub(m.movedAt).Seconds())
 	reach := func(s stride) float32 { return s.offsets * max(waited/s.seconds, 1) }
 	return float32(offset-m.readTo-1) <= slack*max(reach(m.usualStride()), reach(m.strides[(m.moves-1)%usualOf]))
+}
+
+// stillCommits reports whether a consumer that runs has committed at its usual pace until now.
+func (m *margin) stillCommits(now time.Time, runs bool) bool {
+	if !runs || m.moves == 0 {
+		return false
+	}
+	usual := time.Duration(float64(m.usualStride().seconds) * float64(time.Second))
+	return now.Sub(m.movedAt) <= min(max(3*usual, stillAfter), longestPatience)
 }
 
 // readsOn reports whether the consumer is probably ahead of a start that has passed its last commit. A consumer
@@ -389,6 +402,8 @@ func (l *losses) report(now time.Time, f *Facts) {
 		m, j := l.margins[r.partition()], l.jumps[r.partition()]
 		switch {
 		case m == nil || r.Unsubscribed || r.Paused: // a pause has a trouble of its own
+		case m.overtaken && m.stillCommits(now, r.Owner != nil || f.byJob): // a reset would discard the records that it has fetched
+			losing = append(losing, safetext.Partition(r.Topic, r.Partition))
 		case m.overtaken:
 			if f.Overtaken == nil {
 				f.Overtaken = map[string][]int32{}
@@ -403,10 +418,12 @@ func (l *losses) report(now time.Time, f *Facts) {
 		f.Overtaken[topic] = slices.Compact(numbers)
 	}
 	f.losing = kafkagroup.Names(losing)
+	slices.Sort(losing)
 	for _, partition := range slices.SortedFunc(maps.Keys(l.jumps), registry.ComparePartitions) {
 		j := l.jumps[partition].settled.then(l.jumps[partition].recent)
 		f.Loss = cmp.Or(f.Loss, &Loss{Group: f.Group})
-		f.Loss.Ranges = append(f.Loss.Ranges, LostRange{partition.Topic, partition.Number, j.from, j.to})
+		_, ongoing := slices.BinarySearch(losing, safetext.Partition(partition.Topic, partition.Number))
+		f.Loss.Ranges = append(f.Loss.Ranges, LostRange{partition.Topic, partition.Number, j.from, j.to, ongoing})
 		if j.last.After(f.Loss.Time) {
 			f.Loss.Time = j.last
 		}

@@ -471,3 +471,40 @@ func TestRunningConsumerThatSkipsNothingHasNoLoss(t *testing.T) {
 		})
 	})
 }
+
+// A consumer may hold records that the log has dropped. A reset to the log's start would discard them.
+func TestNoResetIsAdvisedWhileAConsumerCommitsBeforeTheStart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newLossStage(t)
+		s.setLog(0, 1000)
+		s.commit(0)
+		s.join("a", "t")
+		s.observe(nil)
+		advised := func() (resets int) {
+			status := s.observer.Latest().Status()
+			for _, r := range status.Troubles {
+				resets += len(r.Overtaken)
+			}
+			for _, l := range status.Losses {
+				resets += len(l.Partitions())
+			}
+			return resets
+		}
+		for second := range int64(100) {
+			s.commit(4 * second)
+			if second == 20 {
+				s.setLog(1000, 1000)
+			}
+			time.Sleep(time.Second)
+			if advised() > 0 {
+				t.Fatalf("second %d: %+v", second, s.observer.Latest().Status())
+			}
+		}
+		s.expect(0, "problem notice")
+		s.leave("a", "t")
+		s.expect(10*time.Second, "problem notice")
+		if advised() == 0 {
+			t.Error("no reset is advised for the stopped group")
+		}
+	})
+}

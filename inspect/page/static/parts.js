@@ -137,7 +137,7 @@ export function loss(subject, l) {
     h('p', 'what', status('warn', subject, ' may have lost records')),
     h('p', 'when', 'at ', at(l.time), ' (', ago(l.time), ')'),
     h('p', 'tag', 'notice'),
-    h('p', 'why', `${l.what}. To read all that is left there, also what it has read since:`),
+    h('p', 'why', l.command ? `${l.what}. To read all that is left there, also what it has read since, stop any Kafka clients and run:` : `${l.what}.`),
     commandLine(l.command));
 }
 

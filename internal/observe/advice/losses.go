@@ -10,8 +10,11 @@ import (
 )
 
 // ResetToEarliest returns the command with which a group reads all that the logs of some partitions still
-// have. It names each partition, because the others would repeat their records.
+// have. It names each partition, because the others would repeat their records. It is "" for none.
 func (c Commands) ResetToEarliest(group string, partitions map[string][]int32) string {
+	if len(partitions) == 0 {
+		return ""
+	}
 	flags := ""
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
 		var numbers []string

@@ -95,6 +95,6 @@ func PlacementText(p groups.Placement, now time.Time) string {
 func PrintLoss(w io.Writer, l groups.Loss, commands advice.Commands, now time.Time) {
 	Say(w, "notice: group %s may have lost records, at %s (%s): %s", safetext.Cite(l.Group), l.Time.Local().Format(time.TimeOnly), Age(&l.Time, now), l.Text())
 	if command := commands.ResetToEarliest(l.Group, l.Partitions()); command != "" {
-		Say(w, "  to read all that is left there, also what it has read since: %s", command)
+		Say(w, "  to read all that is left there, also what it has read since, stop any Kafka clients and run: %s", command)
 	}
 }

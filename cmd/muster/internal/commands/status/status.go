@@ -179,8 +179,12 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 		} else {
 			output.Say(w, "%s %s, since %s (%s): %s", t.Subject, t.What, t.Since.Local().Format(time.TimeOnly), output.Age(&t.Since, now), t.Why)
 		}
+		label := "see"
+		if len(t.Overtaken) > 0 { // this command changes offsets
+			label = "to reset it"
+		}
 		if command := profile.Commands(c).For(t); command != "" {
-			output.Say(w, "  see: %s", command)
+			output.Say(w, "  %s: %s", label, command)
 		}
 		printCode(w, t)
 	}
