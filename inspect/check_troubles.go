@@ -9,8 +9,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// addTroubles makes a report tell each trouble that a daemon has observed, so that the doctor calls
-// no cluster healthy whose status is not. Some troubles show only over time, and no look finds them.
+// addTroubles makes a report tell each trouble that a daemon has observed, because some show only over
+// time, and no look finds them. Where the doctor has a check of its own, its verdict stands.
 func (r *Report) addTroubles(root registry.Root, troubles []groups.Report) {
 	ofGroup := map[string][]int{} // indexes, because thousands of groups may have findings
 	var all []int
@@ -28,13 +28,7 @@ func (r *Report) addTroubles(root registry.Root, troubles []groups.Report) {
 		telling = slices.DeleteFunc(slices.Clone(telling), func(i int) bool { return !r.Findings[i].IsToldBy(t) })
 		row, _ := problem.OfKind(t.Kind)
 		grave := slices.ContainsFunc(telling, func(i int) bool { return r.Findings[i].Severity != Notice })
-		switch {
-		case grave:
-		case row.Examined: // only the daemon knows that a notice has lasted
-			for _, i := range telling {
-				r.Findings[i].Severity = Warning
-			}
-		default:
+		if !grave && !row.Examined {
 			r.Findings = append(r.Findings, findingOf(root, t))
 		}
 	}

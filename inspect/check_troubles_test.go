@@ -58,7 +58,7 @@ func TestFindingsTellATroubleOnce(t *testing.T) {
 	for _, f := range r.Findings {
 		got = append(got, *f.Group+" "+string(f.Code)+" "+string(f.Severity))
 	}
-	want := []string{"a partition-unowned error", "a topic-awaited warning", "b topic-awaited notice", "b offset-before-log-start notice",
+	want := []string{"a partition-unowned error", "a topic-awaited notice", "b topic-awaited notice", "b offset-before-log-start notice",
 		"b group-ownerless error", "b records-lost error"}
 	if !slices.Equal(got, want) {
 		t.Errorf("findings %q, want %q", got, want)
