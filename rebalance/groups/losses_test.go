@@ -393,7 +393,7 @@ func (c race) run(t *testing.T, seed uint64, commitEvery int, look func(s *lossS
 
 func eachRace(t *testing.T, races map[string]race, test func(t *testing.T, c race, seed uint64, commitEvery int)) {
 	for name, c := range races {
-		for _, commitEvery := range []int{1, 5, 60} {
+		for _, commitEvery := range cadences() {
 			t.Run(fmt.Sprintf("%s, with commits each %d s", name, commitEvery), func(t *testing.T) {
 				t.Parallel()
 				for _, seed := range soak.Seeds(t, soak.Rounds(1, 30)) {

@@ -237,9 +237,12 @@ func (m *mill) wantNoRise() {
 	}
 }
 
-// eachCadence runs a test in virtual time for commits each 1, 5 and 60 s.
+// cadences returns the seconds between two commits.
+func cadences() []int { return soak.Size([]int{5}, []int{1, 5, 60}, []int{1, 5, 60}) }
+
+// eachCadence runs a test in virtual time for each of the cadences.
 func eachCadence(t *testing.T, name string, test func(t *testing.T, seed uint64, commitEvery int)) {
-	for _, commitEvery := range []int{1, 5, 60} {
+	for _, commitEvery := range cadences() {
 		t.Run(fmt.Sprintf("%s/commit each %d s", name, commitEvery), func(t *testing.T) {
 			for _, seed := range soak.Seeds(t, soak.Rounds(1, 10)) {
 				bubble.Test(t, func(t *testing.T) { test(t, seed, commitEvery) })
@@ -297,9 +300,9 @@ func TestHealthyShapesRaiseNoTroughs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var risen, alarmed []string
-			seeds := soak.Seeds(t, soak.Rounds(3, 100))
+			seeds := soak.Seeds(t, soak.Size(1, 3, 100))
 			for i, seed := range seeds {
-				commitEvery := []int{1, 5, 60}[i%3]
+				commitEvery := cadences()[i%len(cadences())]
 				run := fmt.Sprintf("seed %d with a commit each %d s", seed, commitEvery)
 				bubble.Test(t, func(t *testing.T) {
 					m := newMill(t, seed, commitEvery, q)

@@ -40,13 +40,14 @@ type flows struct {
 	second    int
 	progress  progress
 	troubles  troubles
+	symptoms  []symptom
 	facts     *Facts
 	move      *GroupMove
 	resetAt   time.Time
 }
 
 func newFlows(pollEvery int, list ...*flow) *flows {
-	g := &flows{list: list, pollEvery: pollEvery}
+	g := &flows{list: list, pollEvery: pollEvery, symptoms: symptoms()}
 	g.poll()
 	return g
 }
@@ -96,7 +97,7 @@ func (g *flows) poll() {
 	g.facts = d.Facts()
 	g.progress.step(g.now(), g.facts, nil)
 	g.facts.Progress = g.progress.report(g.facts)
-	g.facts.Troubles = g.troubles.step(g.now(), g.facts, symptoms())
+	g.facts.Troubles = g.troubles.step(g.now(), g.facts, g.symptoms)
 }
 
 func (g *flows) expect(t *testing.T, seconds int, want string) {
