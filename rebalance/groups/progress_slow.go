@@ -230,8 +230,9 @@ func (g *progress) causeOfDelay(topic string, worst *pace) string {
 		}
 	}
 	slices.Sort(inTime)
+	mostInTime := len(inTime) >= max(late, 1) // the worst does not count while it is reserved, or its broker is silent
 	switch {
-	case len(inTime) >= late && float64(worst.inflow()) > hotShare*float64(inTime[len(inTime)/2]):
+	case mostInTime && float64(worst.inflow()) > hotShare*float64(inTime[len(inTime)/2]):
 		return SlowPartition
 	case othersInTime && !othersLate && worst.member != "":
 		return SlowMember

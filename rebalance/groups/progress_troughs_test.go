@@ -94,3 +94,14 @@ func TestATransactionInTheLogEndsARise(t *testing.T) {
 		g.run(3)
 	}
 }
+
+// A reserved partition keeps its troughs, but does not count, so there is none to compare it with.
+func TestTheOnlySlowPartitionMayBeReserved(t *testing.T) {
+	f := &flow{produce: 100, consume: 40}
+	g := newFlows(1, f)
+	g.run(300)
+	f.standing = StandingReserved
+	if s := g.run(1).Slowest; s == nil || s.Cause != SlowGroup {
+		t.Errorf("the slowest is %+v", s)
+	}
+}
