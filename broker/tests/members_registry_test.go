@@ -61,9 +61,16 @@ func TestRegistryGroupIsActiveForKafkaTools(t *testing.T) {
 	for _, req := range []kmsg.Request{commitRequest(0, "g", reset...), commitRequest(1, "g", reset...), echo} {
 		s.wantCode(req, nil)
 	}
-	if list := s.ask(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups; len(list) != 1 || list[0].GroupState != "Stable" {
-		t.Errorf("listed %+v", list)
-	}
+	wait.For(t, func() string { // the list has the group at once, but its state may be one batch behind
+		list := s.ask(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups
+		if len(list) != 1 {
+			t.Fatalf("listed %+v", list)
+		}
+		if list[0].GroupState != "Stable" {
+			return fmt.Sprintf("listed %+v", list)
+		}
+		return ""
+	})
 
 	// Muster's tools reset running groups, if the coordinator has no members of its own.
 	tagged := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"g"}}
