@@ -42,6 +42,13 @@ type results struct {
 	packages map[string]float64 // the seconds of each package that has run, and was not cached
 	seeds    map[string]string  // the first one logged, by top-level test
 	output   map[string][]event // by package, without that of passed and skipped tests
+	failures []failure
+}
+
+// A failure is a failed test with its output.
+type failure struct {
+	test  string
+	lines []string
 }
 
 // readEvents reads a run to its end and prints each package as it finishes.
@@ -83,11 +90,14 @@ func (r *results) endTest(e event, out io.Writer) {
 	switch e.Action {
 	case "fail":
 		r.failed++
+		f := failure{test: strings.TrimPrefix(e.Package, modulePrefix) + " " + e.Test}
 		for i, o := range r.output[e.Package] { // with -count, a later pass would delete it
 			if o.Test == e.Test {
 				r.output[e.Package][i].Test = ""
+				f.lines = append(f.lines, o.Output)
 			}
 		}
+		r.failures = append(r.failures, f)
 		fmt.Fprintf(out, "failed: %s (output follows when %s ends)\n", e.Test, e.Package)
 		return
 	case "pass":

@@ -2,7 +2,7 @@
 //
 //	testreport follow       read one run from stdin; print each package and each failure
 //	testreport seeds DIR    print the seeds that tests logged
-//	testreport summary DIR  print the slowest packages and tests, one line per step, and the totals
+//	testreport summary DIR  print the slowest packages and tests, one line per step, the first failures and the totals
 //
 // DIR has a file "steps" with a line "NAME EXIT-STATUS SECONDS" per step, and a
 // file NAME.json for each step that ran tests. Follow and summary exit with

@@ -71,6 +71,17 @@ test                     PASS     9 s  (2 passed, 0 failed, 1 skipped)
 	}
 }
 
+func TestSummaryRepeatsFailures(t *testing.T) {
+	var events string
+	for _, line := range []string{"=== RUN   TestA", "    a_test.go:7: wrong:", "        first", "        second", "    a_test.go:9: worse", "--- FAIL: TestA"} {
+		events += printed("TestA", line)
+	}
+	got, _ := reportOn(t, "summary", "test 1 9\n", events+ended("TestA", "fail", 1))
+	if want := "== failed: p TestA\n    a_test.go:7: wrong:\n        first\n    a_test.go:9: worse\n0 passed, 1 failed, 0 skipped\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("printed\n%s", got)
+	}
+}
+
 func TestSummaryShowsTheFifteenSlowest(t *testing.T) {
 	var events string
 	for i := range 20 {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -113,9 +114,33 @@ func printTotals(out io.Writer, steps []step) error {
 		}
 		fmt.Fprintln(out)
 	}
+	printFailures(out, steps)
 	fmt.Fprintln(out, total)
 	if total.failed > 0 {
 		return errFailed
 	}
 	return nil
+}
+
+// logLine matches the first line of what a test has logged.
+var logLine = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
+
+// printFailures repeats the beginnings of the first failures' messages, because a CI system may show
+// only the end of a long output.
+func printFailures(out io.Writer, steps []step) {
+	const maxTests, maxLines = 3, 12
+	var all []failure
+	for _, s := range steps {
+		all = append(all, s.tests.failures...)
+	}
+	for _, f := range all[:min(len(all), maxTests)] {
+		fmt.Fprintln(out, "== failed:", f.test)
+		for i, shown := 0, 0; i < len(f.lines) && shown < maxLines; i++ {
+			second := i > 0 && logLine.MatchString(f.lines[i-1]) && strings.HasPrefix(f.lines[i], " ")
+			if logLine.MatchString(f.lines[i]) || second {
+				fmt.Fprintf(out, "%.300s\n", strings.TrimSuffix(f.lines[i], "\n"))
+				shown++
+			}
+		}
+	}
 }
