@@ -36,6 +36,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/lostlogs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share/delivery"
@@ -245,12 +246,15 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.serve()
 	d.logListeners()
 	d.work.Go(d.observe)
+	marker := &lostlogs.Marker{Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log}
+	d.work.Go(func() { marker.Run(d.ctx) })
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return err
 	}
 	if err = d.awaitPeers(ctx, d.server.OneWayPeers); err != nil {
 		return err
 	}
+	marker.Await(ctx)
 	d.phase.enter(stepServing)
 	d.logReady()
 	return nil

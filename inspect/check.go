@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -132,6 +133,7 @@ func (m *model) check(p Probes) []Finding {
 	}
 	c.checkGroups()
 	c.checkEffectiveOffsets()
+	c.checkLostLogs(keys.IndexTopics(m.root, records, nil))
 	c.checkKafkaGroups()
 	c.checkStalls()
 	c.checkShareGroups()

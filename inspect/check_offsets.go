@@ -67,6 +67,15 @@ func (c *checker) compareWithLog(g *keys.Group, p registry.Partition, offset int
 	}
 }
 
+// checkLostLogs makes one finding for each marked group, so that one command resets it.
+func (c *checker) checkLostLogs(topics *keys.Topics) {
+	for _, g := range c.groups {
+		if lost := g.LostPartitions(topics); lost != nil {
+			c.find(CodeLogLost, registry.KV{Key: g.Paths.LostLogs()}, keys.LostLogsText(lost)).LostLogs = lost
+		}
+	}
+}
+
 // withHome returns a partition as the registry names it, if its topic has it and is not gone from Kafka.
 func (m *model) withHome(p groupapi.Partition) (_ registry.Partition, ok bool) {
 	t := m.topics[p.Topic]

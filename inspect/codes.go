@@ -18,6 +18,7 @@ const (
 	CodePlacementInForce       Code = "placement-in-force"
 	CodeOffsetBelowZero        Code = "offset-below-zero"
 	CodeOffsetPastEnd          Code = "offset-past-log-end"
+	CodeLogLost                Code = "log-lost"
 	CodeOffsetBeforeStart      Code = "offset-before-log-start"
 	CodeOffsetOfDeletedTopic   Code = "offset-of-deleted-topic"
 	CodeOffsetUnknownPartition Code = "offset-of-unknown-partition"

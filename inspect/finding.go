@@ -36,6 +36,8 @@ type Finding struct {
 	// Command that prints it.
 	Record  *groups.RecordName `json:"record,omitempty"`
 	Command string             `json:"command,omitempty"`
+	// LostLogs has the partitions of a CodeLogLost, by topic. The command line adds the Command that resets them.
+	LostLogs map[string][]int32 `json:"lost_logs,omitempty"`
 
 	suspicion bool             // to be confirmed by a second look
 	early     bool             // it has not lasted long enough: it may be confirmed later, but confirms nothing

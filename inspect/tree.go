@@ -115,7 +115,8 @@ func lasting(k registry.Kind) bool {
 	switch k {
 	case registry.KindClusterID, registry.KindTopic, registry.KindState, registry.KindTopicConfig, registry.KindGroupConfig,
 		registry.KindDeletion, registry.KindOffset, registry.KindTarget, registry.KindPaused, registry.KindHistory,
-		registry.KindMigration, registry.KindReset, registry.KindLastReset, registry.KindSince, registry.KindProtocol, registry.KindSuperseded:
+		registry.KindMigration, registry.KindReset, registry.KindLastReset, registry.KindSince, registry.KindProtocol, registry.KindSuperseded,
+		registry.KindLostLog:
 		return true
 	}
 	return false

@@ -37,6 +37,7 @@ const (
 	KindJoining
 	KindFailing
 	KindPaused
+	KindLostLog
 )
 
 // A Location holds what the path of a key says about it. Only the fields that apply to its
@@ -147,6 +148,8 @@ func partitionKind(dir string) Kind {
 		return KindReset
 	case "superseded":
 		return KindSuperseded
+	case "lost_logs":
+		return KindLostLog
 	}
 	return KindUnknown
 }

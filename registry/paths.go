@@ -206,6 +206,15 @@ func (g GroupPaths) TopicResets(topic string) string { return g.Resets() + eleme
 // LastReset returns the key of the group's [LastReset].
 func (g GroupPaths) LastReset() string { return g.base + "/last_reset" }
 
+// LostLogs returns the prefix of the keys that mark the partitions whose logs were lost while the
+// group had an offset in them.
+func (g GroupPaths) LostLogs() string { return g.base + "/lost_logs/" }
+
+// LostLog returns the key below [GroupPaths.LostLogs] that marks a partition.
+func (g GroupPaths) LostLog(p Partition) string { return g.topicLostLogs(p.Topic) + p.Name() }
+
+func (g GroupPaths) topicLostLogs(topic string) string { return g.LostLogs() + element(topic) + "/" }
+
 // Since returns the key that records the group's first commit to the offsets topic; see
 // [ParseSince].
 func (g GroupPaths) Since() string { return g.base + "/since" }
@@ -213,7 +222,7 @@ func (g GroupPaths) Since() string { return g.base + "/since" }
 // ParsePartition returns the partition that an owner, offset or reset key of the group names.
 func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	p := g.locate(key)
-	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset && p.Kind != KindSuperseded {
+	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset && p.Kind != KindSuperseded && p.Kind != KindLostLog {
 		return Partition{}, fmt.Errorf("key %s names no partition of the group", key)
 	}
 	return p.Partition, p.Problem

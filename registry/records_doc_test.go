@@ -65,7 +65,7 @@ func TestRegistryPage(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"cluster", "producer", "broker", "topic", "count", "state", "config", "deletion", "consumer", "owner", "offset", "target", "paused", "history",
-		"groupconfig", "migration", "storage", "reset", "last_reset", "since", "protocol", "superseded"} {
+		"groupconfig", "migration", "storage", "reset", "last_reset", "since", "protocol", "superseded", "lost_log"} {
 		if kinds[kind] == 0 {
 			t.Errorf("no example of kind %s", kind)
 		}

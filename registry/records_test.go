@@ -79,6 +79,8 @@ func parse(root Root, kv KV) (kind string, rec any, err error) {
 		return "target", string(kv.Value), nil
 	case KindPaused: // read by package placement
 		return "paused", string(kv.Value), nil
+	case KindLostLog: // read by package keys
+		return "lost_log", string(kv.Value), nil
 	case KindHistory:
 		rec, err := ParseHistory(kv)
 		return "history", rec, err

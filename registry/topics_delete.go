@@ -290,6 +290,9 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	if err == nil && current {
 		current, err = w.empty(ctx, guard, groups, touched, new(int64), func(g GroupPaths) string { return g.TopicSuperseded(w.Topic) })
 	}
+	if err == nil && current {
+		current, err = w.empty(ctx, guard, groups, touched, new(int64), func(g GroupPaths) string { return g.topicLostLogs(w.Topic) })
+	}
 	if err == nil && current && !w.OffsetsKept {
 		current, err = w.empty(ctx, guard, groups, touched, &w.Offsets, func(g GroupPaths) string { return g.TopicOffsets(w.Topic) })
 	}

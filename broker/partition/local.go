@@ -51,9 +51,10 @@ type LocalOptions struct {
 	// than that of any batch in the log. A log that may have lost records uses a later one.
 	LeaderEpoch int32
 
-	// Existed and Decoders are those of storage.Options.
-	Existed  bool
-	Decoders *storage.Decoders
+	// Existed, MustExist and Decoders are those of storage.Options.
+	Existed   bool
+	MustExist bool
+	Decoders  *storage.Decoders
 
 	// FS is nil for the machine's own file system.
 	FS storage.FS
@@ -119,6 +120,7 @@ func OpenLocal(opts LocalOptions) (*Local, storage.Recovery, error) {
 		Decoders:       opts.Decoders,
 		LeaderEpoch:    opts.LeaderEpoch,
 		Existed:        opts.Existed,
+		MustExist:      opts.MustExist,
 		Listener:       opts.Listener,
 	}
 	if opts.Settings.Log != nil {

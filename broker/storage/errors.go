@@ -21,6 +21,9 @@ var (
 	// compacted again once it was opened anew.
 	ErrCompactionBroken = errors.New("the log cannot be compacted until it is opened again")
 
+	// ErrMissing is returned by Open in place of a new log; see Options.MustExist.
+	ErrMissing = errors.New("the log is missing")
+
 	errJournalClosed = errors.New("the journal is closed")
 )
 

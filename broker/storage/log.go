@@ -143,6 +143,8 @@ type Options struct {
 	// that they may have read the log, so that a missing log counts as a loss.
 	LeaderEpoch int32
 	Existed     bool
+	// MustExist makes Open fail with ErrMissing instead of beginning a new log.
+	MustExist bool
 
 	// After is the failed log, closed, in whose place this one is opened: what that one
 	// refused or lost of a producer has to come first.

@@ -59,6 +59,9 @@ func (o *opener) open() (*Log, error) {
 		return nil, &CorruptionError{Dir: o.dir, Segment: mark.segment, Offset: mark.segment,
 			Reason: "the newest segment at the last close is missing, or is not the newest"}
 	}
+	if len(bases) == 0 && o.opts.MustExist {
+		return nil, ErrMissing
+	}
 	if err := o.takeIncarnation(len(bases) > 0, why == ""); err != nil {
 		return nil, err
 	}

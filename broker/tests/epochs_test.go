@@ -72,7 +72,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		"emptied":    {"1", "*", 0, 1, 0},
 		"removed":    {"1", ".", 0, 1, 0},
 	}
-	cfg := config(t)
+	cfg := few(t)
 	cfg.Listen = daemontest.Address(t)
 	d := daemontest.Start(t, cfg)
 	k := producer(t, d, kgo.ProducerLinger(0))
@@ -83,6 +83,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		produce(t, k, topic, 0, "b")
 		readers[topic] = newClient(t, d, kgo.ConsumeTopics(topic), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
 		readUntil(t, readers[topic], "b")
+		commitOffset(t, d, topic, topic, 2)
 	}
 	must(t, d.Close())
 	for topic, c := range cases {
@@ -117,6 +118,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		}
 		awaitEpoch(t, st, topic, c.epoch)
 	}
+	wantMarked(t, st, "emptied", "removed")
 }
 
 func TestFailedSyncBeginsALeaderEpoch(t *testing.T) {

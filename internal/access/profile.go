@@ -192,6 +192,10 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		if !put {
 			right = Delete
 		}
+	case registry.KindLostLog: // whoever may reset an offset may clear its mark
+		if put {
+			return ErrNeedsSuper
+		}
 	case registry.KindTarget, registry.KindHistory, registry.KindSince, registry.KindSuperseded, registry.KindReset, registry.KindLastReset:
 	default:
 		return ErrNeedsSuper
@@ -205,7 +209,7 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return tooLarge
 	case put && at.Kind == registry.KindMember:
 		return t.checkSubscription(c, op)
-	case slices.Contains([]registry.Kind{registry.KindOwner, registry.KindOffset, registry.KindSuperseded, registry.KindReset}, at.Kind):
+	case slices.Contains([]registry.Kind{registry.KindOwner, registry.KindOffset, registry.KindSuperseded, registry.KindReset, registry.KindLostLog}, at.Kind):
 		return t.need(c, Read, Topic(at.Topic))
 	}
 	return nil

@@ -88,6 +88,15 @@ var ofGroups = []Row{
 		Examined: true,
 	},
 	{
+		Kind:     "log_lost",
+		Code:     "log-lost",
+		Severity: Error,
+		Means:    "a daemon has started without a log in which the group had an offset; new records reuse the lost offsets, so the group skips them",
+		Do:       "stop the group's Kafka clients, make sure that the disk is gone and not only unmounted, and reset the named partitions with --to-earliest; if the log is back, reset them with --shift-by 0",
+		See:      "offsets show GROUP",
+		Examined: true,
+	},
+	{
 		Kind:     "children_failing",
 		Code:     "children-failing",
 		Severity: Error,

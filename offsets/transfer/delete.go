@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -67,7 +68,14 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		inTopic = d.chosen(maps.Keys(g.topic))
 	}
 	recorded := d.whole() && g.movedAt != 0
-	if len(inRegistry)+len(inTopic) == 0 && !recorded {
+	topicKnown := s.Topic != nil || s.Unborn
+	losesOffset := func(p registry.Partition) bool {
+		leftInRegistry := !d.From.Registry && g.registry[p].Offset > 0
+		leftInTopic := !d.From.Topic && g.topic[p].Offset > 0
+		return d.selects(p) && topicKnown && !leftInRegistry && !leftInTopic
+	}
+	marked := slices.ContainsFunc(g.lostLogs, func(k keys.Key[keys.LostLog]) bool { return losesOffset(k.Partition) })
+	if len(inRegistry)+len(inTopic) == 0 && !recorded && !marked {
 		return nil, fmt.Errorf("delete offsets of group %s from %s: %w", d.Group, d.From, ErrNotFound)
 	}
 	out := &Deleted{Group: d.Group}
@@ -96,6 +104,9 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 			}
 		}
 	}
+	if err := keys.DeleteLostLogs(ctx, s.Registry, g.lostLogs, losesOffset); err != nil {
+		return out, fmt.Errorf("delete offsets of group %s: %w", d.Group, err)
+	}
 	if d.whole() { // last: a run that was cut off is made again
 		if err := s.deleteIfUnused(ctx, g, []string{g.paths.Migration(), g.paths.Since()}); err != nil {
 			return out, fmt.Errorf("delete the migration record of group %s: %w", d.Group, err)
@@ -105,12 +116,16 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	return out, nil
 }
 
+func (d Deletion) selects(p registry.Partition) bool {
+	return len(d.Only) == 0 || slices.ContainsFunc(d.Only, func(sel Selection) bool {
+		return sel.Topic == p.Topic && (len(sel.Numbers) == 0 || slices.Contains(sel.Numbers, p.Number))
+	})
+}
+
 func (d Deletion) chosen(all func(yield func(registry.Partition) bool)) []registry.Partition {
 	var list []registry.Partition
 	for p := range all {
-		if len(d.Only) == 0 || slices.ContainsFunc(d.Only, func(sel Selection) bool {
-			return sel.Topic == p.Topic && (len(sel.Numbers) == 0 || slices.Contains(sel.Numbers, p.Number))
-		}) {
+		if d.selects(p) {
 			list = append(list, p)
 		}
 	}

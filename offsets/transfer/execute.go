@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -79,7 +80,19 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 	if err != nil && e.refusal != nil {
 		err = fmt.Errorf("%w: %w", err, e.refusal)
 	}
-	return errors.Join(err, e.keepRest(ctx))
+	return errors.Join(err, e.keepRest(ctx), e.clearLostLogs(ctx))
+}
+
+// clearLostLogs keeps the mark of a partition if a store that the group reads still has the old offset.
+func (e *execution) clearLostLogs(ctx context.Context) error {
+	uses, isReset := e.plan.uses, map[registry.Partition]bool{}
+	for _, r := range e.plan.Todo() {
+		leftInRegistry := uses.Registry && !r.Registry.Write
+		leftInTopic := uses.Topic && !r.InTopic.Write
+		allWritten := !leftInRegistry && !leftInTopic
+		isReset[r.place] = r.done() && (allWritten || r.How == HowAsk)
+	}
+	return keys.DeleteLostLogs(ctx, e.Registry, e.plan.lostLogs, func(p registry.Partition) bool { return isReset[p] })
 }
 
 // breakOff ends an execution that an error has cut short: what was asked for must not
@@ -99,7 +112,7 @@ func (e *execution) breakOff(ctx context.Context, err error) error {
 			done++
 		}
 	}
-	return errors.Join(fmt.Errorf("%d of %d partitions were set: %w", done, len(todo), err), e.keepRest(ctx))
+	return errors.Join(fmt.Errorf("%d of %d partitions were set: %w", done, len(todo), err), e.keepRest(ctx), e.clearLostLogs(ctx))
 }
 
 func (r *PlanRow) done() bool {

@@ -239,6 +239,8 @@ type Plan struct {
 	storages map[string]Which // those of members that tell, by id
 	movedAt  int64            // revision of the group's migration record, 0 if there is none
 	undoes   bool             // the last reset
+	// lostLogs are the group's marks. An undo has none, because it may bring back an offset of a lost log.
+	lostLogs []keys.Key[keys.LostLog]
 
 	zooKeeper bool // a row is refused because a ZooKeeper member owns it
 	facts     authority.Facts
@@ -340,7 +342,7 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 		timed = logs.Logs(ctx, g.withLogs(chosen), max(0, r.Time.UnixMilli()))
 	}
 	plan := g.plan(into)
-	plan.NewGroup = g.empty()
+	plan.NewGroup, plan.lostLogs = g.empty(), g.lostLogs
 	if r.ToPosition {
 		plan.IgnoreReaders() // their commits count from then on
 	}

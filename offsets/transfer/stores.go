@@ -127,6 +127,7 @@ type groupOffsets struct {
 	last       *registry.LastReset
 	inKafka    bool  // the daemons run with --kafka; only a reset sets it
 	lastAt     int64 // revision of that
+	lostLogs   []keys.Key[keys.LostLog]
 	bad        []error
 	topicErr   error // why the offsets in the topic are unknown
 
@@ -225,6 +226,7 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 	g.mixed = keys.Mixed.Key != ""
 	g.classic = keys.Protocol.Key != "" && !g.mixed
 	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic, g.mirrored)
+	g.lostLogs = keys.LostLogs
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
 	for _, k := range keys.Offsets {

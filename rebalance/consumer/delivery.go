@@ -37,6 +37,7 @@ type delivery struct {
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
 	denial     atomic.Pointer[error]      // set while the last commit lacks a right
 	losses     atomic.Int64               // how often the broker has lost records
+	rewound    atomic.Bool                // it has gone back to offset 0 by itself; see clearLostLogs
 	awaited    atomic.Int64               // the end that WaitEnd has learned last, or None
 	logEnd     atomic.Int64               // for the lag; None while it is unknown
 	consumed   prometheus.Counter         // nil without Config.Metrics
@@ -141,6 +142,7 @@ func (d *driver) deliverAll(o *delivery) {
 	o.committed = at.committed // before next is set: the committer looks at next first
 	o.mu.Lock()
 	o.moveTo(at.from)
+	o.rewound.Store(at.outside && at.from == 0)
 	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
 	if at.outside && !d.replaceCommit(o, nil, at.from) {
@@ -310,6 +312,7 @@ func (o *delivery) restart(b queued) {
 	defer o.mu.Unlock()
 	if b.number >= o.floor {
 		o.moveTo(b.offset)
+		o.rewound.Store(b.offset == 0)
 	}
 }
 

@@ -76,6 +76,7 @@ type Description struct {
 	failingAt     *RecordName        // the record that failing names, or nil
 	faults        placementFaults
 	keyFaults     []keyFault
+	lostLogs      map[string][]int32
 	resetAt       time.Time // of the last reset by one of Muster's tools
 }
 

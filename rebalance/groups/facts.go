@@ -30,6 +30,8 @@ type Facts struct {
 	NeverCommitted int `json:"never_committed,omitempty"`
 	// Records is the sum over the partitions of a share group whose lag is known.
 	Records *groupapi.ShareCounts `json:"records,omitempty"`
+	// LostLogs has the partitions in which the group's offset is from a log that was lost, by topic.
+	LostLogs map[string][]int32 `json:"lost_logs,omitempty"`
 
 	Progress
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -55,7 +57,7 @@ type Facts struct {
 // Facts returns the facts that one look can tell. An Observer knows the rest.
 func (d *Description) Facts() *Facts {
 	f := &Facts{Group: d.Group, Kind: d.Kind, State: d.State, Members: len(d.Members), Topics: []TopicLag{}, LastMove: d.LastMove,
-		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, Description: d}
+		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, LostLogs: d.lostLogs, Description: d}
 	setAside := 0
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
@@ -129,7 +131,8 @@ func (f *Facts) Adopt(observed *Facts) {
 	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
 		stallEnded := t.Kind == TroubleStalled && noStall
 		lagEnded := noLag && t.Kind.row().OfLag
-		return stallEnded || lagEnded
+		wasReset := t.Kind == TroubleLogLost && len(f.LostLogs) == 0
+		return stallEnded || lagEnded || wasReset
 	})
 	for _, t := range seen {
 		if !slices.ContainsFunc(f.Troubles, func(o Trouble) bool { return o.Kind == t.Kind }) {

@@ -52,7 +52,8 @@ type Report struct {
 	Group   *string  `json:"group"`   // nil unless the subject is a group
 	Affects []string `json:"affects"` // the groups that wait for the subject, by name
 	Stall   *Stall   `json:"stall"`   // the group's first; nil unless Kind is TroubleStalled
-	// Overtaken has the partitions of a TroubleRecordsLost whose remaining records a reset saves, by topic.
+	// Overtaken has the partitions of a TroubleRecordsLost or a TroubleLogLost whose remaining records a
+	// reset saves, by topic.
 	Overtaken map[string][]int32 `json:"overtaken,omitempty"`
 }
 
@@ -105,6 +106,9 @@ func (f *Facts) Reports() (list []Report) {
 		}
 		if t.Kind == TroubleRecordsLost && f.Kind != KindShare {
 			r.Overtaken = f.Overtaken
+		}
+		if t.Kind == TroubleLogLost {
+			r.Overtaken = f.LostLogs
 		}
 		list = append(list, r)
 	}

@@ -40,6 +40,7 @@ func detectors() map[TroubleKind]detector {
 		TroubleKafka:             {find: findKafka},
 		TroubleCutoverBlocked:    cutoverDetector(cutover.Blocked),
 		TroubleCutoverStuck:      {find: findUnexplainedWait},
+		TroubleLogLost:           {find: findLostLogs},
 		TroubleChildrenFailing:   {find: findFailingWork, complete: completeFailingWork},
 		TroubleOrdersUnreadable:  {find: findUnreadableOrders},
 		TroubleOrderIgnored:      {find: findIgnoredOrders},

@@ -89,6 +89,13 @@ func (l *Layout) addKeyFaults(answer groupapi.Classic) {
 	}
 }
 
+func findLostLogs(f *Facts) (what, why string) {
+	if len(f.LostLogs) == 0 {
+		return "", ""
+	}
+	return "may skip new records", keys.LostLogsText(f.LostLogs)
+}
+
 var ownerTroubles = [...]TroubleKind{
 	keys.OwnerWithoutLease:    TroubleOwnerWithoutLease,
 	keys.OwnerWithoutMember:   TroubleOwnerWithoutMember,

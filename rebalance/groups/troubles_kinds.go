@@ -8,6 +8,7 @@ const (
 	TroubleKafka             TroubleKind = "kafka"
 	TroubleCutoverBlocked    TroubleKind = "cutover_blocked"
 	TroubleCutoverStuck      TroubleKind = "cutover_stuck"
+	TroubleLogLost           TroubleKind = "log_lost"
 	TroubleChildrenFailing   TroubleKind = "children_failing"
 	TroubleOrdersUnreadable  TroubleKind = "orders_unreadable"
 	TroubleOrderIgnored      TroubleKind = "order_ignored"

@@ -76,6 +76,9 @@ func (m *Manager) Retire(list []Removal) {
 			continue
 		}
 		m.opts.Pulse.Beat()
+		if r.Reason == Deleted { // a later topic of that name begins a new log
+			delete(m.expected, r.ID)
+		}
 		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason); err != nil {
 			m.logger(r.ID).Error("log of a deleted topic cannot be moved aside", "error", err)
 		}

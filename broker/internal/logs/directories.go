@@ -28,6 +28,7 @@ import (
 //	logs/       <topic>-<number>
 //	stray/      <topic>-<number>.<milliseconds>: unknown to the registry, or moved to etcd; kept for a day
 //	deleting/   <topic>-<number>.<nanoseconds>: of a topic that was deleted
+//	removed/    <topic id>-<number>: an empty file for each log that has left logs/ with its topic
 type directories struct {
 	path string
 	log  *slog.Logger
@@ -109,6 +110,10 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	id, idErr := storage.ReadIdentity(storage.OS{}, from)
+	if idErr == nil && why != Moved {
+		d.noteRemoval(uuid.UUID(id), number)
+	}
 	base := asideBase(topic, number)
 	to = freeName(filepath.Join(to, base), stamp)
 	if err := d.move(from, to); err != nil {
@@ -123,7 +128,6 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	case Moved:
 		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayKept)
 	case Vanished:
-		id, _ := storage.ReadIdentity(storage.OS{}, to) // only for the message
 		d.log.Warn("log was moved aside: its topic is not in the registry", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", strayKept)
 	}
 	d.wake()
@@ -263,6 +267,7 @@ func (d *directories) sweep(ctx context.Context, now time.Time) {
 	if err := d.removeStrays(ctx, now); err != nil {
 		d.log.Error("stray logs cannot be removed, trying again later", "error", err)
 	}
+	d.trimRemovals(keptRemovals)
 	names, err := readNames(d.deleting())
 	if err != nil {
 		d.log.Error("cannot look for logs to remove", "error", err)

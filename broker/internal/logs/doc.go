@@ -44,6 +44,9 @@
 // where that epoch ends. franz-go then reports ErrDataLoss and continues there. Clients without
 // leader epochs, and committed offsets without one, cannot detect the loss.
 //
+// A missing log is replaced only after package lostlogs has marked the groups that have offsets in
+// it. Until then, clients get error 56.
+//
 // The daemon serves the new epoch at once and writes it to the registry in the background. Other
 // daemons show it after that write.
 package logs

@@ -110,6 +110,7 @@ type Manager struct {
 	decoders storage.Decoders
 	expected map[ID]bool // see Expect
 	newEpoch chan struct{}
+	newLoss  chan struct{}
 
 	open        logCount
 	limitWarned time.Time
@@ -120,11 +121,12 @@ type Manager struct {
 
 	hasFailed atomic.Bool // set at the first failure of any log, and never cleared
 	diskError chan struct{}
-	mu        sync.RWMutex  // never held while calling a log
-	entries   map[ID]*Entry // replaced, never modified
-	retiring  map[ID]bool   // between Withdraw and the end of Retire
-	known     logCount      // of entries
-	reported  []ID          // disk errors that have no probe yet
+	mu        sync.RWMutex     // never held while calling a log
+	entries   map[ID]*Entry    // replaced, never modified
+	retiring  map[ID]bool      // between Withdraw and the end of Retire
+	known     logCount         // of entries
+	reported  []ID             // disk errors that have no probe yet
+	marked    map[ID]uuid.UUID // the topic ids of the lost logs that may be replaced
 }
 
 // New returns a Manager without logs. It does not touch the disk.
@@ -132,6 +134,7 @@ func New(o Options) *Manager {
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
+	m.marked, m.newLoss = map[ID]uuid.UUID{}, make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
 	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk

@@ -80,6 +80,9 @@ func (m *Manager) openAll(list []Entry) {
 	for _, e := range list {
 		if e.Err != nil {
 			m.retries[e.ID] = time.Now().Add(e.backoff)
+			if e.Err == errLost {
+				pause.Signal(m.newLoss)
+			}
 		} else {
 			m.open.add(e.Topic, 1)
 			m.noteOpened(&e)
@@ -104,12 +107,16 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 			p, recovery, err = m.openLog(e, log)
 		}
 	}
+	if errors.Is(err, storage.ErrMissing) { // package lostlogs logs all of them at once
+		return nil, errLost
+	}
 	if err != nil {
 		if !m.diskFull(err) && (e.Err == nil || !strings.HasSuffix(e.Err.Error(), err.Error())) { // once per cause
 			log.Error("partition cannot be opened, trying again", "error", err)
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
+	m.dirs.forgetRemoval(e.TopicID, e.Partition)
 	if recovery.BytesCut > 0 {
 		log.Warn("log was cut to its last whole batch", "bytes_cut", recovery.BytesCut, "end_offset", recovery.ValidOffset, "reason", recovery.Reason)
 	} else if !recovery.Clean {
@@ -139,6 +146,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		TopicID:     storage.TopicID(e.TopicID),
 		LeaderEpoch: e.Epoch,
 		Existed:     m.expected[id],
+		MustExist:   m.mustExist(e),
 		Decoders:    &m.decoders,
 		FS:          m.opts.Disk.FS(m.opts.FS, registry.IsInternal(id.Topic, e.TopicID)),
 		After:       e.previous,

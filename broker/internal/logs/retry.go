@@ -33,7 +33,7 @@ func (m *Manager) reportDiskError(id ID) {
 	pause.Signal(m.diskError)
 }
 
-// DiskError receives a value when a log has a new disk error. Call Retry then.
+// DiskError receives a value when a log has a new disk error, and after Marked. Call Retry then.
 func (m *Manager) DiskError() <-chan struct{} { return m.diskError }
 
 // NextRetry returns when Retry next has work, if ever.
@@ -52,7 +52,7 @@ func (m *Manager) NextRetry() (due time.Time, ok bool) {
 // disks. It returns the entries to pass to Reopen.
 func (m *Manager) Retry(now time.Time) (reopen []Entry) {
 	for id, due := range m.retries {
-		if !now.Before(due) {
+		if !now.Before(due) || m.awaitsNewLog(id) {
 			delete(m.retries, id)
 			m.Enqueue(*m.Get(id))
 		}

@@ -2,7 +2,8 @@
 // keys of one group, indexes the topic records, and names the keys below /zookeeper/, in which
 // the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
 //
-// Only a Committer, OpenViewWithSessions, the Read functions, ListForeign and DeleteForeign do I/O.
+// Only a Committer, OpenViewWithSessions, the Read functions, ListForeign, DeleteForeign,
+// ClearLostLogs and DeleteLostLogs do I/O.
 package keys
 
 import (
@@ -55,6 +56,7 @@ type Group struct {
 	Problems  []Problem
 
 	Superseded []Key[registry.SupersededRecord]
+	LostLogs   []Key[LostLog]
 
 	// Sessions marks the leases of ZooKeeper clients. Set it before adding their registrations.
 	Sessions map[registry.LeaseID]registry.KV
@@ -110,6 +112,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Resets = append(g.Resets, parseKey(at, kv, registry.ParseReset, &err))
 	case at.Kind == registry.KindSuperseded:
 		g.Superseded = append(g.Superseded, parseKey(at, kv, registry.ParseSuperseded, &err))
+	case at.Kind == registry.KindLostLog:
+		g.LostLogs = append(g.LostLogs, parseKey(at, kv, parseLostLog, &err))
 	case at.Kind == registry.KindMigration:
 		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
 	case at.Kind == registry.KindLastReset:

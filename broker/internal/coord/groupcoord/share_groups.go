@@ -11,7 +11,11 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // shareGroups implements api.ShareGroups. Share groups are in the same shards as the other kinds.
@@ -101,9 +105,14 @@ func (m shareGroups) AlterShareOffsets(ctx context.Context, name string, list []
 	if err := m.changeShareOffsets(ctx, name, r); err != nil {
 		return err
 	}
+	isReset := map[offsets.TopicPartition]bool{}
 	for i, o := range list {
 		o.Err = r.Reset[i].Err
+		isReset[offsets.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.Err == nil
 	}
+	m.clearLostLogs(ctx, name, func(p registry.Partition) bool {
+		return isReset[offsets.TopicPartition{Topic: p.Topic, Partition: p.Number}]
+	})
 	return nil
 }
 
@@ -116,7 +125,20 @@ func (m shareGroups) DeleteShareOffsets(ctx context.Context, name string, topics
 	if err := m.changeShareOffsets(ctx, name, r); err != nil {
 		return nil, err
 	}
+	m.clearLostLogs(ctx, name, func(p registry.Partition) bool {
+		failure, asked := r.Delete[p.Topic]
+		return asked && failure == nil
+	})
 	return r.Delete, nil
+}
+
+// clearLostLogs follows a change of start offsets, which has happened even if the registry is away.
+func (m shareGroups) clearLostLogs(ctx context.Context, name string, changed func(registry.Partition) bool) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	if err := keys.ClearLostLogs(ctx, m.opts.Store, m.opts.Root, name, changed); err != nil {
+		m.opts.Logger.Warn("a group that was reset may still be reported for a lost log", "group", name, "error", err)
+	}
 }
 
 func (m shareGroups) deleteShareGroup(ctx context.Context, name string) error {

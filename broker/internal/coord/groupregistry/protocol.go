@@ -250,7 +250,8 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 		}
 		if op.leftovers {
 			t.If = append(t.If, registry.Absent(key), registry.Absent(root.GroupConfig(op.group)))
-			t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: paths.History() + entryMark, Prefix: true})
+			t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: paths.History() + entryMark, Prefix: true},
+				registry.Op{Kind: registry.OpDelete, Key: paths.LostLogs(), Prefix: true})
 		}
 		return t
 	}

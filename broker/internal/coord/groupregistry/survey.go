@@ -19,8 +19,8 @@ const (
 type Traces struct {
 	Group   string
 	Claimed bool // it has a protocol key
-	// Tidy reports that it has a migration record or a coordinator's history entries, and no
-	// members, offsets or resets in the registry. See Writer.Tidy.
+	// Tidy reports that it has a migration record, marks of lost logs or a coordinator's history
+	// entries, and no members, offsets or resets in the registry. See Writer.Tidy.
 	Tidy bool
 
 	Migrated bool // it has a migration record
@@ -111,6 +111,9 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 		return entries + end
 	case strings.HasPrefix(key, paths.History()) && key < entries:
 		return entries
+	case at.Kind == registry.KindLostLog:
+		s.current.Tidy = true
+		return paths.LostLogs() + end
 	case key == paths.Migration():
 		s.current.Tidy, s.current.Migrated = true, true
 	case at.Kind == registry.KindMixed || at.Kind == registry.KindJoining:

@@ -85,7 +85,8 @@ func TestSurveyOfRandomKeys(t *testing.T) {
 			some(paths.Since(), 1)
 			history, record := some(paths.History()+entryMark, 300), some(paths.Migration(), 1)
 			members, offsets := some(paths.IDs(), 3), some(paths.TopicOffsets("t")+"1-", 300)
-			want[name] = Traces{Group: name, Migrated: record, Claimed: some(paths.Protocol(), 1), Tidy: (history || record) && !members && !offsets}
+			marks := some(paths.LostLogs()+"t/1-", 300)
+			want[name] = Traces{Group: name, Migrated: record, Claimed: some(paths.Protocol(), 1), Tidy: (history || record || marks) && !members && !offsets}
 		}
 		maps.DeleteFunc(want, func(_ string, g Traces) bool { return !g.Claimed && !g.Tidy })
 		_, found := surveyOf(t, keys)

@@ -67,6 +67,7 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 		}
 		err = d.followTopic(ctx, req, by)
 		if err == nil && isOutsider(req) {
+			r.noteReset(ctx, req)
 			r.noteOutsider(ctx, req.Group, req.Commits, !req.Inspects)
 		}
 		return err

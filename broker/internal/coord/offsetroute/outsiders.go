@@ -118,10 +118,31 @@ func (d *dualCommit) admit() (err error) {
 	return nil
 }
 
+// isReset reports whether the commit of an outsider is the reset of an admin client, and no reader's.
+func (r *Router) isReset(req *api.OffsetCommitRequest) bool {
+	return req.Inspects && !r.outsiders.continues(req.Group, req.Commits)
+}
+
+// noteReset clears the marks of lost logs after a reset. Call it before noteOutsider.
+func (r *Router) noteReset(ctx context.Context, req *api.OffsetCommitRequest) {
+	if ctx.Err() != nil || !r.isReset(req) { // after ctx has ended, a store may still have the commits
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	stored := map[registry.Partition]bool{}
+	for _, c := range req.Commits {
+		stored[partitionOf(c)] = c.Err == nil
+	}
+	if err := keys.ClearLostLogs(ctx, r.opts.Store, r.opts.Root, req.Group, func(p registry.Partition) bool { return stored[p] }); err != nil {
+		r.opts.Logger.Warn("a group that was reset may still be reported for a lost log", "group", req.Group, "error", err)
+	}
+}
+
 // admitReset refuses the reset of an admin client while a reader is at work. Commits to the topic
 // go on while the registry is away.
 func (r *Router) admitReset(req *api.OffsetCommitRequest) error {
-	if !req.Inspects || r.outsiders.continues(req.Group, req.Commits) {
+	if !r.isReset(req) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), registration.CallTimeout)

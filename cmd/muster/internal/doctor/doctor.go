@@ -50,6 +50,8 @@ func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []ins
 	for i := 0; err == nil && i < len(report.Findings); i++ {
 		if f := &report.Findings[i]; f.Record != nil {
 			f.Command = profile.Commands(c).ShareRecord(*f.Record)
+		} else if f.LostLogs != nil {
+			f.Command = profile.Commands(c).ResetToEarliest(*f.Group, f.LostLogs)
 		}
 	}
 	if err == nil && c.Bool("fix") {
@@ -183,7 +185,11 @@ func PrintFindings(w io.Writer, r *inspect.Report, all bool) {
 			explained[f.Code] = true
 			fmt.Fprintf(w, "\n%s: %s.\nwhat to do: %s.\n", f.Code, f.Means, f.Do)
 		}
-		if f.Command != "" {
+		switch {
+		case f.Command == "":
+		case f.LostLogs != nil:
+			output.Say(w, "to reset group %s: %s", *f.Group, f.Command)
+		default:
 			output.Say(w, "to see the record of group %s: %s", *f.Group, f.Command)
 		}
 	}

@@ -1,0 +1,386 @@
+package tests
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// appendRecords appends n records to partition 0 of a topic.
+func appendRecords(t *testing.T, d *broker.Daemon, topic string, n int) {
+	t.Helper()
+	k := producer(t, d)
+	defer k.Close()
+	for i := range n {
+		produce(t, k, topic, 0, fmt.Sprint(i))
+	}
+}
+
+// loseLogs spares the offsets topic, which a cluster of several daemons keeps in etcd.
+func loseLogs(t *testing.T, cfg broker.Config) {
+	t.Helper()
+	dirs, err := filepath.Glob(filepath.Join(cfg.DataDir, "logs", "*"))
+	must(t, err)
+	for _, dir := range dirs {
+		if !strings.HasPrefix(filepath.Base(dir), "__consumer_offsets") {
+			must(t, os.RemoveAll(dir))
+		}
+	}
+}
+
+func groupClient(t *testing.T, d *broker.Daemon) *groupapi.Client {
+	t.Helper()
+	c, err := groupapi.Open(d.Address())
+	must(t, err)
+	t.Cleanup(c.Close)
+	return c
+}
+
+func commitOffset(t *testing.T, d *broker.Daemon, group, topic string, offset int64) {
+	t.Helper()
+	must(t, groupClient(t, d).Commit(t.Context(), group, map[groupapi.Partition]groupapi.Offset{{Topic: topic}: {Offset: offset}}))
+}
+
+func markedGroups(t *testing.T, st registry.Store) (names []string) {
+	t.Helper()
+	for key := range keys(t, st, "/consumers/") {
+		if at := registry.Root("").Locate(key); at.Kind == registry.KindLostLog {
+			names = append(names, at.Group)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func wantMarked(t *testing.T, st registry.Store, want ...string) {
+	t.Helper()
+	if got := markedGroups(t, st); !slices.Equal(got, want) {
+		t.Errorf("the groups %q are marked, want %q", got, want)
+	}
+}
+
+// statusNames is like doctorNames for the status that a daemon tells. The lost log is that of topic t.
+func statusNames(t *testing.T, st registry.Store, want ...string) {
+	t.Helper()
+	wait.For(t, func() string {
+		status := watch.Ask(t.Context(), st, "", "").Status
+		if status == nil {
+			return "no daemon observes"
+		}
+		var named []string
+		for _, r := range status.Troubles {
+			if r.Kind == groups.TroubleLogLost && slices.Equal(r.Overtaken["t"], []int32{0}) {
+				named = append(named, *r.Group)
+			}
+		}
+		slices.Sort(named)
+		if !slices.Equal(named, want) {
+			return fmt.Sprintf("the status names %q, want %q", named, want)
+		}
+		return ""
+	})
+}
+
+// doctorNames waits until the doctor reports a lost log for exactly these groups.
+func doctorNames(t *testing.T, st registry.Store, want ...string) {
+	t.Helper()
+	doctor := inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}
+	wait.For(t, func() string {
+		r, err := doctor.Examine(t.Context())
+		if err != nil {
+			return err.Error()
+		}
+		var named []string
+		for _, f := range r.Findings {
+			if f.Code == inspect.CodeLogLost {
+				named = append(named, *f.Group)
+			}
+		}
+		if !slices.Equal(named, want) {
+			return fmt.Sprintf("the doctor names %q, want %q; healthy: %t", named, want, r.Healthy)
+		}
+		return ""
+	})
+}
+
+func TestLostLogIsReportedAfterItHasOutgrownTheOffsets(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	create(t, st, "t", 1, 1)
+	create(t, st, "other", 1, 1)
+	appendRecords(t, d, "t", 3)
+	put(t, st, "/consumers/in-registry/offsets/t/1-0", "2")
+	put(t, st, "/consumers/at-start/offsets/t/1-0", "0")
+	commitOffset(t, d, "in-topic", "t", 3)
+	commitOffset(t, d, "at-start", "other", 0)
+	must(t, d.Close())
+	loseLogs(t, cfg)
+
+	d = daemontest.Start(t, cfg)
+	st = openStore(t, d)
+	appendRecords(t, d, "t", 5)
+	commitOffset(t, d, "newcomer", "t", 4)
+	doctorNames(t, st, "in-registry", "in-topic")
+	statusNames(t, st, "in-registry", "in-topic")
+	if offset := string(keys(t, st, "/consumers/in-registry/")["/consumers/in-registry/offsets/t/1-0"].Value); offset != "2" {
+		t.Errorf("the offset has become %q", offset)
+	}
+	must(t, resetToEarliest(t, d, st, transfer.Reset{Group: "in-topic"}))
+	doctorNames(t, st, "in-registry")
+	statusNames(t, st, "in-registry")
+}
+
+func resetToEarliest(t *testing.T, d *broker.Daemon, st registry.Store, r transfer.Reset) error {
+	c := groupClient(t, d)
+	stores := transfer.Stores{Registry: st, Topic: c}
+	r.Aim, r.Only = transfer.ToEarliest, []transfer.Selection{{Topic: "t"}}
+	plan, _, err := stores.PlanReset(t.Context(), r, c)
+	if err != nil {
+		return err
+	}
+	return stores.Execute(t.Context(), plan, transfer.Execution{Now: time.Now(), Wait: patience})
+}
+
+func TestOnlyAResetOrADeletionClearsTheMarkOfALostLog(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	ctx, st := t.Context(), openStore(t, d)
+	deleteOffsets := func(deletion transfer.Deletion) error {
+		_, err := transfer.Stores{Registry: st, Topic: groupClient(t, d)}.Delete(ctx, deletion)
+		return err
+	}
+	admin := func() *kadm.Client { return kadm.NewClient(newClient(t, d)) }
+	both := transfer.Which{Registry: true, Topic: true}
+	// The names of share groups begin with "share".
+	cases := map[string]struct {
+		change func(group string) error
+		stays  bool
+	}{
+		"reset": {change: func(g string) error { return resetToEarliest(t, d, st, transfer.Reset{Group: g}) }},
+		"reset of the unused store": {stays: true, change: func(g string) error {
+			return resetToEarliest(t, d, st, transfer.Reset{Group: g, Store: transfer.Which{Registry: true}})
+		}},
+		"deletion": {change: func(g string) error { return deleteOffsets(transfer.Deletion{Group: g, From: both}) }},
+		"deletion in one of two stores": {stays: true, change: func(g string) error {
+			put(t, st, registry.Root("").Group(g).Offset(registry.Partition{Topic: "t", Home: 1}), "1")
+			return deleteOffsets(transfer.Deletion{Group: g, From: transfer.Which{Registry: true}})
+		}},
+		"deletion of the group": {change: func(g string) error {
+			_, err := groups.Delete(ctx, st, "", g, groupClient(t, d))
+			return err
+		}},
+		"commit": {stays: true, change: func(g string) error {
+			return admin().CommitAllOffsets(ctx, g, kadm.Offsets{"t": {0: {Topic: "t", At: 1}}})
+		}},
+		"Kafka's reset": {change: func(g string) error {
+			s := dial(t, d)
+			s.describe(4, g)
+			return kerr.ErrorForCode(s.commit(7, g, at{topic: "t"})["t-0"])
+		}},
+		"Kafka's deletion": {change: func(g string) error {
+			_, err := admin().DeleteOffsets(ctx, g, kadm.TopicsSet{"t": {0: {}}})
+			return err
+		}},
+		"Kafka's deletion of the group": {change: func(g string) error {
+			_, err := admin().DeleteGroup(ctx, g)
+			return err
+		}},
+		"share":          {stays: true, change: func(string) error { return nil }},
+		"share reset":    {change: func(g string) error { return alterShare(t, d, g, 0) }},
+		"share deletion": {change: func(g string) error { return groupClient(t, d).DeleteShares(ctx, g, "t") }},
+		"share deletion of the group": {change: func(g string) error {
+			_, err := admin().DeleteGroup(ctx, g)
+			return err
+		}},
+	}
+	create(t, st, "t", 1, 1)
+	appendRecords(t, d, "t", 3)
+	for group := range cases {
+		if strings.HasPrefix(group, "share") {
+			must(t, alterShare(t, d, group, 2))
+		} else {
+			commitOffset(t, d, group, "t", 2)
+		}
+	}
+	must(t, d.Close())
+	loseLogs(t, cfg)
+	d = daemontest.Start(t, cfg)
+	st = openStore(t, d)
+	appendRecords(t, d, "t", 5)
+	wantMarked(t, st, slices.Sorted(maps.Keys(cases))...)
+
+	var left []string
+	for _, group := range slices.Sorted(maps.Keys(cases)) {
+		if err := cases[group].change(group); err != nil {
+			t.Errorf("%s: %v", group, err)
+		}
+		if cases[group].stays {
+			left = append(left, group)
+		}
+	}
+	wantMarked(t, st, left...)
+	deleteTopic(t, st, "t")
+	wantMarked(t, st)
+}
+
+func alterShare(t *testing.T, d *broker.Daemon, group string, start int64) error {
+	p := groupapi.Partition{Topic: "t"}
+	failed, err := groupClient(t, d).AlterShares(t.Context(), group, map[groupapi.Partition]int64{p: start})
+	return cmp.Or(err, failed[p])
+}
+
+func TestOddGroupNamesDoNotKeepALostLogClosed(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "t", 1, 1)
+	appendRecords(t, d, "t", 1)
+	var long []string
+	for i := range 20 { // their keys exceed one transaction
+		long = append(long, fmt.Sprintf("%02d", i)+strings.Repeat("/", 30_000))
+		commitOffset(t, d, long[i], "t", 1)
+	}
+	for _, group := range []string{"", "a\x00b"} {
+		t.Logf("%q: %v", group, dial(t, d).commit(7, group, at{topic: "t", offset: 1}))
+	}
+	must(t, d.Close())
+	loseLogs(t, cfg)
+	d = daemontest.Start(t, cfg)
+	appendRecords(t, d, "t", 1)
+	if got := markedGroups(t, openStore(t, d)); !slices.Equal(got, long) {
+		t.Errorf("%d groups are marked, want %d", len(got), len(long))
+	}
+}
+
+func TestLostLogStaysClosedWhileACoordinatorIsDown(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	c.createOffsetsTopic(3, registry.StoreDisk)
+	create(t, c.st, "t", 1, 1)
+	appendRecords(t, c.live[1], "t", 2)
+	group := "g"
+	for coordinated(t, c.live[1], group) != 2 {
+		group += "g"
+	}
+	commitOffset(t, c.live[1], group, "t", 2)
+	c.stop(1)
+	c.stop(2)
+	loseLogs(t, c.cfg[1])
+
+	c.start(1)
+	answer := dial(t, c.live[1]).ask(reqtest.Usual(kmsg.Produce, 9, reqtest.Target{Topic: "t"})).(*kmsg.ProduceResponse)
+	if code := answer.Topics[0].Partitions[0].ErrorCode; code != kerr.KafkaStorageError.Code {
+		t.Errorf("a record got the code %d before the groups were marked", code)
+	}
+	c.stop(1) // the next start must find the loss again
+	c.start(2)
+	c.start(1)
+	appendRecords(t, c.live[1], "t", 3)
+	wantMarked(t, c.st, group)
+}
+
+func TestTopicThatARestoreBringsBackEmptyMarksNoGroup(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	for _, topic := range []string{"deleted", "lost"} {
+		create(t, st, topic, 1, 1)
+		appendRecords(t, d, topic, 1)
+		put(t, st, "/consumers/"+topic+"/offsets/"+topic+"/1-0", "1")
+	}
+	var backup strings.Builder
+	_, err := registry.Backup(t.Context(), st, "", &backup)
+	must(t, err)
+	deleteTopic(t, st, "deleted")
+	wait.For(t, func() string {
+		if _, err := os.Stat(filepath.Join(cfg.DataDir, "logs", "deleted-0")); err == nil {
+			return "the log of the deleted topic is still there"
+		}
+		return ""
+	})
+	must(t, d.Close())
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "logs", "lost-0")))
+	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
+	must(t, err)
+	d = daemontest.Start(t, cfg)
+	appendRecords(t, d, "deleted", 1)
+	appendRecords(t, d, "lost", 1)
+	wantMarked(t, openStore(t, d), "lost")
+
+	must(t, d.Close())
+	loseLogs(t, cfg)
+	d = daemontest.Start(t, cfg)
+	appendRecords(t, d, "deleted", 1)
+	wantMarked(t, openStore(t, d), "deleted", "lost")
+}
+
+func TestConsumerThatGoesBackClearsTheMarkOfALostLog(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	create(t, c.st, "t", 1, 1)
+	appendRecords(t, c.live[1], "t", 3)
+	consume := func(group string, reset consumer.Reset) {
+		k, err := consumer.New(consumer.Config{Store: c.st, Group: group, Topics: map[string]int32{"t": 1}, Reset: reset,
+			SessionTimeout: daemontest.Timeout, CommitInterval: 20 * time.Millisecond}, func(context.Context, *consumer.Record) error { return nil })
+		must(t, err)
+		ctx, cancel := context.WithCancel(context.Background())
+		var work sync.WaitGroup
+		work.Go(func() { _ = k.Run(ctx) }) // an early end shows as an offset that is not committed
+		t.Cleanup(func() { cancel(); work.Wait() })
+	}
+	awaitOffset := func(group, want string) {
+		t.Helper()
+		key := "/consumers/" + group + "/offsets/t/1-0"
+		wait.For(t, func() string {
+			if got := string(keys(t, c.st, key)[key].Value); got != want {
+				return fmt.Sprintf("%s is %q, want %s", key, got, want)
+			}
+			return ""
+		})
+	}
+	consume("running", consumer.Smallest)
+	awaitOffset("running", "3")
+	for group, offset := range map[string]string{"outgrown": "3", "to-start": "9", "to-end": "9"} {
+		put(t, c.st, "/consumers/"+group+"/offsets/t/1-0", offset)
+	}
+	c.stop(1)
+	loseLogs(t, c.cfg[1])
+	c.start(1)
+	appendRecords(t, c.live[1], "t", 5)
+	consume("outgrown", consumer.Smallest)
+	consume("to-start", consumer.Smallest)
+	consume("to-end", consumer.Largest)
+	for _, group := range []string{"running", "outgrown", "to-start", "to-end"} {
+		awaitOffset(group, "5")
+	}
+	doctorNames(t, c.st, "outgrown", "to-end")
+}
