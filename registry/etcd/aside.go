@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/datadir"
@@ -21,25 +22,45 @@ import (
 func memberParts() []string { return []string{"wal", "snap"} }
 
 // asideName returns a name for former data that the member's directory does not have yet.
-func asideName(dir string) string {
+func asideName(dir string) (string, error) {
 	for at := time.Now().UnixMilli(); ; at++ {
-		if name := fmt.Sprint("before-", at); keptIn(dir, name) == "" {
-			return name
+		name := fmt.Sprint("before-", at)
+		if kept, err := keptIn(dir, name); err != nil || kept == "" {
+			return name, err
 		}
 	}
 }
 
 // keptIn returns the path of the former data with that name, or "" if there is none.
-func keptIn(dir, name string) string {
-	if path := filepath.Join(datadir.ToMemberDir(dir), name); exists(path) {
-		return path
+func keptIn(dir, name string) (string, error) {
+	path := filepath.Join(datadir.ToMemberDir(dir), name)
+	if found, err := exists(path); !found {
+		return "", err
 	}
-	return ""
+	return path, nil
 }
 
-func exists(path string) bool {
+func exists(path string) (bool, error) {
 	_, err := os.Lstat(path)
-	return err == nil
+	return err == nil, unlessAbsent(err)
+}
+
+// hasData reports whether the member has a log. etcd's own check takes a log that it cannot read for none.
+func hasData(dir string) (bool, error) {
+	files, err := os.ReadDir(datadir.ToWALDir(dir))
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".wal" }), unlessAbsent(err)
+}
+
+// unlessAbsent returns nil for a file that does not exist. Any other error leaves open what the member
+// has, and so must stop a repair and a start.
+func unlessAbsent(err error) error {
+	switch {
+	case err == nil || errors.Is(err, os.ErrNotExist):
+		return nil
+	case errors.Is(err, os.ErrPermission): // a recovery by root gives its files away only at its end
+		return fmt.Errorf("read the etcd data: %w: correct its owner; if a recovery was interrupted, run muster recover again", err)
+	}
+	return fmt.Errorf("read the etcd data: %w", err)
 }
 
 // setAside moves whatever data the member has under that name.
@@ -54,8 +75,8 @@ func setAside(dir, name string) error {
 
 func setPartAside(dir, name, part string) error {
 	member := datadir.ToMemberDir(dir)
-	if !exists(filepath.Join(member, part)) {
-		return nil
+	if found, err := exists(filepath.Join(member, part)); !found {
+		return err
 	}
 	if err := movePart(member, filepath.Join(member, name), part); err != nil {
 		return fmt.Errorf("set the former etcd data aside: %w", err)
@@ -79,8 +100,8 @@ func draftDir(dir string) string { return filepath.Join(datadir.ToMemberDir(dir)
 
 // dropDraft deletes what a recovery has left that never began its swap. The member's data is still in place.
 func dropDraft(dir string) error {
-	if !exists(draftDir(dir)) {
-		return nil
+	if found, err := exists(draftDir(dir)); !found {
+		return err
 	}
 	if err := os.RemoveAll(draftDir(dir)); err != nil {
 		return fmt.Errorf("delete the draft of a recovery: %w", err)
@@ -112,32 +133,55 @@ func (s swap) save(dir string) error {
 	return atomicfile.WriteFile(swapFile(dir), data, 0o600)
 }
 
-func (s swap) recovered(dir string) Recovered { return Recovered{s.Revision, keptIn(dir, s.Aside)} }
-
-// unfinishedSwap returns the swap that has left the member without a log, if any.
-func unfinishedSwap(dir string) (s swap, ok bool) {
+// unfinishedSwap returns the swap that has left the member without a log, or nil.
+func unfinishedSwap(dir string) (*swap, error) {
 	data, err := os.ReadFile(swapFile(dir))
-	return s, err == nil && json.Unmarshal(data, &s) == nil && filepath.IsLocal(s.Aside) && !hasData(dir) && hasData(draftDir(dir))
+	if err != nil {
+		return nil, unlessAbsent(err)
+	}
+	if inPlace, err := hasData(dir); err != nil || inPlace {
+		return nil, err
+	}
+	if drafted, err := hasData(draftDir(dir)); err != nil || !drafted {
+		return nil, err
+	}
+	var s swap
+	if json.Unmarshal(data, &s) != nil || !filepath.IsLocal(s.Aside) {
+		return nil, fmt.Errorf("a recovery was interrupted, and %s is damaged: move wal and snap from the newest before-* back to %s, or rename that directory and restore a backup",
+			swapFile(dir), datadir.ToMemberDir(dir))
+	}
+	return &s, nil
 }
 
 // swapInDraft sets the member's data aside, and puts the draft in its place. It can be repeated from any step.
-func swapInDraft(o ServerOptions, s swap) error {
+func swapInDraft(o ServerOptions, s swap) (Recovered, error) {
+	if err := moveDraft(o, s.Aside); err != nil {
+		return Recovered{}, fmt.Errorf("put the recovered data in place: %w; nothing is lost, and the recovery can be run again", err)
+	}
+	former, err := keptIn(o.Dir, s.Aside)
+	return Recovered{s.Revision, former}, errors.Join(err, dropDraft(o.Dir))
+}
+
+func moveDraft(o ServerOptions, aside string) error {
 	member, draft := datadir.ToMemberDir(o.Dir), datadir.ToMemberDir(draftDir(o.Dir))
 	log, database := memberParts()[0], memberParts()[1]
-	err := setPartAside(o.Dir, s.Aside, log)
-	if err == nil && exists(filepath.Join(draft, database)) {
-		if err = setPartAside(o.Dir, s.Aside, database); err == nil {
-			err = movePart(draft, member, database)
+	if err := setPartAside(o.Dir, aside, log); err != nil {
+		return err
+	}
+	inDraft, err := exists(filepath.Join(draft, database))
+	if err != nil {
+		return err
+	}
+	if inDraft {
+		if err := setPartAside(o.Dir, aside, database); err != nil {
+			return err
+		}
+		if err := movePart(draft, member, database); err != nil {
+			return err
 		}
 	}
-	if err == nil {
-		err = errors.Join(saveMember(o, ""), setMark(o.Dir, markRecovered))
+	if err := errors.Join(saveMember(o, ""), setMark(o.Dir, markRecovered)); err != nil {
+		return err
 	}
-	if err == nil {
-		err = movePart(draft, member, log)
-	}
-	if err != nil {
-		return fmt.Errorf("put the recovered data in place: %w; nothing is lost, and the recovery can be run again", err)
-	}
-	return dropDraft(o.Dir)
+	return movePart(draft, member, log)
 }

@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/muster-io/muster/internal/base/freeport"
@@ -141,6 +143,35 @@ func TestRecoverGoesOnAfterAKill(t *testing.T) {
 	}
 	c.start(0)
 	c.wantID(c.store(0), "id")
+}
+
+// A link to itself cannot be read even by root. It stands for a lack of rights, or a failing disk.
+func TestUnreadableDataIsNotTakenForNone(t *testing.T) {
+	t.Parallel()
+	for _, unreadable := range []string{"member", "member/wal", "member/recovering/swap.json", "member/recovering/member/wal"} {
+		t.Run(unreadable, func(t *testing.T) {
+			c := planLuckless(t)
+			dir := c.options[0].Dir
+			if strings.Contains(unreadable, "recovering") {
+				c.must(os.MkdirAll(filepath.Join(dir, "member/recovering/member/wal"), 0o700))
+				c.must(os.WriteFile(filepath.Join(dir, "member/recovering/member/wal/0.wal"), nil, 0o600))
+				c.must(os.WriteFile(filepath.Join(dir, "member/recovering/swap.json"), []byte(`{"aside":"before-1"}`), 0o600))
+			}
+			link := filepath.Join(dir, unreadable)
+			c.must(errors.Join(os.RemoveAll(link), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(link, link)))
+
+			_, fromOwn := etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})
+			_, fromBackup := etcd.Recover(c.ctx, c.options[0], backupOf("id", 5))
+			for what, err := range map[string]error{"a recovery": fromOwn, "a restore": fromBackup, "a start": c.admit(0, "new")} {
+				if !errors.Is(err, syscall.ELOOP) {
+					t.Errorf("%s returns %v, want the error of the file system", what, err)
+				}
+			}
+			if _, err := os.Readlink(link); err != nil {
+				t.Errorf("the link has not stayed in place: %v", err)
+			}
+		})
+	}
 }
 
 func TestRejoinKeepsADatabaseWithoutALog(t *testing.T) {

@@ -125,8 +125,6 @@ func founders(cfg *embed.Config) (cluster *membership.RaftCluster, others []stri
 
 func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].String() }
 
-func hasData(dir string) bool { return wal.Exist(datadir.ToWALDir(dir)) }
-
 // Admit compares a member's directory with what the other members know, and returns the options
 // for [StartServer]. Call [Server.Promote] after that. known says that the node has been part of
 // a cluster, so that it must not found one. client has the credentials for the other members.
@@ -147,7 +145,10 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err := checkMemberDir(o); err != nil {
 		return o, err
 	}
-	if _, ok := unfinishedSwap(o.Dir); ok {
+	switch unfinished, err := unfinishedSwap(o.Dir); {
+	case err != nil:
+		return o, err
+	case unfinished != nil:
 		return o, fmt.Errorf("a recovery of %s was interrupted: run muster recover again", o.Dir)
 	}
 	if err := dropDraft(o.Dir); err != nil {
@@ -161,10 +162,8 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 			return o, err
 		}
 	}
-	if hasData(o.Dir) {
-		if err := a.checkData(ctx); err != nil || hasData(o.Dir) {
-			return o, err
-		}
+	if kept, err := a.keepsData(ctx); err != nil || kept {
+		return o, err
 	}
 	a.joins = known || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
 	if len(others) == 0 && known {
@@ -246,8 +245,11 @@ func isLocal(ctx context.Context, host string) (local, known bool) {
 
 // checkLeftover sets aside what a failed first start with other settings has left, since etcd would go by that.
 func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) error {
-	if _, err := os.Stat(memberFile(a.o.Dir)); err == nil || !hasData(a.o.Dir) {
-		return nil
+	if ran, err := exists(memberFile(a.o.Dir)); err != nil || ran {
+		return err
+	}
+	if had, err := hasData(a.o.Dir); err != nil || !had {
+		return err
 	}
 	w, err := wal.OpenForRead(zap.NewNop(), datadir.ToWALDir(a.o.Dir), &walpb.Snapshot{})
 	if err != nil {
@@ -274,11 +276,18 @@ func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) e
 
 // setDataAside makes room for a new member. etcd would overwrite a database that has lost its log.
 func (a *admission) setDataAside() error {
-	name := asideName(a.o.Dir)
+	name, err := asideName(a.o.Dir)
+	if err != nil {
+		return err
+	}
 	if err := setAside(a.o.Dir, name); err != nil {
 		return err
 	}
-	if kept := keptIn(a.o.Dir, name); kept != "" && a.o.Logger != nil {
+	kept, err := keptIn(a.o.Dir, name)
+	if err != nil {
+		return err
+	}
+	if kept != "" && a.o.Logger != nil {
 		a.o.Logger.Warn("kept the former etcd data; delete it when all is well", "dir", kept)
 	}
 	// With the record of the former member, a start that fails would pass for one that has run.
@@ -286,6 +295,17 @@ func (a *admission) setDataAside() error {
 		return fmt.Errorf("forget the former etcd member: %w", err)
 	}
 	return nil
+}
+
+// keepsData reports whether the member has data that checkData leaves in place.
+func (a *admission) keepsData(ctx context.Context) (bool, error) {
+	if had, err := hasData(a.o.Dir); err != nil || !had {
+		return false, err
+	}
+	if err := a.checkData(ctx); err != nil {
+		return false, err
+	}
+	return hasData(a.o.Dir)
 }
 
 // checkData looks for a majority of a cluster that does not know this member's data. If the member has

@@ -58,18 +58,29 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	if err := checkMemberDir(o); err != nil {
 		return Recovered{}, err
 	}
-	if unfinished, ok := unfinishedSwap(o.Dir); ok {
+	unfinished, err := unfinishedSwap(o.Dir)
+	if err != nil {
+		return Recovered{}, err
+	}
+	if unfinished != nil {
 		if _, _, err := checkFounders(ctx, cfg); err != nil {
 			return Recovered{}, err
 		}
-		err := swapInDraft(o, unfinished)
-		result = unfinished.recovered(o.Dir)
+		result, err = swapInDraft(o, *unfinished)
 		if anotherBackup := r.Keys != nil && r.Revision != unfinished.Backup; err != nil || !anotherBackup {
 			return result, err
 		}
 	}
+	had, err := hasData(o.Dir)
+	if err != nil {
+		return Recovered{}, err
+	}
+	aside, err := asideName(o.Dir)
+	if err != nil {
+		return Recovered{}, err
+	}
 	unused := marked(o.Dir, markRecovered) && savedID(o.Dir) == "" // no member has run since a recovery
-	switch had := hasData(o.Dir); {
+	switch {
 	case had && r.Keys != nil && !unused:
 		return Recovered{}, fmt.Errorf("%s has etcd data: to recover from it, leave out --backup; to replace it by the backup, rename %s first, on every node", o.Dir, datadir.ToMemberDir(o.Dir))
 	case !had && r.Keys == nil:
@@ -80,12 +91,11 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	if err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
 	}
-	s := swap{Revision: revision, Aside: asideName(o.Dir), Backup: r.Revision}
+	s := swap{Revision: revision, Aside: aside, Backup: r.Revision}
 	if err := errors.Join(s.save(o.Dir), ctx.Err()); err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
 	}
-	err = swapInDraft(o, s)
-	last := s.recovered(o.Dir)
+	last, err := swapInDraft(o, s)
 	last.Former = cmp.Or(result.Former, last.Former)
 	return last, err
 }
