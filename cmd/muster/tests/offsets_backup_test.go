@@ -99,3 +99,18 @@ func TestABackupSaysThatOffsetsAreOnDisk(t *testing.T) {
 	c.want(1, "offsets import "+file+" --group records", "on the daemons' disks")
 	c.want(0, "offsets import "+file+" --group both", "on the daemons' disks", "3 unchanged")
 }
+
+func TestABackupSaysThatOffsetsAreInKafka(t *testing.T) {
+	f := newFront(t)
+	for group, store := range map[string]string{"keys": "registry", "records": "topic"} {
+		f.want(0, "offsets reset "+group+" --topic orders --to-offset 0 --execute --store "+store)
+	}
+	file := filepath.Join(t.TempDir(), "hourly.backup")
+	f.want(0, "registry backup "+file)
+	const gap = "cannot have the offsets that are committed to Kafka"
+	f.want(1, "offsets import "+file+" --group records", "no offsets of group records", gap)
+
+	f.want(0, "offsets delete keys --store registry")
+	f.want(1, "offsets import "+file+" --group keys --group records", gap)
+	f.want(0, "offsets import "+file+" --group keys", "2 offsets written", "restores only offsets", gap)
+}
