@@ -8,12 +8,16 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"sigs.k8s.io/yaml"
 )
 
 // TestSecureSettings runs one daemon with what each example adds for Kafka clients. Only the paths
@@ -72,8 +76,7 @@ func TestSecureKubernetes(t *testing.T) {
 	soakOnly(t, "builds the image")
 	need(t, "curl")
 	dir := runChapter(t, containersPage, "Kubernetes")
-	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
-	applyPatch(m)
+	secret, m := etcdSecret(t, dir), loadSecurePods(t)
 	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), m,
 		map[string]string{"muster-etcd": secret, "muster-listener": secret}, "10.90.3.11 muster.muster.svc\n")
 	var addresses []string
@@ -88,16 +91,31 @@ func TestSecureKubernetes(t *testing.T) {
 		run(t, toolLimit, in.Muster, "topics", "list", "--profile", dir+"/pods/"+name+".profile")
 	}
 	wantSaid(t, run(t, toolLimit, "curl", "-s", "--cacert", secret+"/ca.crt", "https://muster.muster.svc:8080/"), "needs the name and password")
+	backup := append([]string{"sh", "-c", `"$@" >"$0"`, dir + "/registry.backup"}, p.containers[0].tool("registry", "backup", "-")...)
+	run(t, toolLimit, backup...)
+	run(t, toolLimit, in.Muster, "registry", "restore", "--check", dir+"/registry.backup")
 	stopAll(t, patience, p.all...)
 }
 
-// applyPatch does to the first StatefulSet what kubectl does with the second, which is profiles-patch.yaml.
-func applyPatch(m *manifests) {
+// loadSecurePods returns secure.yaml, and what kubectl makes of kustomization.yaml.
+func loadSecurePods(t *testing.T) *manifests {
+	t.Helper()
+	var kustomization struct {
+		APIVersion, Kind string
+		Resources        []string
+		Patches          []struct{ Path string }
+	}
+	data, err := os.ReadFile(filepath.Join(in.Repo, "deploy/kubernetes/kustomization.yaml"))
+	if err = errors.Join(err, yaml.UnmarshalStrict(data, &kustomization)); err != nil || len(kustomization.Patches) != 1 {
+		t.Fatalf("want a kustomization with one patch, got %+v: %v", kustomization, err)
+	}
+	m := loadManifests(t, slices.Concat([]string{"secure.yaml"}, kustomization.Resources, []string{kustomization.Patches[0].Path})...)
 	c, patch := &m.sets[0].Spec.Template.Spec.Containers[0], m.sets[1].Spec.Template.Spec.Containers[0]
 	c.Env = append(c.Env, patch.Env...)
 	c.StartupProbe.HTTPGet.Scheme = patch.StartupProbe.HTTPGet.Scheme
 	c.ReadinessProbe.HTTPGet.Scheme = patch.ReadinessProbe.HTTPGet.Scheme
 	c.LivenessProbe.HTTPGet.Scheme = patch.LivenessProbe.HTTPGet.Scheme
+	return m
 }
 
 // runChapter runs a chapter in a new directory, which it returns.

@@ -23,8 +23,7 @@ func TestRollWithStaleNames(t *testing.T) {
 	soakOnly(t, "builds the image")
 	need(t, "curl")
 	dir := runChapter(t, containersPage, "Kubernetes")
-	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
-	applyPatch(m)
+	secret, m := etcdSecret(t, dir), loadSecurePods(t)
 	n := newNetwork(t, netip.MustParsePrefix("10.90.9.0/24"))
 	p := startPods(t, n, m, map[string]string{"muster-etcd": secret, "muster-listener": secret}, "")
 	var endpoints []string

@@ -65,8 +65,7 @@ func TestKubernetesWorkers(t *testing.T) {
 	broken := buildCrawler(t, `fmt.Println("broken at", time.Now()); os.Exit(1)`)
 
 	dir := runChapter(t, containersPage, "Kubernetes")
-	secret, m := etcdSecret(t, dir), loadManifests(t, "secure.yaml", "embedded/muster.yaml", "profiles-patch.yaml")
-	applyPatch(m)
+	secret, m := etcdSecret(t, dir), loadSecurePods(t)
 	daemons := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), m,
 		map[string]string{"muster-etcd": secret, "muster-listener": secret}, "10.90.3.11 muster.muster.svc\n")
 	for i := range daemons.all {

@@ -1,0 +1,8 @@
+# The pods of embedded/muster.yaml with profiles-patch.yaml, for: kubectl apply -k deploy/kubernetes
+# kubectl patches before it applies, so no pod runs without the patch.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - embedded/muster.yaml
+patches:
+  - path: profiles-patch.yaml
