@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -304,4 +305,29 @@ func TestSecureRunningPage(t *testing.T) {
 	w.checkNobodyRefused()
 	w.reader.follow(script("node1", "kill $shop; wait $shop"))
 	w.reader.end()
+}
+
+// TestDaemonWithoutAVote follows that chapter on one machine, with addresses of loopback for the hosts.
+func TestDaemonWithoutAVote(t *testing.T) {
+	soakOnly(t, "starts four daemons")
+	need(t, "ip")
+	dir := t.TempDir()
+	run(t, time.Minute, "ln", "-s", filepath.Join(in.Bin, "muster"), dir)
+	blocks := slices.Concat(titled(t, onPage(t, deployPage), threeMachines).section(t, "Create the cluster").blocks,
+		[]*block{script("here", `export MUSTER_PROFILE=prod/admin.profile
+start() { for n; do ./muster server --config prod/node$n/muster.conf >$n.out 2>$n.log & pid[n]=$!; done; }
+start 1 2 3`), script("here", threeVoters)},
+		titled(t, onPage(t, operatePage), "Add a daemon without a vote").blocks,
+		[]*block{script("here", `start 4
+until grep 'healthy.* 4 daemons up' <<<"$(./muster status)"; do sleep 0.5; done
+test $(./muster cluster members | grep -c https) = 3
+./muster topics create orders --partitions 4
+./muster consume orders -e --from-beginning
+kill ${pid[4]}; wait ${pid[4]}
+grep orders <<<"$(./muster brokers forget 4 2>&1)"
+kill ${pid[@]:1:3}; wait ${pid[@]:1:3}`)})
+	for _, b := range blocks {
+		b.text = strings.ReplaceAll(b.text, "node", "127.0.0.")
+	}
+	(&chapter{blocks: blocks}).run(t, dir, in.Bin)
 }
