@@ -98,12 +98,20 @@ func movePart(from, to, part string) error {
 // draftDir returns where a recovery builds its member.
 func draftDir(dir string) string { return filepath.Join(datadir.ToMemberDir(dir), "recovering") }
 
-// dropDraft deletes what a recovery has left that never began its swap. The member's data is still in place.
+// dropDraft deletes the draft of a recovery that has finished its swap, or never began it. The record goes
+// first, because beside a draft without a log it would say that the draft is in place.
 func dropDraft(dir string) error {
 	if found, err := exists(draftDir(dir)); !found {
 		return err
 	}
-	if err := os.RemoveAll(draftDir(dir)); err != nil {
+	err := os.Remove(swapFile(dir))
+	if err == nil {
+		err = atomicfile.SyncDir(draftDir(dir))
+	}
+	if err == nil || errors.Is(err, os.ErrNotExist) {
+		err = os.RemoveAll(draftDir(dir))
+	}
+	if err != nil {
 		return fmt.Errorf("delete the draft of a recovery: %w", err)
 	}
 	return nil
@@ -114,6 +122,8 @@ type swap struct {
 	Revision int64  `json:"revision"`
 	Aside    string `json:"aside"`  // the name for the former data
 	Backup   int64  `json:"backup"` // its revision; 0 without a backup
+
+	moved bool // the whole draft is in place, and only the report is left
 }
 
 func swapFile(dir string) string { return filepath.Join(draftDir(dir), "swap.json") }
@@ -133,20 +143,22 @@ func (s swap) save(dir string) error {
 	return atomicfile.WriteFile(swapFile(dir), data, 0o600)
 }
 
-// unfinishedSwap returns the swap that has left the member without a log, or nil.
+// unfinishedSwap returns the swap that has left the member without a log, or that has not been reported, or nil.
 func unfinishedSwap(dir string) (*swap, error) {
 	data, err := os.ReadFile(swapFile(dir))
 	if err != nil {
 		return nil, unlessAbsent(err)
 	}
-	if inPlace, err := hasData(dir); err != nil || inPlace {
+	inPlace, errPlace := hasData(dir)
+	drafted, errDraft := hasData(draftDir(dir))
+	if err := errors.Join(errPlace, errDraft); err != nil || inPlace == drafted {
 		return nil, err
 	}
-	if drafted, err := hasData(draftDir(dir)); err != nil || !drafted {
-		return nil, err
-	}
-	var s swap
-	if json.Unmarshal(data, &s) != nil || !filepath.IsLocal(s.Aside) {
+	s := swap{moved: inPlace}
+	switch damaged := json.Unmarshal(data, &s) != nil || !filepath.IsLocal(s.Aside); {
+	case damaged && inPlace:
+		return nil, nil
+	case damaged:
 		return nil, fmt.Errorf("a recovery was interrupted, and %s is damaged: move wal and snap from the newest before-* back to %s, or rename that directory and restore a backup",
 			swapFile(dir), datadir.ToMemberDir(dir))
 	}
@@ -155,17 +167,20 @@ func unfinishedSwap(dir string) (*swap, error) {
 
 // swapInDraft sets the member's data aside, and puts the draft in its place. It can be repeated from any step.
 func swapInDraft(o ServerOptions, s swap) (Recovered, error) {
-	if err := moveDraft(o, s.Aside); err != nil {
+	if err := moveDraft(o, s); err != nil {
 		return Recovered{}, fmt.Errorf("put the recovered data in place: %w; nothing is lost, and the recovery can be run again", err)
 	}
 	former, err := keptIn(o.Dir, s.Aside)
 	return Recovered{s.Revision, former}, errors.Join(err, dropDraft(o.Dir))
 }
 
-func moveDraft(o ServerOptions, aside string) error {
+func moveDraft(o ServerOptions, s swap) error {
+	if s.moved {
+		return nil
+	}
 	member, draft := datadir.ToMemberDir(o.Dir), datadir.ToMemberDir(draftDir(o.Dir))
 	log, database := memberParts()[0], memberParts()[1]
-	if err := setPartAside(o.Dir, aside, log); err != nil {
+	if err := setPartAside(o.Dir, s.Aside, log); err != nil {
 		return err
 	}
 	inDraft, err := exists(filepath.Join(draft, database))
@@ -173,7 +188,7 @@ func moveDraft(o ServerOptions, aside string) error {
 		return err
 	}
 	if inDraft {
-		if err := setPartAside(o.Dir, aside, database); err != nil {
+		if err := setPartAside(o.Dir, s.Aside, database); err != nil {
 			return err
 		}
 		if err := movePart(draft, member, database); err != nil {

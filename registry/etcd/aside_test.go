@@ -128,13 +128,13 @@ func TestRecoverGoesOnAfterAKill(t *testing.T) {
 	draft, before := filepath.Join(member, "recovering", "member"), contents(t, member)
 	r, err := etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})
 	c.must(err)
-	for undone := 1; undone <= 4; undone++ {
+	for undone := 0; undone <= 4; undone++ {
 		c.must(os.MkdirAll(draft, 0o700))
 		for _, move := range [][3]string{{member, draft, "wal"}, {member, draft, "snap"}, {r.Former, member, "snap"}, {r.Former, member, "wal"}}[:undone] {
 			c.must(os.Rename(filepath.Join(move[0], move[2]), filepath.Join(move[1], move[2])))
 		}
 		c.must(os.WriteFile(filepath.Join(draft, "..", "swap.json"), fmt.Appendf(nil, `{"revision":%d,"aside":%q}`, r.Revision, filepath.Base(r.Former)), 0o600))
-		if undone < 4 {
+		if undone > 0 && undone < 4 {
 			c.refused(c.admit(0, "new"), "run muster recover again")
 		}
 		r, err = etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})

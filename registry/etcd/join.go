@@ -148,7 +148,7 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	switch unfinished, err := unfinishedSwap(o.Dir); {
 	case err != nil:
 		return o, err
-	case unfinished != nil:
+	case unfinished != nil && !unfinished.moved:
 		return o, fmt.Errorf("a recovery of %s was interrupted: run muster recover again", o.Dir)
 	}
 	if err := dropDraft(o.Dir); err != nil {

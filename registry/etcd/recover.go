@@ -89,11 +89,11 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	cfg.Dir = draftDir(o.Dir)
 	revision, err := buildDraft(ctx, cfg, o.Dir, r)
 	if err != nil {
-		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
+		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
 	}
 	s := swap{Revision: revision, Aside: aside, Backup: r.Revision}
 	if err := errors.Join(s.save(o.Dir), ctx.Err()); err != nil {
-		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), os.RemoveAll(cfg.Dir))
+		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
 	}
 	last, err := swapInDraft(o, s)
 	last.Former = cmp.Or(result.Former, last.Former)
@@ -102,7 +102,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 
 // buildDraft makes cfg.Dir the directory of a recovered member, and returns its revision.
 func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (revision int64, _ error) {
-	if err := errors.Join(os.RemoveAll(cfg.Dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
+	if err := errors.Join(dropDraft(dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
 		return 0, err
 	}
 	err := withoutPanic(func() (err error) {
@@ -155,7 +155,8 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 	defer db.Close()
 	members, _ := schema.NewMembershipBackend(quiet(), db).MustReadMembersFromBackend()
 	if len(members) == 1 {
-		return errors.New("this node is already the only member of its cluster: start it with muster server")
+		return fmt.Errorf("this node is already the only member of its cluster: start it with muster server; if a recovery has made it so, the former data is in %s",
+			filepath.Join(datadir.ToMemberDir(dir), "before-*"))
 	}
 	var later []string // members that the settings do not name
 	for id, m := range members {
