@@ -151,15 +151,19 @@ func TestLostLogIsReportedAfterItHasOutgrownTheOffsets(t *testing.T) {
 	if offset := string(keys(t, st, "/consumers/in-registry/")["/consumers/in-registry/offsets/t/1-0"].Value); offset != "2" {
 		t.Errorf("the offset has become %q", offset)
 	}
-	must(t, resetToEarliest(t, d, st, transfer.Reset{Group: "in-topic"}))
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "in-topic"}))
 	doctorNames(t, st, "in-registry")
 	statusNames(t, st, "in-registry")
 }
 
-func resetToEarliest(t *testing.T, d *broker.Daemon, st registry.Store, r transfer.Reset) error {
+// resetOffsets resets a group in topic t, by default to the earliest record.
+func resetOffsets(t *testing.T, d *broker.Daemon, st registry.Store, r transfer.Reset) error {
 	c := groupClient(t, d)
 	stores := transfer.Stores{Registry: st, Topic: c}
-	r.Aim, r.Only = transfer.ToEarliest, []transfer.Selection{{Topic: "t"}}
+	r.Only = []transfer.Selection{{Topic: "t"}}
+	if r.Aim == nil {
+		r.Aim = transfer.ToEarliest
+	}
 	plan, _, err := stores.PlanReset(t.Context(), r, c)
 	if err != nil {
 		return err
@@ -183,9 +187,9 @@ func TestOnlyAResetOrADeletionClearsTheMarkOfALostLog(t *testing.T) {
 		change func(group string) error
 		stays  bool
 	}{
-		"reset": {change: func(g string) error { return resetToEarliest(t, d, st, transfer.Reset{Group: g}) }},
+		"reset": {change: func(g string) error { return resetOffsets(t, d, st, transfer.Reset{Group: g}) }},
 		"reset of the unused store": {stays: true, change: func(g string) error {
-			return resetToEarliest(t, d, st, transfer.Reset{Group: g, Store: transfer.Which{Registry: true}})
+			return resetOffsets(t, d, st, transfer.Reset{Group: g, Store: transfer.Which{Registry: true}})
 		}},
 		"deletion": {change: func(g string) error { return deleteOffsets(transfer.Deletion{Group: g, From: both}) }},
 		"deletion in one of two stores": {stays: true, change: func(g string) error {
@@ -248,6 +252,37 @@ func TestOnlyAResetOrADeletionClearsTheMarkOfALostLog(t *testing.T) {
 	wantMarked(t, st, left...)
 	deleteTopic(t, st, "t")
 	wantMarked(t, st)
+}
+
+func TestMarkOutlastsTheReturnOfAnUnmountedDisk(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	create(t, st, "t", 1, 1)
+	appendRecords(t, d, "t", 3)
+	const key = "/consumers/g/offsets/t/1-0"
+	put(t, st, key, "2")
+	logs, away := filepath.Join(cfg.DataDir, "logs"), filepath.Join(cfg.DataDir, "unmounted")
+	must(t, d.Close())
+	must(t, os.Rename(logs, away))
+	d = daemontest.Start(t, cfg)
+	awaitEpoch(t, openStore(t, d), "t", 1)
+	must(t, d.Close())
+	must(t, os.RemoveAll(logs))
+	must(t, os.Rename(away, logs))
+
+	d = daemontest.Start(t, cfg)
+	st = openStore(t, d)
+	if offset := produce(t, producer(t, d), "t", 0, "next"); offset != 3 {
+		t.Errorf("the log that has returned goes on at %d", offset)
+	}
+	wantMarked(t, st, "g")
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "g", Aim: transfer.ShiftBy(0)}))
+	wantMarked(t, st)
+	if offset := string(keys(t, st, key)[key].Value); offset != "2" {
+		t.Errorf("the offset has become %q", offset)
+	}
 }
 
 func alterShare(t *testing.T, d *broker.Daemon, group string, start int64) error {
