@@ -27,11 +27,25 @@ type traffic struct {
 
 	mu      sync.Mutex
 	acked   map[string][]string // values, by producer
+	places  map[string]place    // of those values
+	gone    func(place) bool    // reports whether a record was on a disk that is lost
 	slowest time.Duration       // of all acknowledgements
 }
 
+// place says where an acknowledged record went, and how many had been sent up to it.
+type place struct {
+	partition int32
+	serial    int64
+}
+
 func newTraffic(t *testing.T) *traffic {
-	return &traffic{t: t, acked: map[string][]string{}, running: map[string]bool{}}
+	return &traffic{
+		t:       t,
+		running: map[string]bool{},
+		acked:   map[string][]string{},
+		places:  map[string]place{},
+		gone:    func(place) bool { return false },
+	}
 }
 
 // repeat calls step with a new client until stop is called or the test ends.
@@ -62,8 +76,10 @@ func (tr *traffic) produce(name string, opts []kgo.Opt) (stop func()) {
 	opts = append(opts, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	end := tr.repeat(opts, func(ctx context.Context, cl *kgo.Client) {
 		<-pace
-		value, began, result := fmt.Sprint(name, "-", tr.sent.Add(1)), time.Now(), make(chan error, 1)
-		cl.Produce(context.Background(), &kgo.Record{Topic: "orders", Value: []byte(value)}, func(_ *kgo.Record, err error) { result <- err })
+		serial := tr.sent.Add(1)
+		value, began, result := fmt.Sprint(name, "-", serial), time.Now(), make(chan error, 1)
+		record := &kgo.Record{Topic: "orders", Value: []byte(value)}
+		cl.Produce(context.Background(), record, func(_ *kgo.Record, err error) { result <- err })
 		select {
 		case <-ctx.Done():
 		case err := <-result:
@@ -74,6 +90,7 @@ func (tr *traffic) produce(name string, opts []kgo.Opt) (stop func()) {
 			tr.mu.Lock()
 			defer tr.mu.Unlock()
 			tr.acked[name] = append(tr.acked[name], value)
+			tr.places[value] = place{record.Partition, serial}
 			tr.slowest = max(tr.slowest, time.Since(began))
 		}
 	})
@@ -108,16 +125,59 @@ func (tr *traffic) acknowledged() map[string][]string {
 	return maps.Clone(tr.acked)
 }
 
-// flows waits until each running producer has written more, and until the group and another
-// consumer have read every record that was ever acknowledged.
-func (tr *traffic) flows(other func() string) {
+// loseRecords excuses the consumers from what has been sent to these partitions so far. The function that it
+// returns waits until each of their new logs is longer than the lost one, so that no offset is past the end.
+func (tr *traffic) loseRecords(partitions ...int32) (awaitLongerLogs func()) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	last := tr.sent.Load()
+	tr.gone = func(p place) bool { return p.serial <= last && slices.Contains(partitions, p.partition) }
+	return func() {
+		tr.t.Helper()
+		until(tr.t, patience, "the new logs are longer than the lost ones", func() bool {
+			tr.mu.Lock()
+			defer tr.mu.Unlock()
+			lead := map[int32]int{}
+			for _, p := range tr.places {
+				if tr.gone(p) {
+					lead[p.partition]--
+				} else {
+					lead[p.partition]++
+				}
+			}
+			return !slices.ContainsFunc(partitions, func(p int32) bool { return lead[p] < 10 })
+		})
+	}
+}
+
+// kept returns the acknowledged values that were on no lost disk.
+func (tr *traffic) kept() (values []string) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for value, p := range tr.places {
+		if !tr.gone(p) {
+			values = append(values, value)
+		}
+	}
+	return values
+}
+
+// writes waits until each running producer has written more.
+func (tr *traffic) writes() {
 	tr.t.Helper()
 	const more = 24 // several records for each partition
 	before := tr.acknowledged()
 	for name := range tr.running {
 		until(tr.t, patience, name+" writes", func() bool { return len(tr.acknowledged()[name]) >= len(before[name])+more })
 	}
-	want := slices.Concat(slices.Collect(maps.Values(tr.acknowledged()))...)
+}
+
+// flows waits until each running producer has written more, and until the group and another
+// consumer have read every record that was ever acknowledged, unless it was on a lost disk.
+func (tr *traffic) flows(other func() string) {
+	tr.t.Helper()
+	tr.writes()
+	want := tr.kept()
 	for name, output := range map[string]func() string{"the group billing": tr.consumed.String, "the other consumer": other} {
 		until(tr.t, patience, name+" has read all acknowledged records", func() bool {
 			read := map[string]bool{}
