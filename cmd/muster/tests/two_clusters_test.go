@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -102,6 +103,27 @@ func TestUsersTextIsNotRewritten(t *testing.T) {
 			if rewritten.MatchString(out+stderr) || !strings.Contains(out+stderr, "muster ") {
 				t.Errorf("%s -o %s:\n%s%s", command, format, out, stderr)
 			}
+		}
+	}
+}
+
+// A suggested command runs in the same shell, so it needs no flag that the environment supplies.
+func TestAdviceLeavesOutWhatTheEnvironmentSays(t *testing.T) {
+	endpoint := live.daemon.EtcdEndpoints()[0]
+	flags := " --etcd-endpoints " + endpoint + " --registry-root /advice-env"
+	file := filepath.Join(t.TempDir(), "prod.profile")
+	write(t, file, "etcd-endpoints="+endpoint+"\nregistry-root=/advice-env\n")
+	for _, c := range []struct{ endpoints, root, given, want string }{
+		{endpoint, "/advice-env", "", ""},
+		{endpoint, "/advice-env/", flags, ""},
+		{"http://127.0.0.1:1", "/other", flags, flags},
+		{endpoint, "/advice-env", " --profile " + file, " --profile " + file},
+	} {
+		t.Setenv("MUSTER_ETCD_ENDPOINTS", c.endpoints)
+		t.Setenv("MUSTER_REGISTRY_ROOT", c.root)
+		_, _, stderr := call(t, strings.Fields("cutover ignore --undo unknown"+c.given)...)
+		if want := "see: muster cutover ignore" + c.want + "\n"; !strings.HasSuffix(stderr, want) {
+			t.Errorf("%+v: got %q, want the end %q", c, stderr, want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 		for _, flag := range profileFlags {
 			if value := c.String(flag); value != p[flag] {
 				if flag == "etcd-endpoints" {
-					value = advice.Endpoints(strings.Split(value, ","))
+					value = publicEndpoints(value)
 				}
 				commands = commands.With(flag, value)
 			}
@@ -40,25 +40,40 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 			return commands.With("profile", file)
 		}
 	}
-	// A flag that overrides its variable is needed even if it has the default value.
-	add := func(flag, value, byDefault string) {
-		inherited := os.Getenv(cmdline.Env(flag)[0])
-		if value != "" && (value != byDefault || (inherited != "" && inherited != value)) {
+	isTool := c.String("etcd-endpoints") != ""
+	add := func(flag, value, byDefault string, normalize func(string) string) {
+		value = normalize(value)
+		inherited := normalize(cmp.Or(os.Getenv(cmdline.Env(flag)[0]), byDefault))
+		// A tool's advice runs in the same environment, and a daemon's advice may not. A flag
+		// that overrides its variable is needed even if it has the default value.
+		implied := value == inherited && (isTool || value == byDefault)
+		if value != "" && !implied {
 			commands = commands.With(flag, value)
 		}
 	}
 	endpoints := cmp.Or(c.String("etcd-endpoints"), c.String("etcd-external"), c.String("etcd-advertise-client"), localEndpoint(c))
-	add("etcd-endpoints", advice.Endpoints(strings.Split(endpoints, ",")), DefaultEndpoint)
-	if root, err := registry.ParseRoot(c.String("registry-root")); err == nil && endpoints != "" {
-		add("registry-root", root.String(), "/")
+	add("etcd-endpoints", endpoints, DefaultEndpoint, publicEndpoints)
+	if endpoints != "" {
+		add("registry-root", c.String("registry-root"), "/", plainRoot)
 	}
-	if c.String("etcd-endpoints") == "" { // a daemon's login is not its operator's
+	if !isTool { // a daemon's login is not its operator's
 		return commands
 	}
 	for _, flag := range []string{"etcd-user", "etcd-password-file", "etcd-cacert", "etcd-cert", "etcd-key"} {
-		add(flag, c.String(flag), os.Getenv(cmdline.Env(flag)[0]))
+		add(flag, c.String(flag), "", func(value string) string { return value })
 	}
 	return commands
+}
+
+func publicEndpoints(value string) string { return advice.Endpoints(strings.Split(value, ",")) }
+
+// plainRoot returns a value of --registry-root in its usual form, or "" if the value is invalid.
+func plainRoot(value string) string {
+	root, err := registry.ParseRoot(value)
+	if err != nil {
+		return ""
+	}
+	return root.String()
 }
 
 // localEndpoint returns where the tools on a node find its embedded etcd. No certificate is for a wildcard.
