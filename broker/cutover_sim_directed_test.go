@@ -274,7 +274,7 @@ var cutoverCases = map[string]func(*estate, *app){
 		for _, flag := range []bool{true, false} {
 			e.setFlag(flag)
 			for _, undo := range []bool{false, true} {
-				_, err := cutover.Ignore(e.ctx, e.store, "", pattern, undo)
+				_, err := cutover.Ignore(e.ctx, e.store, "", cutover.Patterns{pattern}, undo)
 				e.must(err)
 				time.Sleep(20 * time.Second)
 				e.want("ZooKeeper is released", e.survey().Released(), !undo)

@@ -210,7 +210,7 @@ func (a *app) followNext() bool {
 		a.deploy(to)
 	case "muster offsets release":
 		a.release()
-	case "stop the consumers in ZooKeeper", "stop the consumers in ZooKeeper, or muster cutover return", "stop the reader in ZooKeeper":
+	case "stop the consumers in ZooKeeper, unless you are rolling back", "stop the consumers in ZooKeeper, or muster cutover return", "stop the reader in ZooKeeper":
 		a.stopAt(cutover.ZooKeeper)
 	case "restart the daemons with --zookeeper-from":
 		a.e.setFlag(true)

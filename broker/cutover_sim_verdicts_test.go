@@ -268,7 +268,7 @@ var verdictCases = map[string]func(*estate, *app){
 	"an ignored group gets no copy": func(e *estate, a *app) {
 		pattern, err := cutover.ParsePattern("*")
 		e.must(err)
-		_, err = cutover.Ignore(e.ctx, e.store, "", pattern, false)
+		_, err = cutover.Ignore(e.ctx, e.store, "", cutover.Patterns{pattern}, false)
 		e.must(err)
 		a.deploy(cutover.Muster)
 		e.setFlag(false)
@@ -279,7 +279,7 @@ var verdictCases = map[string]func(*estate, *app){
 			b.wantObstacles(survey.NotCopied)
 			b.stop()
 		}
-		_, err = cutover.Ignore(e.ctx, e.store, "", pattern, true)
+		_, err = cutover.Ignore(e.ctx, e.store, "", cutover.Patterns{pattern}, true)
 		e.must(err)
 		e.finishByNext()
 	},
@@ -346,7 +346,7 @@ var verdictCases = map[string]func(*estate, *app){
 		a.request(cutover.ActionTake)
 		job := e.newAppOf(kind{formerTopic: true}, "job", true)
 		job.request(cutover.ActionTake)
-		job.wantObstacles(survey.OutsideLog, survey.Skipped)
+		job.wantObstacles(survey.OutsideLog)
 		e.want("a topic without offsets is refused", e.accept(job.group, cutover.FormerTopic, "other") != nil, true)
 		e.must(e.accept(job.group, cutover.FormerTopic, formerLog.Topic))
 		job.wantObstacles()

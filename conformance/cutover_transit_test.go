@@ -161,7 +161,7 @@ func TestTransitWithPauses(t *testing.T) {
 	billing.rollToMuster("finish the roll back to Muster")
 	billing.rollToKafka()
 	pause(`^billing +kafka .* - +-$`)
-	guide.do("muster cutover verify", ` 0 with a gap, 0 unknown`)
+	guide.do("muster cutover verify", ` 0 with a gap, 0 unknown$`)
 	r.awaitOutput("groups history billing", `moved .*from zookeeper to muster, intact`, `moved .*from muster to kafka, intact`)
 	guide.doWithStatus(1, "muster cutover finish --exceptions", `^each of the groups .*monthly, unmigrated is known to rest for long`)
 	guide.do(acceptRetention, `^accepted: short-retention: broker \d+ of Kafka has offsets.retention.minutes=1$`)

@@ -283,6 +283,7 @@ func ParseMoves(kv registry.KV) (list []Handover) {
 // Handovers returns a group's moves, oldest first, including takes that must have happened although no daemon
 // recorded them. From the skipped records of each move, it leaves out the topics that the group no longer reads. If
 // a reset or a commit has moved an offset back into the log, Handovers also leaves out the lost records that an earlier move already reports.
+// An offset outside the log is no loss in a take without consumers; see withoutUnusedOffsets.
 func (e Estate) Handovers(group string) []Handover {
 	list, rec := slices.Clone(e.Moves[group]), e.Records[group]
 	switch wasHere := rec.State == Here || rec.Returned; {
@@ -298,8 +299,11 @@ func (e Estate) Handovers(group string) []Handover {
 	list = append(list, e.Copies[group].Moves...)
 	slices.SortStableFunc(list, func(a, b Handover) int { return cmp.Compare(a.Revision, b.Revision) })
 	var moves []Handover
-	for _, h := range list {
+	for i, h := range list {
 		h.Findings = e.OfReadTopics(group, h.Findings, h.Time)
+		if h.Idle {
+			h.Findings = e.Copies[group].withoutUnusedOffsets(h.Findings, list[i+1:])
+		}
 		if h.From == h.To && !h.Started {
 			h.Findings = h.Without(func(r Range) bool { return slices.ContainsFunc(moves, r.droppedBefore) })
 		}

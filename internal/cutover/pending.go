@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,37 +66,68 @@ func (list Patterns) Match(group string) bool {
 	return slices.ContainsFunc(list, func(p Pattern) bool { return p.re.MatchString(group) })
 }
 
-// Ignore stores a pattern of "muster cutover ignore", or removes it if undo is set. It returns the matching
-// groups that no longer wait for their take, or with undo those that wait again. A daemon with
-// --zookeeper-from later corrects the set of waiting groups according to what it finds in the old ZooKeeper.
-func Ignore(ctx context.Context, st registry.Store, root registry.Root, pattern Pattern, undo bool) (groups []string, _ error) {
+// Has reports whether the list has a pattern with the same text.
+func (list Patterns) Has(pattern Pattern) bool {
+	return slices.ContainsFunc(list, func(p Pattern) bool { return p.Text == pattern.Text })
+}
+
+// Matches lists the known groups that the patterns of one "muster cutover ignore" match.
+type Matches struct {
+	// Changed has the groups that no longer wait for their take, or after an undo those that wait again.
+	Changed     []string
+	InZooKeeper []string
+	AtMuster    []string
+}
+
+// Ignore stores patterns of "muster cutover ignore", or removes them if undo is set. If it refuses one pattern, it changes
+// nothing. A daemon with --zookeeper-from later corrects the set of waiting groups according to what it finds in the old ZooKeeper.
+func Ignore(ctx context.Context, st registry.Store, root registry.Root, patterns Patterns, undo bool) (m Matches, _ error) {
 	p := In(root)
 	kvs, _, err := registry.List(ctx, st, p.Prefix(), 0)
 	if err != nil {
-		return nil, fmt.Errorf("read the state of the cut-over: %w", err)
+		return m, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
-	stored := p.Parse(kvs).Ignored
-	others := slices.DeleteFunc(slices.Clone(stored), func(other Pattern) bool { return other.Text == pattern.Text })
-	last := registry.Put(p.ofGroup(DirIgnored, pattern.Text), nil, 0)
-	switch {
-	case undo && len(others) == len(stored):
-		return nil, fmt.Errorf("%s is not one of the patterns; see: muster cutover ignore", safetext.Name(pattern.Text))
-	case undo:
-		last = registry.Delete(last.Key)
-	case len(others) >= maxPatterns:
-		return nil, fmt.Errorf("there are %d patterns already, which is the limit", maxPatterns)
+	e := p.Parse(kvs)
+	others := slices.DeleteFunc(slices.Clone(e.Ignored), patterns.Has)
+	if !undo && len(others)+len(patterns) > maxPatterns {
+		return m, fmt.Errorf("there would be %d patterns, and the limit is %d", len(others)+len(patterns), maxPatterns)
 	}
-	var ops []registry.Op
-	for _, kv := range kvs {
-		switch dir, group, _ := p.Locate(kv.Key); {
-		case !pattern.re.MatchString(group):
-		case dir == DirPending && !undo:
-			groups, ops = append(groups, group), append(ops, p.waive(group, WaivedByPattern))
-		case dir == DirWaived && undo && string(kv.Value) == WaivedByPattern && !others.Match(group):
-			groups, ops = append(groups, group), append(ops, registry.Nested(registry.Txn{Then: p.SetPending(group)}))
+	var ops, last []registry.Op
+	for _, pattern := range patterns {
+		switch key := p.ofGroup(DirIgnored, pattern.Text); {
+		case !undo:
+			last = append(last, registry.Put(key, nil, 0))
+		case e.Ignored.Has(pattern):
+			last = append(last, registry.Delete(key))
+		default:
+			return m, fmt.Errorf("%s is not one of the patterns; see: muster cutover ignore", safetext.Name(pattern.Text))
 		}
 	}
-	return groups, WriteAll(ctx, st, append(ops, last))
+	inZooKeeper, atMuster := map[string]bool{}, map[string]bool{}
+	for _, kv := range kvs {
+		dir, group, _ := p.Locate(kv.Key)
+		if !patterns.Match(group) {
+			continue
+		}
+		switch {
+		case dir == DirPending, dir == DirWaived && string(kv.Value) != waivedByImport:
+			inZooKeeper[group] = true
+		case dir == DirWaived, dir == DirCopies, dir == DirRecords && e.Records[group].State == Here:
+			atMuster[group] = true
+		}
+		switch {
+		case dir == DirPending && !undo:
+			m.Changed = append(m.Changed, group)
+			ops = append(ops, p.waive(group, WaivedByPattern))
+		case dir == DirWaived && undo && string(kv.Value) == WaivedByPattern && !others.Match(group):
+			m.Changed = append(m.Changed, group)
+			ops = append(ops, registry.Nested(registry.Txn{Then: p.SetPending(group)}))
+		}
+	}
+	maps.DeleteFunc(atMuster, func(group string, _ bool) bool { return inZooKeeper[group] }) // the copier's state outlasts a return
+	m.InZooKeeper = slices.Sorted(maps.Keys(inZooKeeper))
+	m.AtMuster = slices.Sorted(maps.Keys(atMuster))
+	return m, WriteAll(ctx, st, append(ops, last...))
 }
 
 // SetPending returns the operations that make a group's members at Muster wait for the group's take,

@@ -287,7 +287,7 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.rows(0, "ZK", "billing muster - ? ? lag=? [] -")
 
 	e.set("/consumers/billing/ids/"+jvmID("billing", "stray"), jvmRegistration)
-	e.rows(1, "ETCD", "billing split 1(stray) 1(web-2) - lag=13 [] stop the consumers in ZooKeeper")
+	e.rows(1, "ETCD", "billing split 1(stray) 1(web-2) - lag=13 [] stop the consumers in ZooKeeper, unless you are rolling back")
 	e.stopOld("billing", "stray")
 
 	e.set("/consumers/billing/offsets/orders/0", "4")
@@ -363,7 +363,7 @@ func TestCutoverRequests(t *testing.T) {
 		t.Errorf("--all-idle has moved %+v", moved)
 	}
 	e.muster(0, "cutover take --all-idle ETCD", "no group in ZooKeeper is idle")
-	e.muster(1, "cutover take billing locked ETCD", "group billing is at Muster", "group locked has not moved: it is locked")
+	e.muster(1, "cutover take billing locked ETCD", "group billing is at Muster", "Muster's address before its next run", "group locked has not moved: it is locked")
 	e.muster(0, "cutover return billing ETCD", "group billing is in ZooKeeper")
 	if left, _, err := registry.List(t.Context(), st, cutoverKeys.Prefix()+cutover.DirRequests, 0); err != nil || len(left) != 1 {
 		t.Errorf("%d requests are left, want only the planted one: %v", len(left), err)
@@ -381,4 +381,38 @@ func TestEqualNoticesAreFolded(t *testing.T) {
 	e.muster(1, "cutover status ZK -o wide", "flink-9: unregistered-reader")
 	e.muster(0, "status --wait 1m ETCD", "and 7 more; -o wide shows all")
 	e.muster(0, "status --wait 1m ETCD -o wide", "group idle-9 has")
+}
+
+func TestCutoverIgnoreTakesSeveralPatterns(t *testing.T) {
+	parallel(t)
+	e := startOldEstate(t)
+	e.runOld("old-etl")
+	e.pretendTake("old-etl")
+	for _, group := range []string{"old-audit", "console-1", "billing"} {
+		plant(t, e.daemon.Registry(), cutoverKeys.Pending(group), "", 0)
+	}
+	e.muster(2, "cutover ignore billing ( ETCD", "missing closing")
+	e.muster(0, "cutover ignore old-etl ETCD", "stored the pattern old-etl, which matches 1 group at Muster (old-etl)")
+	for range 2 {
+		e.muster(0, "cutover ignore old-* console-* typo ETCD", "matches 1 group in ZooKeeper (old-audit) and 1 group at Muster (old-etl)", "(console-1)", "typo, which matches no known group")
+	}
+	e.muster(1, "cutover ignore --undo typo unknown ETCD", "unknown is not one of the patterns")
+	if got, want := parse[[]string](t, e.muster(0, "cutover ignore -o json ETCD")), []string{"console-*", "old-*", "old-etl", "typo"}; !slices.Equal(got, want) {
+		t.Errorf("a refused command has changed the patterns: got %q, want %q", got, want)
+	}
+	e.muster(0, "cutover ignore *-1 ETCD")
+	got := fmt.Sprint(parse[map[string]any](t, e.muster(0, "cutover ignore --undo *-1 console-* old-etl -o json ETCD")))
+	if want := "map[at_muster:[old-etl] groups:[console-1] pattern:*-1 patterns:[*-1 console-* old-etl]]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestCutoverFinishPrintsNoConstantNotes(t *testing.T) {
+	parallel(t)
+	e := startOldEstate(t)
+	out := e.muster(1, "cutover finish --idle-after 1h ETCD", "docs/migrate-guarantees.md")
+	if strings.Count(out, "note:") != 1 {
+		t.Errorf("want one note:\n%s", out)
+	}
+	e.muster(1, "cutover finish --idle-after 1h -o json ETCD", "Muster cannot see a loss if", "such as a rare producer")
 }

@@ -9,8 +9,11 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Orders and the audit store the name of the host, so these archives were written under unshare -u, on a host named example.
@@ -124,6 +127,11 @@ func TestReleasedAcceptedFindings(t *testing.T) {
 	a.serveCutover(daemontest.Address(t))
 	etcd := " --etcd-endpoints " + a.etcd
 	a.wantRecorded("accepted.json", mustCall(t, 0, "cutover accept -o json"+etcd, "replayed", "expected", "retired"))
+
+	// The release has counted these takes as losses, although they had no consumers. With consumers, its verdicts stand.
+	mustCall(t, 0, "cutover verify unaccepted"+etcd, "1 move: 1 intact")
+	mustCall(t, 1, "cutover finish"+etcd, "group unaccepted has offsets that have left the log")
+	a.pretendTakesHadConsumers()
 	a.wantRecorded("moves.json", mustCall(t, 1, "cutover verify -o json"+etcd))
 	mustCall(t, 1, "cutover verify unaccepted"+etcd)
 	mustCall(t, 0, "cutover verify beyond"+etcd, "2 of them accepted")
@@ -132,6 +140,20 @@ func TestReleasedAcceptedFindings(t *testing.T) {
 		mustCall(t, 0, "cutover accept --undo "+what+" "+group+etcd)
 		mustCall(t, 1, "cutover verify "+group+etcd)
 	}
+}
+
+// pretendTakesHadConsumers changes both the stored takes and the release's output about them.
+func (a *archived) pretendTakesHadConsumers() {
+	st, err := etcdclient.Open(a.ctx, etcdclient.Options{Endpoints: []string{a.etcd}})
+	a.must(err)
+	defer st.Close()
+	kvs, _, err := registry.List(a.ctx, st, cutoverKeys.Dir(cutover.DirMoves), 0)
+	a.must(err)
+	started := strings.NewReplacer(`"idle"`, `"started"`).Replace
+	for _, kv := range kvs {
+		plant(a.T, st, kv.Key, started(string(kv.Value)), 0)
+	}
+	write(a, filepath.Join(a.dir, "moves.json"), started(a.readFile("moves.json")))
 }
 
 func (a *archived) writeAccepted() {

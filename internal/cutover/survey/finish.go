@@ -73,6 +73,9 @@ type Ending struct {
 	NeverAtKafka []string    `json:"never_at_kafka"`
 	Accepted     []Accepted  `json:"accepted"`
 	Moves        []GroupMove `json:"moves"`
+
+	// Notes has the entries of Unseen that name groups. The other entries are the same for every cluster.
+	Notes []string `json:"-"`
 }
 
 // A GroupMove is a group's move from one side to another, together with the group's name.
@@ -81,6 +84,7 @@ type GroupMove struct {
 	Move
 	// Untaken means that the old ZooKeeper has the group, so that Muster refuses to reset it before a take.
 	Untaken bool `json:"-"`
+	Unused  bool `json:"-"` // see Group.Unused
 }
 
 // Moves returns the moves of all surveyed groups, each with the name of its group.
@@ -88,7 +92,7 @@ func (r *Result) Moves() []GroupMove {
 	moves := []GroupMove{}
 	for _, g := range r.Groups {
 		for _, m := range g.Moves {
-			moves = append(moves, GroupMove{g.Name, m, r.facts.standingOf(g.Name).untaken()})
+			moves = append(moves, GroupMove{g.Name, m, r.facts.standingOf(g.Name).untaken(), g.Unused})
 		}
 	}
 	return moves
@@ -224,6 +228,7 @@ func (e *Ending) addUnseen(r *Result) {
 	if r.Ignored > 0 {
 		e.Unseen = append(e.Unseen, "not checked: "+safetext.Count(r.Ignored, "ignored group")+" ("+safetext.List(r.ignoredNames, 10)+"); for the patterns, see: muster cutover ignore")
 	}
+	e.Notes = slices.Clone(e.Unseen)
 	e.Unseen = append(e.Unseen, blindSpots...)
 }
 

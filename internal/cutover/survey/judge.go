@@ -152,6 +152,7 @@ func (s standing) judge() Group {
 	s.addExtra(&g)
 	s.addMoves(&g)
 	judged := subject{standing: s, row: &g}
+	g.Unused = judged.hasNotRunSinceTake()
 	judged.addObstacles()
 	uncopied := len(s.unseenExtra()) > 0 && g.At != AtZooKeeper
 	unsettled := uncopied || len(s.old.unreadable) > 0 || s.lateCommits() || s.record.State == cutover.Taking || s.record.State == cutover.Returning

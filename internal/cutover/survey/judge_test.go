@@ -310,8 +310,8 @@ var ordinarySteps = []verdict{
 	{name: "taken", given: taken, at: AtMuster, next: migrate, idle: true, moves: "intact"},
 	{name: "running at Muster", given: runningHere, at: AtMuster, next: migrate, needs: consumers, moves: "intact"},
 	{name: "only a stray", given: all(taken, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper, or muster cutover return g", needs: zookeeper, moves: "intact"},
-	{name: "only a stray, after migrate", given: all(migrated, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper", needs: zookeeper, moves: "intact"},
-	{name: "stray in ZooKeeper", given: all(runningHere, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper", needs: zookeeper, moves: "intact"},
+	{name: "only a stray, after migrate", given: all(migrated, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper, unless you are rolling back", needs: zookeeper, moves: "intact"},
+	{name: "stray in ZooKeeper", given: all(runningHere, oldConsumer(keys.ClientJVM, "t")), at: Split, next: "stop the consumers in ZooKeeper, unless you are rolling back", needs: zookeeper, moves: "intact"},
 	{name: "dual and running", given: all(dual, member(keys.ClientJVM), held), at: AtMuster, next: "roll to Kafka", needs: consumers, moves: "intact"},
 	{name: "dual and resting", given: dual, at: AtMuster, next: "start at Kafka", idle: true, moves: "intact"},
 	{name: "second roll", given: all(dual, member(keys.ClientJVM), held, kafkaClient), at: Split, next: "finish the roll to Kafka", needs: consumers, moves: "intact"},
@@ -430,7 +430,7 @@ var eachObstacle = []verdict{
 
 var eachDoubt = []verdict{
 	{name: "larger offset", given: all(taken, doubt(cutover.Larger)), at: AtMuster, kinds: KafkaAhead, says: "10 records ahead", next: "find who commits to Kafka", needs: "has another client's", idle: true, moves: "intact unknown?"},
-	{name: "outside the log", given: all(taken, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster groups delete g",
+	{name: "outside the log", given: all(taken, startedTake, doubt(cutover.OutsideLog)), at: AtMuster, kinds: OutsideLog, says: "run muster groups delete g",
 		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},
 	{name: "past the end of the log", given: all(taken, pastEnd), at: AtMuster, kinds: OutsideLog, says: "past the end of the log",
 		next: "muster offsets reset --topic t:0 --to-earliest --execute g", needs: "has offsets that have left", idle: true, moves: "intact gap?!"},

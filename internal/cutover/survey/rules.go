@@ -49,7 +49,11 @@ const (
 	awaitCopies    = "until the cause is gone, a consumer that starts at Kafka may skip records"
 	replayBypass   = "{replay bypass}; to end this finding, run {accept}"
 	oldOffsets     = "to go on at the registry's offsets, which repeats all that was read since they were written: "
-	keepMissing    = "; if it no longer reads the topic, run {former}; if it is no longer used, run {delete}; to leave it as it is, run {accept}"
+	keepMissing    = "; if it no longer reads the topic, run {former}; if it is no longer used, run {retire}; to leave it as it is, run {accept}"
+	ifDead         = "; if it is no longer used, run {ignore}"
+	keepsOldOffset = "a move keeps the offset, so the next consumer starts as its auto.offset.reset says"
+	readFromStart  = "to read them, run {earliest}; if the group no longer reads the topic, run {former}"
+	replaceStale   = "before it returns, give it offsets at Muster, which replace those in ZooKeeper: {replace stale}"
 	replaceSmaller = "if they come from a rewind at Kafka, repeat that rewind with muster offsets reset, because a migration undoes a rewind; otherwise replace them with {migrate}"
 )
 
@@ -88,14 +92,17 @@ var obstacleRules = []obstacleRule{
 		{subject.hasUnseenExtra, replayBypass, ""},
 		{otherwise, replayBypass, "{verify}"}}},
 	{OutsideLog, subject.findOldOffsetsOutsideLog, []cure{
-		{otherwise, "a move keeps the offset, so the next consumer starts as its auto.offset.reset says", "check auto.offset.reset"}}},
+		{subject.usedInZooKeeper, keepsOldOffset, "check auto.offset.reset"},
+		{otherwise, keepsOldOffset + ifDead, "check auto.offset.reset"}}},
 	{NoOffset, subject.findPartitionsWithoutOffset, []cure{
 		{subject.usedAtMuster, "that ends with its first commit there; a stopped group needs {earliest}", ""},
-		{otherwise, "to read them, run {earliest}; if the group no longer reads the topic, run {former}; otherwise run {accept}", "{earliest}"}}},
+		{subject.hasNotRunSinceTake, readFromStart + ifDead + "; otherwise run {accept}", "{earliest}"},
+		{otherwise, readFromStart + "; otherwise run {accept}", "{earliest}"}}},
 	{NoOffset, subject.findOldPartitionsWithoutOffset, []cure{
-		{otherwise, "to read them, run {take}, and then {earliest after take}", ""}}},
+		{otherwise, "to read them, run {take}, and then {earliest after take}" + ifDead, ""}}},
 	{StaleNode, subject.findStaleNodes, []cure{
-		{otherwise, "before it returns, give it offsets at Muster, which replace those in ZooKeeper: {replace stale}", ""}}},
+		{subject.hasConsumers, replaceStale, ""},
+		{otherwise, replaceStale + ifDead, ""}}},
 	{KafkaAhead, subject.findKafkaAhead, []cure{
 		{subject.awaitsTakeAfterBypass, "so that the daemons watch it there, run {take}", "{take}"},
 		{subject.isAheadByAcceptedBypass, "to go on at them, run {migrate ahead}", "{migrate ahead}"},
@@ -156,7 +163,7 @@ var nextSteps = []choice{
 
 	{subject.sharesName, "stop all, then {migrate}"},
 	{subject.hasOnlyStrays, "stop the consumers in ZooKeeper, or {return}"},
-	{subject.hasStrays, "stop the consumers in ZooKeeper"},
+	{subject.hasStrays, "stop the consumers in ZooKeeper, unless you are rolling back"},
 	{subject.rollsToMuster, "finish the roll to Muster"},
 	{subject.rollsBackToMuster, "finish the roll back to Muster"},
 	{subject.isSplit, "finish the roll to Kafka"},
@@ -278,7 +285,12 @@ func (s subject) expand(placeholder string) string {
 		return s.command("offsets reset --shift-by 0 --clamp --execute")
 	case "expire":
 		return s.command("cutover recommit --expire")
-	case "delete":
+	case "ignore":
+		return IgnoreCommand(s.name)
+	case "retire":
+		if s.hasNotRunSinceTake() {
+			return IgnoreCommand(s.name)
+		}
 		return s.command("groups delete")
 	case "migrate ahead":
 		return s.command("offsets migrate --force ahead")

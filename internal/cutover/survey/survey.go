@@ -180,6 +180,8 @@ type Group struct {
 	// The cause is a short offset retention in Kafka, together with lasting offsets from Muster; see groupapi.Hold.
 	Fragile bool `json:"fragile"`
 
+	// Unused means that no consumer has been seen at Muster or at Kafka since the group's take.
+	Unused bool `json:"-"`
 	// Room is the number of bytes that a take of the group would add to the data that the daemons' ZooKeeper port stores.
 	Room zkport.Need `json:"-"`
 

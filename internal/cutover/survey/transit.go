@@ -205,12 +205,15 @@ func (s standing) addMoves(g *Group) {
 		g.Moves = append(g.Moves, Move{Handover: h, Result: h.Result(), Fails: h.Suspect() && !isAccepted, Accepted: isAccepted})
 	}
 	// The only records that are lost before a move has happened are those that retention has deleted.
+	// If the group had no consumers at its take and has had none since, it may be dead, so what it lacked then is only an obstacle.
 	addPossible := func(h cutover.Handover) {
 		m := Move{Handover: h, Result: cutover.Unknown, Possible: true}
 		if h.Causes[cutover.OutsideLog] > 0 {
-			m.Result = h.Result()
 			m.Accepted = accepted.Cover(OutsideLog, s.itemsOfDroppedRecords()...)
-			m.Fails = !m.Accepted
+			if !(subject{standing: s, row: g}).wasOutsideLogAtIdleTake() {
+				m.Result = h.Result()
+				m.Fails = !m.Accepted
+			}
 		}
 		g.Moves = append(g.Moves, m)
 	}
@@ -242,10 +245,7 @@ func (s standing) addMoves(g *Group) {
 // hasConsumerSkipped reports whether a consumer of the group may have skipped records, and no operator has accepted that.
 // A failing take without consumers does not count, because the log may merely have overtaken a group that is dead.
 func (g *Group) hasConsumerSkipped() bool {
-	return slices.ContainsFunc(g.Moves, func(m Move) bool {
-		consumerRan := m.Started || m.Running || m.To == cutover.Kafka
-		return m.Fails && !m.Possible && consumerRan
-	})
+	return slices.ContainsFunc(g.Moves, func(m Move) bool { return m.Fails && !m.Possible && hadConsumers(m.Handover) })
 }
 
 // IsUnproven reports whether a move has happened, and is neither known to be intact, nor fails, nor is accepted.
@@ -273,6 +273,11 @@ func CanReplay(r cutover.Range) bool { return r.Cause != cutover.OneOffset }
 
 // TakeCommand returns the command that moves a group from the old ZooKeeper to Muster.
 func TakeCommand(group string) string { return standing{name: group}.command("cutover take") }
+
+// IgnoreCommand returns the command that leaves a dead group behind.
+func IgnoreCommand(group string) string {
+	return standing{name: cutover.PatternOf(group)}.command("cutover ignore")
+}
 
 // AcceptCommand returns the command with which an operator accepts that the move m may have skipped records.
 // alone means that the group has no other such move to accept, so the command need not name the move.

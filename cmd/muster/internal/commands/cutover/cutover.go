@@ -234,6 +234,9 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
 		output.Say(w, "an idle group may be a job that runs rarely; move those in ZooKeeper with muster cutover take --all-idle")
 	}
+	if n := len(slices.DeleteFunc(slices.Clone(r.Groups), func(g survey.Group) bool { return !g.Unused })); n > 0 {
+		output.Say(w, "not run since the take: %s; give each its new address before its next run", safetext.Count(n, "group"))
+	}
 	printEstateNotes(w, r)
 	if r.Released() { // otherwise it is the command's error
 		output.Say(w, "%s", r.Verdict)

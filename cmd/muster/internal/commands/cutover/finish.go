@@ -25,7 +25,7 @@ func finishCommand() *cli.Command {
 	return &cli.Command{
 		Name: "finish", Usage: "say whether Muster may be switched off; the exit status is 1 if not",
 		Description: `It copies the offsets to Kafka once more, and changes no other offset. It fails while a group or a client needs Muster, while
-verify fails, and while Kafka's retention endangers a group. Its notes name what it cannot see.`,
+verify fails, and while Kafka's retention endangers a group. Its notes name the groups that it cannot judge.`,
 		Flags: connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag(),
 			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "a client is in use for this long after it has read or written"})...),
 		Action: finishCutover,
@@ -52,9 +52,10 @@ func finishCutover(c *cli.Context) error {
 			if n := len(e.Accepted); n > 0 {
 				output.Say(w, "note: an operator has accepted %s; see: muster cutover accept", safetext.Count(n, "finding"))
 			}
-			for _, text := range e.Unseen {
+			for _, text := range e.Notes {
 				output.Say(w, "note: %s", text)
 			}
+			output.Say(w, "note: Muster cannot see rare clients, nor some losses; docs/migrate-guarantees.md and -o json list them")
 			for _, text := range e.Reasons {
 				output.Say(w, "%s", text)
 			}

@@ -169,6 +169,10 @@ func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action 
 				output.Say(w, "group %s has moved, and its consumers are moving it back", safetext.Cite(name))
 			}
 		}
+		isHere := func(m cutover.Move) bool { return m.Moved && *m.State == cutover.Here }
+		if action == cutover.ActionTake && slices.ContainsFunc(moves, isHere) {
+			output.Say(w, "a take moves only offsets: give each application Muster's address before its next run")
+		}
 	})
 	return errors.Join(append(refusals, err, printErr)...)
 }

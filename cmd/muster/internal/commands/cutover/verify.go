@@ -26,7 +26,8 @@ func verifyCommand() *cli.Command {
 the old side's. It has a gap if an offset was larger, or had left the log. Otherwise it is unknown. The command fails for a gap,
 and for an unknown move in which a consumer started without an offset, until muster cutover accept ends that finding.
 A return to ZooKeeper counts as such a start. The command also fails if it cannot ask Kafka. The time not-yet marks a start at
-Kafka that has not happened, and that would not be intact; it fails only as a gap.`,
+Kafka that has not happened, and that would not be intact; it fails only as a gap. An offset that was outside the log at a take without
+consumers is no gap until the group goes on.`,
 		Flags:  connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag())...),
 		Action: verifyMoves,
 	}
@@ -98,14 +99,21 @@ func printMoves(w io.Writer, shown, all []survey.GroupMove) {
 		fmt.Fprintln(w)
 		printFindings(w, shown)
 	}
-	counts, accepted := map[cutover.Result]int{}, 0
+	counts, accepted, warnings := map[cutover.Result]int{}, 0, 0
 	for _, m := range all {
-		counts[m.Result]++
+		if m.Possible {
+			warnings++
+		} else {
+			counts[m.Result]++
+		}
 		if m.Accepted {
 			accepted++
 		}
 	}
-	text := fmt.Sprintf("%s: %d intact, %d with a gap, %d unknown", safetext.Count(len(all), "move"), counts[cutover.Intact], counts[cutover.Gap], counts[cutover.Unknown])
+	text := fmt.Sprintf("%s: %d intact, %d with a gap, %d unknown", safetext.Count(len(all)-warnings, "move"), counts[cutover.Intact], counts[cutover.Gap], counts[cutover.Unknown])
+	if warnings > 0 {
+		text += "; " + safetext.Count(warnings, "warning") + " about a next start"
+	}
 	if accepted > 0 {
 		text += fmt.Sprintf("; %d of them accepted", accepted)
 	}
@@ -139,6 +147,9 @@ func printFindings(w io.Writer, moves []survey.GroupMove) {
 			output.Say(w, "%s: accepted: %s", safetext.Name(m.Group), m.Summary())
 		case m.Result != cutover.Intact:
 			output.Say(w, "%s: %s", safetext.Name(m.Group), m.Summary())
+		}
+		if m.Unused && m.Possible && !m.Accepted {
+			output.Say(w, "  if the group is no longer used: %s", survey.IgnoreCommand(m.Group))
 		}
 		if m.Untaken && !m.Possible && !m.Accepted && len(m.Ranges) > 0 {
 			output.Say(w, "  before you reset the group or accept this, stop the group and run: %s", survey.TakeCommand(m.Group))

@@ -37,3 +37,15 @@ func TestVerifyPrintsAResetOnlyForRecordsThatAreLost(t *testing.T) {
 		}
 	}
 }
+
+func TestVerifyCountsNoStartThatHasNotHappenedAsAMove(t *testing.T) {
+	moves := []survey.GroupMove{
+		{Group: "job", Move: survey.Move{Result: cutover.Intact}},
+		{Group: "job", Move: survey.Move{Result: cutover.Unknown, Possible: true}},
+	}
+	var out strings.Builder
+	printMoves(&out, nil, moves)
+	if want := "1 move: 1 intact, 0 with a gap, 0 unknown; 1 warning about a next start\n"; out.String() != want {
+		t.Errorf("got %q, want %q", &out, want)
+	}
+}

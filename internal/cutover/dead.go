@@ -1,0 +1,43 @@
+package cutover
+
+import "slices"
+
+// This file keeps groups that nobody runs from being reported as losses.
+
+// Names reports whether r is about the partition of other, or may count that partition among the further ones of its topic.
+func (r Range) Names(other Range) bool {
+	return r.Topic == other.Topic && (r.Partition == other.Partition || r.More > 0)
+}
+
+// nextCause returns the cause for which the first of the moves that names r's partition does so, or "".
+func (r Range) nextCause(moves []Handover) Cause {
+	for _, h := range moves {
+		if i := slices.IndexFunc(h.Ranges, func(other Range) bool { return other.Names(r) }); i >= 0 {
+			return h.Ranges[i].Cause
+		}
+	}
+	return ""
+}
+
+// withoutUnusedOffsets returns the findings of a take without consumers, except for its offsets outside the log. No
+// consumer has used those offsets, and the copier judges the next start. later has the group's moves after the take.
+// An offset stays in the findings if it has changed and no such move tells how, because the take is then the only trace of the loss.
+func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
+	found := take.Without(func(r Range) bool {
+		topic, known := c.Topics[r.Topic]
+		deleted := !known || topic.NoOffsets || topic.Deleted
+		warned := slices.ContainsFunc(c.Doubts.Ranges, func(doubt Range) bool {
+			return doubt.Names(r) && (doubt.From == r.From || doubt.More > 0 || doubt.Cause == NoOffset)
+		})
+		// The copier records no move if a reset ends the danger of an offset past the end, since the group then skips nothing.
+		watched := c.Inspected && (deleted || warned || r.PastEnd)
+		if next := r.nextCause(later); next != "" {
+			watched = next != Unseen && next != NoMember
+		}
+		return r.Cause == OutsideLog && watched
+	})
+	if listed := len(take.Of(OutsideLog).Ranges) > 0; listed && len(found.Of(OutsideLog).Ranges) == 0 {
+		delete(found.Causes, OutsideLog) // the partitions that are only counted go with the listed ones
+	}
+	return found
+}
