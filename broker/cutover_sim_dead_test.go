@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // takeOvertaken takes the stopped group after the log has dropped its offset.
@@ -71,4 +72,52 @@ func TestCutoverOfAGroupThatMayBeDead(t *testing.T) {
 		}
 	}
 	playCases(t, cases)
+}
+
+func TestCutoverOfADeletedGroup(t *testing.T) {
+	remove := func(e *estate, a *app) {
+		e.withTool(func(tool *groupapi.Client) {
+			_, err := groups.Delete(e.ctx, e.store, "", a.group, tool)
+			e.must(err)
+		})
+	}
+	wantSilence := func(e *estate, a *app) {
+		for range 2 { // before and after the copier's next comparison
+			e.want("the groups of the survey", len(e.survey().Groups), 0)
+			e.wantFinish(true, "")
+		}
+		e.want("its node stays", e.old.Get(a.offsetNode(estateLogs[0])) != "", true)
+	}
+	playCases(t, map[string]func(*estate, *app){
+		"overtaken": func(e *estate, a *app) {
+			a.takeOvertaken()
+			remove(e, a)
+			wantSilence(e, a)
+			a.request(cutover.ActionReturn)
+			e.want("verify fails after a return", a.verifyFails(), true)
+		},
+		"reset and migrated": func(e *estate, a *app) {
+			a.takeOvertaken()
+			a.reset()
+			a.migrate(migrate.Migrate, nil)
+			remove(e, a)
+			wantSilence(e, a)
+		},
+		"after a run at Muster": func(e *estate, a *app) {
+			e.raiseRetention()
+			a.deploy(cutover.Muster)
+			a.stop()
+			time.Sleep(time.Minute)
+			remove(e, a)
+			wantSilence(e, a)
+		},
+		"after a loss": func(e *estate, a *app) {
+			a.loseOffset()
+			a.deploy(cutover.Muster)
+			a.stop()
+			time.Sleep(time.Minute)
+			remove(e, a)
+			e.wantFinish(false, "shop may have skipped records")
+		},
+	})
 }

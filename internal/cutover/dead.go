@@ -1,6 +1,11 @@
 package cutover
 
-import "slices"
+import (
+	"context"
+	"slices"
+
+	"github.com/muster-io/muster/registry"
+)
 
 // This file keeps groups that nobody runs from being reported as losses.
 
@@ -40,4 +45,18 @@ func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
 		delete(found.Causes, OutsideLog) // the partitions that are only counted go with the listed ones
 	}
 	return found
+}
+
+// DeleteMoves returns the operations that delete a group's moves together with the group. Nothing else tells a deleted
+// group from one whose offsets were deleted. It returns none if records may be skipped in one of the moves,
+// or if the moves cannot be read. The group's alarms then stay.
+func DeleteMoves(ctx context.Context, st registry.Store, root registry.Root, group string) []registry.Op {
+	e, err := readDetails(ctx, st, root, group)
+	hasLoss := slices.ContainsFunc(e.Handovers(group), func(h Handover) bool {
+		return h.Suspect() && (h.From == ZooKeeper || h.To == ZooKeeper) // the copier keeps the other moves
+	})
+	if err != nil || e.Records[group].State != Here || len(e.Moves[group]) == 0 || hasLoss {
+		return nil
+	}
+	return []registry.Op{registry.Delete(In(root).Moves(group))}
 }

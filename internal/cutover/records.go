@@ -17,7 +17,7 @@
 //	pending/<group>    empty: the old ZooKeeper has the group, so its members at Muster wait even without --zookeeper-from
 //	waived/<group>     why a group of the old ZooKeeper may start at Muster when no daemon has --zookeeper-from
 //	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
-//	moves/<group>      the history of the group's moves between the old ZooKeeper and Muster, as Handovers
+//	moves/<group>      the history of the group's moves between the old ZooKeeper and Muster, as Handovers; see DeleteMoves
 //	bypasses/<group>   each Bypass of the group that "muster cutover verify" has found
 //	extra/<group>      which of the group's ZooKeeper nodes outside Kafka's layout have been copied; see package extra
 //	aside/<name>       the offsets that a group had before a topic got a new id, in the format of an export

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -87,7 +89,7 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
 	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
-	t := registry.Txn{If: append(permitted, unclaimed), Then: append(keys.DeleteZooKeeperGroup(root, group), own...)}
+	t := registry.Txn{If: append(permitted, unclaimed), Then: slices.Concat(keys.DeleteZooKeeperGroup(root, group), cutover.DeleteMoves(ctx, st, root, group), own)}
 	res, err := st.Txn(ctx, t)
 	if errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
 		t.Then = own

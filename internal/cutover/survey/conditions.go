@@ -296,10 +296,10 @@ func (s subject) resetToEarliest(found cutover.Findings) string {
 }
 
 // staleNodes returns the partitions whose offsets Muster has deleted since the take, but which still have
-// an offset in the old ZooKeeper. It returns none if the group can no longer return to that ZooKeeper.
+// an offset in the old ZooKeeper. It returns none if the group is deleted, or can no longer return to that ZooKeeper.
 func (s subject) staleNodes() (found cutover.Findings) {
 	mayReturn := s.record.State == cutover.Here && (s.here == nil || s.inPhaseRegistry()) && s.facts.old != nil && s.facts.old.brokers > 0
-	if !mayReturn || s.muster == nil || s.isAtKafka() || s.lateCommits() {
+	if !mayReturn || s.muster == nil || s.isAtKafka() || s.lateCommits() || s.isDeleted() {
 		return found
 	}
 	stored := s.inRegistry()

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 )
 
-// This file recognizes the groups that may be dead.
+// This file recognizes the groups that may be dead, and those that an operator has deleted.
 
 // lastTake returns the take that has brought the group to Muster. ok is false if the group is not there, or no daemon has recorded the take.
 func (s standing) lastTake() (take cutover.Handover, ok bool) {
@@ -44,4 +44,18 @@ func (s subject) wasOutsideLogAtIdleTake() bool {
 		return !slices.ContainsFunc(then.Ranges, func(old cutover.Range) bool { return old.Names(r) && (old.From == r.From || old.More > 0) })
 	}
 	return take.Idle && s.hasNotRunSinceTake() && now.Count() <= then.Count() && !slices.ContainsFunc(now.Ranges, isNew)
+}
+
+// isDeleted reports whether "muster groups delete" has removed a taken group, and nothing has used its name since. Unlike
+// "muster offsets delete", that command removes the group's moves too. A take by release 0.4 has left no move either,
+// so a group that has lost its offsets with a topic never counts as deleted.
+func (s standing) isDeleted() bool {
+	_, hasMoves := s.estate.Moves[s.name]
+	if s.record.State != cutover.Here || hasMoves || s.muster == nil || s.here != nil {
+		return false
+	}
+	c := s.copies()
+	lostTopic := slices.ContainsFunc(slices.Collect(maps.Values(c.Topics)), func(t cutover.KnownTopic) bool { return t.Deleted })
+	knownToKafka := c.AtKafka || len(s.kafka.hosts) > 0 || len(s.inKafka()) > 0
+	return !lostTopic && !knownToKafka && len(s.old.members) == 0
 }

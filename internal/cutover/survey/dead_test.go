@@ -9,7 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 )
 
-// This file has the cases of groups that have not run since their take.
+// This file has the cases of groups that have not run since their take, or that an operator has deleted.
 
 const ignore, resetToStart = "muster cutover ignore g", "muster offsets reset --topic t:0 --to-earliest --execute g"
 
@@ -32,6 +32,9 @@ func resumedOutsideLog(started bool) fact {
 var (
 	// deadGroup has had an offset outside the log since before its take, at which it had no consumers.
 	deadGroup = all(taken, idleTake, outsideLogAtTake, doubt(cutover.OutsideLog))
+	// offsetsDeleted and groupDeleted are what "muster offsets delete" and "muster groups delete" leave of a taken group.
+	offsetsDeleted = all(brokerInZooKeeper, func(w *world) { clear(w.muster) }, copies(func(c *cutover.Copies) { c.Topics = nil }))
+	groupDeleted   = all(offsetsDeleted, func(w *world) { clear(w.estate.Moves) })
 )
 
 func TestATakeWithoutConsumersLosesNothing(t *testing.T) {
@@ -64,6 +67,28 @@ func TestATakeWithoutConsumersLosesNothing(t *testing.T) {
 			next: verify, idle: true, moves: "gap! unknown"},
 		{name: "a start that the copier has missed", given: all(deadGroup, noDoubt), at: AtMuster, kinds: Skipped, next: migrate, idle: true, moves: "gap!"},
 	})
+}
+
+func TestOnlyADeletedGroupHasNoStaleNode(t *testing.T) {
+	topicDeleted := copies(func(c *cutover.Copies) { c.Topics = map[string]cutover.KnownTopic{"t": {Deleted: true}} })
+	checkVerdicts(t, []verdict{
+		{name: "groups delete", given: all(taken, groupDeleted), at: AtMuster, idle: true},
+		{name: "before the copier has seen it", given: all(deadGroup, groupDeleted), at: AtMuster, idle: true},
+		{name: "after a reset", given: all(deadGroup, resumedOutsideLog(false), groupDeleted), at: AtMuster, idle: true},
+		{name: "after a consumer's loss", given: all(deadGroup, resumedOutsideLog(true), groupDeleted), at: AtMuster, kinds: Skipped, idle: true, moves: "gap!"},
+		{name: "offsets delete", given: all(deadGroup, offsetsDeleted, noDoubt), at: AtMuster, kinds: StaleNode, says: ignore, idle: true, moves: "intact"},
+		{name: "a deleted topic after an unrecorded take", given: all(taken, groupDeleted, topicDeleted), at: AtMuster, kinds: StaleNode, idle: true, moves: "unknown"},
+	})
+	if g := newWorld(taken, groupDeleted, oldConsumer("", "t")).standingOf("g").judge(); !g.Has(StaleNode) {
+		t.Errorf("a consumer waits in ZooKeeper, and the obstacles are %v", g.BlockedBy)
+	}
+	r, err := newWorld(deadGroup, groupDeleted).result(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if e := r.ending(); len(e.Reasons) > 0 || strings.Contains(strings.Join(e.Unseen, "\n"), "group g") {
+		t.Errorf("finish names a deleted group: %q, %q", e.Reasons, e.Unseen)
+	}
 }
 
 func TestAdviceNamesIgnoreOnlyForAGroupThatMayBeDead(t *testing.T) {

@@ -381,6 +381,10 @@ func (f *facts) result(o Options) (*Result, error) {
 			r.ignoredNames = append(r.ignoredNames, name)
 			continue
 		}
+		nothingToTell := len(g.Moves) == 0 && len(g.BlockedBy) == 0 && !g.NeedsZooKeeper
+		if s.isDeleted() && nothingToTell && len(o.Groups) == 0 {
+			continue
+		}
 		count := r.Totals.Of(g.At)
 		count.Groups++
 		if g.Idle {

@@ -91,6 +91,9 @@ func (s standing) isFormer(topic string) bool { return s.estate.IsFormer(s.name,
 // doubts returns the partitions in which a consumer that started at Kafka now might skip records. It
 // leaves out topics that the group no longer reads.
 func (s standing) doubts() cutover.Findings {
+	if s.isDeleted() { // the copier may not have seen the deletion yet
+		return cutover.Findings{}
+	}
 	return s.estate.OfReadTopics(s.name, s.copies().Doubts, time.Time{})
 }
 
@@ -218,7 +221,9 @@ func (s standing) addMoves(g *Group) {
 		g.Moves = append(g.Moves, m)
 	}
 	for _, h := range s.estate.Handovers(s.name) {
-		addPast(h, s.acceptsMove(h))
+		if hadConsumers(h) || !s.isDeleted() {
+			addPast(h, s.acceptsMove(h))
+		}
 	}
 	for _, b := range s.bypasses(g) {
 		addPast(b.Handover(), accepted.Cover(Bypassed, itemsOfBypass(b)...))
