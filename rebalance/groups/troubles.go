@@ -342,7 +342,7 @@ func findNoMembers(f *Facts) (what, why string) {
 		return what, why
 	}
 	if f.byJob {
-		why += "; a client without membership has stopped committing"
+		why += "; its consumers have stopped committing"
 	} else if f.LastMove != nil {
 		why += "; last move: " + f.LastMove.Cause
 	}
