@@ -312,7 +312,6 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })
 	if d.server != nil && o.User == "" { // direct calls carry no credentials
 		d.direct = registry.Measured(d.server.Direct(store), d.metrics.StoreCall)
-		d.server.RelayRenewals(store)
 	}
 	d.connectZooKeeper(store)
 	return nil

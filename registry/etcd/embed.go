@@ -45,7 +45,6 @@ type Server struct {
 	connections  connections
 	files        *tlsFiles // nil without TLS
 	callers      callers
-	relay        atomic.Pointer[Store] // see RelayRenewals
 
 	mu   sync.Mutex
 	apis []*grpc.Server // what clients speak to, one a listener
@@ -80,8 +79,6 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions,
 			grpc.ChainUnaryInterceptor(s.callers.interceptCall), grpc.ChainStreamInterceptor(s.callers.interceptStream))
 	}
-	// This one comes last, so that it gets only the renewals that the caller may send.
-	cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainStreamInterceptor(s.interceptRenewals))
 	var pages *pages
 	if o.limitsClients() {
 		pages = s.callers.takeOverPages(cfg)

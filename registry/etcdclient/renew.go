@@ -46,9 +46,8 @@ type renewer struct {
 }
 
 type renewal struct {
-	id         registry.LeaseID
-	leaderOnly bool
-	result     chan error
+	id     registry.LeaseID
+	result chan error
 }
 
 func newRenewer() *renewer {
@@ -67,15 +66,15 @@ func newRenewer() *renewer {
 func (s *Store) Renew(ctx context.Context, id registry.LeaseID) error {
 	_, bounded := ctx.Deadline()
 	for {
-		err := s.renewInBatch(ctx, renewal{id: id})
+		err := s.renewInBatch(ctx, id)
 		if !bounded || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
 	}
 }
 
-func (s *Store) renewInBatch(ctx context.Context, r renewal) error {
-	r.result = make(chan error, 1)
+func (s *Store) renewInBatch(ctx context.Context, id registry.LeaseID) error {
+	r := renewal{id, make(chan error, 1)}
 	select {
 	case stream := <-s.renewer.idle:
 		go s.renewWaiting(stream, r) // serves other callers too, so it ends with the Store, not with ctx
@@ -104,7 +103,7 @@ func (s *Store) renewWaiting(stream *renewStream, first renewal) {
 	ctx, cancel := context.WithTimeout(s.conns.ctx, renewLimit)
 	defer cancel()
 	defer func() { time.AfterFunc(time.Until(next), func() { s.renewer.idle <- stream }) }()
-	if batch = refuseLeaderOnly(s.renewAtLeader(ctx, stream, batch)); len(batch) == 0 {
+	if batch = s.renewAtLeader(ctx, stream, batch); len(batch) == 0 {
 		return
 	}
 	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/registry"
 )
 
 // A follower passes the renewals of a stream to the leader one by one, and the leader answers each only
@@ -22,32 +21,6 @@ const (
 	// The leader is looked for again this long after its connection has ended, or after a search without one.
 	leaderLostPause, leaderSearchPause = 250 * time.Millisecond, 10 * time.Second
 )
-
-var errLeaderNotReached = errors.New("etcd's leader has not renewed the lease")
-
-// RenewAtLeader is Renew for a caller that has another way to renew the lease. It does not ask the member
-// in use: it fails at once without a connection to the leader, and after 2 s without an answer.
-func (s *Store) RenewAtLeader(ctx context.Context, id registry.LeaseID) error {
-	if s.renewer.leader.Load() == nil {
-		pause.Signal(s.renewer.leaderWanted)
-		return errLeaderNotReached
-	}
-	ctx, cancel := context.WithTimeout(ctx, leaderSilence)
-	defer cancel()
-	return s.renewInBatch(ctx, renewal{id: id, leaderOnly: true})
-}
-
-// refuseLeaderOnly fails the renewals of RenewAtLeader, and returns the others.
-func refuseLeaderOnly(batch []renewal) (rest []renewal) {
-	for _, r := range batch {
-		if r.leaderOnly {
-			r.result <- errLeaderNotReached
-		} else {
-			rest = append(rest, r)
-		}
-	}
-	return rest
-}
 
 // renewAtLeader answers renewals on the connection to the leader, if there is one. It returns the unanswered ones.
 func (s *Store) renewAtLeader(ctx context.Context, stream *renewStream, batch []renewal) (rest []renewal) {
