@@ -219,10 +219,11 @@ func (known targets) check(t *testing.T, from, file, anchor string) {
 	}
 }
 
-// Every link on a page of the repository leads somewhere, and the README leads to every page of the manual.
+// Every link on a page of the repository leads somewhere, and both the README and the contents lead to
+// every page of the manual.
 func TestLinks(t *testing.T) {
-	const index = "../README.md"
-	known, indexed := targets{}, map[string]bool{index: true}
+	known := targets{}
+	indexed := map[string]map[string]bool{"../README.md": {}, "../docs/README.md": {}}
 	for _, page := range pagesIn(t, "..") {
 		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(read(t, page), ""), -1) {
 			if strings.Contains(m[1], "://") {
@@ -234,14 +235,16 @@ func TestLinks(t *testing.T) {
 				target = path.Join(path.Dir(page), file)
 			}
 			known.check(t, page, target, anchor)
-			if page == index {
-				indexed[target] = true
+			if linked, isIndex := indexed[page]; isIndex {
+				linked[target] = true
 			}
 		}
 	}
 	for _, page := range pagesIn(t, "../docs") {
-		if !indexed[page] {
-			t.Errorf("%s does not link to %s", index, page)
+		for index, linked := range indexed {
+			if page != index && !linked[page] {
+				t.Errorf("%s does not link to %s", index, page)
+			}
 		}
 	}
 }
