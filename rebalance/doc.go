@@ -32,6 +32,17 @@
 //
 // steps_test.go has a test for each step.
 //
+// # Large groups
+//
+// In a group of more than 32 members without sticky, the members rebalance after a join only when
+// the joins have paused, or after 2 s at the latest. They rebalance after a leave at once. A member
+// of such a group releases and claims its partitions together, and waits up to 20 ms for the slower
+// partitions.
+//
+// A member starts no partition by an outdated assignment. In a group of up to 32 members, etcd
+// refuses a claim if another member has joined meanwhile. In a larger group, the member waits until
+// its watch has reached the claim, and deletes the owner key again if the group has changed.
+//
 // # Computing an assignment
 //
 // Describe the group in a [Snapshot], either by hand or with a [Reader] from the registry's

@@ -47,4 +47,15 @@
 //
 // Several members of one group in the same process should share a [View]; see [OpenView].
 // [Metrics] exports the members' counters to Prometheus.
+//
+// # What a member reads and watches
+//
+//   - A member that names its topics and uses range watches only those topics.
+//   - With sticky or roundrobin, it also watches the topics of the other members.
+//   - If it names more than 128 topics, it watches every topic whose name has their common prefix.
+//   - With a topic filter, it reads the names of all topics, and watches all changes of topics.
+//   - With a [Work] that is no [NarrowWork], it watches all topics.
+//
+// An idle member sends little more than its renewals, which also serve as its probes. Only a late
+// renewal or call makes it ask whether its node can still serve.
 package membership

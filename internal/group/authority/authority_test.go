@@ -46,7 +46,7 @@ func TestGeneratedTable(t *testing.T) {
 	for _, w := range waivers {
 		text = strings.TrimRight(text, "\n") + "\n\nIf " + w.when + ", the table does not apply to " + w.ops.names() + ".\n"
 	}
-	pages.Section(t, "docs/internals.md", "who has a group", text)
+	pages.Section(t, "internal/group/authority/testdata/rules.txt", "who has a group", text)
 }
 
 // everyFacts returns Facts with each combination of the conditions that rows test, and the answer "none" to each question.

@@ -24,6 +24,12 @@
 // Most states have one [Request]. The machine sends a request only when the last one is answered, so
 // a slow etcd never gets a second one, and no answer can be taken for another's.
 //
+// Before its first write, a member times one read, and waits in proportion to the delay. After a lost
+// session it also ends its watches until then. Once etcd is prompt again, a worker joins within 10 s,
+// and a consumer within 30 s; after minutes of reads that took seconds, within a minute. An etcd that
+// stays slow admits the member in the end: after 3 minutes, if each read takes a second. While a group
+// of 16 or more members grows fast, new members join in batches, at most 8 s apart. pace.go has the timers.
+//
 // A member with a restart window does not delete its registration when it stops. It moves the key
 // to a lease that lasts for the window and that nobody renews. The other members see no change, so
 // they claim nothing. A successor with the same id moves the key to its own session. If none comes,
