@@ -23,8 +23,23 @@
 //
 // The daemons take turns by owning the key /cluster/backup_turn. The turn only spreads the load.
 // A daemon that cannot get it, as when etcd is full, goes ahead without it.
+// A daemon waits up to 5 minutes for its turn.
 //
 // # Retention
 //
-// The rules are in [file.replaces] and [choose].
+// In four cases, the new backup's name has a mark, and older backups stay beyond the number to keep:
+//
+//   - It has no offsets: -no-offsets. The backups that have offsets stay; if space is short, at least
+//     the newest of them.
+//   - It has no offsets, topics or users: -empty. The backups that have any of those stay.
+//   - It follows a restore or a recovery: -restored and eight hex digits. The backups from before the
+//     restore stay for 7 days.
+//   - It belongs to a new cluster, so the checksum of the cluster id differs. The backups of the former
+//     cluster stay until an operator deletes them.
+//
+// A daemon's backups use at most a tenth of their disk. The daemon abandons a backup that does not fit,
+// or that would leave less than 96 MiB free. On a disk smaller than 256 MiB, three eighths of the disk
+// must stay free instead.
+//
+// The code of these rules is in [file.replaces] and [choose].
 package backups
