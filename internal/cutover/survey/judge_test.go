@@ -579,7 +579,7 @@ const trapped, rests = "has offsets from Muster", "is known to rest"
 func TestEachRetention(t *testing.T)  { checkVerdicts(t, eachRetention) }
 func TestEachAcceptance(t *testing.T) { checkVerdicts(t, eachAcceptance) }
 
-// The guide's table of situations has the word "nothing", or a case in its last column, where no command can tell of a loss.
+// The table of situations has the word "nothing", or a case in its last column, where no command can tell of a loss.
 func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 	notes := map[string]string{ // by the beginning of the table's row
 		"The group is in ZooKeeper":       "while the group was in ZooKeeper, before its take or after a return",
@@ -595,7 +595,7 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		"Retention deletes unread":        "between two",
 		"You rewind the group, and":       "rewound at Kafka",
 	}
-	guide, err := os.ReadFile("../../../docs/migrate-guarantees.md")
+	situations, err := os.ReadFile("testdata/situations.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -608,7 +608,7 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		return strings.Contains(cells[2], "**skips**") && (strings.Contains(cells[3], "nothing") || strings.TrimSpace(cells[4]) != "")
 	}
 	silent := 0
-	for line := range strings.Lines(string(guide)) {
+	for line := range strings.Lines(string(situations)) {
 		if cells := strings.Split(line, "|"); len(cells) == 6 && isSilent(cells) {
 			silent++
 			isNamed := false
@@ -621,7 +621,7 @@ func TestFinishNamesEachLossThatNothingTells(t *testing.T) {
 		}
 	}
 	if silent < len(notes) {
-		t.Errorf("found %d such rows in the guide, want at least %d", silent, len(notes))
+		t.Errorf("found %d such rows in the table, want at least %d", silent, len(notes))
 	}
 }
 
