@@ -39,8 +39,13 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "cutover",
 		Usage: "survey and move groups on their way from ZooKeeper through Muster to Kafka",
-		Subcommands: []*cli.Command{cutoverStatusCommand(), cutoverTakeCommand(), cutoverReturnCommand(), cutoverCopySpoutCommand(),
-			ignoreCommand(), verifyCommand(), acceptCommand(), recommitCommand(), finishCommand()},
+		Description: "An ordinary migration needs only status, take, ignore, verify and finish. Storm also needs copy-spout.\n" +
+			"The repairs are return, accept and recommit.",
+		Subcommands: []*cli.Command{
+			cutoverStatusCommand(), cutoverTakeCommand(), ignoreCommand(), verifyCommand(), finishCommand(),
+			cutoverCopySpoutCommand(),
+			cutoverReturnCommand(), acceptCommand(), recommitCommand(),
+		},
 	}
 }
 
