@@ -219,11 +219,12 @@ func (known targets) check(t *testing.T, from, file, anchor string) {
 	}
 }
 
-// Every link on a page of the repository leads somewhere, and both the README and the contents lead to
-// every page of the manual.
+// Every link on a page of the repository leads somewhere, the README leads to the contents, and the
+// contents lead to every page of the manual.
 func TestLinks(t *testing.T) {
+	const readme, contents = "../README.md", "../docs/README.md"
 	known := targets{}
-	indexed := map[string]map[string]bool{"../README.md": {}, "../docs/README.md": {}}
+	linked := map[string]map[string]bool{readme: {}, contents: {}}
 	for _, page := range pagesIn(t, "..") {
 		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(read(t, page), ""), -1) {
 			if strings.Contains(m[1], "://") {
@@ -235,16 +236,18 @@ func TestLinks(t *testing.T) {
 				target = path.Join(path.Dir(page), file)
 			}
 			known.check(t, page, target, anchor)
-			if linked, isIndex := indexed[page]; isIndex {
-				linked[target] = true
+			if linked[page] != nil {
+				linked[page][target] = true
 			}
 		}
 	}
 	for _, page := range pagesIn(t, "../docs") {
-		for index, linked := range indexed {
-			if page != index && !linked[page] {
-				t.Errorf("%s does not link to %s", index, page)
-			}
+		index := contents
+		if page == contents {
+			index = readme
+		}
+		if !linked[index][page] {
+			t.Errorf("%s does not link to %s", index, page)
 		}
 	}
 }
