@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/lease"
@@ -147,13 +148,16 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 	if err := copyMember(dir, cfg.Dir); err != nil {
 		return fmt.Errorf("copy the data: %w", err)
 	}
-	self, err := commitLog(cfg.Dir)
+	self, entries, err := commitLog(cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("read etcd's log: %w", err)
 	}
 	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(cfg.Dir))
 	defer db.Close()
 	members, _ := schema.NewMembershipBackend(quiet(), db).MustReadMembersFromBackend()
+	if !hasVote(self, members[types.ID(self)], entries) {
+		return errors.New("this node has no vote, because the cluster has removed it or it has not finished joining: recover on another node, or from a backup")
+	}
 	if len(members) == 1 {
 		return fmt.Errorf("this node is already the only member of its cluster: start it with muster server; if a recovery has made it so, the former data is in %s",
 			filepath.Join(datadir.ToMemberDir(dir), "before-*"))
@@ -165,6 +169,22 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 		}
 	}
 	return refuseLivePeers(ctx, cfg, later)
+}
+
+// hasVote reports whether a member still votes after its log has been applied. Otherwise raft would panic when
+// the recovery removes the other members. stored is the member in the database, or nil.
+func hasVote(self uint64, stored *membership.Member, log []*raftpb.Entry) bool {
+	votes := stored != nil && !stored.IsLearner
+	for _, e := range log {
+		var change raftpb.ConfChange
+		if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.Data, &change) != nil || change.GetNodeId() != self {
+			continue
+		}
+		if change.GetType() != raftpb.ConfChangeUpdateNode {
+			votes = change.GetType() == raftpb.ConfChangeAddNode
+		}
+	}
+	return votes
 }
 
 // checkFounders is founders, but fails if one of the others runs.
@@ -237,32 +257,32 @@ func foundingLog(cfg *embed.Config, cluster *membership.RaftCluster) error {
 	return errors.Join(w.Save(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(len(entries)))}, entries), w.Close())
 }
 
-// commitLog marks the whole log as committed, and returns the member's id. A follower learns of a
-// commit after the client does, and etcd would drop those last entries.
-func commitLog(dir string) (self uint64, err error) {
+// commitLog marks the whole log as committed, and returns the member's id and the entries since the last
+// snapshot. A follower learns of a commit after the client does, and etcd would drop those last entries.
+func commitLog(dir string) (self uint64, _ []*raftpb.Entry, err error) {
 	dir = datadir.ToWALDir(dir)
 	wal.Repair(quiet(), dir) // cuts off a torn write; other damage shows below
 	awaitLogUnlocked(dir)
 	snapshots, err := wal.ValidSnapshotEntries(quiet(), dir)
 	if err != nil || len(snapshots) == 0 {
-		return 0, errors.Join(err, errors.New("it has no beginning"))
+		return 0, nil, errors.Join(err, errors.New("it has no beginning"))
 	}
 	w, err := wal.Open(quiet(), dir, snapshots[len(snapshots)-1])
 	if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
 	defer awaitLogUnlocked(dir)
 	defer func() { err = errors.Join(err, w.Close()) }()
 	metadata, state, entries, err := w.ReadAll()
 	if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
 	var ids pb.Metadata
 	if err := proto.Unmarshal(metadata, &ids); err != nil || len(entries) == 0 {
-		return ids.GetNodeID(), err
+		return ids.GetNodeID(), entries, err
 	}
 	last := entries[len(entries)-1]
-	return ids.GetNodeID(), w.Save(&raftpb.HardState{Term: new(max(state.GetTerm(), last.GetTerm())), Vote: new(state.GetVote()), Commit: new(last.GetIndex())}, nil)
+	return ids.GetNodeID(), entries, w.Save(&raftpb.HardState{Term: new(max(state.GetTerm(), last.GetTerm())), Vote: new(state.GetVote()), Commit: new(last.GetIndex())}, nil)
 }
 
 // runAlone has etcd apply its log and remove the other members. Nothing listens meanwhile.
