@@ -143,7 +143,8 @@ type Options struct {
 	// that they may have read the log, so that a missing log counts as a loss.
 	LeaderEpoch int32
 	Existed     bool
-	// MustExist makes Open fail with ErrMissing instead of beginning a new log.
+	// MustExist makes Open fail with ErrMissing instead of beginning a new log, or of opening one
+	// that has replaced a missing log after LeaderEpoch.
 	MustExist bool
 
 	// After is the failed log, closed, in whose place this one is opened: what that one

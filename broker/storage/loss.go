@@ -51,6 +51,33 @@ func (m *minEpoch) save(fs FS, dir string) error {
 // the log may have lost records since that began.
 func (l *Log) LeaderEpoch() int32 { return max(l.opts.LeaderEpoch, l.minEpoch.epoch) }
 
+// refuseReplacement returns ErrMissing for MustExist if this log has replaced the one that the Options' epoch
+// belongs to. A registry that was restored from before that loss still has the lost log's offsets.
+func (o *opener) refuseReplacement() error {
+	if !o.opts.MustExist {
+		return nil
+	}
+	var afterLoss minEpoch
+	if err := afterLoss.load(o.fs, o.dir); err != nil || afterLoss.epoch <= o.opts.LeaderEpoch {
+		return err
+	}
+	written, err := o.writtenEpochs()
+	if keepsOlder := len(written) > 0 && written[0].epoch <= o.opts.LeaderEpoch; err != nil || keepsOlder {
+		return err
+	}
+	return ErrMissing
+}
+
+// writtenEpochs returns no epochs for a malformed file, which loadEpochs repairs.
+func (o *opener) writtenEpochs() (epochs, error) {
+	data, err := readSmallFile(o.fs, o.dir, epochsName)
+	if err != nil && !errors.Is(err, ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", filepath.Join(o.dir, epochsName), err)
+	}
+	written, _ := decodeEpochs(data)
+	return written, nil
+}
+
 // findLoss looks for the signs of a loss that show without reading the segments.
 func (o *opener) findLoss(mark cleanMark, clean bool) error {
 	if err := o.minEpoch.load(o.fs, o.dir); err != nil {
@@ -79,11 +106,10 @@ func (o *opener) noteLoss(why string) error {
 		return nil
 	}
 	o.loss = why
-	data, err := readSmallFile(o.fs, o.dir, epochsName)
-	if err != nil && !errors.Is(err, ErrNotExist) {
-		return fmt.Errorf("read %s: %w", filepath.Join(o.dir, epochsName), err)
+	written, err := o.writtenEpochs()
+	if err != nil {
+		return err
 	}
-	written, _ := decodeEpochs(data) // loadEpochs repairs a bad file
 	used := max(o.opts.LeaderEpoch, o.minEpoch.epoch, written.latest())
 	o.minEpoch = minEpoch{epoch: min(used, math.MaxInt32-1) + 1, unsaved: true}
 	if err := o.minEpoch.save(o.fs, o.dir); !isDiskFull(err) {

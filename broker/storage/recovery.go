@@ -45,6 +45,9 @@ func (o *opener) abandon() error {
 
 func (o *opener) open() (*Log, error) {
 	o.recovery.Dir = o.dir
+	if err := o.refuseReplacement(); err != nil {
+		return nil, err
+	}
 	mark, why, err := o.takeMark()
 	if err != nil {
 		return nil, err

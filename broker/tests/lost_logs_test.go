@@ -378,6 +378,34 @@ func TestTopicThatARestoreBringsBackEmptyMarksNoGroup(t *testing.T) {
 	wantMarked(t, openStore(t, d), "deleted", "lost")
 }
 
+func TestRestoreFromBeforeALostLogMarksItsGroupsAgain(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	for _, topic := range []string{"kept", "lost"} {
+		create(t, st, topic, 1, 1)
+		appendRecords(t, d, topic, 2)
+		put(t, st, "/consumers/"+topic+"/offsets/"+topic+"/1-0", "2")
+	}
+	var backup strings.Builder
+	_, err := registry.Backup(t.Context(), st, "", &backup)
+	must(t, err)
+	must(t, d.Close())
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "logs", "lost-0")))
+	d = daemontest.Start(t, cfg)
+	appendRecords(t, d, "lost", 3)
+	must(t, d.Close())
+
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
+	must(t, err)
+	d = daemontest.Start(t, cfg)
+	appendRecords(t, d, "kept", 1)
+	appendRecords(t, d, "lost", 1)
+	wantMarked(t, openStore(t, d), "lost")
+}
+
 func TestConsumerThatGoesBackClearsTheMarkOfALostLog(t *testing.T) {
 	t.Parallel()
 	c := startThree(t)
