@@ -92,7 +92,7 @@ var ofGroups = []Row{
 		Code:     "log-lost",
 		Severity: Error,
 		Means:    "a daemon has started without a log in which the group had an offset; new records reuse the lost offsets, so the group skips them",
-		Do:       "stop the group's Kafka clients, make sure that the disk is gone and not only unmounted, and reset the named partitions with --to-earliest; if the log is back, reset them with --shift-by 0",
+		Do:       "stop the group's Kafka clients, make sure that the disk is gone and not only unmounted, and reset the named partitions with --to-earliest; if the log is back, do the same, or use --shift-by 0 for a group that has read nothing since the loss",
 		See:      "offsets show GROUP",
 		Examined: true,
 	},
