@@ -11,7 +11,14 @@ import (
 
 // Names reports whether r is about the partition of other, or may count that partition among the further ones of its topic.
 func (r Range) Names(other Range) bool {
-	return r.Topic == other.Topic && (r.Partition == other.Partition || r.More > 0)
+	mayBeSame := r.Partition == other.Partition || r.More > 0
+	return r.Topic == other.Topic && mayBeSame
+}
+
+// Covers is like Names, but r must also begin at the offset of other if it tells that partition's offset.
+func (r Range) Covers(other Range) bool {
+	mayBeSame := r.From == other.From || r.More > 0
+	return r.Names(other) && mayBeSame
 }
 
 // nextCause returns the cause for which the first of the moves that names r's partition does so, or "".
@@ -32,10 +39,12 @@ func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
 		topic, known := c.Topics[r.Topic]
 		deleted := !known || topic.NoOffsets || topic.Deleted
 		warned := slices.ContainsFunc(c.Doubts.Ranges, func(doubt Range) bool {
-			return doubt.Names(r) && (doubt.From == r.From || doubt.More > 0 || doubt.Cause == NoOffset)
+			offsetGone := doubt.Names(r) && doubt.Cause == NoOffset
+			return doubt.Covers(r) || offsetGone
 		})
 		// The copier records no move if a reset ends the danger of an offset past the end, since the group then skips nothing.
-		watched := c.Inspected && (deleted || warned || r.PastEnd)
+		explained := deleted || warned || r.PastEnd
+		watched := c.Inspected && explained
 		if next := r.nextCause(later); next != "" {
 			watched = next != Unseen && next != NoMember
 		}
@@ -53,7 +62,8 @@ func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
 func DeleteMoves(ctx context.Context, st registry.Store, root registry.Root, group string) []registry.Op {
 	e, err := readDetails(ctx, st, root, group)
 	hasLoss := slices.ContainsFunc(e.Handovers(group), func(h Handover) bool {
-		return h.Suspect() && (h.From == ZooKeeper || h.To == ZooKeeper) // the copier keeps the other moves
+		withZooKeeper := h.From == ZooKeeper || h.To == ZooKeeper // the copier keeps the other moves
+		return h.Suspect() && withZooKeeper
 	})
 	if err != nil || e.Records[group].State != Here || len(e.Moves[group]) == 0 || hasLoss {
 		return nil

@@ -41,7 +41,7 @@ func (s subject) wasOutsideLogAtIdleTake() bool {
 	take, _ := s.lastTake()
 	then, now := take.Of(cutover.OutsideLog), s.doubts().Of(cutover.OutsideLog)
 	isNew := func(r cutover.Range) bool {
-		return !slices.ContainsFunc(then.Ranges, func(old cutover.Range) bool { return old.Names(r) && (old.From == r.From || old.More > 0) })
+		return !slices.ContainsFunc(then.Ranges, func(old cutover.Range) bool { return old.Covers(r) })
 	}
 	return take.Idle && s.hasNotRunSinceTake() && now.Count() <= then.Count() && !slices.ContainsFunc(now.Ranges, isNew)
 }
