@@ -58,15 +58,15 @@ func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
 
 // DeleteMoves returns the operations that delete a group's moves together with the group. Nothing else tells a deleted
 // group from one whose offsets were deleted. It returns none if records may be skipped in one of the moves,
-// or if the moves cannot be read. The group's alarms then stay.
-func DeleteMoves(ctx context.Context, st registry.Store, root registry.Root, group string) []registry.Op {
+// or if the caller may not read them. The group's alarms then stay.
+func DeleteMoves(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Op, error) {
 	e, err := readDetails(ctx, st, root, group)
 	hasLoss := slices.ContainsFunc(e.Handovers(group), func(h Handover) bool {
 		withZooKeeper := h.From == ZooKeeper || h.To == ZooKeeper // the copier keeps the other moves
 		return h.Suspect() && withZooKeeper
 	})
 	if err != nil || e.Records[group].State != Here || len(e.Moves[group]) == 0 || hasLoss {
-		return nil
+		return nil, err
 	}
-	return []registry.Op{registry.Delete(In(root).Moves(group))}
+	return []registry.Op{registry.Delete(In(root).Moves(group))}, nil
 }

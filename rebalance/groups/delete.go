@@ -88,8 +88,12 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
+	moves, err := cutover.DeleteMoves(ctx, st, root, group)
+	if err != nil {
+		return 0, fmt.Errorf("delete group %s: %w", group, err)
+	}
 	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
-	t := registry.Txn{If: append(permitted, unclaimed), Then: slices.Concat(keys.DeleteZooKeeperGroup(root, group), cutover.DeleteMoves(ctx, st, root, group), own)}
+	t := registry.Txn{If: append(permitted, unclaimed), Then: slices.Concat(keys.DeleteZooKeeperGroup(root, group), moves, own)}
 	res, err := st.Txn(ctx, t)
 	if errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
 		t.Then = own
