@@ -1,10 +1,10 @@
 package groups
 
 import (
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"go/types"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -76,7 +76,9 @@ func TestDetectorsReadOnlyWhatAnObserverSets(t *testing.T) {
 				if !ok {
 					continue
 				}
-				ofFacts = ofFacts || types.ExprString(field.Type) == "*Facts"
+				if pointer, ok := field.Type.(*ast.StarExpr); ok && fmt.Sprint(pointer.X) == "Facts" {
+					ofFacts = true
+				}
 				if comment := strings.Fields(field.Doc.Text() + field.Comment.Text()); strings.Contains(strings.Join(comment, " "), "An Observer does not set it") {
 					unset[field.Names[0].Name] = true
 				}

@@ -2,9 +2,9 @@ package etcd_test
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -20,7 +20,7 @@ import (
 )
 
 // contents returns the sums of the databases and logs below dir. It follows links.
-func contents(t *testing.T, dir string) (sums [][sha256.Size]byte) {
+func contents(t *testing.T, dir string) (sums []uint32) {
 	t.Helper()
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch path := filepath.Join(dir, name); {
@@ -30,7 +30,7 @@ func contents(t *testing.T, dir string) (sums [][sha256.Size]byte) {
 			sums = append(sums, contents(t, path)...)
 		case entry.Name() == "db", strings.HasSuffix(name, ".wal"):
 			data, err := os.ReadFile(path)
-			sums = append(sums, sha256.Sum256(data))
+			sums = append(sums, crc32.ChecksumIEEE(data))
 			return err
 		}
 		return nil
@@ -41,10 +41,10 @@ func contents(t *testing.T, dir string) (sums [][sha256.Size]byte) {
 	return sums
 }
 
-func (c *luckless) wantKept(dir string, before [][sha256.Size]byte) {
+func (c *luckless) wantKept(dir string, before []uint32) {
 	c.t.Helper()
 	after := contents(c.t, dir)
-	if len(before) == 0 || slices.ContainsFunc(before, func(sum [sha256.Size]byte) bool { return !slices.Contains(after, sum) }) {
+	if len(before) == 0 || slices.ContainsFunc(before, func(sum uint32) bool { return !slices.Contains(after, sum) }) {
 		c.t.Fatalf("%s lacks some of the %d former files", dir, len(before))
 	}
 }

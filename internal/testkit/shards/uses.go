@@ -5,7 +5,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"go/types"
 	"io"
 	"maps"
 	"os"
@@ -82,7 +81,9 @@ func parseDeclarations(path string, source []byte) (declared []declaration, err 
 			case *ast.Ident:
 				d.uses = append(d.uses, qualified(node))
 			case *ast.SelectorExpr:
-				d.uses = append(d.uses, types.ExprString(node))
+				if pkg, ok := node.X.(*ast.Ident); ok {
+					d.uses = append(d.uses, pkg.Name+"."+node.Sel.Name)
+				}
 			}
 		}
 		declared = append(declared, d)

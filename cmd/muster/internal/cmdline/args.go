@@ -177,7 +177,7 @@ func splitFlag(c *cli.Command, word string) (f cli.Flag, typed, value string, at
 // commands below it.
 func FindFlag(c *cli.Command, name string) cli.Flag {
 	for _, f := range c.Flags {
-		if slices.Contains(f.Names(), name) {
+		if hasName(f, name) {
 			return f
 		}
 	}
@@ -195,6 +195,14 @@ func FindFlag(c *cli.Command, name string) cli.Flag {
 		return FindFlag(c, "group")
 	}
 	return nil
+}
+
+// hasName avoids Flag.Names for the commonest type, because Names runs a regular expression over each name.
+func hasName(f cli.Flag, name string) bool {
+	if text, ok := f.(*cli.StringFlag); ok {
+		return text.Name == name || slices.Contains(text.Aliases, name)
+	}
+	return slices.Contains(f.Names(), name)
 }
 
 // checkFlagValue parses value as package cli will, whose own message is "parse error".
