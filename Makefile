@@ -1,10 +1,13 @@
-.PHONY: run help test quick lint gate build dist docs soak simulation flakes
+.PHONY: run help test integration quick lint gate build dist docs soak simulation flakes
 
 run: ## start a daemon
 	go run ./cmd/muster server
 
 test: ## run the short tests
 	go test ./...
+
+integration: ## run the short tests, and the slow ones of whole daemons
+	go test -tags=integration ./...
 
 quick: ## run the checks before a commit
 	@.ci/run quick
@@ -28,7 +31,7 @@ dist: ## build a release in dist/
 
 # Rewrites the generated parts of docs/. Packages take turns, because several write to one page.
 docs: ## rewrite the generated parts of docs/
-	REWRITE_DOCS=1 go test -p 1 -count 1 -run '^TestGenerated' \
+	REWRITE_DOCS=1 go test -tags=integration -p 1 -count 1 -run '^TestGenerated' \
 		$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestGenerated' .)))
 
 # HOURS=4 searches four times as long, and SEED=N replays a run. SUITES is another name of SHARDS.

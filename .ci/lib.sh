@@ -46,11 +46,12 @@ await_background() {
   jobs_started=()
 }
 
-# go_test MODULE ARGUMENT... runs tests as the command of a step. The gate has
-# its own vet steps; vet here would analyze all dependencies once more. Without
-# -count, a package whose code and inputs are unchanged has its result from Go's cache.
+# go_test MODULE ARGUMENT... runs tests as the command of a step, with the tag integration
+# unless an argument sets -tags. The gate has its own vet steps; vet here would analyze
+# all dependencies once more. Without -count, a package whose code and inputs are
+# unchanged has its result from Go's cache.
 go_test() {
-  go test -C "$1" -json -vet=off "${@:2}" | tee -a "$logs/$step_name.json" | "$report" follow
+  go test -C "$1" -json -vet=off -tags=integration "${@:2}" | tee -a "$logs/$step_name.json" | "$report" follow
 }
 
 # finish prints the summary. After a failure it keeps the logs and exits with 1.

@@ -1,10 +1,11 @@
+//go:build integration
+
 package broker
 
 import (
 	"cmp"
 	"context"
 	"flag"
-	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -34,7 +35,7 @@ var (
 // To add a scenario, write its requests, start Kafka with the settings of its directory,
 // and run
 //
-//	go test ./broker -run TestScenarios/classic/NAME -record HOST:PORT
+//	go test -tags=integration ./broker -run TestScenarios/classic/NAME -record HOST:PORT
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	for dir, cfg := range scenarioConfigs() {
@@ -147,39 +148,6 @@ func recordScenario(t *testing.T, path, text string) {
 	}
 	if err := os.WriteFile(path, []byte(transcript), 0o644); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// virtualBroker starts a daemon whose registry, logs and connections are in memory.
-func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
-	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = scratch.Dir(t), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 2
-	if testing.Verbose() {
-		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	}
-	store, ln := memory.New(), newPipeListener()
-	d, err := startVirtual(cfg, store, ln)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if d == nil {
-			return // a restart failed
-		}
-		if err := d.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return scenario.Broker{
-		Dial: func() (net.Conn, error) { return ln.Dial() },
-		Restart: func() error {
-			if err := d.Close(); err != nil {
-				return err
-			}
-			ln = newPipeListener()
-			d, err = startVirtual(cfg, store, ln)
-			synctest.Wait() // for all tables to load; until then, clients are told to try again
-			return err
-		},
 	}
 }
 

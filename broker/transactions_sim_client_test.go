@@ -271,3 +271,11 @@ func (p *simProducer) state() string {
 	p.sim.must(c.do())
 	return c.resp.(*kmsg.DescribeTransactionsResponse).TransactionStates[0].State
 }
+
+// start sends a request to a node, and lets it get as far as it can.
+func (c *simCall) start(node int) <-chan error {
+	result := make(chan error, 1)
+	c.sim.work.Go(func() { result <- c.at(node) })
+	time.Sleep(time.Millisecond)
+	return result
+}

@@ -412,3 +412,26 @@ func readSimFrame(r io.Reader) ([]byte, error) {
 	}
 	return frame, nil
 }
+
+// disturb delays all messages and durable writes, a few beyond their timeouts, and fails some.
+func (s *sim) disturb() (calm func()) {
+	var removes []func()
+	for _, prefix := range []string{"request", "reply", "file sync", "sync", "store", "confirm"} {
+		rarity := 50 << s.intN(5)
+		removes = append(removes, s.on(anyNode, prefix, func(ctx context.Context, _ string) error {
+			limit := 10 * time.Millisecond
+			if s.intN(4*rarity) == 0 {
+				limit = 8 * time.Second
+			}
+			if prefix != "file sync" && !pause.Sleep(ctx, s.upTo(limit)) || s.intN(rarity) == 0 {
+				return errInjected
+			}
+			return nil
+		}))
+	}
+	return func() {
+		for _, remove := range removes {
+			remove()
+		}
+	}
+}

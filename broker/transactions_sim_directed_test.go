@@ -1,3 +1,5 @@
+//go:build integration
+
 package broker
 
 import (
@@ -56,14 +58,6 @@ func TestTransactionsDirected(t *testing.T) {
 			simulate(t, test.daemons, 0, func(s *sim) { test.play(s, s.producer(0, test.protocol, simTimeout)) })
 		})
 	}
-}
-
-// start sends a request to a node, and lets it get as far as it can.
-func (c *simCall) start(node int) <-chan error {
-	result := make(chan error, 1)
-	c.sim.work.Go(func() { result <- c.at(node) })
-	time.Sleep(time.Millisecond)
-	return result
 }
 
 // visible counts the committed records of a partition.

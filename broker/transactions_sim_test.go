@@ -1,3 +1,5 @@
+//go:build integration
+
 package broker
 
 import (
@@ -67,29 +69,6 @@ func (s *sim) randomSchedule() {
 func (s *sim) observe() {
 	_, _, _ = s.read(int32(s.intN(simOutputs)), (*simCall).once)
 	_, _ = s.fetchOffset(s.groups[s.intN(2)], int32(s.intN(simJobs)), s.intN(4) > 0, (*simCall).once)
-}
-
-// disturb delays all messages and durable writes, a few beyond their timeouts, and fails some.
-func (s *sim) disturb() (calm func()) {
-	var removes []func()
-	for _, prefix := range []string{"request", "reply", "file sync", "sync", "store", "confirm"} {
-		rarity := 50 << s.intN(5)
-		removes = append(removes, s.on(anyNode, prefix, func(ctx context.Context, _ string) error {
-			limit := 10 * time.Millisecond
-			if s.intN(4*rarity) == 0 {
-				limit = 8 * time.Second
-			}
-			if prefix != "file sync" && !pause.Sleep(ctx, s.upTo(limit)) || s.intN(rarity) == 0 {
-				return errInjected
-			}
-			return nil
-		}))
-	}
-	return func() {
-		for _, remove := range removes {
-			remove()
-		}
-	}
 }
 
 // strike gives a daemon one large fault, and ends it.

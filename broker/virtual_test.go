@@ -1,16 +1,24 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
+	"testing"
+	"testing/synctest"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/testkit/scenario"
+	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 // startVirtual is Start without ports, so that the daemon can run in virtual time. It
@@ -98,3 +106,36 @@ type pipeConn struct {
 }
 
 func (c pipeConn) RemoteAddr() net.Addr { return c.remote }
+
+// virtualBroker starts a daemon whose registry, logs and connections are in memory.
+func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
+	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = scratch.Dir(t), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 2
+	if testing.Verbose() {
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	store, ln := memory.New(), newPipeListener()
+	d, err := startVirtual(cfg, store, ln)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if d == nil {
+			return // a restart failed
+		}
+		if err := d.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return scenario.Broker{
+		Dial: func() (net.Conn, error) { return ln.Dial() },
+		Restart: func() error {
+			if err := d.Close(); err != nil {
+				return err
+			}
+			ln = newPipeListener()
+			d, err = startVirtual(cfg, store, ln)
+			synctest.Wait() // for all tables to load; until then, clients are told to try again
+			return err
+		},
+	}
+}

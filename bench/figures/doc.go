@@ -71,7 +71,7 @@
 // the last needs Chromium and a build of muster.
 //
 //	go test -C deploy/tests -run '^$' -bench Cut -benchtime 3x -timeout 30m
-//	go test ./cmd/muster/tests -run '^$' -bench 'WatchOfHistory|WorkerCommits' -benchtime 5x
+//	go test -tags=integration ./cmd/muster/tests -run '^$' -bench 'WatchOfHistory|WorkerCommits' -benchtime 5x
 //	go test -C conformance -run '^$' -bench 'Page$|PageAtScale|Observer$' -benchtime 5x -timeout 30m -binary FILE
 //
 // # A large company

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/broker/wire"
@@ -293,4 +295,60 @@ func testBatch(n int, timestamp int64, value string) []byte {
 	out := b.AppendTo(nil)
 	binary.BigEndian.PutUint32(out[17:], crc32.Checksum(out[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return out
+}
+
+// fixedTransactions answers every request with err, which may be nil.
+type fixedTransactions struct{ err error }
+
+func (f fixedTransactions) reply(context.Context) txn.Reply { return txn.Reply{Err: f.err, Number: 1} }
+
+func (f fixedTransactions) Init(ctx context.Context, _ txn.InitRequest) txn.Reply {
+	return f.reply(ctx)
+}
+
+func (f fixedTransactions) End(ctx context.Context, _ txn.EndRequest) txn.Reply { return f.reply(ctx) }
+
+func (f fixedTransactions) Verify(ctx context.Context, _ txn.AddRequest) txn.Reply {
+	return f.reply(ctx)
+}
+
+func (f fixedTransactions) List(context.Context) ([]*txn.Transaction, error) { return nil, f.err }
+
+func (f fixedTransactions) PartitionOf(string) (txn.Partition, error) { return txn.Partition{}, f.err }
+
+func (f fixedTransactions) Add(context.Context, txn.AddRequest) func(context.Context) txn.Reply {
+	return f.reply
+}
+
+func (f fixedTransactions) Describe(context.Context, string) func(context.Context) (txn.Transaction, error) {
+	return func(context.Context) (txn.Transaction, error) { return txn.Transaction{}, f.err }
+}
+
+func (f fixedTransactions) WriteMarker(_ partition.Marker, list []txn.Partition) func(context.Context) []error {
+	return func(context.Context) []error { return slices.Repeat([]error{f.err}, len(list)) }
+}
+
+// fixedShareGroups answers every request with err, which may be nil.
+type fixedShareGroups struct{ err error }
+
+func (f fixedShareGroups) ShareGroupHeartbeat(*kmsg.ShareGroupHeartbeatRequest, string, string, string) func(context.Context) (kmsg.Response, error) {
+	return func(context.Context) (kmsg.Response, error) { return &kmsg.ShareGroupHeartbeatResponse{}, f.err }
+}
+
+func (f fixedShareGroups) DescribeShareGroups(_ context.Context, names []string) ([]kmsg.ShareGroupDescribeResponseGroup, []error) {
+	return make([]kmsg.ShareGroupDescribeResponseGroup, len(names)), slices.Repeat([]error{f.err}, len(names))
+}
+
+func (f fixedShareGroups) SharePartitions(context.Context, string) ([]*api.ShareOffset, error) {
+	return nil, f.err
+}
+
+func (fixedShareGroups) ReadShareOffsets(context.Context, string, []*api.ShareOffset, int) {}
+
+func (f fixedShareGroups) AlterShareOffsets(context.Context, string, []*api.ShareOffset) error {
+	return f.err
+}
+
+func (f fixedShareGroups) DeleteShareOffsets(context.Context, string, []string) (map[string]error, error) {
+	return nil, f.err
 }

@@ -488,3 +488,7 @@ func TestLargestRequestsAreBounded(t *testing.T) {
 		t.Error("the requests are not as large as they are meant to be")
 	}
 }
+
+func (tableGroups) Starting(context.Context, string) bool { return false }
+
+func (tableGroups) CutOff(string) bool { return false }

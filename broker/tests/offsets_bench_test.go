@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -15,7 +17,7 @@ import (
 // BenchmarkOffsetCommit is the commits per second that are acknowledged, each connection
 // waiting for the answer of one before it sends the next; offsets/s counts partitions.
 //
-//	go test ./broker/tests -run '^$' -bench BenchmarkOffsetCommit -benchtime 3s
+//	go test -tags=integration ./broker/tests -run '^$' -bench BenchmarkOffsetCommit -benchtime 3s
 func BenchmarkOffsetCommit(b *testing.B) {
 	d := daemontest.Start(b, config(b))
 	create(b, openStore(b, d), "bench", 100, 1)

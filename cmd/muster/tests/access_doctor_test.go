@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -15,13 +17,6 @@ import (
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
-
-func (r *accessRoot) start(cfg broker.Config) *broker.Daemon {
-	r.t.Helper()
-	cfg.DataDir, cfg.Listen, cfg.SessionTimeout = r.t.TempDir(), "127.0.0.1:0", registry.MaxTTL
-	cfg.Root, cfg.Etcd.Endpoints = r.root, live.daemon.EtcdEndpoints()
-	return daemontest.Start(r.t, cfg)
-}
 
 func TestAccessFindings(t *testing.T) {
 	parallel(t)

@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -96,4 +98,11 @@ func TestAccessWrongUse(t *testing.T) {
 	if users, acls := r.table().Len(); users+acls > 0 {
 		t.Errorf("%d users and %d ACLs were stored", users, acls)
 	}
+}
+
+func (r *accessRoot) start(cfg broker.Config) *broker.Daemon {
+	r.t.Helper()
+	cfg.DataDir, cfg.Listen, cfg.SessionTimeout = r.t.TempDir(), "127.0.0.1:0", registry.MaxTTL
+	cfg.Root, cfg.Etcd.Endpoints = r.root, live.daemon.EtcdEndpoints()
+	return daemontest.Start(r.t, cfg)
 }

@@ -1,17 +1,11 @@
+//go:build integration
+
 package tests
 
 import (
-	"encoding/json"
-	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -23,147 +17,9 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
-	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/registry/registrytest"
 )
-
-// front is a daemon in front of a fake Kafka that has the topic orders. Its etcd outlives it.
-type front struct {
-	t      *testing.T
-	kafka  *kfake.Cluster
-	login  broker.KafkaCredentials
-	direct *kgo.Client
-	etcd   string
-	daemon *upstreamtest.Daemon
-}
-
-func newFront(t *testing.T) *front {
-	parallel(t)
-	f := startFront(t, upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), broker.KafkaCredentials{})
-	f.direct = upstreamtest.Client(t, f.kafka.ListenAddrs(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	return f
-}
-
-func startFront(t *testing.T, kafka *kfake.Cluster, login broker.KafkaCredentials) *front {
-	f := &front{t: t, kafka: kafka, login: login, etcd: registrytest.Start(t).Endpoint}
-	f.daemon = f.startDaemon(1)
-	f.await("topics list", "orders")
-	return f
-}
-
-func (f *front) startDaemon(id int32) *upstreamtest.Daemon {
-	cfg := upstreamtest.Config(f.t, f.kafka)
-	cfg.ID, cfg.Etcd.Endpoints, cfg.KafkaCredentials = id, []string{f.etcd}, f.login
-	return upstreamtest.Start(f.t, cfg)
-}
-
-// call returns stdout and stderr together, with single spaces.
-func (f *front) call(stdin, args string) (status int, out string) {
-	f.t.Helper()
-	words := append(strings.Fields(args), "--etcd-endpoints", f.etcd)
-	status, stdout, stderr := feed(f.t, stdin, words...)
-	return status, strings.Join(strings.Fields(stdout+stderr), " ")
-}
-
-func (f *front) want(status int, args string, parts ...string) string {
-	f.t.Helper()
-	got, out := f.call("", args)
-	if got != status {
-		f.t.Errorf("%s: status %d, want %d: %s", args, got, status, out)
-	}
-	says(f.t, out, parts...)
-	return out
-}
-
-func (f *front) until(what func() (done bool, state string)) {
-	f.t.Helper()
-	wait.For(f.t, func() string {
-		if done, state := what(); !done {
-			return "still: " + state
-		}
-		return ""
-	})
-}
-
-// await repeats a command until it prints text.
-func (f *front) await(args, text string) {
-	f.t.Helper()
-	f.until(func() (bool, string) {
-		_, out := f.call("", args)
-		return strings.Contains(out, text), fmt.Sprintf("%s does not print %q: %s", args, text, out)
-	})
-}
-
-// awaitFindings repeats the doctor until it finds exactly these, and returns what they say.
-func (f *front) awaitFindings(want ...inspect.Code) (texts string) {
-	f.t.Helper()
-	f.until(func() (bool, string) {
-		_, out, _ := feed(f.t, "", "doctor", "--settle", "1ms", "-o", "json", "--etcd-endpoints", f.etcd)
-		var report inspect.Report
-		err := json.Unmarshal([]byte(out), &report)
-		var codes []inspect.Code
-		texts = ""
-		for _, finding := range report.Findings {
-			codes, texts = append(codes, finding.Code), texts+finding.What+"\n"
-		}
-		return err == nil && slices.Equal(codes, want), fmt.Sprintf("want the findings %v: %s", want, out)
-	})
-	return texts
-}
-
-// write gives each partition of orders a record, at Kafka itself.
-func (f *front) write(value string) {
-	f.t.Helper()
-	for p := range int32(2) {
-		if err := f.direct.ProduceSync(f.t.Context(), &kgo.Record{Partition: p, Value: fmt.Append(nil, value, p)}).FirstErr(); err != nil {
-			f.t.Fatal(err)
-		}
-	}
-}
-
-// start runs a command until stop or the end of the test.
-func (f *front) start(args ...string) (stdout, stderr *locked.Buffer, stop func()) {
-	stdout, stderr = &locked.Buffer{}, &locked.Buffer{}
-	cmd := exec.Command(os.Args[0], append([]string{"--etcd-endpoints", f.etcd}, args...)...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), asMuster+"=1", "GORACE=atexit_sleep_ms=1 halt_on_error=1"), stdout, stderr
-	if err := cmd.Start(); err != nil {
-		f.t.Fatal(err)
-	}
-	stop = sync.OnceFunc(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		defer time.AfterFunc(upstreamtest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
-		_ = cmd.Wait()
-	})
-	f.t.Cleanup(func() {
-		stop()
-		if f.t.Failed() {
-			f.t.Logf("%v:\n%s", args, stderr)
-		}
-	})
-	return stdout, stderr, stop
-}
-
-func (f *front) awaitText(out *locked.Buffer, parts ...string) {
-	f.t.Helper()
-	for _, text := range parts {
-		f.until(func() (bool, string) {
-			return strings.Contains(out.String(), text), fmt.Sprintf("no %q in %s", text, out)
-		})
-	}
-}
-
-// joinAtKafka starts a client of Kafka itself in a group.
-func (f *front) joinAtKafka(group string) *kgo.Client {
-	client := upstreamtest.Client(f.t, f.kafka.ListenAddrs(), kgo.ClientID("modern"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
-	f.until(func() (bool, string) {
-		_, generation := client.GroupMetadata()
-		return generation > 0, "the client of Kafka has not joined"
-	})
-	return client
-}
 
 func TestTopicsInKafka(t *testing.T) {
 	f := newFront(t)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -11,13 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,55 +38,6 @@ func newConsumerStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
 	return s
 }
 
-// beater is a member of a consumer-protocol group that does only what the test tells it.
-type beater struct {
-	classicStage
-	k     *kgo.Client
-	req   kmsg.ConsumerGroupHeartbeatRequest
-	given []kmsg.ConsumerGroupHeartbeatRequestTopic
-}
-
-// join sends the first heartbeat of a member, which subscribes to items unless edit changes that.
-func (s classicStage) join(group, id string, edit ...func(*kmsg.ConsumerGroupHeartbeatRequest)) *beater {
-	s.Helper()
-	b := &beater{classicStage: s, k: s.client(kgo.ClientID("web")), given: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
-		req: kmsg.ConsumerGroupHeartbeatRequest{Group: group, MemberID: id, RebalanceTimeoutMillis: 3_000_000, SubscribedTopicNames: []string{"items"}}}
-	for _, f := range edit {
-		f(&b.req)
-	}
-	b.obey()
-	return b
-}
-
-// listen sends a heartbeat that does not say what the member owns.
-func (b *beater) listen() {
-	b.Helper()
-	res, err := b.req.RequestWith(b.Context(), b.k)
-	b.must(err)
-	b.must(kerr.ErrorForCode(res.ErrorCode))
-	b.req.MemberEpoch, b.req.Topics = res.MemberEpoch, nil
-	if res.Assignment != nil {
-		b.given = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-		for _, t := range res.Assignment.Topics {
-			b.given = append(b.given, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions})
-		}
-	}
-}
-
-// obey reports that the member owns what it was last given.
-func (b *beater) obey() {
-	b.Helper()
-	b.req.Topics = b.given
-	b.listen()
-}
-
-// leave takes -1, or -2 for a static member that may return.
-func (b *beater) leave(epoch int32) {
-	b.Helper()
-	b.req.MemberEpoch = epoch
-	b.listen()
-}
-
 // reconcile lets members reach the target.
 func reconcile(members ...*beater) {
 	for range 3 {
@@ -104,11 +55,6 @@ func (s classicStage) awaitHistory(group string, epoch int32) {
 		s.must(err)
 		return len(list) > 0 && list[len(list)-1].Generation >= epoch
 	})
-}
-
-func (s classicStage) until(what string, done func() bool) {
-	s.Helper()
-	wait.Until(s.T, what, done)
 }
 
 func (s classicStage) expectMetrics(patterns ...string) {

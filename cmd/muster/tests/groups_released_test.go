@@ -1,18 +1,16 @@
+//go:build integration
+
 package tests
 
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +18,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/cmd/muster/internal/doctor"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -32,8 +29,6 @@ import (
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
-
-var recordFrom = flag.String("record", "", "make TestReleasedOutput record the daemon and the tools of this `binary`; it takes two minutes")
 
 const releasedOutput = "testdata/groups-f773cf7.txt"
 
@@ -178,12 +173,6 @@ func newRecording(t *testing.T) *recording {
 	return r
 }
 
-func testedCommand(ctx context.Context, args []string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, cmp.Or(*recordFrom, os.Args[0]), args...)
-	cmd.Env = append(os.Environ(), asMuster+"=1")
-	return cmd
-}
-
 // start runs a command until the test has been cleaned up, and returns its standard output.
 func (r *recording) start(args ...string) *bufio.Scanner {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
@@ -301,13 +290,6 @@ func (r *recording) commit(group string) {
 	r.must(kerr.ErrorForCode(res.Topics[0].Partitions[0].ErrorCode))
 }
 
-// commitsByName omits the versions of OffsetCommit that want a topic's id.
-func commitsByName() *kversion.Versions {
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
-	return versions
-}
-
 // show records a command's table and its JSON.
 func (r *recording) show(line string) {
 	for _, line := range []string{line, line + " -o json"} {
@@ -346,34 +328,6 @@ func (r *recording) add(line, output string) {
 		output = compact.String() + "\n"
 	}
 	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, withoutColumns(output, newColumns...))
-}
-
-// newColumns have been added since the release. They may only follow the released ones.
-var newColumns = []string{"LAG-TIME", "DONE-IN", "AT-KAFKA"}
-
-// withoutColumns removes the last columns of each table, as far as they have one of the headings. A table ends at a shorter line.
-func withoutColumns(output string, headings ...string) string {
-	lines, n := strings.Split(output, "\n"), 0
-	for i, line := range lines {
-		fields := strings.Fields(line)
-		if len(fields) <= n {
-			n = 0
-		}
-		for n < len(fields) && slices.Contains(headings, fields[len(fields)-1-n]) {
-			n++
-		}
-		for _, field := range slices.Backward(fields[len(fields)-n:]) {
-			lines[i] = strings.TrimRight(strings.TrimSuffix(lines[i], field), " ")
-		}
-	}
-	return strings.Join(lines, "\n")
-}
-
-// expiredLeases is a Store whose leases are long over, so that a Doctor waits for none.
-type expiredLeases struct{ registry.Store }
-
-func (expiredLeases) Remaining(context.Context, registry.LeaseID) (time.Duration, error) {
-	return -time.Hour, nil
 }
 
 // showDoctorWithoutWait records the doctor's standard output where the command would first

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -210,4 +212,33 @@ func unless(done bool, state ...any) string {
 		return ""
 	}
 	return fmt.Sprintln(state...)
+}
+
+func wants(t *testing.T, what string, got []string, want ...string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("%s: %q, want %q", what, got, want)
+	}
+}
+
+func says(t *testing.T, out string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(out, part) {
+			t.Errorf("%q is not in\n%s", part, out)
+		}
+	}
+}
+
+func awaitCall(t *testing.T, line, text string) {
+	t.Helper()
+	wait.For(t, func() string {
+		_, stdout, stderr := call(t, strings.Fields(line)...)
+		return unless(strings.Contains(stdout+stderr, text), line, "lacks", text, "in", stdout, stderr)
+	})
+}
+
+// atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
+func atDefaultEndpoint(output string) string {
+	return regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
 }

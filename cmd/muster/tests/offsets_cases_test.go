@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -72,22 +74,6 @@ func (p *migrationStage) keysOf(group string) map[string]string {
 		found[kv.Key] = fmt.Sprintf("%s at %d", kv.Value, kv.ModRevision)
 	}
 	return found
-}
-
-func wants(t *testing.T, what string, got []string, want ...string) {
-	t.Helper()
-	if !slices.Equal(got, want) {
-		t.Errorf("%s: %q, want %q", what, got, want)
-	}
-}
-
-func says(t *testing.T, out string, parts ...string) {
-	t.Helper()
-	for _, part := range parts {
-		if !strings.Contains(out, part) {
-			t.Errorf("%q is not in\n%s", part, out)
-		}
-	}
 }
 
 // Field case 20: a topic that was made anew begins without an offset, and its lag is not

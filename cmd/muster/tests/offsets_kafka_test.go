@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -20,142 +22,12 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/group/keys"
-	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
-	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
-
-// frontedGroup is a group of a daemon in front of a fake Kafka. Topic orders has two partitions of ten records.
-type frontedGroup struct {
-	*testing.T
-	name   string
-	kafka  *kfake.Cluster
-	daemon *upstreamtest.Daemon
-}
-
-const frontedClusterID = "the-kafka-behind"
-
-func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
-	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"), kfake.ClusterID(frontedClusterID))
-	producer := upstreamtest.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	var records []*kgo.Record
-	for i := range int32(20) {
-		records = append(records, &kgo.Record{Topic: "orders", Partition: i % 2})
-	}
-	if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	cfg := upstreamtest.Config(t, kafka)
-	cfg.ZooKeeperListen = "127.0.0.1:0"
-	for _, f := range adjust {
-		f(&cfg)
-	}
-	g := frontedGroup{t, "billing", kafka, upstreamtest.Start(t, cfg)}
-	g.awaitMirrored("orders")
-	return g
-}
-
-func (g frontedGroup) awaitMirrored(topic string) {
-	g.await("the daemon mirrors the topic", func() bool {
-		kv, _, _ := registry.GetKey(g.Context(), g.daemon.Registry(), registry.Root("").Topic(topic))
-		return kv != nil
-	})
-}
-
-func (g frontedGroup) await(what string, is func() bool) {
-	g.Helper()
-	wait.Until(g.T, what, is)
-}
-
-// offsets runs muster offsets with G for the group's name, and requires a status and parts of its output.
-func (g frontedGroup) offsets(status int, command string, parts ...string) string {
-	g.Helper()
-	return g.offsetsFrom("", status, command, parts...)
-}
-
-func (g frontedGroup) offsetsFrom(stdin string, status int, command string, parts ...string) string {
-	g.Helper()
-	args := strings.Fields("offsets " + strings.ReplaceAll(command, "G", g.name) + " --etcd-endpoints " + g.daemon.EtcdEndpoints()[0])
-	got, stdout, stderr := feed(g.T, stdin, args...)
-	if got != status {
-		g.Fatalf("offsets %s: status %d, want %d:\n%s%s", command, got, status, stdout, stderr)
-	}
-	says(g.T, atDefaultEndpoint(stdout+stderr), parts...)
-	return stdout
-}
-
-func (g frontedGroup) paths() registry.GroupPaths { return registry.Root("").Group(g.name) }
-
-func (g frontedGroup) setInRegistry(offsets ...int) {
-	for n, offset := range offsets {
-		plant(g.T, g.daemon.Registry(), g.paths().Offset(registry.Partition{Topic: "orders", Number: int32(n)}), fmt.Sprint(offset), 0)
-	}
-}
-
-// register adds a member to the registry.
-func (g frontedGroup) register(id string) (leave func()) {
-	plant(g.T, g.daemon.Registry(), g.paths().ID(id), `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`, keptAlive(g.T, g.daemon.Registry()).Lease())
-	return func() {
-		if _, err := g.daemon.Registry().Txn(g.Context(), registry.Txn{Then: []registry.Op{registry.Delete(g.paths().ID(id))}}); err != nil {
-			g.Fatal(err)
-		}
-	}
-}
-
-// commit commits as a client that is in no group. At the daemon that makes it hold the group.
-func (g frontedGroup) commit(addresses []string, offsets ...int64) {
-	g.Helper()
-	g.commitTopic(addresses, "orders", offsets...)
-}
-
-func (g frontedGroup) commitTopic(addresses []string, topic string, offsets ...int64) {
-	g.Helper()
-	req := kafkaclient.CommitRequest{Group: g.name}
-	for n, offset := range offsets {
-		req.Offsets = append(req.Offsets, kafkaclient.NewOffset(topic, int32(n), offset))
-	}
-	client, err := kafkaclient.Dialer{}.NewClient(addresses)
-	if err != nil {
-		g.Fatal(err)
-	}
-	defer client.Close()
-	g.await("a commit succeeds", func() bool {
-		errs, err := kafkaclient.Commit(g.Context(), client, req)
-		return kafkaclient.JoinErrors(append(errs, err)...) == nil
-	})
-}
-
-// join starts a member that does not commit, at Kafka or at the daemon.
-func (g frontedGroup) join(addresses []string, opts ...kgo.Opt) (leave func()) {
-	g.Helper()
-	assigned := make(chan struct{}, 10)
-	client := upstreamtest.Client(g, addresses, append(opts, kgo.ClientID("new-app"), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(),
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { assigned <- struct{}{} }))...)
-	g.await("a member gets partitions", func() bool { return len(assigned) > 0 })
-	return client.Close
-}
-
-// InKafka requires the offsets of the group in Kafka, and its number of members.
-func (g frontedGroup) inKafka(want string) {
-	g.Helper()
-	got := "no group"
-	if info := g.kafka.GroupInfo(g.name); info != nil {
-		var list []string
-		for n := range int32(2) {
-			if c, ok := info.Commits["orders"][n]; ok {
-				list = append(list, fmt.Sprint(c.Offset))
-			}
-		}
-		got = fmt.Sprintf("%v, %d members", list, len(info.Members))
-	}
-	if got != want {
-		g.Fatalf("Kafka has %s, want %s", got, want)
-	}
-}
 
 func TestOffsetsInFrontOfKafka(t *testing.T) {
 	parallel(t)

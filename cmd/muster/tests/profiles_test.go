@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -34,14 +36,6 @@ import (
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
-
-func awaitCall(t *testing.T, line, text string) {
-	t.Helper()
-	wait.For(t, func() string {
-		_, stdout, stderr := call(t, strings.Fields(line)...)
-		return unless(strings.Contains(stdout+stderr, text), line, "lacks", text, "in", stdout, stderr)
-	})
-}
 
 func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	parallel(t)

@@ -1,30 +1,22 @@
+//go:build integration
+
 package tests
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/muster-io/muster/internal/testkit/daemontest"
-	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -44,94 +36,6 @@ func TestReleasedFormat4(t *testing.T) {
 		}
 		t.Run(kind, func(t *testing.T) { startArchived(t, os.Args[0], unpackArchive(t, archive), kind).check(kind) })
 	}
-}
-
-func packArchive(t *testing.T, dir, archive string) {
-	// etcd reserves zeros in its WAL file, and as many in a .tmp file for the next one.
-	const pack = `cp -a --sparse=always "$0" "$0.sparse" &&
-		tar -c -C "$0.sparse" --sparse --exclude='*.tmp' --exclude=reserve --sort=name --owner=0 --group=0 --numeric-owner . | gzip -9n >"$1"`
-	if out, err := exec.Command("sh", "-c", pack, dir, archive).CombinedOutput(); err != nil {
-		t.Fatal(err, string(out))
-	}
-}
-
-// archived is a daemon's process, of the release or of this version.
-type archived struct {
-	*testing.T
-	ctx                             context.Context
-	binary, dir                     string
-	etcd, address, login, zookeeper string
-	kafka                           string // the address of the Kafka of --kafka
-	kill                            func()
-}
-
-func newArchived(t *testing.T, binary, dir string) *archived {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	t.Cleanup(cancel)
-	return &archived{T: t, ctx: ctx, binary: binary, dir: dir,
-		etcd: "http://" + daemontest.Address(t), address: daemontest.Address(t), login: daemontest.Address(t), zookeeper: daemontest.Address(t)}
-}
-
-func startArchived(t *testing.T, binary, dir, kind string) *archived {
-	a := newArchived(t, binary, dir)
-	// Retention is a century, so that the archives do not expire.
-	server := a.command("server --session-timeout 60s --offsets-retention-minutes 52560000 --offsets-topic-num-partitions 2 --group-initial-rebalance-delay-ms 0 --acls enforce")
-	server.Args = append(server.Args, "--data-dir", filepath.Join(dir, "muster"), "--listen", a.address, "--zookeeper-listen", a.zookeeper,
-		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+daemontest.Address(t))
-	if kind == "kafka" {
-		server.Args = append(server.Args, "--kafka", a.startKafka())
-	}
-	a.serve(server)
-	return a
-}
-
-// startKafka returns the address of a fake Kafka whose data is in the archive.
-func (a *archived) startKafka() string {
-	a.kafka = upstreamtest.Kafka(a, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(a.dir, "kafka")),
-		kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"})).ListenAddrs()[0]
-	return a.kafka
-}
-
-// serve starts the daemon, and waits until it is ready.
-func (a *archived) serve(server *exec.Cmd) {
-	server.Stderr = a.Output()
-	out, err := server.StdoutPipe()
-	a.must(err, server.Start())
-	a.kill = sync.OnceFunc(func() { server.Process.Kill(); server.Wait() })
-	a.Cleanup(a.kill)
-	_, err = bufio.NewReader(out).ReadString('\n')
-	a.must(err)
-}
-
-func (a *archived) must(errs ...error) {
-	a.Helper()
-	if err := errors.Join(errs...); err != nil {
-		a.Fatal(err)
-	}
-}
-
-func (a *archived) command(words string) *exec.Cmd {
-	cmd := exec.CommandContext(a.ctx, a.binary, strings.Fields(words)...)
-	cmd.Env = append(os.Environ(), asMuster+"=1", "MUSTER_ETCD_ENDPOINTS="+a.etcd)
-	return cmd
-}
-
-// run runs a command, which must succeed and print all of the parts.
-func (a *archived) run(words, stdin string, parts ...string) {
-	a.Helper()
-	cmd := a.command(words)
-	cmd.Stdin = strings.NewReader(stdin)
-	out, err := cmd.CombinedOutput()
-	if err != nil || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(string(out), p) }) {
-		a.Fatalf("%s: %v; want %q in:\n%s", words, err, parts, out)
-	}
-}
-
-func (a *archived) client(opts ...kgo.Opt) *kgo.Client {
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), 9) // later versions want the topic's id
-	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 5)
-	return upstreamtest.Client(a, []string{a.address}, append(opts, kgo.MaxVersions(versions), kgo.FetchMaxWait(100*time.Millisecond), kgo.WithContext(a.ctx))...)
 }
 
 // read polls until it has the values.
@@ -251,17 +155,6 @@ func (a *archived) writeMixedGroup() {
 
 func (a *archived) joinMixedGroup() *kgo.Client {
 	return a.client(kgo.ConsumerGroup("mixed"), kgo.InstanceID("new"), kgo.ConsumeTopics("orders"), kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit())
-}
-
-func (a *archived) connectZooKeeper(session zktest.Session) *zktest.Client {
-	conn, err := net.Dial("tcp", a.zookeeper)
-	a.must(err)
-	zk := zktest.New(a, conn)
-	if code := zk.Connect(session); code != zktest.OK {
-		a.Fatalf("the ZooKeeper session got error %d", code)
-	}
-	zk.KeepAlive()
-	return zk
 }
 
 func (a *archived) checkMixedGroup() {

@@ -1,10 +1,11 @@
+//go:build integration
+
 package tests
 
 import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,60 +17,10 @@ import (
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
-	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 var release0b359920 = newArchivedRelease("0b359920")
-
-// An archivedRelease has archives that stand for data that users have. Never write them with a newer binary.
-type archivedRelease struct {
-	commit string
-	writer *string // the path of the release's binary, if the archives are to be written
-}
-
-func newArchivedRelease(commit string) archivedRelease {
-	return archivedRelease{commit, flag.String("write-"+commit, "", "write the archives of that commit with this `binary` of it; needs GNU tar")}
-}
-
-// unpack returns a directory with what the release's binary left after write and kill -9.
-func (r archivedRelease) unpack(t *testing.T, name string, write func(*archived)) *archived {
-	archive := "testdata/data-" + r.commit + "-" + name + ".tar.gz"
-	if *r.writer != "" {
-		dir := t.TempDir()
-		t.Run("write", func(t *testing.T) {
-			a := newArchived(t, *r.writer, dir)
-			a.address = "127.0.0.1:9492" // no other test draws it
-			write(a)
-		})
-		packArchive(t, dir, archive)
-	}
-	parallel(t)
-	return newArchived(t, os.Args[0], unpackArchive(t, archive))
-}
-
-// serveWith starts the daemon at a's addresses.
-func (a *archived) serveWith(flags ...string) {
-	scheme, _, _ := strings.Cut(a.etcd, ":")
-	peer := scheme + "://" + daemontest.Address(a)
-	server := a.command("server --session-timeout 60s --offsets-retention-minutes 52560000 --offsets-topic-num-partitions 2")
-	server.Args = append(server.Args, "--listen", a.address, "--advertise", a.address,
-		"--etcd-listen-client", a.etcd, "--etcd-listen-peer", peer, "--etcd-initial-cluster", "muster-1="+peer)
-	server.Args = append(server.Args, flags...)
-	a.serve(server)
-}
-
-// await runs a command until it prints a text, whatever its status and spacing.
-func (a *archived) await(words, text string) {
-	a.Helper()
-	wait.For(a, func() string {
-		out, _ := a.command(words).CombinedOutput()
-		if strings.Contains(strings.Join(strings.Fields(string(out)), " "), text) {
-			return ""
-		}
-		return words + " lacks " + text + ":\n" + string(out)
-	})
-}
 
 // TestReleasedCutover goes on with a cut-over that has groups in ZooKeeper, at Muster and at Kafka.
 func TestReleasedCutover(t *testing.T) {
@@ -95,27 +46,6 @@ func TestReleasedCutover(t *testing.T) {
 		a.run("offsets export "+group+" --store registry", "", "-0:"+offset+"\n")
 	}
 	a.run("offsets migrate advance dual", "", "dual -> topic")
-}
-
-// serveCutover starts the daemon with --zookeeper-from, and returns a client of the old ZooKeeper.
-// A chroot at a second daemon, which listens at address, stands in for that.
-func (a *archived) serveCutover(address string) *zktest.Client {
-	second := newArchived(a.T, a.binary, a.dir)
-	second.address = address
-	second.serveWith("--data-dir", filepath.Join(a.dir, "zookeeper"), "--zookeeper-listen", second.zookeeper)
-	old := second.connectZooKeeper(zktest.Session{TimeoutMs: 60_000})
-	for path, value := range map[string]string{"/cluster/id": `{"version":"1","id":"kfake"}`, "/brokers/ids/0": "{}",
-		"/brokers/topics/orders": `{"partitions":{"0":[0]}}`} {
-		setOld(old, path, value)
-	}
-	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"), "--zookeeper-listen", a.zookeeper,
-		"--kafka", a.startKafka(), "--zookeeper-from", second.zookeeper+"/old")
-	return old
-}
-
-func setOld(old *zktest.Client, path, value string) {
-	old.MkdirAll("/old" + path)
-	old.Must(zktest.SetData("/old"+path, value, -1))
 }
 
 func (a *archived) writeCutover() {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -13,31 +15,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
-	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // The audit stores the name of the host, so these archives were written under unshare -u, on a host named example.
 var releaseBa9f04ac = newArchivedRelease("ba9f04ac")
-
-// record keeps in the archive what a command of the release prints, whatever its status.
-func (a *archived) record(file, words string) {
-	out, _ := a.command(words).Output()
-	write(a, filepath.Join(a.dir, file), string(out))
-}
-
-func (a *archived) readFile(name string) string {
-	a.Helper()
-	data, err := os.ReadFile(filepath.Join(a.dir, name))
-	a.must(err)
-	return string(data)
-}
 
 // TestReleasedCopiesAndMoves goes on with a cut-over whose groups have copies in Kafka, and recorded moves.
 func TestReleasedCopiesAndMoves(t *testing.T) {
@@ -159,37 +145,6 @@ func (a *archived) wantMoves(moves []releasedMove, want ...string) {
 	if !slices.Equal(got, want) {
 		a.Errorf("the moves are:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-}
-
-// namingTopics limits a client to the requests that need no ids of topics.
-var namingTopics = kgo.MaxVersions(kversion.V2_8_0())
-
-// kafkaClient returns a client that goes straight to Kafka, so it sees the marks.
-func (a *archived) kafkaClient() *kgo.Client {
-	return upstreamtest.Client(a, []string{a.kafka}, namingTopics)
-}
-
-// awaitOffset waits for a group's offset and its metadata. CLUSTER stands for the id that the release gave the cluster.
-// A mark is given in the plain form that the release wrote, and must come to be encoded.
-func (a *archived) awaitOffset(client *kgo.Client, group, want string) {
-	a.Helper()
-	want = strings.ReplaceAll(want, "CLUSTER", strings.TrimSpace(a.readFile("cluster-id")))
-	if offset, mark, marked := strings.Cut(want, " "); marked {
-		want = offset + " " + private.EncodeMark(mark)
-	}
-	wait.For(a, func() string {
-		res, err := (&kmsg.OffsetFetchRequest{Group: group,
-			Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}).RequestWith(a.ctx, client)
-		if err != nil || len(res.Topics) == 0 {
-			return fmt.Sprintf("no offsets of group %s: %v", group, err)
-		}
-		p := res.Topics[0].Partitions[0]
-		got := fmt.Sprint(p.Offset)
-		if p.Metadata != nil && *p.Metadata != "" {
-			got += " " + *p.Metadata
-		}
-		return unless(got == want, "group", group, "has", got, "instead of", want)
-	})
 }
 
 func (a *archived) commitInKafka(kafka *kgo.Client, group string, offset int64) {

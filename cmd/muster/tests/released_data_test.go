@@ -1,12 +1,11 @@
+//go:build integration
+
 package tests
 
 import (
-	"archive/tar"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -171,37 +170,5 @@ func (u *upgraded) resendBatch(topic string, partition int32) {
 	}
 	if p := res.Topics[0].Partitions[0]; p.ErrorCode != 0 || p.BaseOffset != 0 {
 		u.t.Errorf("a repeated batch got error %d and offset %d, want 0 and 0", p.ErrorCode, p.BaseOffset)
-	}
-}
-
-// unpackArchive extracts a .tar.gz into a temporary directory.
-func unpackArchive(t *testing.T, name string) (dir string) {
-	t.Helper()
-	check := func(err error) {
-		if err != nil {
-			t.Fatalf("unpack %s: %v", name, err)
-		}
-	}
-	file, err := os.Open(name)
-	check(err)
-	defer file.Close()
-	unzipped, err := gzip.NewReader(file)
-	check(err)
-	dir = daemontest.Dir(t)
-	for archive := tar.NewReader(unzipped); ; {
-		h, err := archive.Next()
-		if err == io.EOF {
-			return dir
-		}
-		check(err)
-		path := filepath.Join(dir, h.Name)
-		if h.Typeflag == tar.TypeDir {
-			check(os.MkdirAll(path, 0o700))
-			continue
-		}
-		out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, h.FileInfo().Mode())
-		check(err)
-		_, err = io.Copy(out, archive)
-		check(errors.Join(err, out.Close()))
 	}
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package tests
 
 import (
@@ -78,11 +80,6 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	if out := at(t, server, 0, "", "registry get /consumers/shop/offsets/orders/1-0 --registry-root /far"); out != "3\n" {
 		t.Errorf("the server's offset is %q, want 3", out)
 	}
-}
-
-// atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
-func atDefaultEndpoint(output string) string {
-	return regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
 }
 
 // The tools add their cluster to the commands that they suggest, and to nothing that a user has written.

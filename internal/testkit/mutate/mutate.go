@@ -144,7 +144,7 @@ func build(t *testing.T, files map[string]string) string {
 		t.Fatal(err)
 	}
 	binary := filepath.Join(dir, "mutants.test")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", write("overlay.json", overlay), "-o", binary)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", write("overlay.json", overlay), "-o", binary)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the mutants: %v\n%s", err, out)
 	}

@@ -127,6 +127,8 @@ var testName = regexp.MustCompile(`^(Test|Example|Fuzz)`)
 // findTests reads the sources, because "go test -list" would link every package.
 func findTests() (tests []test, err error) {
 	modules := map[string]string{} // by directory
+	tagged := build.Default
+	tagged.BuildTags = []string{"integration"}
 	err = filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		dir := filepath.Dir(path)
 		switch {
@@ -143,7 +145,7 @@ func findTests() (tests []test, err error) {
 		case !strings.HasSuffix(path, "_test.go"):
 			return nil
 		}
-		if built, err := build.Default.MatchFile(dir, d.Name()); !built {
+		if built, err := tagged.MatchFile(dir, d.Name()); !built {
 			return err
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)

@@ -16,7 +16,12 @@ func TestEachTestRunsInOneShard(t *testing.T) {
 	if err := errors.Join(err, findErr); err != nil {
 		t.Fatal(err)
 	}
-	for _, known := range []test{{".", "internal/testkit/shards", t.Name()}, {"conformance", ".", "TestEndToEnd"}, {"deploy/tests", ".", "TestTour"}} {
+	for _, known := range []test{
+		{".", "internal/testkit/shards", t.Name()},
+		{".", "broker", "TestCutoverCases"}, // It has the tag integration.
+		{"conformance", ".", "TestEndToEnd"},
+		{"deploy/tests", ".", "TestTour"},
+	} {
 		if !slices.Contains(tests, known) {
 			t.Fatalf("%v is not found", known)
 		}
