@@ -212,6 +212,20 @@ var directed = map[string]func(*world){
 	"forgotten-read-in-phase-topic":    forgottenRead(migrate.Advance, oldZooKeeper),
 	"forgotten-read-without-a-key":     forgottenRead(migrate.Advance, muster),
 
+	// Each daemon gets a partition while it is down, and takes the missing log for a lost one.
+	"partition-of-an-absent-daemon": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.add(profile{kind: cooperative}, "a")
+		for id := range daemons {
+			w.stopDaemon(id)
+		}
+		for range daemons {
+			w.growTopic("a")
+		}
+		w.startDaemons()
+		w.settle()
+		w.leave(w.members[1])
+	},
 	"new-subscription": func(w *world) {
 		w.add(profile{kind: oldZooKeeper}, "a", "b")
 		w.add(profile{kind: kip848}, "a").subscribe("b")

@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/lostlogs"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/broker/storage"
@@ -254,6 +255,8 @@ func (w *world) startDaemon(index int) {
 	work.Go(func() { leads.Run(ctx, nil) })
 	work.Go(func() { server.Serve(ctx, kafkaListener) })
 	work.Go(func() { port.Serve(ctx, zooKeeperListener) })
+	marker := &lostlogs.Marker{Logs: local, Store: store, Root: root, Dialer: dialer, Logger: log}
+	work.Go(func() { marker.Run(ctx) })
 	w.nodes[id] = &node{p, leads, func() {
 		cancel()
 		work.Wait()
