@@ -111,8 +111,8 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	w.judge()
 }
 
-// newestReleaseCommit is release 0.6.
-const newestReleaseCommit = "57e01f480d4cbadb9e06b676dcb0beccd1be4da9"
+// newestReleaseCommit is release 0.7.
+const newestReleaseCommit = "dae9af3b7066536963e1dedf40dabb327a889436"
 
 // Each group has a consumer of the newest release and one of this version, while the daemons are
 // upgraded one by one. The newer consumer then takes over.
