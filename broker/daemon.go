@@ -50,6 +50,7 @@ import (
 	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/roster"
@@ -267,7 +268,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	var isLeader func() bool
 	if len(o.Endpoints) == 0 {
 		d.phase.enter(stepEtcd)
-		server, err := d.startEtcd(ctx)
+		server, err := d.startEtcdWithHooks(ctx)
 		if err != nil {
 			return err
 		}
@@ -315,6 +316,15 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.connectZooKeeper(store)
 	return nil
+}
+
+// startEtcdWithHooks keeps the directory of one cluster from joining the etcd of another.
+func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
+	hooks := etcdstart.Hooks{ClusterKey: d.cfg.Root.ClusterID()}
+	if d.dir.ClusterID() != "" {
+		hooks.CheckCluster = d.dir.CheckCluster
+	}
+	return d.startEtcd(etcdstart.With(ctx, hooks))
 }
 
 // checkEtcdLimits refuses an external etcd that takes smaller transactions than the daemon sends.

@@ -19,6 +19,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
@@ -28,6 +29,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/etcdstart"
 )
 
 const (
@@ -141,7 +143,7 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err != nil {
 		return o, err
 	}
-	a := admission{o: o, cfg: cfg, client: client, founded: founded.ID(), others: others, began: time.Now()}
+	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founded: founded.ID(), others: others, began: time.Now()}
 	if err := checkMemberDir(o); err != nil {
 		return o, err
 	}
@@ -195,10 +197,12 @@ type admission struct {
 	o       ServerOptions
 	cfg     *embed.Config
 	client  Options
+	hooks   etcdstart.Hooks
 	founded types.ID // the id of a cluster that these settings found
 	others  []string
 	began   time.Time
 	joins   bool // the cluster is known to exist
+	checked bool // checkCluster has asked a member
 }
 
 // checkHost refuses the settings of another node. A member dials the others, so it could otherwise
@@ -334,6 +338,10 @@ func (a *admission) checkData(ctx context.Context) error {
 		switch {
 		case len(strangers) <= len(p.members)/2:
 		case ran:
+			if err := a.checkCluster(ctx, peers); err != nil {
+				return fmt.Errorf("%w. But if the nodes at %s have started on empty disks, keep this directory: stop them, empty their data directories, and run muster recover here",
+					err, strings.Join(strangers, " and "))
+			}
 			return fmt.Errorf("the etcd at %s does not know the data in %s. If those nodes have started on empty disks, stop them, empty their data directories, and run muster recover here. "+
 				"If they have the cluster's data, rename %s and start this node again", strings.Join(strangers, " and "), a.o.Dir, datadir.ToMemberDir(a.o.Dir))
 		default:
@@ -380,6 +388,12 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 	if i := slices.IndexFunc(peers, func(p peer) bool { return started(p.member(own)) }); i >= 0 {
 		return "", a.refuse(peers[i], peers[i].member(own))
 	}
+	if err := a.checkCluster(ctx, peers); err != nil {
+		return "", err
+	}
+	if err := ctx.Err(); err != nil { // it may have cut the check short
+		return "", err
+	}
 	for _, p := range peers {
 		switch self := p.member(own); {
 		case !started(p.member(p.url)):
@@ -404,6 +418,58 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 	return "", nil
 }
 
+// checkCluster shows the hooks the cluster id of the members that run, once. A refusal after the join
+// would leave a member that the cluster counts on. If no member tells the id within joinLimit, the
+// start goes on, because the cluster may need this member's vote before it can answer.
+func (a *admission) checkCluster(ctx context.Context, peers []peer) error {
+	running := slices.DeleteFunc(slices.Clone(peers), func(p peer) bool { return !started(p.member(p.url)) })
+	if a.hooks.CheckCluster == nil || a.checked || len(running) == 0 {
+		return nil
+	}
+	a.checked = true
+	ctx, cancel := context.WithTimeout(ctx, joinLimit)
+	defer cancel()
+	for i := 0; ; i++ {
+		id, err := a.readClusterID(ctx, running[i%len(running)])
+		if err == nil {
+			return a.hooks.CheckCluster(id)
+		}
+		if pause.Sleep(ctx, joinRetry) {
+			continue
+		}
+		if a.o.Logger != nil {
+			a.o.Logger.Warn("cannot compare the data directory's cluster id with that of the other nodes yet", "error", err)
+		}
+		return nil
+	}
+}
+
+func (a *admission) readClusterID(ctx context.Context, p peer) (string, error) {
+	st, err := a.connect(ctx, p)
+	if err != nil {
+		return "", err
+	}
+	defer st.Close()
+	res, err := st.Client().Get(ctx, a.hooks.ClusterKey, clientv3.WithSerializable())
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("read %s: %w", a.hooks.ClusterKey, err)
+	case types.ID(res.Header.ClusterId) != p.cluster:
+		return "", fmt.Errorf("another etcd answers at the client address of %s", p.url)
+	case len(res.Kvs) == 0: // the first daemon may be about to write it
+		return "", fmt.Errorf("the registry has no %s", a.hooks.ClusterKey)
+	}
+	return string(res.Kvs[0].Value), nil
+}
+
+// connect opens a client of a member that has started.
+func (a *admission) connect(ctx context.Context, p peer) (*Store, error) {
+	client := a.client
+	client.Endpoints = p.member(p.url).ClientURLs
+	client.FailFast = true
+	return Open(ctx, client)
+}
+
 // refuse explains how to replace a member that has lost its data. The mark keeps two such
 // nodes from founding a cluster while the survivor is stopped for its recovery.
 func (a *admission) refuse(p peer, self *membership.Member) error {
@@ -423,9 +489,7 @@ func (a *admission) add(ctx context.Context, p peer) (waits string, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinLimit)
 	defer cancel()
-	client := a.client
-	client.Endpoints, client.FailFast = p.member(p.url).ClientURLs, true
-	st, err := Open(ctx, client)
+	st, err := a.connect(ctx, p)
 	if err != nil {
 		return err.Error(), nil
 	}
@@ -435,7 +499,7 @@ func (a *admission) add(ctx context.Context, p peer) (waits string, err error) {
 	case err != nil:
 		return "list the members: " + err.Error(), nil
 	case types.ID(list.Header.ClusterId) != p.cluster:
-		return fmt.Sprintf("%s advertises %s, where another etcd answers: correct its --etcd-advertise-client", p.url, client.Endpoints), nil
+		return fmt.Sprintf("%s advertises %s, where another etcd answers: correct its --etcd-advertise-client", p.url, p.member(p.url).ClientURLs), nil
 	}
 	if _, err := st.Client().MemberAddAsLearner(ctx, []string{ownPeerURL(a.cfg)}); err != nil {
 		return "etcd does not add a member yet: " + err.Error(), nil

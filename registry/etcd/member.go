@@ -76,7 +76,7 @@ func checkMemberDir(o ServerOptions) error {
 	case semver.Compare(minor(r.Etcd), minor(version.Version)) > 0:
 		return fmt.Errorf("the etcd data in %s are of version %s and this program has etcd %s: use a newer one", o.Dir, r.Etcd, version.Version)
 	case r.Name != o.Name:
-		return fmt.Errorf("the etcd data in %s belong to member %s: start with --etcd-name %s, or choose another --data-dir", o.Dir, r.Name, r.Name)
+		return fmt.Errorf("the etcd data in %s belong to member %s: start with --etcd-name %s, or choose another --data-dir; if the data directory holds another cluster, such as a trial, move it away whole", o.Dir, r.Name, r.Name)
 	}
 	return nil
 }
@@ -156,7 +156,8 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 	awaitsOthers := listed || marked(o.Dir, markRecovered)
 	switch {
 	case len(said) > 1 && len(actual) == 1 && !awaitsOthers:
-		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; or else choose an empty --data-dir",
+		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; "+
+			"if the data directory holds another cluster, such as a trial, move it away whole, or choose an empty --data-dir",
 			o.Dir, len(said))
 	case len(said) == 0 && len(actual) > 1:
 		return "", fmt.Errorf("the etcd data in %s are those of one of the members %s: start with --etcd-initial-cluster", o.Dir, strings.Join(actual, ","))

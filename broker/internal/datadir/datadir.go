@@ -138,7 +138,8 @@ func (d *Dir) load(brokerID int32) error {
 		return d.save()
 	}
 	if id.BrokerID != brokerID {
-		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d if that is this node; otherwise check its settings and its disk, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
+		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d if that is this node; otherwise check its settings and its disk, or choose another --data-dir; "+
+			"if the directory holds another cluster, such as a trial, move it away whole", d.path, id.BrokerID, id.BrokerID)
 	}
 	d.id = id
 	return nil
@@ -156,14 +157,20 @@ func (d *Dir) save() error {
 
 // SetCluster records the cluster that the data belongs to, and refuses a different one.
 func (d *Dir) SetCluster(id string) error {
-	switch d.id.ClusterID {
-	case id:
-		return nil
-	case "":
-		d.id.ClusterID = id
-		return d.save()
+	if d.id.ClusterID != "" {
+		return d.CheckCluster(id)
 	}
-	return fmt.Errorf("data directory %s belongs to cluster %s, the registry is that of cluster %s: choose another --data-dir, or the right etcd",
+	d.id.ClusterID = id
+	return d.save()
+}
+
+// CheckCluster refuses any other cluster than the recorded one.
+func (d *Dir) CheckCluster(id string) error {
+	if id == d.id.ClusterID {
+		return nil
+	}
+	return fmt.Errorf("data directory %s holds another cluster: it belongs to cluster %s, the registry is that of cluster %s. "+
+		"If this node is to join that registry, move the directory away whole, or choose another --data-dir; otherwise choose the right etcd",
 		d.path, d.id.ClusterID, id)
 }
 

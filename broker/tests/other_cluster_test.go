@@ -1,0 +1,72 @@
+//go:build integration
+
+package tests
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
+)
+
+// planMembers returns the settings of three daemons that form one etcd cluster.
+func planMembers(t *testing.T) (nodes [3]broker.Config) {
+	var members []string
+	for i := range nodes {
+		nodes[i] = config(t)
+		nodes[i].ID = int32(i + 1)
+		members = append(members, fmt.Sprintf("muster-%d=%s", i+1, nodes[i].EtcdListenPeer))
+	}
+	for i := range nodes {
+		nodes[i].EtcdInitialCluster = strings.Join(members, ",")
+	}
+	return nodes
+}
+
+// A single daemon has run in the directory that a node of a new cluster gets.
+func TestDirectoryOfATrialIsRefusedBeforeItJoins(t *testing.T) {
+	t.Parallel()
+	nodes := planMembers(t)
+	first := nodes[0]
+	must(t, daemontest.Start(t, configIn(t, first.DataDir)).Close())
+	refused := func(when string, cfg broker.Config) {
+		t.Helper()
+		got := startError(t, cfg)
+		if !strings.Contains(got, "holds another cluster") || !strings.Contains(got, "away whole") || strings.Contains(got, "rename") {
+			t.Errorf("%s: %s", when, got)
+		}
+	}
+	refused("while no other node runs", first)
+	otherID, otherName := nodes[1], first
+	otherID.DataDir = first.DataDir
+	refused("with another broker id", otherID)
+	otherName.EtcdName = "node1"
+	otherName.EtcdInitialCluster = strings.Replace(first.EtcdInitialCluster, "muster-1=", "node1=", 1)
+	refused("with another name", otherName)
+
+	third := make(chan error)
+	go func() {
+		_, err := daemontest.TryStart(t, nodes[2])
+		third <- err
+	}()
+	second, err := daemontest.TryStart(t, nodes[1])
+	must(t, errors.Join(err, <-third))
+	refused("while the others run", first)
+	external := first
+	external.EtcdInitialCluster, external.Etcd.Endpoints = "", second.EtcdEndpoints()
+	refused("with their etcd as an external one", external)
+	must(t, os.RemoveAll(filepath.Join(first.DataDir, "etcd", "member")))
+	refused("without its etcd data", first)
+
+	// A directory of their own cluster may join. If one of those starts had joined, the others would
+	// now miss that member's data.
+	first.DataDir = daemontest.Dir(t)
+	external.DataDir = first.DataDir
+	must(t, daemontest.Start(t, external).Close())
+	daemontest.Start(t, first)
+}

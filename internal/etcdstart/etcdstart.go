@@ -1,0 +1,26 @@
+// Package etcdstart lets the daemon take part in the start of its embedded etcd. The hooks travel in
+// the context, because the signature of etcd.Admit is released.
+package etcdstart
+
+import "context"
+
+// Hooks are what etcd.Admit calls. Each function may be nil.
+type Hooks struct {
+	// ClusterKey is the key of the registry that has the cluster's id.
+	ClusterKey string
+	// CheckCluster gets the id that the other members have, before this one joins them. An error refuses the start.
+	CheckCluster func(id string) error
+}
+
+type key struct{}
+
+// With returns a context that carries hooks.
+func With(ctx context.Context, hooks Hooks) context.Context {
+	return context.WithValue(ctx, key{}, hooks)
+}
+
+// From returns the hooks of ctx, or empty ones.
+func From(ctx context.Context) Hooks {
+	hooks, _ := ctx.Value(key{}).(Hooks)
+	return hooks
+}
