@@ -8,7 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/vigil"
+	"github.com/muster-io/muster/internal/vigil"
 )
 
 // etcd preallocates its write-ahead log in segments of 64 MB. Smaller ones let a small
@@ -20,7 +20,7 @@ func openFileLimit() int { return monitor.OpenFileLimit() }
 
 // shareOpenFiles divides a limit: one half is for logs, each of which keeps a file
 // open, at most a quarter for connections, and a sixteenth for processes that are
-// watched, each of which takes two. Logs of internal topics may take a sixteenth more.
+// watched, each of which takes two, and a third for a control group. Logs of internal topics may take a sixteenth more.
 // ZooKeeper connections borrow what the logs do not need. monitor.Serve takes a thirty-second.
 // The rest is etcd's, which ends the process when it cannot open a file.
 func shareOpenFiles(limit int) (logs, connections, watched int) {

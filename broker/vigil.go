@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/vigil"
+	"github.com/muster-io/muster/internal/vigil"
 )
 
 // serveVigil watches the consumers on this host, and revokes the lease of one whose

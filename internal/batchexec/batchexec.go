@@ -16,7 +16,7 @@ import (
 const LeaveMargin = 20 * time.Second
 
 // A Gate stands between a consumer's batches and its handler. The handler's work can outlive the
-// process, so a consumer with a Gate does not ask a daemon to watch it.
+// process, so a consumer with a Gate is watched only together with its descendants.
 type Gate interface {
 	// Admit waits until the handler may take a batch, and returns how many of its records. The
 	// consumer calls done after the handler. Admit returns 0 and nil if the ownership starts no more batches.

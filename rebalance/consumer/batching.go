@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/batchexec"
+	"github.com/muster-io/muster/internal/vigil"
 )
 
 // Batching says when [NewBatch] delivers a batch: as soon as it reaches one of these limits.
@@ -46,7 +47,9 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 	setDefault(&b.Records, 1000)
 	setDefault(&b.Bytes, 4<<20)
 	setDefault(&b.Wait, time.Second)
-	cfg.unwatched = b.Gate != nil
+	if b.Gate != nil {
+		cfg.tree = vigil.FindTree()
+	}
 	c, err := New(cfg, nil)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
@@ -172,7 +173,7 @@ type Config struct {
 	// of a process share one.
 	Metrics *membership.Metrics
 
-	unwatched bool // the work can outlive the process
+	tree *vigil.Tree // not nil if the work can outlive the process
 }
 
 // A Listener receives a consumer's events. Any of its functions may be nil. They are called
@@ -372,7 +373,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	}
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
-		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: !c.unwatched, Logger: c.Logger, Metrics: c.Metrics,
+		ReleaseTimeout: c.ReleaseTimeout, ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
 		RestartWindow: c.RestartWindow, Address: c.Address,
 		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused, Missing: c.Listener.Missing}}, nil
 }

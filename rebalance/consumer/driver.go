@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -117,7 +118,11 @@ var (
 	_ reporting.Fallible = (*driver)(nil)
 	_ reporting.Reader   = (*driver)(nil)
 	_ reporting.Retrier  = (*driver)(nil)
+	_ reporting.Parent   = (*driver)(nil)
 )
+
+// Tree implements reporting.Parent.
+func (d *driver) Tree() *vigil.Tree { return d.c.cfg.tree }
 
 // Failed implements reporting.Fallible.
 func (d *driver) Failed() bool { return d.failure.Load() != nil }

@@ -4,33 +4,44 @@ import (
 	"context"
 	"sync"
 
+	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
-// notices holds the connection through which a daemon on this host notices the death of the
-// process. All members of a View share it.
+// notices holds the connections through which a daemon or an agent on this host notices the death of the
+// process. The members of a View share one, except those whose work runs in descendants.
 type notices struct {
 	mu        sync.Mutex
-	clusterID string        // empty until it has been read
-	client    *vigil.Client // nil until a member asks for it and the cluster has an id
+	clusterID string                        // empty until it has been read
+	clients   map[*vigil.Tree]*vigil.Client // nil is the key of the process alone
 }
 
-// watcher returns the shared client, and creates it on first use. It returns nil if the
-// registry has no cluster id, and so no daemon. The member's death is then noticed only when
-// its lease expires.
+// watcher returns the member's client, and creates it on first use. It returns nil if the member
+// is not to be watched, or if the registry has no cluster id, and so no daemon.
 func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 	id := v.clusterID(ctx, m)
-	if id == "" {
+	if id == "" || !m.cfg.Watched {
+		return nil
+	}
+	var tree *vigil.Tree
+	if w, ok := m.work.(reporting.Parent); ok {
+		tree = w.Tree()
+	}
+	if tree != nil && !tree.Provable() {
+		m.log.Debug("no daemon or agent watches this process: it is not the first of a pid namespace, and has no control group of cgroup version 2")
 		return nil
 	}
 	n := &v.notices
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.client == nil {
-		n.client = vigil.Ask(vigil.ClientOptions{ClusterID: id, Logger: m.log})
+	if n.clients == nil {
+		n.clients = map[*vigil.Tree]*vigil.Client{}
 	}
-	return n.client
+	if n.clients[tree] == nil {
+		n.clients[tree] = vigil.Ask(vigil.ClientOptions{ClusterID: id, Tree: tree, Logger: m.log})
+	}
+	return n.clients[tree]
 }
 
 // clusterID returns the registry's id, or "" if it has none. A member that no daemon watches reads it too,
@@ -60,8 +71,8 @@ func (v *View) clusterID(ctx context.Context, m *Membership) string {
 func (n *notices) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.client != nil {
-		n.client.Close()
+	for _, c := range n.clients {
+		c.Close()
 	}
 }
 

@@ -11,12 +11,12 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/admission"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/rebalance/internal/registration/idkey"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // This file drives the machine of package registration, which decides about the session and the registration.

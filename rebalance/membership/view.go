@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // The prefixes of a View, in order.
@@ -133,12 +132,7 @@ func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
 		m.leaveSeat(s)
 		return nil, err
 	}
-	var watcher *vigil.Client
-	if m.cfg.Watched {
-		watcher = view.watcher(ctx, m)
-	} else {
-		view.clusterID(ctx, m)
-	}
+	watcher := view.watcher(ctx, m)
 	seated := m.post(func() {
 		m.seat, m.vigil = s, watcher
 		m.takeSnapshot()

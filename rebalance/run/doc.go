@@ -41,6 +41,11 @@
 // remaining descendants, and starts another watchdog. It does the same to a watchdog that stays
 // silent until the last deadline that it has confirmed.
 //
+// A container or a service unit may kill the watchdog together with the main process. For that case the
+// Runner asks a daemon or an agent on its host to watch it. That watcher ends the session when the main
+// process has exited, and either it was the first process of its pid namespace, or its control group of
+// cgroup version 2 is empty. Move the process to another control group only before [New].
+//
 // # Limits of the watchdog
 //
 // The watchdog cannot cover these cases:
@@ -58,5 +63,7 @@
 //     because the kernel wakes the watchdog.
 //   - A descendant leaves its process group, loses its parents and clears its environment. The
 //     watchdog cannot attribute it to a child, so it runs until muster run exits.
+//   - A descendant has moved to another control group, and the watchdog is killed. Nothing ends that
+//     descendant, and the watcher does not wait for it.
 //   - A descendant runs as a user whose processes muster run may not kill.
 package run

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -39,12 +40,17 @@ func (p *reporter) Failure() []history.Cause { return nil }
 type work struct {
 	membership.NarrowWork
 	*reporter
+	tree *vigil.Tree
 }
 
 var (
 	_ reporting.Fallible = work{}
 	_ reporting.Retrier  = work{}
+	_ reporting.Parent   = work{}
 )
+
+// Tree implements reporting.Parent.
+func (w work) Tree() *vigil.Tree { return w.tree }
 
 // Metrics returns the metrics of the children, for the application to register.
 func (r *Runner) Metrics() []prometheus.Collector {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/batchexec"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -82,6 +83,7 @@ type Runner struct {
 
 	reporter *reporter
 	warnings *reporting.Warnings
+	tree     *vigil.Tree
 
 	// Run's goroutine owns the fields below.
 	keeper   *keeper // nil while the watchdog is being replaced
@@ -148,6 +150,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r := newRunner(cfg)
+	r.tree = vigil.FindTree()
 	registered := cfg.Membership.Listener.Registered
 	cfg.Membership.Listener.Registered = func(id string, lease registry.LeaseID) {
 		r.post(func() { r.holds(lease) })
@@ -231,9 +234,7 @@ func (c *Config) complete() error {
 		c.limits = usualLimits()
 	}
 	c.Membership.LeaveTimeout = c.Grace + batchexec.LeaveMargin
-	// A daemon would revoke the lease as soon as this process dies, while children may still
-	// run. The watchdog revokes it after it has killed them.
-	c.Membership.Watched = false
+	c.Membership.Watched = true // together with the children; see work.Tree
 	return nil
 }
 
@@ -252,7 +253,7 @@ func maxLeaseGrace(timeout time.Duration) time.Duration {
 // With [Config.Prefix], Run finally waits until the children's last lines are written. Once ctx has
 // ended, it gives up on a reader that takes nothing for 5 s, or needs more than 20 s.
 func (r *Runner) Run(ctx context.Context) error {
-	return r.supervise(ctx, func(ctx context.Context) error { return r.member.Run(ctx, work{r, r.reporter}) })
+	return r.supervise(ctx, func(ctx context.Context) error { return r.member.Run(ctx, work{r, r.reporter, r.tree}) })
 }
 
 // supervise looks after the watchdog and the children while runMember runs, and until all children have ended.

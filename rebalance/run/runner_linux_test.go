@@ -1,10 +1,14 @@
 package run
 
 import (
+	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
+	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +19,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -490,8 +495,16 @@ func TestHurryLasts(t *testing.T) {
 	b.r.Revoked(o)
 }
 
-// No daemon is asked to watch: it would free the partitions while children work.
-func TestRunnerIsNotWatched(t *testing.T) {
+// A plain request to watch would free the partitions while children work.
+func TestRunnerIsNotWatchedWithoutItsChildren(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	ln, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	t.Setenv(vigil.PathVariable, socket)
+	provable := vigil.FindTree().Provable()
 	st := memory.New()
 	root := registry.Root("")
 	if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.ClusterID(), []byte("x"), 0)}}); err != nil {
@@ -512,8 +525,19 @@ func TestRunnerIsNotWatched(t *testing.T) {
 	if err != nil || kv == nil {
 		t.Fatal(kv, err)
 	}
-	if rec, err := registry.ParseConsumer(*kv); err != nil || rec.Notice != "" {
+	if rec, err := registry.ParseConsumer(*kv); err != nil || (rec.Notice != "") != provable {
 		t.Errorf("notice %q, error %v", rec.Notice, err)
+	}
+	if provable {
+		conn, err := ln.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprintln(conn, `{"version":1,"cluster":"x","broker":1}`)
+		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, `{"op":"add-tree",`) {
+			t.Errorf("it asks %q, %v", line, err)
+		}
 	}
 	cancel()
 	if err := <-done; err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // Metrics is the registry and the hooks that feed it.

@@ -34,7 +34,7 @@ var layers = []layer{
 	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
 	{from: leaves, to: ours, example: "internal/base/pause registry"},
 	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
-	{from: `(rebalance|offsets|inspect|vigil|internal/(group|kafka|observe|roster|zkpath)|cmd/muster/internal/(admin|browse))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
+	{from: `(rebalance|offsets|inspect|vigil|internal/(agent|group|kafka|observe|roster|vigil|zkpath)|cmd/muster/internal/(admin|browse))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
 	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 )
@@ -28,6 +29,12 @@ type Retrier interface {
 	// Failing returns the Board on which the Work lists the partitions that keep failing, or nil
 	// if it does not retry. It is called once, before the member registers.
 	Failing() *retry.Board
+}
+
+// Parent is a Work that may run in descendants of the process, which can outlive it.
+type Parent interface {
+	// Tree returns nil if all work runs in the process itself.
+	Tree() *vigil.Tree
 }
 
 // Requester is a Work with requests of its own, which it ends while the member has no session.

@@ -99,15 +99,34 @@ func (p *process) waitUntil(readable func(fd int) bool) (ended bool, err error) 
 	return ended, nil
 }
 
-func readable(fd int) bool {
+func readable(fd int) bool { return polls(fd, unix.POLLIN) }
+
+// polls reports whether fd has the event now.
+func polls(fd int, event int16) bool {
 	for {
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+		fds := []unix.PollFd{{Fd: int32(fd), Events: event}}
 		n, err := unix.Poll(fds, 0)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		return err == nil && n == 1 && fds[0].Revents&unix.POLLIN != 0
+		return err == nil && n == 1 && fds[0].Revents&event != 0
 	}
+}
+
+// cgroupID returns the control group that the process is in, or has exited in. It returns 0 before
+// Linux 6.13, for a reaped process before 6.15, and for a process in a pid namespace that is hidden from this one.
+func (p *process) cgroupID() (id uint64) {
+	raw, err := p.file.SyscallConn()
+	if err != nil {
+		return 0
+	}
+	_ = raw.Control(func(fd uintptr) {
+		info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_CGROUPID | unix.PIDFD_INFO_EXIT}
+		if unix.IoctlPidfdInfo(int(fd), &info) == nil && info.Mask&unix.PIDFD_INFO_CGROUPID != 0 {
+			id = info.Cgroupid
+		}
+	})
+	return id
 }
 
 // close makes wait return.

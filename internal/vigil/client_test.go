@@ -188,12 +188,12 @@ func TestRevocationIsTriedAgain(t *testing.T) {
 	st.mu.Lock()
 	st.txns = []error{away, away}
 	st.mu.Unlock()
-	s.settle([]session{{lease: lease, key: a.key, notice: a.secret.Notice()}}, &process{})
+	s.settle([]Session{{Lease: lease, Key: a.key, Notice: a.secret.Notice()}})
 	f.gone("a")
 	st.mu.Lock()
 	st.revoke = []error{registry.ErrPermission}
 	st.mu.Unlock()
-	s.settle([]session{{lease: leaseB, key: b.key, notice: b.secret.Notice()}}, &process{})
+	s.settle([]Session{{Lease: leaseB, Key: b.key, Notice: b.secret.Notice()}})
 	wait.For(t, func() string {
 		if n := f.results(); n[DeathFailed] != 1 || n[DeathRevoked] != 1 {
 			return "not settled"

@@ -27,7 +27,7 @@ func settleSlowly(t *testing.T, delay time.Duration) (_ *Server, calls map[strin
 	}})
 	deaths := make(chan DeathInfo, 1)
 	s := newServer(ServerOptions{Store: st, Hooks: Hooks{OnDeath: func(i DeathInfo) { deaths <- i }}})
-	s.settle([]session{{lease: lease.ID, key: key("a"), notice: secret.Notice()}}, &process{})
+	s.settle([]Session{{Lease: lease.ID, Key: key("a"), Notice: secret.Notice()}})
 	return s, calls, deaths
 }
 

@@ -3,6 +3,7 @@ package vigil
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -65,18 +66,18 @@ func (s *Server) callContext() (context.Context, context.CancelFunc) {
 }
 
 // standing returns those sessions whose registration stands as the asker said.
-func (s *Server) standing(list []session) ([]session, error) {
+func (s *Server) standing(list []Session) ([]Session, error) {
 	ctx, cancel := s.callContext()
 	defer cancel()
 	var t registry.Txn
 	for _, a := range list {
-		t.Then = append(t.Then, registry.Get(a.key))
+		t.Then = append(t.Then, registry.Get(a.Key))
 	}
 	res, err := s.o.Store.Txn(ctx, t)
 	if err != nil {
 		return nil, err
 	}
-	var stand []session
+	var stand []Session
 	for i, a := range list {
 		if kvs := res.Items[i].KVs; len(kvs) == 1 && s.proves(kvs[0], a) {
 			stand = append(stand, a)
@@ -88,27 +89,27 @@ func (s *Server) standing(list []session) ([]session, error) {
 // proves tells whether a key is the registration of a consumer, under the lease and
 // with the notice of the session. A key of any other kind may hold what its writer
 // was given by somebody else.
-func (s *Server) proves(kv registry.KV, a session) bool {
-	if place := s.o.Root.Locate(kv.Key); place.Kind != registry.KindMember || kv.Lease != a.lease {
+func (s *Server) proves(kv registry.KV, a Session) bool {
+	if place := s.o.Root.Locate(kv.Key); place.Kind != registry.KindMember || kv.Lease != a.Lease {
 		return false
 	}
 	rec, err := registry.ParseConsumer(kv)
-	return err == nil && rec.Notice == a.notice
+	return err == nil && rec.Notice == a.Notice
 }
 
-// settle revokes the leases of a process that has ended, in a goroutine.
-func (s *Server) settle(list []session, p *process) {
+// settle revokes the leases of a process that has ended, in a goroutine. who has the log's attributes of that process.
+func (s *Server) settle(list []Session, who ...any) {
 	noticed := time.Now()
 	s.work.Go(func() {
 		backoff := pause.Backoff{Min: minRevokePause, Max: maxRevokePause}
 		for {
 			var err error
-			if list, err = s.revokeAll(list, p, noticed); len(list) == 0 {
+			if list, err = s.revokeAll(list, who, noticed); len(list) == 0 {
 				return
 			}
 			if time.Since(noticed) > revokeLimit || !backoff.Wait(s.ctx) {
 				for _, a := range list {
-					s.settled(a, p, DeathFailed, noticed, err)
+					s.settled(a, who, DeathFailed, noticed, err)
 				}
 				return
 			}
@@ -118,17 +119,17 @@ func (s *Server) settle(list []session, p *process) {
 
 // revokeAll tries once, and returns those that are to be tried again, with an error
 // of one of them.
-func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again []session, err error) {
+func (s *Server) revokeAll(list []Session, who []any, noticed time.Time) (again []Session, err error) {
 	var mu sync.Mutex
-	failed := func(e error, which ...session) {
+	failed := func(e error, which ...Session) {
 		mu.Lock()
 		defer mu.Unlock()
 		again, err = append(again, which...), e
 	}
 	// A session may be over because a revocation took effect whose reply was lost.
-	var dead []session
-	ended := func(a session, result DeathResult) {
-		s.settled(a, p, result, noticed, nil)
+	var dead []Session
+	ended := func(a Session, result DeathResult) {
+		s.settled(a, who, result, noticed, nil)
 		mu.Lock()
 		defer mu.Unlock()
 		if a.outlived {
@@ -146,10 +147,10 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		}
 		lasting := make(map[registry.LeaseID]bool, len(stand))
 		for _, a := range stand {
-			lasting[a.lease] = true
+			lasting[a.Lease] = true
 		}
 		for _, a := range part {
-			if !lasting[a.lease] {
+			if !lasting[a.Lease] {
 				ended(a, DeathOver)
 				continue
 			}
@@ -157,13 +158,13 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 			s.calls <- struct{}{}
 			work.Go(func() {
 				defer func() { <-s.calls }()
-				switch err := s.revoke(a.lease); {
+				switch err := s.revoke(a.Lease); {
 				case err == nil:
 					ended(a, DeathRevoked)
 				case errors.Is(err, registry.ErrLeaseNotFound):
 					ended(a, DeathOver)
 				case errors.Is(err, registry.ErrPermission):
-					s.settled(a, p, DeathFailed, noticed, err)
+					s.settled(a, who, DeathFailed, noticed, err)
 				default:
 					failed(err, a)
 				}
@@ -184,9 +185,9 @@ func (s *Server) revoke(lease registry.LeaseID) error {
 	return s.o.Store.Revoke(ctx, lease)
 }
 
-func (s *Server) settled(a session, p *process, result DeathResult, noticed time.Time, err error) {
-	i := DeathInfo{Lease: a.lease, Key: a.key, Result: result, Took: time.Since(noticed)}
-	args := []any{"key", a.key, "lease", registry.LeaseText(a.lease), "pid", p.pid, "uid", p.uid, "took", i.Took}
+func (s *Server) settled(a Session, who []any, result DeathResult, noticed time.Time, err error) {
+	i := DeathInfo{Lease: a.Lease, Key: a.Key, Result: result, Took: time.Since(noticed)}
+	args := slices.Concat([]any{"key", a.Key, "lease", registry.LeaseText(a.Lease)}, who, []any{"took", i.Took})
 	switch result {
 	case DeathRevoked:
 		s.log.Info("a consumer's process has ended, its lease is revoked", args...)

@@ -2,9 +2,13 @@ package vigil
 
 import (
 	"bufio"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,9 +21,16 @@ type watch struct {
 	conn *net.UnixConn
 	p    *process // nil until it is found
 
-	mu       sync.Mutex
-	ended    bool // the process has; what is added from then on is revoked at once
-	sessions map[registry.LeaseID]session
+	in   *fileReader
+	work sync.WaitGroup
+
+	mu        sync.Mutex
+	cgroup    *cgroup // nil unless it must be empty too
+	hungUp    bool    // the process has closed its end of the connection
+	exited    bool    // the process has
+	ended     bool    // so have its descendants, if they count; what is added from then on is revoked at once
+	withdrawn error   // why the sessions are watched no more
+	sessions  map[registry.LeaseID]Session
 }
 
 // run is the life of a connection. When it returns the process is watched no more.
@@ -31,19 +42,31 @@ func (w *watch) run() {
 		return
 	}
 	w.p = p
-	ended := make(chan struct{})
-	var waiting sync.WaitGroup
-	waiting.Go(func() {
+	w.in = &fileReader{conn: w.conn}
+	ctx, cancel := context.WithCancel(w.s.ctx)
+	exited, decided := make(chan struct{}), make(chan struct{})
+	w.work.Go(func() {
+		defer close(decided)
 		if yes, err := p.wait(); yes {
-			w.end()
-			close(ended)
+			close(exited)
+			if w.awaitDescendants(ctx) {
+				w.end()
+			}
 		} else if err != nil {
 			w.s.log.Warn("cannot watch a process", "error", err)
+			w.withdraw(err)
 		}
 	})
-	defer waiting.Wait()
-	defer w.forget()
-	defer p.close()
+	defer func() {
+		cancel()
+		p.close()
+		w.in.close()
+		if w.cgroup != nil {
+			w.cgroup.close()
+		}
+		w.forget()
+		w.work.Wait()
+	}()
 	switch err := w.converse(); {
 	case errors.Is(err, errGone):
 		w.refuse(RefusedPeer, err)
@@ -57,9 +80,31 @@ func (w *watch) run() {
 	linger := time.NewTimer(w.s.o.linger)
 	defer linger.Stop()
 	select {
-	case <-ended:
+	case <-exited:
+		<-decided
 	case <-linger.C:
-	case <-w.s.ctx.Done():
+	case <-ctx.Done():
+	}
+}
+
+// withdraw makes the connection end with a refusal of all its sessions. It does not block.
+func (w *watch) withdraw(reason error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.withdrawn = cmp.Or(w.withdrawn, reason)
+	_ = w.conn.CloseRead() // it fails only if the connection has ended already
+}
+
+// hangUp is called when nothing more can be read. If withdraw is the cause, it tells the consumer why.
+func (w *watch) hangUp() {
+	w.mu.Lock()
+	reason, leases := w.withdrawn, slices.Collect(maps.Keys(w.sessions))
+	w.hungUp = reason == nil
+	w.mu.Unlock()
+	for _, lease := range leases {
+		if reason == nil || w.write(answer{Lease: registry.LeaseText(lease), Reason: reason.Error()}) != nil {
+			return
+		}
 	}
 }
 
@@ -80,7 +125,7 @@ func (w *watch) converse() error {
 	if err := w.write(greeting{Version: protocolVersion, Cluster: w.s.o.ClusterID, Broker: w.s.o.Broker}); err != nil {
 		return errGone
 	}
-	r := bufio.NewReaderSize(w.conn, maxMessage)
+	r := bufio.NewReaderSize(w.in, maxMessage)
 	var idle time.Time // since when it has no session
 	for {
 		// Asking in vain is no way to keep a place.
@@ -102,24 +147,26 @@ func (w *watch) converse() error {
 			return fmt.Errorf("%w: no session for %s", errMessage, w.s.o.idle)
 		}
 		if err != nil {
-			return nil // gone, or Close
+			w.hangUp()
+			return nil
 		}
 		m, session, err := parseMessage(line)
 		if err != nil {
 			return err
 		}
 		switch m.Op {
-		case opAdd:
+		case opAdd, opAddTree:
 			a := answer{Lease: m.Lease, Watched: true}
-			if reason, err := w.add(session); err != nil {
+			if reason, err := w.take(m, session); err != nil {
 				w.refuse(reason, err)
 				a.Watched, a.Reason = false, err.Error()
 			}
 			if w.write(a) != nil {
+				w.hangUp()
 				return nil
 			}
 		case opRemove:
-			w.remove(session.lease)
+			w.remove(session.Lease)
 		case opBye:
 			w.forget()
 			return nil
@@ -146,15 +193,25 @@ var (
 	errStore   = errors.New("the registry does not answer")
 )
 
+// take does what an add or an add-tree asks for.
+func (w *watch) take(m message, a Session) (RefusalReason, error) {
+	if m.Op == opAddTree && !m.First {
+		if err := w.requireCgroup(); err != nil {
+			return RefusedPeer, err
+		}
+	}
+	return w.add(a)
+}
+
 // add takes a session, if it is the asker's.
-func (w *watch) add(a session) (RefusalReason, error) {
+func (w *watch) add(a Session) (RefusalReason, error) {
 	if w.count() >= maxSessions {
 		return RefusedLimit, errTooMany
 	}
-	stand, err := w.s.standing([]session{a})
+	stand, err := w.s.standing([]Session{a})
 	switch {
 	case err != nil:
-		w.s.log.Debug("cannot read the registration of a consumer", "key", a.key, "error", err)
+		w.s.log.Debug("cannot read the registration of a consumer", "key", a.Key, "error", err)
 		return RefusedStore, errStore
 	case len(stand) == 0:
 		return RefusedProof, errProof
@@ -162,14 +219,14 @@ func (w *watch) add(a session) (RefusalReason, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended {
-		w.s.settle([]session{a}, w.p) // it has died while we asked
+		w.settle([]Session{a}) // it has died while we asked
 		return "", nil
 	}
-	if _, there := w.sessions[a.lease]; !there {
+	if _, there := w.sessions[a.Lease]; !there {
 		w.s.sessions.Add(1)
 	}
-	w.sessions[a.lease] = a
-	w.s.log.Debug("watching a consumer", "key", a.key, "lease", registry.LeaseText(a.lease), "pid", w.p.pid, "uid", w.p.uid)
+	w.sessions[a.Lease] = a
+	w.s.log.Debug("watching a consumer", "key", a.Key, "lease", registry.LeaseText(a.Lease), "pid", w.p.pid, "uid", w.p.uid)
 	return "", nil
 }
 
@@ -189,14 +246,14 @@ func (w *watch) count() int {
 }
 
 // forget drops all sessions, and returns them.
-func (w *watch) forget() []session {
+func (w *watch) forget() []Session {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.drop()
 }
 
-func (w *watch) drop() []session {
-	list := make([]session, 0, len(w.sessions))
+func (w *watch) drop() []Session {
+	list := make([]Session, 0, len(w.sessions))
 	for _, a := range w.sessions {
 		list = append(list, a)
 	}
@@ -211,6 +268,8 @@ func (w *watch) end() {
 	defer w.mu.Unlock()
 	w.ended = true
 	if list := w.drop(); len(list) > 0 {
-		w.s.settle(list, w.p)
+		w.settle(list)
 	}
 }
+
+func (w *watch) settle(list []Session) { w.s.settle(list, "pid", w.p.pid, "uid", w.p.uid) }

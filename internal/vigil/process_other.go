@@ -18,6 +18,8 @@ func peerProcess(*net.UnixConn) (*process, error) { return nil, errors.ErrUnsupp
 
 func (p *process) wait() (bool, error) { return false, errors.ErrUnsupported }
 
+func (p *process) cgroupID() uint64 { return 0 }
+
 func (p *process) close() {}
 
 func lockDir(string) (func(), error) { return nil, errors.ErrUnsupported }

@@ -40,7 +40,7 @@ func TestRecordOfADeath(t *testing.T) {
 				put(registry.Put(key("a:1"), nil, 0))
 			}
 			s := newServer(ServerOptions{Store: st, call: patience})
-			s.record([]session{{key: key("a:1")}}, time.UnixMilli(5000))
+			s.record([]Session{{Key: key("a:1")}}, time.UnixMilli(5000))
 			list, _, err := registry.ReadHistory(t.Context(), st, group)
 			must(t, err)
 			found := slices.ContainsFunc(list, func(e registry.HistoryEntry) bool {

@@ -15,15 +15,20 @@ import (
 // Messages are lines of JSON. The daemon speaks first, with a greeting, once it has got
 // hold of the process; the consumer may then add and remove sessions for as long as it
 // likes. Each add is answered. A bye removes all.
+//
+// A consumer whose work runs in descendants says add-tree in place of add. It is an op of its
+// own because earlier daemons ignore an unknown field, but hang up at an unknown op. Unless the
+// consumer is a first process, its first add-tree carries a descriptor of its cgroup.events.
 
 // maxMessage bounds a line in both directions, and so the key of a registration.
 const maxMessage = 4 << 10
 
 // What a message asks for.
 const (
-	opAdd    = "add"
-	opRemove = "remove"
-	opBye    = "bye"
+	opAdd     = "add"
+	opAddTree = "add-tree"
+	opRemove  = "remove"
+	opBye     = "bye"
 )
 
 // message is what a consumer says.
@@ -32,6 +37,9 @@ type message struct {
 	Lease  string `json:"lease,omitempty"`  // of add and remove, in hex as etcdctl prints it
 	Key    string `json:"key,omitempty"`    // of add: the registration
 	Secret string `json:"secret,omitempty"` // of add, in hex
+	// First says in an add-tree that the process is the first of its pid namespace. The watcher may be unable
+	// to see that namespace, and takes its word: a lie hurts only the liar's own session.
+	First bool `json:"first,omitempty"`
 }
 
 // greeting is the first line of a daemon.
@@ -53,11 +61,13 @@ const protocolVersion = 1
 // errMessage marks a line that is no message. The connection ends with it.
 var errMessage = errors.New("message cannot be read")
 
-// session is what a consumer asks to be watched for.
-type session struct {
-	lease  registry.LeaseID
-	key    string
-	notice string // the hash of the secret that was shown
+// A Session is what a consumer asks to be watched for.
+type Session struct {
+	Lease  registry.LeaseID
+	Key    string
+	Secret Secret
+	Notice string // the hash of Secret
+
 	// outlived is set once the registration has been seen after the end of its process.
 	outlived bool
 }
@@ -81,29 +91,30 @@ func readLine(r *bufio.Reader) ([]byte, error) {
 
 // parseMessage reads a line of a consumer. What it returns is whole: a session
 // with an add, a lease with a remove.
-func parseMessage(line []byte) (m message, s session, err error) {
+func parseMessage(line []byte) (m message, s Session, err error) {
 	if err := json.Unmarshal(line, &m); err != nil {
 		return m, s, fmt.Errorf("%w: %w", errMessage, err)
 	}
 	switch m.Op {
 	case opBye:
 		return m, s, nil
-	case opAdd, opRemove:
+	case opAdd, opAddTree, opRemove:
 	default:
 		return m, s, fmt.Errorf("%w: unknown op", errMessage)
 	}
-	if s.lease, err = parseLease(m.Lease); err != nil || m.Op == opRemove {
+	if s.Lease, err = parseLease(m.Lease); err != nil || m.Op == opRemove {
 		return m, s, err
 	}
-	s.key = m.Key
-	if s.key == "" {
+	s.Key = m.Key
+	if s.Key == "" {
 		return m, s, fmt.Errorf("%w: no key", errMessage)
 	}
 	raw, err := hex.DecodeString(m.Secret)
 	if err != nil || len(raw) != len(Secret{}) {
 		return m, s, fmt.Errorf("%w: no secret", errMessage)
 	}
-	s.notice = Secret(raw).Notice()
+	s.Secret = Secret(raw)
+	s.Notice = s.Secret.Notice()
 	return m, s, nil
 }
 

@@ -293,11 +293,11 @@ func TestIdleConnectionsEnd(t *testing.T) {
 func TestSessionsOfAProcessAreBounded(t *testing.T) {
 	t.Parallel()
 	s := &Server{o: ServerOptions{}}
-	w := &watch{s: s, sessions: map[registry.LeaseID]session{}}
+	w := &watch{s: s, sessions: map[registry.LeaseID]Session{}}
 	for n := range maxSessions {
-		w.sessions[registry.LeaseID(n+1)] = session{}
+		w.sessions[registry.LeaseID(n+1)] = Session{}
 	}
-	if reason, err := w.add(session{lease: -1}); reason != RefusedLimit || !errors.Is(err, errTooMany) {
+	if reason, err := w.add(Session{Lease: -1}); reason != RefusedLimit || !errors.Is(err, errTooMany) {
 		t.Errorf("%s, %v", reason, err)
 	}
 }
@@ -308,9 +308,9 @@ func TestDeathDuringTheProof(t *testing.T) {
 	f := newFixture(t)
 	s := f.serve()
 	a, lease := f.registered("a")
-	w := &watch{s: s, p: &process{}, sessions: map[registry.LeaseID]session{}}
+	w := &watch{s: s, p: &process{}, sessions: map[registry.LeaseID]Session{}}
 	w.end()
-	if _, err := w.add(session{lease: lease, key: a.key, notice: a.secret.Notice()}); err != nil {
+	if _, err := w.add(Session{Lease: lease, Key: a.key, Notice: a.secret.Notice()}); err != nil {
 		t.Fatal(err)
 	}
 	f.gone("a")
@@ -450,11 +450,11 @@ func FuzzMessage(f *testing.F) {
 			}
 			switch m.Op {
 			case opAdd:
-				if s.lease == 0 || s.key == "" || len(s.notice) != 64 {
+				if s.Lease == 0 || s.Key == "" || len(s.Notice) != 64 {
 					t.Fatalf("%+v", s)
 				}
 			case opRemove:
-				if s.lease == 0 {
+				if s.Lease == 0 {
 					t.Fatal("no lease")
 				}
 			}

@@ -19,10 +19,10 @@ const (
 
 // record writes the deaths of sessions to the histories of their groups. It runs
 // after the revocations, so a takeover neither waits for it nor depends on it.
-func (s *Server) record(dead []session, noticed time.Time) {
+func (s *Server) record(dead []Session, noticed time.Time) {
 	byGroup := map[string][]string{}
 	for _, a := range dead {
-		at := s.o.Root.Locate(a.key)
+		at := s.o.Root.Locate(a.Key)
 		byGroup[at.Group] = append(byGroup[at.Group], at.Member)
 	}
 	for group, members := range byGroup {

@@ -32,6 +32,9 @@ type childConfig struct {
 	ID                      string // of its consumers, of which each has a number appended
 	Sessions                int
 	Leaderless              bool // its first thread ends, the others go on
+	Parent                  bool // it starts a descendant, and asks to be watched together with that
+
+	attr *syscall.SysProcAttr
 }
 
 func init() {
@@ -78,7 +81,14 @@ func (c childConfig) run() error {
 	defer st.Close()
 	var mu sync.Mutex
 	watched := map[registry.LeaseID]bool{}
-	client := Ask(ClientOptions{ClusterID: c.Cluster, Path: c.Path, Listener: func(e ClientEvent) {
+	var tree *Tree
+	if c.Parent {
+		tree = FindTree()
+		if err := exec.Command("sleep", "1000").Start(); err != nil {
+			return err
+		}
+	}
+	client := Ask(ClientOptions{ClusterID: c.Cluster, Path: c.Path, Tree: tree, Listener: func(e ClientEvent) {
 		mu.Lock()
 		defer mu.Unlock()
 		if was := len(watched); e.Watched {
@@ -156,7 +166,7 @@ func startChild(t testing.TB, cfg childConfig) *child {
 	must(t, err)
 	c := &child{t: t, cmd: exec.Command(os.Args[0]), lines: make(chan string, 16)}
 	c.cmd.Env = append(os.Environ(), childVariable+"="+string(text))
-	c.cmd.Stderr = os.Stderr
+	c.cmd.Stderr, c.cmd.SysProcAttr = os.Stderr, cfg.attr
 	c.in, err = c.cmd.StdinPipe()
 	must(t, err)
 	out, err := c.cmd.StdoutPipe()
