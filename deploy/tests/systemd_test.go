@@ -52,6 +52,47 @@ func TestUnit(t *testing.T) {
 	t.Logf("exposure %s of 10, %s", found[1], found[2])
 }
 
+// unitMachine is a machine on which the unit is installed, and not started.
+type unitMachine struct {
+	*machine
+	t *testing.T
+}
+
+// bootWithUnit gives the daemon its data directory, and further settings as lines of muster.env.
+func bootWithUnit(t *testing.T, subnet, settings string) unitMachine {
+	soakOnly(t, "boots systemd")
+	home := t.TempDir()
+	run(t, toolLimit, "cp", filepath.Join(in.Bin, "muster"), "../systemd/muster.service", "../systemd/muster.sysusers", home)
+	writeFile(t, filepath.Join(home, "muster.env"), "MUSTER_DATA_DIR=/var/lib/muster\n"+settings, 0o644)
+	n := newNetwork(t, netip.MustParsePrefix(subnet))
+	m := unitMachine{n.boot("node1", n.address(11), n.address(11)+" node1\n", home), t}
+	m.up()
+	m.step(`install muster /usr/local/bin; cp muster.service /etc/systemd/system; systemd-sysusers $PWD/muster.sysusers
+mkdir -m 0750 /etc/muster; cp muster.env /etc/muster; systemctl daemon-reload`)
+	return m
+}
+
+// showFunction lets a script print a property of the unit.
+const showFunction = `show() { systemctl show --value -p "$1" muster; }; `
+
+func (m unitMachine) step(commands string) {
+	m.t.Helper()
+	m.exec(m.t, "sh", "-ec", showFunction+commands)
+}
+
+func (m unitMachine) await(condition string) {
+	m.t.Helper()
+	until(m.t, patience, condition, func() bool { return m.command("sh", "-ec", showFunction+condition).Run() == nil }, m.p)
+}
+
+// Operators send SIGHUP to have new certificates read, and the daemon then ends with status 0.
+func TestUnitComesBackAfterSIGHUP(t *testing.T) {
+	m := bootWithUnit(t, "10.90.15.0/24", "")
+	m.step(`systemctl start muster; systemctl kill -s HUP muster`)
+	m.await(`test $(show NRestarts):$(show SubState) = 1:running`)
+	m.step(`systemctl stop muster; test $(show SubState):$(show Result) = dead:success`)
+}
+
 // exec runs a command on the machine to its end; it must succeed.
 func (m *machine) exec(t *testing.T, argv ...string) string {
 	t.Helper()
