@@ -13,7 +13,8 @@ x-node: &node
   build:
     context: ../..
     dockerfile: deploy/container/Containerfile
-  restart: on-failure
+  # An engine that stops ends the daemons with status 0, so on-failure would leave them down.
+  restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -5,6 +5,7 @@ package deploy
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -81,6 +82,26 @@ func TestComposeFile(t *testing.T) {
 	}
 	if len(p.Services) != 3 {
 		t.Errorf("%d services, want 3", len(p.Services))
+	}
+}
+
+// An engine that stops ends its containers with status 0.
+func TestContainersReturnWithTheirEngine(t *testing.T) {
+	for _, overlays := range [][]string{nil, {"secure.yaml"}} {
+		for name, s := range loadCompose(t, overlays...).Services {
+			if s.Restart != types.RestartPolicyUnlessStopped {
+				t.Errorf("%s with %v has the restart policy %q", name, overlays, s.Restart)
+			}
+		}
+	}
+	page, err := os.ReadFile("../../docs/deploy-containers.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(page)) {
+		if strings.HasPrefix(line, "docker run -d") && !strings.Contains(line, "--restart unless-stopped") {
+			t.Errorf("no restart policy in: %s", line)
+		}
 	}
 }
 
