@@ -8,11 +8,21 @@ import (
 )
 
 // Secret proves to the daemon that a registration is the asker's. It is never to be
-// written anywhere. Its method Notice returns the text for the registration's field notice.
-type Secret = vigil.Secret
+// written anywhere; its Notice is for the registration.
+type Secret vigil.Secret
 
 // NewSecret draws a secret. Each registration should have one of its own.
-func NewSecret() Secret { return vigil.NewSecret() }
+func NewSecret() Secret { return Secret(vigil.NewSecret()) }
+
+// Notice is what the field notice of the registration has to say: the SHA-256 of the
+// secret, in hex.
+func (s Secret) Notice() string { return vigil.Secret(s).Notice() }
+
+// String keeps the secret out of logs.
+func (s Secret) String() string { return vigil.Secret(s).String() }
+
+// GoString keeps it out of %#v.
+func (s Secret) GoString() string { return s.String() }
 
 // SocketName is the abstract unix socket of a daemon.
 func SocketName(clusterID string, broker int32) string { return vigil.SocketName(clusterID, broker) }
@@ -63,7 +73,9 @@ func (c *Client) Brokers(ids []int32) { c.c.Brokers(ids) }
 // Add asks for a session to be watched: if this process ends before Remove, its lease
 // is revoked. key is a registration that stands under the lease, with s.Notice() in its
 // field notice.
-func (c *Client) Add(lease registry.LeaseID, key string, s Secret) { c.c.Add(lease, key, s) }
+func (c *Client) Add(lease registry.LeaseID, key string, s Secret) {
+	c.c.Add(lease, key, vigil.Secret(s))
+}
 
 // Remove is to be called before a session ends in order; nothing is lost if not.
 func (c *Client) Remove(lease registry.LeaseID) { c.c.Remove(lease) }

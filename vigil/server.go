@@ -2,6 +2,7 @@ package vigil
 
 import (
 	"log/slog"
+	"time"
 
 	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
@@ -30,40 +31,49 @@ const DefaultMaxConnections = vigil.DefaultMaxConnections
 // Hooks tell what the server does: metrics and tests hang on them. A nil function is
 // not called. They are called on the server's goroutines, so they must be quick and
 // safe for concurrent use.
-//
-// OnRefused hears of a connection or a session that was not taken, or of a connection that was
-// ended. OnDeath hears that the session of a process that has ended is settled.
-type Hooks = vigil.Hooks
+type Hooks struct {
+	// OnRefused: a connection or a session was not taken, or a connection was ended.
+	OnRefused func(RefusalReason)
+	// OnDeath: the session of a process that has ended is settled.
+	OnDeath func(DeathInfo)
+}
 
 // RefusalReason says why something was refused.
-type RefusalReason = vigil.RefusalReason
+type RefusalReason string
 
 const (
-	RefusedLimit   = vigil.RefusedLimit   // there are as many as there may be
-	RefusedPeer    = vigil.RefusedPeer    // the process could not be found, or did not live
-	RefusedMessage = vigil.RefusedMessage // a line was no message, or none came
-	RefusedProof   = vigil.RefusedProof   // the registration is not there, or not the asker's
-	RefusedStore   = vigil.RefusedStore   // the registry did not answer
+	RefusedLimit   RefusalReason = "limit"   // there are as many as there may be
+	RefusedPeer    RefusalReason = "peer"    // the process could not be found, or did not live
+	RefusedMessage RefusalReason = "message" // a line was no message, or none came
+	RefusedProof   RefusalReason = "proof"   // the registration is not there, or not the asker's
+	RefusedStore   RefusalReason = "store"   // the registry did not answer
 )
 
 // RefusalReasons is all of them.
-var RefusalReasons = vigil.RefusalReasons
+var RefusalReasons = []RefusalReason{RefusedLimit, RefusedPeer, RefusedMessage, RefusedProof, RefusedStore}
 
-// DeathInfo is a session whose process has ended. It has the session's Lease and Key, the Result,
-// and in Took the time since the end of the process was noticed.
-type DeathInfo = vigil.DeathInfo
+// DeathInfo is a session whose process has ended.
+type DeathInfo struct {
+	Lease  registry.LeaseID
+	Key    string
+	Result DeathResult
+	Took   time.Duration // since the end of the process was noticed
+}
 
 // DeathResult is what became of the lease.
-type DeathResult = vigil.DeathResult
+type DeathResult string
 
 const (
-	DeathRevoked = vigil.DeathRevoked // the lease was revoked, and its keys are gone
-	DeathOver    = vigil.DeathOver    // there was nothing to revoke, since the registration stood no more
-	DeathFailed  = vigil.DeathFailed  // the registry did not answer or did not allow it, so the lease runs out
+	// DeathRevoked: the lease was revoked, and its keys are gone.
+	DeathRevoked DeathResult = "revoked"
+	// DeathOver: there was nothing to revoke, since the registration stood no more.
+	DeathOver DeathResult = "over"
+	// DeathFailed: the registry did not answer or did not allow it. The lease runs out.
+	DeathFailed DeathResult = "failed"
 )
 
 // DeathResults is all of them.
-var DeathResults = vigil.DeathResults
+var DeathResults = []DeathResult{DeathRevoked, DeathOver, DeathFailed}
 
 // Server watches the processes that ask for it. Use Serve, and Close it.
 type Server struct{ s *vigil.Server }
@@ -72,8 +82,15 @@ type Server struct{ s *vigil.Server }
 // somebody else may have, it goes on. Where the system is not Linux there is nothing
 // to listen on, and a Path is an error.
 func Serve(o ServerOptions) (*Server, error) {
+	var hooks vigil.Hooks
+	if f := o.Hooks.OnRefused; f != nil {
+		hooks.OnRefused = func(r vigil.RefusalReason) { f(RefusalReason(r)) }
+	}
+	if f := o.Hooks.OnDeath; f != nil {
+		hooks.OnDeath = func(i vigil.DeathInfo) { f(DeathInfo{i.Lease, i.Key, DeathResult(i.Result), i.Took}) }
+	}
 	s, err := vigil.Serve(vigil.ServerOptions{Store: o.Store, Root: o.Root, ClusterID: o.ClusterID, Broker: o.Broker, Path: o.Path,
-		MaxConnections: o.MaxConnections, Hooks: o.Hooks, Logger: o.Logger})
+		MaxConnections: o.MaxConnections, Hooks: hooks, Logger: o.Logger})
 	if err != nil {
 		return nil, err
 	}
