@@ -93,6 +93,17 @@ func TestUnitComesBackAfterSIGHUP(t *testing.T) {
 	m.step(`systemctl stop muster; test $(show SubState):$(show Result) = dead:success`)
 }
 
+// threeMembers are the settings of a node whose two neighbours never start.
+const threeMembers = "MUSTER_ETCD_INITIAL_CLUSTER=muster-1=http://127.0.0.1:2380,muster-2=http://127.0.0.1:2480,muster-3=http://127.0.0.1:2580\n"
+
+func TestJournalKnowsWarningsAndErrors(t *testing.T) {
+	m := bootWithUnit(t, "10.90.16.0/24", threeMembers)
+	m.step(`systemctl start --no-block muster`)
+	m.await(`journalctl -u muster -o cat -p warning..warning | grep '^time=.* level=WARN .*most members'`)
+	m.step(`echo MUSTER_LOG_LEVEL=loud >>/etc/muster/muster.env; systemctl restart --no-block muster`)
+	m.await(`journalctl -t muster -o cat -p err | grep '^muster: --log-level'`)
+}
+
 // exec runs a command on the machine to its end; it must succeed.
 func (m *machine) exec(t *testing.T, argv ...string) string {
 	t.Helper()

@@ -14,7 +14,7 @@ type handler struct {
 
 // Handler returns a text handler that writes to q. The records with vitalMessage are dropped last.
 func (q *Queue) Handler(opts *slog.HandlerOptions, vitalMessage string) slog.Handler {
-	return handler{q, vitalMessage, slog.NewTextHandler(q, opts), slog.NewTextHandler(q.Vital(), opts)}
+	return handler{q, vitalMessage, slog.NewTextHandler(recordWriter{q: q}, opts), slog.NewTextHandler(recordWriter{q: q, vital: true}, opts)}
 }
 
 // Of returns the Queue of a logger that has its Handler, or else nil.

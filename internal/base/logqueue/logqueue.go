@@ -2,6 +2,8 @@
 //
 // Lines wait in a buffer of [Size] bytes. When that is full, new lines are dropped, and a line at
 // the place of the gap says how many. Vital lines push out the others, so they are dropped last.
+//
+// If the log is systemd's journal, records and vital lines get their priorities as prefixes.
 package logqueue
 
 import (
@@ -10,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"sync"
 	"time"
 )
@@ -36,7 +39,8 @@ const (
 // A Queue is a writer that passes each Write on as it is, and in order. It never fails, and waits
 // for the log only briefly. It is safe for concurrent use.
 type Queue struct {
-	log io.Writer
+	log     io.Writer
+	journal bool // log is systemd's journal
 
 	pacing    sync.Mutex // is held by the paced writer whose turn it is, and guards blockedAt
 	blockedAt int64      // the value of written at which the log was last found blocked, or -1
@@ -82,7 +86,7 @@ type gap struct {
 }
 
 // New returns a Queue in front of log. It has a goroutine only while lines wait.
-func New(log io.Writer) *Queue { return &Queue{log: log, blockedAt: -1} }
+func New(log io.Writer) *Queue { return &Queue{log: log, journal: isJournal(log), blockedAt: -1} }
 
 // Unwrap returns the log itself.
 func (q *Queue) Unwrap() io.Writer { return q.log }
@@ -90,12 +94,15 @@ func (q *Queue) Unwrap() io.Writer { return q.log }
 // Write queues an ordinary line.
 func (q *Queue) Write(text []byte) (int, error) { return q.write(text, false) }
 
-// Vital returns a writer for the lines that are dropped last.
+// Vital returns a writer for the lines that are dropped last. In the journal, they are errors.
 func (q *Queue) Vital() io.Writer { return vitalWriter{q} }
 
 type vitalWriter struct{ q *Queue }
 
-func (w vitalWriter) Write(text []byte) (int, error) { return w.q.write(text, true) }
+func (w vitalWriter) Write(text []byte) (int, error) {
+	_, err := w.q.write(w.q.withPriority(slog.LevelError, text), true)
+	return len(text), err
+}
 
 // Paced returns a writer for a source that can be faster than any log, such as a child process. While
 // the buffer is full, it waits for a log that still takes lines. So only a blocked log loses any.
@@ -298,9 +305,9 @@ func (q *Queue) reportGap() {
 	if q.midLine {
 		text = []byte("\n")
 	}
-	text = fmt.Appendf(text, "time=%s level=WARN msg=\"log lines were dropped, because the log did not take them\" dropped=%d audit=%d\n",
+	report := fmt.Appendf(nil, "time=%s level=WARN msg=\"log lines were dropped, because the log did not take them\" dropped=%d audit=%d\n",
 		time.Now().Format("2006-01-02T15:04:05.000Z07:00"), told.lines, told.vital)
-	if q.pass(text) {
+	if q.pass(append(text, q.withPriority(slog.LevelWarn, report)...)) {
 		q.midLine = false
 	} else {
 		q.gap.lines += told.lines
