@@ -107,18 +107,21 @@ func startScrapedNodes(t *testing.T, certificates string) (nodes []*process) {
 	return nodes
 }
 
-// dashboardQueries returns those of the variables and the panels, filled in as Grafana does.
-func dashboardQueries(t *testing.T) (queries []string) {
-	var dashboard struct {
-		Templating struct {
-			List []struct{ Type, Query string }
-		}
-		Panels []struct {
-			Type, Title string
-			Targets     []struct{ Expr string }
-			Panels      []any
-		}
+type dashboardPanel struct {
+	Type, Title string
+	Collapsed   bool
+	Targets     []struct{ Expr string }
+	Panels      []dashboardPanel // only a collapsed row contains its panels
+}
+
+type dashboardFile struct {
+	Templating struct {
+		List []struct{ Type, Query string }
 	}
+	Panels []dashboardPanel
+}
+
+func readDashboard(t *testing.T) (dashboard dashboardFile) {
 	data, err := os.ReadFile("../grafana/dashboard.json")
 	if err == nil {
 		err = json.Unmarshal(data, &dashboard)
@@ -126,6 +129,30 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	if err != nil || len(dashboard.Panels) == 0 {
 		t.Fatal("the dashboard has no panels:", err)
 	}
+	return dashboard
+}
+
+// A plain cluster has no cut-over, and most of its groups have no lag.
+func TestDashboardHidesWhatIsIdle(t *testing.T) {
+	for _, p := range readDashboard(t).Panels {
+		if p.Collapsed != (len(p.Panels) > 0) {
+			t.Errorf("Grafana wants the panels of %q inside the row if it is collapsed, and only then", p.Title)
+		}
+		for _, target := range p.Targets {
+			if strings.Contains(target.Expr, "muster_cutover_") {
+				t.Errorf("%q is not in a collapsed row", p.Title)
+			}
+			ranksLag := strings.HasPrefix(target.Expr, "topk(") && strings.Contains(target.Expr, "_lag")
+			if ranksLag && !strings.HasSuffix(target.Expr, " > 0)") {
+				t.Errorf("%q draws the groups without lag", p.Title)
+			}
+		}
+	}
+}
+
+// dashboardQueries returns those of the variables and the panels, filled in as Grafana does.
+func dashboardQueries(t *testing.T) (queries []string) {
+	dashboard := readDashboard(t)
 	fill := strings.NewReplacer("$cluster", "prod", "$group", ".*", "$__rate_interval", "1m").Replace
 	labelValues := regexp.MustCompile(`^label_values\((.*)}, (\w+)\)$`)
 	for _, v := range dashboard.Templating.List {
@@ -133,8 +160,12 @@ func dashboardQueries(t *testing.T) (queries []string) {
 			queries = append(queries, labelValues.ReplaceAllString(fill(v.Query), `$1, $2!=""}`))
 		}
 	}
+	var panels []dashboardPanel
 	for _, p := range dashboard.Panels {
-		if len(p.Panels) > 0 || (p.Type == "row") != (len(p.Targets) == 0) {
+		panels = append(append(panels, p), p.Panels...)
+	}
+	for _, p := range panels {
+		if (p.Type == "row") != (len(p.Targets) == 0) {
 			t.Errorf("the test finds no queries in %q", p.Title)
 		}
 		for _, target := range p.Targets {
