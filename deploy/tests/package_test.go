@@ -128,6 +128,19 @@ func (r debianRoot) checkUpgradeAndRemoval(deb string) {
 	}
 }
 
+// dpkg has deleted the package's own files in /etc/muster when it runs the script.
+func TestPurgeNamesTheKeysThatItLeaves(t *testing.T) {
+	r := debianRoot{t, t.TempDir()}
+	purge := func() string { return run(t, toolLimit, "env", "DPKG_ROOT="+r.dir, "sh", "../release/postrm", "purge") }
+	run(t, toolLimit, "mkdir", "-p", r.path("etc/muster"))
+	if out := purge(); strings.Contains(out, "/etc/muster") {
+		t.Errorf("nothing is left, and the purge says: %s", out)
+	}
+	writeFile(t, r.path("etc/muster/node-key.pem"), "key", 0o640)
+	wantSaid(t, purge(), "node-key.pem", "rm -r /etc/muster")
+	r.wantText("etc/muster/node-key.pem", "key")
+}
+
 // TestPackageUnderSystemd takes a running daemon through the life of its package.
 func TestPackageUnderSystemd(t *testing.T) {
 	soakOnly(t, "builds two packages and boots systemd")
