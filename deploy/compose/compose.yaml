@@ -19,8 +19,6 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 60s
-  ulimits:
-    nofile: 1048576
 
 # Healthy is who is registered; each service says whom to look for.
 x-health: &health

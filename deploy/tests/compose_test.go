@@ -105,6 +105,15 @@ func TestContainersReturnWithTheirEngine(t *testing.T) {
 	}
 }
 
+// An engine refuses to start a container with a ulimit above its own hard limit.
+func TestComposeDemandsNoLimitsOfTheEngine(t *testing.T) {
+	for name, s := range loadCompose(t, "secure.yaml").Services {
+		if len(s.Ulimits) > 0 {
+			t.Errorf("%s has ulimits", name)
+		}
+	}
+}
+
 // services are those of a project, run as Compose would, on a bridge of the same addresses.
 type services struct {
 	net        *network
