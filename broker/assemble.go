@@ -24,6 +24,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/diskspace"
 	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -70,6 +71,7 @@ func (d *Daemon) assemble() {
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	d.assembleAgents()
 	d.assembleShares()
 	d.assembleHolds()
 	d.assembleCutover()
@@ -164,7 +166,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	d.zk.admin = options.Admin
-	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, options)
+	api.Register(srv, apiCluster{d.state, d.producerIDs, topics, d.agents}, options)
 	return srv
 }
 
@@ -173,7 +175,10 @@ type apiCluster struct {
 	*cluster.State
 	*admin.ProducerIDs
 	topics *admin.Service
+	agents *agent.Desk
 }
+
+func (c apiCluster) Agents() *agent.Desk { return c.agents }
 
 func (c apiCluster) CreateTopic(ctx context.Context, name string) error {
 	return c.topics.AutoCreateTopic(ctx, name)

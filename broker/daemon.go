@@ -47,6 +47,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
@@ -78,7 +79,8 @@ type Daemon struct {
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
-	noVigil bool // simulations have no sockets
+	agents  *agent.Desk // nil with noVigil
+	noVigil bool        // simulations have no sockets
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS

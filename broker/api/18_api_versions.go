@@ -19,7 +19,8 @@ import (
 // A request of a version that is too new never gets here: package wire answers it
 // in version 0, because its body cannot be read. The response header has no tagged
 // fields in any version. Clients that have a tagged field of ours in the request get one
-// in the answer, if they may describe the cluster: see packages usage and observed.
+// in the answer, if they may describe the cluster: see packages usage and observed. Agents
+// speak to the daemon in such a field too.
 //
 // Versions:
 //
@@ -40,7 +41,7 @@ func (h *handlers) registerAPIVersions(srv *wire.Server) {
 	srv.Register(int16(kmsg.ApiVersions), apiVersionsMin, apiVersionsMax, h.apiVersions)
 }
 
-func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) apiVersions(conn context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ApiVersionsRequest)
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if err := h.refuseApiVersions(req); err != nil {
@@ -55,6 +56,9 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 	h.addFeatures(resp)
 	if r.BeforeLogin {
 		return wire.Ready(resp)
+	}
+	if answer := h.answerAboutAgents(conn, r, resp); answer != nil {
+		return answer
 	}
 	group, observed := watch.Asked(&req.UnknownTags)
 	wantsOverview := observed || checkup.Asked(&req.UnknownTags) || usage.Asked(&req.UnknownTags)

@@ -113,7 +113,7 @@ func (c *conn) loginWithKey(in io.Reader) error {
 		return err
 	}
 	c.client.Principal = client.Principal
-	c.client.Profile, c.client.Viewer = client.Profile, client.Viewer
+	c.client.Profile, c.client.Viewer, c.client.Agent = client.Profile, client.Viewer, client.Agent
 	return c.admit(valid)
 }
 

@@ -116,6 +116,8 @@ type Client struct {
 	Address   netip.Addr
 	// Profile says that the client has the user's profile, and Viewer that this may only read.
 	Profile, Viewer bool
+	// Agent says that the profile is an agent's, to which no ACL grants anything.
+	Agent bool
 }
 
 // IsViewer reports whether c may only read, whatever the ACLs allow.

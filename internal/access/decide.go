@@ -18,6 +18,9 @@ type Decision struct {
 func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+	if c.Agent {
+		return Decision{Principal: c.Principal}
+	}
 	if c.IsViewer() {
 		return t.decideForViewer(c, op, r)
 	}
@@ -33,6 +36,9 @@ func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 func (t *Table) DecideAny(c Client, op Operation, kind ResourceType) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
+	if c.Agent {
+		return Decision{Principal: c.Principal}
+	}
 	if c.IsViewer() {
 		return t.decideForViewer(c, op, Resource{Type: kind})
 	}

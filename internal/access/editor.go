@@ -115,7 +115,7 @@ func (e *Editor) putUser(key string, u User) (registry.Op, error) {
 	if err := e.Table.checkUser(u); err != nil {
 		return registry.Op{}, err
 	}
-	value, err := registry.Encode(userRecord{recordVersion, u})
+	value, err := registry.Encode(recordOf(u))
 	return registry.Put(key, value, 0), err
 }
 

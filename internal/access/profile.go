@@ -23,6 +23,7 @@ import (
 type Profile struct {
 	ID      string    `json:"id"`
 	Viewer  bool      `json:"viewer,omitempty"`
+	Agent   bool      `json:"agent,omitempty"`
 	Issued  time.Time `json:"issued"`
 	Expires time.Time `json:"expires"` // of the newest certificate
 }
@@ -40,7 +41,7 @@ func (u User) HasProfile(id string) bool { return u.Profile != nil && u.Profile.
 
 // ProfileClient returns c as the holder of the user's profile, which must exist.
 func (u User) ProfileClient(c Client) Client {
-	return Client{Principal: UserPrefix + u.Name, Address: c.Address, Profile: true, Viewer: u.Profile.Viewer}
+	return Client{Principal: UserPrefix + u.Name, Address: c.Address, Profile: true, Viewer: u.Profile.Viewer, Agent: u.Profile.Agent}
 }
 
 // Administers reports whether the user's profile may do everything.
@@ -167,6 +168,9 @@ func CheckSize(op registry.Op, limit int) error {
 // writes, and what Kafka's protocol allows for a group's offsets. A member's keys must end with its session,
 // so that no registration or fencing token outlasts a revocation by more than that.
 func (t *Table) CheckWrite(c Client, op registry.Op) error {
+	if c.Agent {
+		return t.checkAgentWrite(c, op)
+	}
 	at, put := t.root.Locate(op.Key), op.Kind == registry.OpPut
 	tooLarge := CheckSize(op, maxValueBytes(at.Kind))
 	if group, ok := t.groupBelow(committersPath, op.Key); ok && put && c.OwnsLease(op.Lease) {

@@ -11,7 +11,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-const recordVersion = 1
+const (
+	recordVersion = 1
+	// agentVersion is that of a user with an agent's profile. Releases before 0.8 would give such a profile
+	// the rights of its ACLs. They take a user of an unknown version for deleted.
+	agentVersion = 2
+)
 
 // Prefix is the prefix of all records of this package.
 func Prefix(root registry.Root) string { return root.Coordination() + "access/" }
@@ -45,6 +50,14 @@ type userRecord struct {
 	User
 }
 
+// recordOf returns a user as it is stored.
+func recordOf(u User) userRecord {
+	if u.IsAgent() {
+		return userRecord{agentVersion, u}
+	}
+	return userRecord{recordVersion, u}
+}
+
 type aclRecord struct {
 	Version int `json:"version"`
 	ACL
@@ -55,7 +68,11 @@ func decode(value []byte, record any, version *int) error {
 	if json.Unmarshal(value, record) != nil {
 		return errors.New("invalid JSON, or a field with an invalid value")
 	}
-	if *version != recordVersion {
+	want := recordVersion
+	if rec, ok := record.(*userRecord); ok {
+		want = recordOf(rec.User).Version
+	}
+	if *version != want {
 		return fmt.Errorf("unknown version %d", *version)
 	}
 	return nil

@@ -43,7 +43,7 @@ func publicPart(root registry.Root, kv registry.KV) any {
 			return struct {
 				userRecord
 				Credentials map[Mechanism]string `json:"credentials,omitempty"`
-			}{userRecord{recordVersion, User{Super: u.Super, Networks: u.Networks, Profile: u.Profile}}, mechanisms}
+			}{recordOf(User{Super: u.Super, Networks: u.Networks, Profile: u.Profile}), mechanisms}
 		}
 	}
 	return map[string]string{"unreadable": fmt.Sprintf("%d bytes %s", len(kv.Value), hidden)}

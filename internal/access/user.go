@@ -64,6 +64,9 @@ func ValidateUserName(name string) error {
 
 // Validate returns an error if the user cannot be stored.
 func (u User) Validate() error {
+	if u.IsAgent() && (u.Super || u.Profile.Viewer || len(u.Networks)+len(u.Credentials) > 0) {
+		return fmt.Errorf("user %s is for agents, and can have no other rights, no password and no network", u.Name)
+	}
 	if len(u.Networks) > MaxNetworks {
 		return fmt.Errorf("%d networks; the limit is %d", len(u.Networks), MaxNetworks)
 	}

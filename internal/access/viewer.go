@@ -53,7 +53,7 @@ func viewersPart(root registry.Root, kv registry.KV) any {
 			return struct {
 				userRecord
 				Hidden bool `json:"hidden"` // keeps the record out of a backup
-			}{userRecord{recordVersion, u}, true}
+			}{recordOf(u), true}
 		}
 	}
 	return publicPart(root, kv)

@@ -1,14 +1,9 @@
 package vigil
 
 import (
-	"bufio"
+	"cmp"
 	"context"
-	"encoding/hex"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"slices"
 	"sync"
@@ -18,7 +13,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// PathVariable is the environment variable that names the socket file of a daemon
+// PathVariable is the environment variable that names the socket file of a daemon or an agent
 // where ClientOptions.Path is empty.
 const PathVariable = "MUSTER_LOCAL_SOCKET"
 
@@ -35,6 +30,8 @@ type ClientOptions struct {
 	// is not watched any more. It is called on the client's goroutine and must be quick.
 	Listener func(ClientEvent)
 	Logger   *slog.Logger // nil discards
+
+	agentSocket string // for tests, in place of AgentSocket
 }
 
 // ClientEvent tells that the state of a session has changed.
@@ -45,7 +42,7 @@ type ClientEvent struct {
 	Reason  string // why it is not watched
 }
 
-// Client asks a daemon on this host, if there is one, to watch this process. It is
+// Client asks a daemon or an agent on this host, if there is one, to watch this process. It is
 // best effort: no method waits or fails, and where nobody watches, the lease alone
 // decides. It is safe for concurrent use.
 type Client struct {
@@ -54,6 +51,10 @@ type Client struct {
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
 	changed chan struct{} // something below has
+
+	// The client's goroutine owns these.
+	last       string // the socket that has watched last
+	complained bool   // since then
 
 	mu       sync.Mutex
 	brokers  []int32
@@ -144,6 +145,7 @@ func (c *Client) wanted() (sessions map[registry.LeaseID]wish, sockets []string)
 	if c.o.Path != "" {
 		return sessions, []string{c.o.Path}
 	}
+	sockets = []string{cmp.Or(c.o.agentSocket, AgentSocket)} // first, because no other user can take its name
 	for _, id := range c.brokers {
 		sockets = append(sockets, SocketName(c.o.ClusterID, id))
 	}
@@ -151,270 +153,58 @@ func (c *Client) wanted() (sessions map[registry.LeaseID]wish, sockets []string)
 }
 
 func (c *Client) run(ctx context.Context) {
-	last, backoff := "", pause.Backoff{Min: minAskPause, Max: maxAskPause}
+	backoff := pause.Backoff{Min: minAskPause, Max: maxAskPause}
 	for ctx.Err() == nil {
 		if c.hasMoved() {
 			c.log.Warn("this process has been moved to another control group, so only its watchdog and its lease notice its death")
 			return
 		}
-		sessions, sockets := c.wanted()
-		if len(sessions) == 0 || len(sockets) == 0 {
-			select {
-			case <-c.changed:
-			case <-ctx.Done():
-			}
-			continue
-		}
-		if i := slices.Index(sockets, last); i > 0 { // it was the one on this host
-			sockets[0], sockets[i] = sockets[i], sockets[0]
-		}
-		for _, name := range sockets {
-			conn, err := (&net.Dialer{Timeout: dialLimit}).DialContext(ctx, "unix", name)
-			if err != nil {
-				continue // most are on other hosts
-			}
-			last = name
-			k := &asking{c: c, conn: conn, named: map[registry.LeaseID]wish{}, refused: map[registry.LeaseID]time.Time{}, watched: map[registry.LeaseID]bool{}}
-			err = k.run(ctx)
-			if err != nil {
-				c.log.Debug("a daemon on this host does not watch any more", "socket", name, "error", err)
-			}
-			if k.served {
+		var retry <-chan time.Time
+		if sessions, sockets := c.wanted(); len(sessions) > 0 {
+			if c.trySockets(ctx, sockets) {
 				backoff.Reset()
 			}
-			if k.served || err == nil {
-				break
-			}
+			retry = time.After(backoff.Next())
 		}
-		if ctx.Err() != nil {
-			return
-		}
-		timer := time.NewTimer(backoff.Next())
 		select {
 		case <-c.changed:
 			backoff.Reset()
-		case <-timer.C:
+		case <-retry:
 		case <-ctx.Done():
 		}
-		timer.Stop()
 	}
+}
+
+// trySockets stays with the first socket that watches, for as long as it does. It reports whether one has.
+func (c *Client) trySockets(ctx context.Context, sockets []string) (served bool) {
+	if i := slices.Index(sockets, c.last); i > 1 { // it was the daemon on this host
+		sockets[1], sockets[i] = sockets[i], sockets[1]
+	}
+	var complaint error
+	var culprit string
+	for _, name := range sockets {
+		k := &asking{c: c, socket: name, named: map[registry.LeaseID]wish{}, refused: map[registry.LeaseID]time.Time{}, watched: map[registry.LeaseID]bool{}}
+		err := k.run(ctx)
+		if k.served {
+			c.last = name
+		}
+		if err != nil && k.conn != nil { // most sockets are on other hosts
+			c.log.Debug("a daemon or an agent on this host does not watch any more", "socket", name, "error", err)
+		}
+		if k.served || err == nil || ctx.Err() != nil {
+			return k.served
+		}
+		// Somebody has meant this process to be watched if they have named a socket, or run an agent of its cluster.
+		if (c.o.Path != "" || k.broker == AgentBroker) && complaint == nil {
+			complaint, culprit = err, name
+		}
+	}
+	if complaint != nil && !c.complained {
+		c.complained = true
+		c.log.Warn("this process is not watched, so a takeover after its death waits for the session timeout; trying again", "socket", culprit, "error", complaint)
+	}
+	return false
 }
 
 // hasMoved reports whether the control group of the process has ceased to stand for its descendants.
 func (c *Client) hasMoved() bool { return c.o.Tree != nil && c.o.Tree.hasMoved() }
-
-// asking is one connection to a daemon.
-type asking struct {
-	c       *Client
-	conn    net.Conn
-	broker  int32
-	passed  bool                           // it has been given the control group
-	served  bool                           // it has watched something
-	named   map[registry.LeaseID]wish      // what the daemon was asked for and not told to forget
-	refused map[registry.LeaseID]time.Time // of these, until when its refusal is taken for an answer
-	watched map[registry.LeaseID]bool
-}
-
-// run talks with the daemon until the connection ends, with an error, or there is
-// nothing to be watched any more.
-func (k *asking) run(ctx context.Context) (err error) {
-	in := inbox{news: make(chan struct{}, 1)}
-	var reading sync.WaitGroup
-	defer func() {
-		_ = k.conn.Close()
-		reading.Wait()
-		for lease := range k.watched {
-			k.tell(ClientEvent{Lease: lease, Broker: k.broker, Reason: "the connection has ended"})
-		}
-	}()
-	// Before it may be cut short: the later deadline is the one that counts.
-	_ = k.conn.SetReadDeadline(time.Now().Add(greetLimit))
-	stop := context.AfterFunc(ctx, func() { _ = k.conn.SetReadDeadline(time.Now()) })
-	r := bufio.NewReaderSize(k.conn, maxMessage)
-	err = k.greet(r)
-	stop()
-	if err != nil {
-		return err
-	}
-	_ = k.conn.SetReadDeadline(time.Time{})
-	reading.Go(func() { in.read(r) })
-	retry := time.NewTimer(refusedPause)
-	defer retry.Stop()
-	for {
-		sessions, _ := k.c.wanted()
-		if len(sessions) == 0 {
-			clear(k.watched) // taken back, which is nothing to be told
-		}
-		if len(sessions) == 0 || ctx.Err() != nil {
-			return k.write(message{Op: opBye})
-		}
-		if err := k.name(sessions); err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-		case <-k.c.changed:
-		case <-in.news:
-			answers, err := in.take()
-			for _, a := range answers {
-				k.answered(a)
-			}
-			if err != nil {
-				return err
-			}
-		case <-retry.C:
-			if k.c.hasMoved() {
-				return k.write(message{Op: opBye})
-			}
-			retry.Reset(refusedPause)
-			for lease, until := range k.refused {
-				if !time.Now().Before(until) {
-					delete(k.refused, lease)
-					delete(k.named, lease)
-				}
-			}
-		}
-	}
-}
-
-// greet reads who the daemon is.
-func (k *asking) greet(r *bufio.Reader) error {
-	line, err := readLine(r)
-	if err != nil {
-		return fmt.Errorf("read the greeting: %w", err)
-	}
-	var g greeting
-	if err := json.Unmarshal(line, &g); err != nil {
-		return fmt.Errorf("%w: %w", errMessage, err)
-	}
-	if g.Version != protocolVersion || g.Cluster != k.c.o.ClusterID {
-		return errors.New("it belongs to another cluster, or speaks another version")
-	}
-	k.broker = g.Broker
-	return nil
-}
-
-// inbox holds what the daemon has said. It is read whether or not we are about to
-// write, since the daemon does not read on until its answers are taken.
-type inbox struct {
-	news chan struct{}
-
-	mu      sync.Mutex
-	answers []answer
-	err     error // that ended the reading
-}
-
-func (in *inbox) read(r *bufio.Reader) {
-	for ok := true; ok; {
-		var a answer
-		line, err := readLine(r)
-		if err == nil {
-			err = json.Unmarshal(line, &a)
-		}
-		ok = in.put(a, err)
-	}
-}
-
-// put keeps an answer; false if it is the last that is taken.
-func (in *inbox) put(a answer, err error) bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if err == nil && len(in.answers) >= maxSessions {
-		err = fmt.Errorf("%w: more answers than sessions", errMessage)
-	}
-	if err == nil {
-		in.answers = append(in.answers, a)
-	}
-	in.err = err
-	pause.Signal(in.news)
-	return err == nil
-}
-
-func (in *inbox) take() ([]answer, error) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	answers := in.answers
-	in.answers = nil
-	return answers, in.err
-}
-
-// name makes what the daemon was told the same as what is wanted.
-func (k *asking) name(sessions map[registry.LeaseID]wish) error {
-	for lease := range k.named {
-		if _, still := sessions[lease]; still {
-			continue
-		}
-		delete(k.named, lease)
-		delete(k.refused, lease)
-		delete(k.watched, lease)
-		if err := k.write(message{Op: opRemove, Lease: registry.LeaseText(lease)}); err != nil {
-			return err
-		}
-	}
-	for lease, w := range sessions {
-		if k.named[lease] == w {
-			continue
-		}
-		k.named[lease] = w
-		delete(k.refused, lease)
-		err := k.add(lease, w)
-		if errors.Is(err, errMessage) {
-			k.tell(ClientEvent{Lease: lease, Broker: k.broker, Reason: err.Error()})
-			continue // its key is too long, and will not grow shorter
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (k *asking) add(lease registry.LeaseID, w wish) error {
-	m := message{Op: opAdd, Lease: registry.LeaseText(lease), Key: w.key, Secret: hex.EncodeToString(w.secret[:])}
-	tree := k.c.o.Tree
-	if tree != nil {
-		m.Op, m.First = opAddTree, tree.first
-	}
-	if tree == nil || tree.first || k.passed {
-		return k.write(m)
-	}
-	line, err := encodeLine(m)
-	if err != nil {
-		return err
-	}
-	k.passed = true
-	_ = k.conn.SetWriteDeadline(time.Now().Add(writeLimit))
-	return tree.passCgroup(k.conn.(*net.UnixConn), line)
-}
-
-func (k *asking) answered(a answer) {
-	lease, err := parseLease(a.Lease)
-	if _, asked := k.named[lease]; err != nil || !asked {
-		return // it was removed meanwhile
-	}
-	if a.Watched {
-		k.served = true
-		k.watched[lease] = true
-	} else {
-		delete(k.watched, lease)
-		k.refused[lease] = time.Now().Add(refusedPause)
-	}
-	k.tell(ClientEvent{Lease: lease, Watched: a.Watched, Broker: k.broker, Reason: a.Reason})
-}
-
-func (k *asking) tell(e ClientEvent) {
-	k.c.log.Debug("the watch on a session has changed", "lease", registry.LeaseText(e.Lease), "watched", e.Watched, "broker", e.Broker, "reason", e.Reason)
-	if f := k.c.o.Listener; f != nil {
-		f(e)
-	}
-}
-
-func (k *asking) write(m message) error {
-	line, err := encodeLine(m)
-	if err != nil {
-		return err
-	}
-	_ = k.conn.SetWriteDeadline(time.Now().Add(writeLimit))
-	_, err = k.conn.Write(line)
-	return err
-}

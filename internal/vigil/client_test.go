@@ -120,7 +120,7 @@ func TestClientOfAnotherCluster(t *testing.T) {
 	c, _ := f.asks(t, ClientOptions{})
 	a, lease := f.registered("a")
 	c.Add(lease, a.key, a.secret)
-	for _, g := range []greeting{{protocolVersion, "other", 1}, {protocolVersion, "", 1}, {protocolVersion + 1, f.id, 1}} {
+	for _, g := range []greeting{{protocolVersion, "other", 1, ""}, {protocolVersion, "", 1, ""}, {protocolVersion + 1, f.id, 1, ""}} {
 		conn, err := ln.Accept()
 		must(t, err)
 		line, err := encodeLine(g)

@@ -47,6 +47,8 @@ type greeting struct {
 	Version int    `json:"version"`
 	Cluster string `json:"cluster"`
 	Broker  int32  `json:"broker"`
+	// Reason says why an agent does not know its cluster. No member would ask it then, and hear a refusal.
+	Reason string `json:"reason,omitempty"`
 }
 
 // answer is what the daemon says to an add.
@@ -70,6 +72,8 @@ type Session struct {
 
 	// outlived is set once the registration has been seen after the end of its process.
 	outlived bool
+	promise  Promise          // of the Relay, if there is one
+	results  chan<- DeathInfo // of Server.Revoke, if that settles the session
 }
 
 // SocketName is the abstract unix socket of a daemon.

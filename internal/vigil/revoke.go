@@ -3,6 +3,7 @@ package vigil
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -65,10 +66,9 @@ func (s *Server) callContext() (context.Context, context.CancelFunc) {
 	}
 }
 
-// standing returns those sessions whose registration stands as the asker said.
-func (s *Server) standing(list []Session) ([]Session, error) {
-	ctx, cancel := s.callContext()
-	defer cancel()
+// Standing returns those sessions whose registration stands as the asker said.
+// At most registry.MaxTxnOps fit into one call.
+func (s *Server) Standing(ctx context.Context, list []Session) ([]Session, error) {
 	var t registry.Txn
 	for _, a := range list {
 		t.Then = append(t.Then, registry.Get(a.Key))
@@ -86,6 +86,12 @@ func (s *Server) standing(list []Session) ([]Session, error) {
 	return stand, nil
 }
 
+func (s *Server) standing(list []Session) ([]Session, error) {
+	ctx, cancel := s.callContext()
+	defer cancel()
+	return s.Standing(ctx, list)
+}
+
 // proves tells whether a key is the registration of a consumer, under the lease and
 // with the notice of the session. A key of any other kind may hold what its writer
 // was given by somebody else.
@@ -95,6 +101,36 @@ func (s *Server) proves(kv registry.KV, a Session) bool {
 	}
 	rec, err := registry.ParseConsumer(kv)
 	return err == nil && rec.Notice == a.Notice
+}
+
+// Revoke settles sessions whose process an agent has seen end. It returns an error unless all of them
+// are over. The revocations go on after ctx has ended.
+func (s *Server) Revoke(ctx context.Context, list []Session, agent string) error {
+	results := make(chan DeathInfo, len(list))
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].Notice, list[i].results = list[i].Secret.Notice(), results
+	}
+	s.mu.Lock() // Close must not be waiting already
+	closed := s.ctx.Err() != nil
+	if !closed {
+		s.settle(list, "agent", agent)
+	}
+	s.mu.Unlock()
+	if closed {
+		return errors.New("the daemon is stopping")
+	}
+	for range list {
+		select {
+		case i := <-results:
+			if i.Result == DeathFailed {
+				return fmt.Errorf("cannot revoke lease %s", registry.LeaseText(i.Lease))
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("revoke a lease: %w", ctx.Err())
+		}
+	}
+	return nil
 }
 
 // settle revokes the leases of a process that has ended, in a goroutine. who has the log's attributes of that process.
@@ -198,5 +234,8 @@ func (s *Server) settled(a Session, who []any, result DeathResult, noticed time.
 	}
 	if f := s.o.Hooks.OnDeath; f != nil {
 		f(i)
+	}
+	if a.results != nil {
+		a.results <- i
 	}
 }

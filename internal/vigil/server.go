@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -34,6 +35,9 @@ type ServerOptions struct {
 	MaxConnections int
 	Hooks          Hooks
 	Logger         *slog.Logger // nil discards
+	// Relay, if not nil, makes this the server of an agent. Store, Root, ClusterID and Broker are
+	// then unused. There is no abstract socket, and every user may connect to Path.
+	Relay Relay
 
 	// For tests: how a process is found, and times in place of the limits below.
 	peer               func(*net.UnixConn) (*process, error)
@@ -129,14 +133,18 @@ func newServer(o ServerOptions) *Server {
 func Serve(o ServerOptions) (*Server, error) {
 	s := newServer(o)
 	if o.Path != "" {
-		ln, err := listenPath(o.Path)
+		mode := fs.FileMode(0o660)
+		if o.Relay != nil {
+			mode = 0o666
+		}
+		ln, err := listenPath(o.Path, mode)
 		if err != nil {
 			s.cancel()
 			return nil, err
 		}
 		s.listeners = append(s.listeners, ln)
 	}
-	if supported {
+	if supported && o.Relay == nil {
 		name := SocketName(o.ClusterID, o.Broker)
 		ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
 		if err != nil {
@@ -156,7 +164,7 @@ func Serve(o ServerOptions) (*Server, error) {
 // listenPath makes a socket file. One that nobody listens on is replaced: its daemon
 // is gone. The directory is locked meanwhile, so that of two daemons that find such a
 // file the second does not take away what the first has just made.
-func listenPath(path string) (_ *net.UnixListener, err error) {
+func listenPath(path string, mode fs.FileMode) (_ *net.UnixListener, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("listen on the local socket %s: %w", path, err)
@@ -190,7 +198,7 @@ func listenPath(path string) (_ *net.UnixListener, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(path, 0o660); err != nil {
+	if err := os.Chmod(path, mode); err != nil {
 		_ = ln.Close()
 		return nil, err
 	}
@@ -261,6 +269,22 @@ func (s *Server) Connections() int {
 
 // Sessions is how many sessions are watched.
 func (s *Server) Sessions() int { return int(s.sessions.Load()) }
+
+// Leases returns the leases of the watched sessions whose keys have a prefix.
+func (s *Server) Leases(prefix string) (leases []registry.LeaseID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for w := range s.watches {
+		w.mu.Lock()
+		for lease, a := range w.sessions {
+			if strings.HasPrefix(a.Key, prefix) {
+				leases = append(leases, lease)
+			}
+		}
+		w.mu.Unlock()
+	}
+	return leases
+}
 
 // Close stops watching: nothing is revoked any more, except where that has begun, which
 // is waited for. Consumers look for another daemon.

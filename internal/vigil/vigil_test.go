@@ -397,7 +397,7 @@ func TestSocketFile(t *testing.T) {
 		var work sync.WaitGroup
 		for range 8 {
 			work.Go(func() {
-				if ln, err := listenPath(path); err == nil {
+				if ln, err := listenPath(path, 0o660); err == nil {
 					mu.Lock()
 					defer mu.Unlock()
 					got = append(got, ln)

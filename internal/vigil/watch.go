@@ -122,7 +122,7 @@ func (w *watch) refuse(r RefusalReason, err error) {
 func (w *watch) converse() error {
 	// That this can be written shows that the peer had not closed its end when the pidfd
 	// was open already: where it was found by its number, that was still its own.
-	if err := w.write(greeting{Version: protocolVersion, Cluster: w.s.o.ClusterID, Broker: w.s.o.Broker}); err != nil {
+	if err := w.write(w.s.greeting()); err != nil {
 		return errGone
 	}
 	r := bufio.NewReaderSize(w.in, maxMessage)
@@ -189,9 +189,11 @@ func (w *watch) write(m any) error {
 var (
 	errGone    = errors.New("it ended before the greeting")
 	errTooMany = errors.New("too many sessions")
-	errProof   = errors.New("no such registration under that lease with that secret")
 	errStore   = errors.New("the registry does not answer")
 )
+
+// ErrProof refuses a session whose registration does not stand as the asker has said.
+var ErrProof = errors.New("no such registration under that lease with that secret")
 
 // take does what an add or an add-tree asks for.
 func (w *watch) take(m message, a Session) (RefusalReason, error) {
@@ -208,13 +210,16 @@ func (w *watch) add(a Session) (RefusalReason, error) {
 	if w.count() >= maxSessions {
 		return RefusedLimit, errTooMany
 	}
-	stand, err := w.s.standing([]Session{a})
-	switch {
-	case err != nil:
-		w.s.log.Debug("cannot read the registration of a consumer", "key", a.Key, "error", err)
-		return RefusedStore, errStore
-	case len(stand) == 0:
-		return RefusedProof, errProof
+	var err error
+	if relay := w.s.o.Relay; relay != nil {
+		a.promise, err = relay.Take(w.s.ctx, a, w.withdraw)
+	} else {
+		err = w.s.check(a)
+	}
+	if errors.Is(err, ErrProof) {
+		return RefusedProof, err
+	} else if err != nil {
+		return RefusedStore, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -222,7 +227,9 @@ func (w *watch) add(a Session) (RefusalReason, error) {
 		w.settle([]Session{a}) // it has died while we asked
 		return "", nil
 	}
-	if _, there := w.sessions[a.Lease]; !there {
+	if former, there := w.sessions[a.Lease]; there {
+		former.cancel()
+	} else {
 		w.s.sessions.Add(1)
 	}
 	w.sessions[a.Lease] = a
@@ -230,10 +237,24 @@ func (w *watch) add(a Session) (RefusalReason, error) {
 	return "", nil
 }
 
+// check returns nil if the registration of a session stands.
+func (s *Server) check(a Session) error {
+	stand, err := s.standing([]Session{a})
+	switch {
+	case err != nil:
+		s.log.Debug("cannot read the registration of a consumer", "key", a.Key, "error", err)
+		return errStore
+	case len(stand) == 0:
+		return ErrProof
+	}
+	return nil
+}
+
 func (w *watch) remove(lease registry.LeaseID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, there := w.sessions[lease]; there {
+	if a, there := w.sessions[lease]; there {
+		a.cancel()
 		delete(w.sessions, lease)
 		w.s.sessions.Add(-1)
 	}
@@ -245,11 +266,13 @@ func (w *watch) count() int {
 	return len(w.sessions)
 }
 
-// forget drops all sessions, and returns them.
-func (w *watch) forget() []Session {
+// forget drops all sessions.
+func (w *watch) forget() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.drop()
+	for _, a := range w.drop() {
+		a.cancel()
+	}
 }
 
 func (w *watch) drop() []Session {
@@ -272,4 +295,12 @@ func (w *watch) end() {
 	}
 }
 
-func (w *watch) settle(list []Session) { w.s.settle(list, "pid", w.p.pid, "uid", w.p.uid) }
+func (w *watch) settle(list []Session) {
+	if w.s.o.Relay == nil {
+		w.s.settle(list, "pid", w.p.pid, "uid", w.p.uid)
+		return
+	}
+	for _, a := range list {
+		a.promise.Report()
+	}
+}

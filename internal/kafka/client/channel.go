@@ -240,7 +240,7 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, timeout time.Dur
 	res := req.ResponseKind()
 	res.SetVersion(req.GetVersion())
 	r := kbin.Reader{Src: frame[4:]}
-	if res.IsFlexible() {
+	if res.IsFlexible() && res.Key() != kmsg.ApiVersions.Int16() { // whose header never has tags
 		kmsg.SkipTags(&r)
 		if !r.Ok() {
 			return nil, errors.New("an answer whose header is cut short")

@@ -22,6 +22,8 @@ const (
 	TagStatus   = 10013 // ApiVersions, in the response to TagObserved; see package watch
 	TagCheckup  = 10014 // ApiVersions; see package checkup
 	TagDenied   = 10015 // ApiVersions and ListGroups, in the response; see client.SetDenied
+	TagAgent    = 10016 // ApiVersions; see package agent
+	TagWatched  = 10017 // ApiVersions; see package agent
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package behind
@@ -38,6 +40,7 @@ const (
 
 // The client ids by which a daemon recognizes Muster's own clients.
 const (
+	ClientAgent    = "muster-agent"   // an agent's requests to a daemon
 	ClientConsumer = "muster"         // a member's requests to its coordinator
 	ClientDaemon   = "muster-daemon"  // a daemon that forwards a request to the coordinator
 	ClientMigrate  = "muster-migrate" // a migration

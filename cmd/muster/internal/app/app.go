@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/acls"
+	"github.com/muster-io/muster/cmd/muster/internal/commands/agent"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/brokers"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/cluster"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/consume"
@@ -119,6 +120,7 @@ func Root() *cli.Command {
   help COMMAND         COMMAND --help`,
 		Subcommands: []*cli.Command{
 			server.Command(),
+			agent.Command(),
 			status.Command(),
 			server.RecoverCommand(),
 			demo.Command(),

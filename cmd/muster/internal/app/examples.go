@@ -35,6 +35,12 @@ muster server --kafka kafka1:9092 --zookeeper-listen 127.0.0.1:2181 \
 muster server --broker-id 2 --listen 10.0.0.2:9092 \
   --listen-allow 10.0.0.0/24 --etcd-external http://etcd1:2379`,
 
+	"muster agent": `
+# On a further host of a secure cluster
+muster agent --profile agents.profile
+# With a socket of your own; give members the same variable
+MUSTER_LOCAL_SOCKET=/tmp/agent.sock muster agent`,
+
 	"muster status": `
 # Check the cluster on this host
 muster status
@@ -262,12 +268,17 @@ muster cluster add node4 --dir prod
 muster cluster add 10.0.0.7 --replace 10.0.0.3 --dir prod`,
 
 	"muster cluster renew":   `muster cluster renew --dir prod`,
+	"muster cluster agents":  `muster cluster agents`,
 	"muster cluster members": `muster cluster members`,
 	"muster cluster remove":  `muster cluster remove node3`,
 
 	"muster cluster rotate-ca": `muster cluster rotate-ca --dir prod`,
 
-	"muster profiles create": `muster profiles create crawler --dir prod`,
+	"muster profiles create": `
+# For a worker, which gets its rights from ACLs
+muster profiles create crawler --dir prod
+# One file for the agents of all hosts
+muster profiles create agents --agent --dir prod`,
 	"muster profiles list":   `muster profiles list`,
 	"muster profiles renew":  `muster profiles renew crawler --dir prod`,
 	"muster profiles revoke": `muster profiles revoke crawler`,

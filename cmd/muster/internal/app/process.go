@@ -50,7 +50,7 @@ func catchSignals() context.Context {
 // until a signal comes. A command that keeps running waits only briefly, so that its supervisor
 // sees it end.
 func flushStderr(ctx context.Context, c *cli.Command, stderr *logqueue.Queue) {
-	if !slices.Contains([]string{"server", "run", run.WatchdogCommandName, "consume", "produce", "watch"}, c.Name) {
+	if !slices.Contains([]string{"server", "agent", "run", run.WatchdogCommandName, "consume", "produce", "watch"}, c.Name) {
 		stderr.Wait(ctx)
 	}
 	stderr.Flush()

@@ -95,7 +95,7 @@ func (cl *Client) RootIsEmpty(ctx context.Context) (bool, error) {
 // runsLong reports whether the command is one that people start along with the daemons.
 func runsLong(c *cli.Context) bool {
 	waits := c.IsSet("wait") && c.Command.Name != "status" // which connects anew for each check
-	return waits || slices.Contains([]string{"consume", "produce", "run", "watch"}, c.Command.Name)
+	return waits || slices.Contains([]string{"agent", "consume", "produce", "run", "watch"}, c.Command.Name)
 }
 
 // WithStore is WithClient for a command that needs no cluster at the root.

@@ -50,12 +50,9 @@ func (p Probes) readiness(s membership.Standing) []monitor.Check {
 	return []monitor.Check{registration, work}
 }
 
-// Pages serves the metrics and probes of m.
-func Pages(log *slog.Logger, m Standing, probes Probes, metrics ...prometheus.Collector) http.Handler {
+// EndpointOf returns the metrics and probes of m.
+func EndpointOf(m Standing, probes Probes, metrics ...prometheus.Collector) Endpoint {
 	limit := probes.Limit
-	r := prometheus.NewRegistry()
-	guard := contain.New(r, log)
-	guard.Registerer(r).MustRegister(append(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
 	ask := func(ctx context.Context) (membership.Standing, monitor.Check) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -65,18 +62,35 @@ func Pages(log *slog.Logger, m Standing, probes Probes, metrics ...prometheus.Co
 		}
 		return s, monitor.Check{Name: "loop", OK: true, Reason: "responds"}
 	}
+	return Endpoint{Title: "muster member " + m.ID(), Metrics: metrics,
+		Healthy: func(ctx context.Context) []monitor.Check {
+			_, loop := ask(ctx)
+			return []monitor.Check{loop}
+		},
+		Ready: func(ctx context.Context) []monitor.Check {
+			s, loop := ask(ctx)
+			return append([]monitor.Check{loop}, probes.readiness(s)...)
+		}}
+}
+
+// An Endpoint is what a member or an agent serves at --http.
+type Endpoint struct {
+	Title          string
+	Healthy, Ready func(context.Context) []monitor.Check
+	Metrics        []prometheus.Collector
+}
+
+// Pages serves the metrics and probes.
+func (e Endpoint) Pages(log *slog.Logger) http.Handler {
+	r := prometheus.NewRegistry()
+	guard := contain.New(r, log)
+	guard.Registerer(r).MustRegister(append(e.Metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", monitor.Metrics(r, log))
-	mux.Handle("GET /healthz", monitor.Probe("healthy", func(ctx context.Context) []monitor.Check {
-		_, loop := ask(ctx)
-		return []monitor.Check{loop}
-	}))
-	mux.Handle("GET /readyz", monitor.Probe("ready", func(ctx context.Context) []monitor.Check {
-		s, loop := ask(ctx)
-		return append([]monitor.Check{loop}, probes.readiness(s)...)
-	}))
+	mux.Handle("GET /healthz", monitor.Probe("healthy", e.Healthy))
+	mux.Handle("GET /readyz", monitor.Probe("ready", e.Ready))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, "muster member "+m.ID()+": /metrics /healthz /readyz\n")
+		_, _ = io.WriteString(w, e.Title+": /metrics /healthz /readyz\n")
 	})
 	return guard.Handler(mux)
 }

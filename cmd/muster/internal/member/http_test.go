@@ -43,7 +43,7 @@ func TestProbesOfAMember(t *testing.T) {
 		{fakeMember{stands: membership.Standing{Registered: true, Owned: 3, Failing: 3}}, 200, 200, "healthy\n", "ok     registration"},
 		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not responded", "not ready: loop: has not responded"},
 	} {
-		s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &c.member, Probes{Limit: time.Millisecond}, membership.NewMetrics()))
+		s := httptest.NewServer(EndpointOf(&c.member, Probes{Limit: time.Millisecond}, membership.NewMetrics()).Pages(slog.New(slog.DiscardHandler)))
 		if status, body := readPage(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {
 			t.Errorf("%+v: %d %s", c.member, status, body)
 		}
@@ -57,7 +57,7 @@ func TestProbesOfAMember(t *testing.T) {
 func TestMemberWhoseWorkAllFailsIsNotReady(t *testing.T) {
 	for _, c := range []struct{ owned, failing, status int }{{0, 0, 200}, {3, 0, 200}, {3, 2, 200}, {3, 3, 503}, {1, 1, 503}} {
 		m := &fakeMember{stands: membership.Standing{Registered: true, Owned: c.owned, Failing: c.failing}}
-		s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), m, Probes{Limit: time.Minute, NeedsWork: true}))
+		s := httptest.NewServer(EndpointOf(m, Probes{Limit: time.Minute, NeedsWork: true}).Pages(slog.New(slog.DiscardHandler)))
 		if status, body := readPage(t, s.URL+"/readyz"); status != c.status {
 			t.Errorf("%+v: %d %s", c, status, body)
 		}
@@ -73,7 +73,7 @@ type panickingMember struct{ fakeMember }
 func (*panickingMember) Standing(context.Context) (membership.Standing, error) { panic(contain.Drill) }
 
 func TestMemberCountsAPanicOfItsEndpoint(t *testing.T) {
-	s := httptest.NewServer(Pages(slog.New(slog.DiscardHandler), &panickingMember{}, Probes{Limit: time.Minute}, membership.NewMetrics()))
+	s := httptest.NewServer(EndpointOf(&panickingMember{}, Probes{Limit: time.Minute}, membership.NewMetrics()).Pages(slog.New(slog.DiscardHandler)))
 	defer s.Close()
 	readPage(t, s.URL+"/readyz")
 	if _, body := readPage(t, s.URL+"/metrics"); !strings.Contains(body, `muster_panics_total{part="http"} 1`) {

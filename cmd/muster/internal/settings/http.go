@@ -32,6 +32,11 @@ const UnreadyFlag = "unready-when-failing"
 
 // ServeMember serves health and metrics of a member, if --http asks for it, until stop.
 func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ...prometheus.Collector) (stop func(), err error) {
+	return ServeEndpoint(c, log, member.EndpointOf(m, member.Probes{Limit: member.StandingLimit, NeedsWork: c.Bool(UnreadyFlag)}, metrics...))
+}
+
+// ServeEndpoint is ServeMember for any Endpoint.
+func ServeEndpoint(c *cli.Context, log *slog.Logger, e member.Endpoint) (stop func(), err error) {
 	text := c.String("http")
 	if text == "" {
 		return func() {}, nil
@@ -45,6 +50,6 @@ func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ..
 		return nil, err
 	}
 	stderr, _ := c.App.ErrWriter.(*logqueue.Queue)
-	metrics = append(metrics, monitor.DroppedLines(stderr.Dropped))
-	return monitor.Serve(ln, member.Pages(log, m, member.Probes{Limit: member.StandingLimit, NeedsWork: c.Bool(UnreadyFlag)}, metrics...), log), nil
+	e.Metrics = append(e.Metrics, monitor.DroppedLines(stderr.Dropped))
+	return monitor.Serve(ln, e.Pages(log), log), nil
 }

@@ -137,6 +137,8 @@ func noticeSurprises(c *cli.Context, cl *accessclient.Client, f aclFilter) {
 		cl.NoticeUnknownUser(c, principal)
 		if u, _ := cl.Table.User(accessclient.UserName(principal)); u.Super {
 			output.Notice(c, "%s is a super user, to whom no ACL applies", u.Name)
+		} else if u.IsAgent() {
+			output.Notice(c, "%s is the user of agents, to whom no ACL applies", u.Name)
 		}
 	}
 	for _, r := range f.resources {

@@ -31,6 +31,7 @@ const (
 	reasonACL        = "acl"
 	reasonNoACL      = "no-acl"
 	reasonViewer     = "viewer"
+	reasonAgent      = "agent"
 	reasonSuper      = "super-user"
 	reasonUnreadable = "unreadable-acl"
 )
@@ -126,6 +127,9 @@ func judgeRequest(cl *accessclient.Client, who access.Client, op access.Operatio
 		v.Reason, v.ACL = reasonUnreadable, &cl.FactsOfACLs(access.Entry{Key: first.Key})[0]
 	case d.ACL != nil:
 		v.Reason, v.ACL = reasonACL, &cl.FactsOfACLs(*d.ACL)[0]
+	case who.Agent:
+		v.Reason = reasonAgent
+		return v
 	case who.IsViewer():
 		v.Reason = reasonViewer
 	}
@@ -151,6 +155,8 @@ func (v aclVerdict) print(w io.Writer) {
 	switch {
 	case v.Reason == reasonViewer:
 		output.Say(w, "reason: a viewer changes nothing, and reads each topic that no ACL denies")
+	case v.Reason == reasonAgent:
+		output.Say(w, "reason: an agent only reports deaths, whatever the ACLs allow")
 	case v.Reason == reasonSuper:
 		output.Say(w, "reason: it is a super user")
 	case v.Reason == reasonNoACL && len(v.Exceptions) > 0:

@@ -29,6 +29,7 @@ func ProfilesCommand() *cli.Command {
 				Name: "create", Usage: "write DIR/NAME.profile, whose rights are the ACLs of user NAME", ArgsUsage: "NAME",
 				Flags: connect.Flags(clusterDirFlags(
 					&cli.BoolFlag{Name: "viewer", Usage: "let it read everything, and change nothing"},
+					&cli.BoolFlag{Name: "agent", Usage: "make it the login of muster agent, for any number of hosts; NAME must be a new user"},
 					&cli.BoolFlag{Name: "super", Usage: "make the user a super user"})...),
 				Action: func(c *cli.Context) error { return issueProfile(c, addProfile) },
 			},
@@ -38,23 +39,26 @@ func ProfilesCommand() *cli.Command {
 				Flags:  connect.Flags(clusterDirFlags()...),
 				Action: func(c *cli.Context) error { return issueProfile(c, requireProfile) },
 			},
-			{Name: "revoke", Usage: "refuse all copies of a profile; keep its user and ACLs", ArgsUsage: "NAME", Flags: connect.Flags(dir), Action: revokeProfile},
+			{Name: "revoke", Usage: "refuse all copies of a profile; keep its ACLs, and its user unless that is for agents", ArgsUsage: "NAME", Flags: connect.Flags(dir), Action: revokeProfile},
 		},
 	}
 }
 
 type profileFacts struct {
 	Name    string    `json:"name"`
-	Rights  string    `json:"rights"` // acls, viewer or super
+	Rights  string    `json:"rights"` // acls, viewer, agent or super
 	Expires time.Time `json:"expires"`
 	File    string    `json:"file,omitempty"` // that the command has written
 }
 
 func factsOfProfile(u access.User) profileFacts {
 	f := profileFacts{Name: u.Name, Rights: "acls", Expires: u.Profile.Expires}
-	if u.Profile.Viewer {
+	switch {
+	case u.Profile.Viewer:
 		f.Rights = "viewer"
-	} else if u.Super {
+	case u.Profile.Agent:
+		f.Rights = "agent"
+	case u.Super:
 		f.Rights = "super"
 	}
 	return f
@@ -71,19 +75,21 @@ func profileArgument(c *cli.Context) (string, error) {
 	return name, nil
 }
 
-func addProfile(c *cli.Context, u *access.User) error {
+func addProfile(c *cli.Context, u *access.User, exists bool) error {
 	switch {
 	case u.Profile != nil:
 		return fmt.Errorf("user %s already has a profile: renew it, or revoke it first", u.Name)
+	case exists && c.Bool("agent"):
+		return fmt.Errorf("user %s exists, and agents need a user of their own: choose another name", u.Name)
 	case u.Super && !c.Bool("super") && !c.Bool("viewer"):
 		return fmt.Errorf("%s is a super user: add --super, or first run: muster users alter %[1]s --no-super", u.Name)
 	}
 	u.Super = u.Super || c.Bool("super")
-	u.Profile = &access.Profile{ID: rand.Text(), Viewer: c.Bool("viewer")}
+	u.Profile = &access.Profile{ID: rand.Text(), Viewer: c.Bool("viewer"), Agent: c.Bool("agent")}
 	return nil
 }
 
-func requireProfile(_ *cli.Context, u *access.User) error {
+func requireProfile(_ *cli.Context, u *access.User, _ bool) error {
 	if u.Profile == nil {
 		return fmt.Errorf("no profile %s; see: muster profiles list", u.Name)
 	}
@@ -91,13 +97,16 @@ func requireProfile(_ *cli.Context, u *access.User) error {
 }
 
 // issueProfile writes the file before the record, so that no profile is listed that nobody has.
-func issueProfile(c *cli.Context, prepare func(*cli.Context, *access.User) error) error {
+func issueProfile(c *cli.Context, prepare func(c *cli.Context, u *access.User, exists bool) error) error {
 	name, err := profileArgument(c)
 	if err := cmp.Or(err, output.Check(c)); err != nil {
 		return err
 	}
 	if c.Bool("viewer") && c.Bool("super") {
 		return cmdline.WrongUse("want --viewer or --super, not both")
+	}
+	if c.Bool("agent") && (c.Bool("viewer") || c.Bool("super")) {
+		return cmdline.WrongUse("--agent goes with neither --viewer nor --super")
 	}
 	d, err := openClusterDir(c)
 	if err != nil {
@@ -108,8 +117,8 @@ func issueProfile(c *cli.Context, prepare func(*cli.Context, *access.User) error
 			return err
 		}
 		var f profileFacts
-		err := cl.ChangeUser(ctx, name, func(u *access.User, _ bool) (bool, error) {
-			if err := prepare(c, u); err != nil {
+		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
+			if err := prepare(c, u, exists); err != nil {
 				return false, err
 			}
 			u.Profile.Issued = time.Now().UTC().Truncate(time.Second)
@@ -156,13 +165,14 @@ func revokeProfile(c *cli.Context) error {
 	}
 	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
 		var f profileFacts
-		err := cl.ChangeUser(ctx, name, func(u *access.User, _ bool) (bool, error) {
-			if err := requireProfile(c, u); err != nil {
+		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
+			if err := requireProfile(c, u, exists); err != nil {
 				return false, err
 			}
 			f = factsOfProfile(*u)
+			keepUser := !u.IsAgent() // which has nothing else, and would block its name
 			u.Profile = nil
-			return true, nil
+			return keepUser, nil
 		})
 		if err != nil {
 			return err

@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/internal/agent"
+	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/vigil"
+)
+
+// health answers the probes and systemd.
+type health struct{ a *agent.Agent }
+
+// Healthy does not depend on the cluster, since a restart would not bring that back.
+func (h health) Healthy() (bool, []monitor.Check) {
+	_ = h.a.Problem() // it returns unless the agent is stuck
+	return true, []monitor.Check{{Name: "loop", OK: true, Reason: "responds"}}
+}
+
+func (h health) Ready() (bool, []monitor.Check) {
+	if err := h.a.Problem(); err != nil {
+		return false, []monitor.Check{{Name: "daemon", Reason: err.Error()}}
+	}
+	return true, []monitor.Check{{Name: "daemon", OK: true, Reason: "takes reports"}}
+}
+
+func (h health) endpoint(m metrics) member.Endpoint {
+	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_agent_ready", Help: "1 while a daemon takes the agent's reports, else 0."}, func() float64 {
+		if h.a.Problem() != nil {
+			return 0
+		}
+		return 1
+	})
+	sessions := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_agent_sessions", Help: "Sessions of the processes that the agent watches."},
+		func() float64 { return float64(h.a.Sessions()) })
+	return member.Endpoint{Title: "muster agent", Metrics: []prometheus.Collector{ready, sessions, m.reports, m.refusals},
+		Healthy: func(context.Context) []monitor.Check { _, checks := h.Healthy(); return checks },
+		Ready:   func(context.Context) []monitor.Check { _, checks := h.Ready(); return checks }}
+}
+
+type metrics struct{ reports, refusals *prometheus.CounterVec }
+
+const settled, failed = "settled", "failed"
+
+func newMetrics() metrics {
+	m := metrics{
+		reports: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_agent_reports_total",
+			Help: "Sessions whose process exited without closing them, by whether a daemon has ended them."}, []string{"result"}),
+		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_agent_refusals_total",
+			Help: "Refused requests to watch a process or session, by reason."}, []string{"reason"}),
+	}
+	m.reports.WithLabelValues(settled)
+	m.reports.WithLabelValues(failed)
+	for _, reason := range vigil.RefusalReasons {
+		m.refusals.WithLabelValues(string(reason))
+	}
+	return m
+}
+
+func (m metrics) countRefusal(r vigil.RefusalReason) { m.refusals.WithLabelValues(string(r)).Inc() }
+
+func (m metrics) countReport(ok bool) {
+	if ok {
+		m.reports.WithLabelValues(settled).Inc()
+	} else {
+		m.reports.WithLabelValues(failed).Inc()
+	}
+}
