@@ -38,6 +38,7 @@ func Command() *cli.Command {
 			clusterRenewCommand(),
 			rotateCommand(),
 			{Name: "members", Usage: "list the members of etcd, and whether this command reaches them", Flags: connect.Flags(), Action: listMembers},
+			{Name: "agents", Usage: "list the agents, and how many members each watches", Flags: connect.Flags(), Action: listAgents},
 			{Name: "remove", Usage: "remove a member of etcd that is lost or retired, unless the quorum needs it", ArgsUsage: "NAME|HOST|ID",
 				Flags: append([]cli.Flag{dir}, profile.RegistryFlags(profile.DefaultEndpoint)...), Action: removeMember},
 		},

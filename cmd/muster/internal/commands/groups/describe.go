@@ -27,9 +27,11 @@ import (
 type describedGroup struct {
 	*groups.Description
 	lagFacts
-	Idle []string `json:"idle_but_for_sticky,omitempty"`
+	Members []describedMember `json:"members"` // hides those of the Description
+	Idle    []string          `json:"idle_but_for_sticky,omitempty"`
 
-	facts *groups.Facts
+	facts   *groups.Facts
+	watched map[string]string
 }
 
 func describeGroups(c *cli.Context) error {
@@ -50,7 +52,7 @@ func describeGroups(c *cli.Context) error {
 					return describeGroup(ctx, c, cl, name, topic, ends)
 				},
 				Print: func(w io.Writer, g *describedGroup) {
-					printGroup(w, g.facts, profile.Commands(c), output.IsBrief(c), time.Now())
+					printGroup(w, g.facts, g.watched, profile.Commands(c), output.IsBrief(c), time.Now())
 				},
 			}.Run(ctx, c, names)
 		})
@@ -84,10 +86,11 @@ func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name
 		printWaiting(c.App.ErrWriter, d.Waiting)
 		printPlacements(c.App.ErrWriter, d.Placements, time.Now())
 	}
-	return &describedGroup{d, newLagFacts(f), d.IdleButForSticky, f}, nil
+	watched := askWatched(ctx, cl, d)
+	return &describedGroup{d, newLagFacts(f), describeMembers(d.Members, watched), d.IdleButForSticky, f, watched}, nil
 }
 
-func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {
+func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, commands advice.Commands, brief bool, now time.Time) {
 	d := f.Description
 	if d.Share != nil {
 		printShareGroup(w, f, commands, now)
@@ -118,7 +121,7 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 		if d.Consumer != nil {
 			printConsumerMembers(w, d.Members, now)
 		} else {
-			printMembers(w, d, now)
+			printMembers(w, d, watched, now)
 		}
 	}
 	fmt.Fprintln(w)
@@ -177,7 +180,7 @@ func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bo
 	}
 }
 
-func printMembers(w io.Writer, d *groups.Description, now time.Time) {
+func printMembers(w io.Writer, d *groups.Description, watched map[string]string, now time.Time) {
 	heads := []any{"MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE"}
 	if d.Kind == groups.KindMixed {
 		heads[2] = "KIND" // its members have no choice of strategy
@@ -196,6 +199,9 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 	if states {
 		heads = append(heads, "STATE")
 	}
+	if len(watched) > 0 {
+		heads = append(heads, "WATCHED")
+	}
 	output.Row(w, heads...)
 	for _, m := range d.Members {
 		cells := []any{output.Cell(m.ID), subscriptionText(m), output.Cell(strings.Join(m.Strategy, ",")), output.Age(m.Since, now), m.Owns, output.Or(m.Due, "-"),
@@ -209,6 +215,9 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 		}
 		if states {
 			cells = append(cells, memberState(m))
+		}
+		if len(watched) > 0 {
+			cells = append(cells, cmp.Or(watched[m.ID], "-"))
 		}
 		output.Row(w, cells...)
 	}

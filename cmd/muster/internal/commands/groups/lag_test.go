@@ -35,7 +35,7 @@ func TestLagInTime(t *testing.T) {
 	list := func(w io.Writer) {
 		printGroupList(w, []listedGroup{{Group: "g", Overview: &groups.Overview{}, facts: f}}, false, true, now)
 	}
-	describe := func(w io.Writer) { printGroup(w, f, advice.Commands{}, false, now) }
+	describe := func(w io.Writer) { printGroup(w, f, nil, advice.Commands{}, false, now) }
 	wantPrinted(t, list, `TREND +LAG-TIME$`, ` 13 +- +unknown$`)
 	wantPrinted(t, describe, `^lag 13$`, `^t +0 .* unknown$`)
 
@@ -54,7 +54,7 @@ func TestDescribeMarksEachFailingPartition(t *testing.T) {
 	for number := range int32(12) {
 		d.Partitions = append(d.Partitions, groups.Row{Topic: "sh", Partition: number, Standing: groups.StandingRight, Failing: number%2 == 1})
 	}
-	wantPrinted(t, func(w io.Writer) { printGroup(w, d.Facts(), advice.Commands{}, false, time.Now()) },
+	wantPrinted(t, func(w io.Writer) { printGroup(w, d.Facts(), nil, advice.Commands{}, false, time.Now()) },
 		`^failing: sh:1,3,5,7,9,11$`, `DUE +FAILING$`, `^sh +10 .* no$`, `^sh +11 .* yes$`)
 }
 
@@ -64,7 +64,7 @@ func TestDescribeTellsOfLostRecords(t *testing.T) {
 	f.Troubles = []groups.Trouble{{Kind: groups.TroubleRecordsLost, What: "may have lost records", Why: "why"}}
 	f.Overtaken = map[string][]int32{"t": {1}}
 	f.Loss = &groups.Loss{Group: "g", Ranges: []groups.LostRange{{Topic: "t", From: 10, To: 200}}}
-	wantPrinted(t, func(w io.Writer) { printGroup(w, f, advice.Commands{}, false, time.Now()) },
+	wantPrinted(t, func(w io.Writer) { printGroup(w, f, nil, advice.Commands{}, false, time.Now()) },
 		`^offset before the log's start: t:1$`, `^group g may have lost records, for `,
 		`^to read the remaining records: muster offsets reset .*--topic t:1 --to-earliest --execute`,
 		`^notice: group g may have lost records, at .* from 10 to 200 in t:0\n.*: muster offsets reset .*--topic t:0 `)

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -44,6 +45,7 @@ type clusterReport struct {
 	*inspect.Report
 	groups.Status
 	Cluster *string `json:"cluster"` // its name; null without a profile
+	Agents  *int    `json:"agents"`  // that have a key; null if unknown
 }
 
 func showStatus(c *cli.Context) error {
@@ -69,7 +71,7 @@ func check(c *cli.Context, only []inspect.Code, show showFunc) error {
 	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
 		return err
 	}
-	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c)}
+	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil}
 	return errors.Join(show(c, r, func(w io.Writer) {
 		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 		printCode(w, r.Troubles[0])
@@ -122,11 +124,12 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 	if n := len(status.Troubles); n > 0 {
 		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
-	err = show(c, clusterReport{report, status, profile.ClusterName(c)}, func(w io.Writer) {
+	agents := countAgents(ctx, cl)
+	err = show(c, clusterReport{report, status, profile.ClusterName(c), agents}, func(w io.Writer) {
 		unshown := status
 		unshown.Troubles = status.Troubles[len(shown):]
 		printTroubles(w, c, unshown)
-		printStatus(w, c, status, report)
+		printStatus(w, c, status, report, agents)
 	})
 	if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
 		output.Notice(c, "%s", text)
@@ -194,7 +197,7 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", t.Kind) }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report) {
+func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report, agents *int) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
@@ -206,7 +209,7 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 	if !r.Healthy {
 		word = "not healthy"
 	}
-	daemons := daemonsText(s.Daemons)
+	daemons := daemonsText(s.Daemons) + agentsText(agents)
 	if cluster := profile.ClusterName(c); cluster != nil {
 		daemons = "cluster " + *cluster + "; " + daemons
 	}
@@ -264,6 +267,27 @@ func daemonsText(list []groups.Daemon) string {
 		return safetext.Count(up, "daemon") + " up"
 	}
 	return fmt.Sprintf("%d of %s up", up, safetext.Count(len(list), "daemon"))
+}
+
+// countAgents returns nil if the number is unknown. No number is a problem, because hosts come and go.
+func countAgents(ctx context.Context, cl *connect.Client) *int {
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	n, err := agent.Count(ctx, cl.Store, cl.Root)
+	if err != nil {
+		return nil
+	}
+	return &n
+}
+
+func agentsText(n *int) string {
+	switch {
+	case n == nil:
+		return ", agents unknown"
+	case *n == 0:
+		return ""
+	}
+	return ", " + safetext.Count(*n, "agent")
 }
 
 func groupsText(s groups.Status) string {
