@@ -9,11 +9,13 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -140,6 +142,8 @@ const (
 	// startLimit bounds each step of a start that calls the registry. The wait for an
 	// embedded etcd's quorum has no limit, because the other members may start much later.
 	startLimit = 2 * time.Minute
+	// quorumSaid is how often Config.Waiting hears of that wait.
+	quorumSaid = 5 * time.Second
 	// drainLimit is how long a stop waits for requests in progress.
 	drainLimit = 5 * time.Second
 	// dismissLimit is how long a stop with --kafka waits for old producers before that. Kafka
@@ -149,6 +153,7 @@ const (
 
 // Start brings a daemon up; when it returns, clients can connect. Every error
 // says what to do about it. While etcd has an alarm, Start waits until that or ctx ends.
+// It waits for the quorum of an embedded etcd likewise, and tells Config.Waiting of both waits.
 // It also waits up to a minute for the other members of an embedded etcd to reach this one.
 // Listen and the addresses of the embedded etcd have the defaults of their flags.
 func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
@@ -320,13 +325,38 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	return nil
 }
 
-// startEtcdWithHooks keeps the directory of one cluster from joining the etcd of another.
+// startEtcdWithHooks keeps the directory of one cluster from joining the etcd of another. It also
+// reports the wait for the other members, so that a supervisor does not end a start that only they delay.
 func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
 	hooks := etcdstart.Hooks{ClusterKey: d.cfg.Root.ClusterID()}
 	if d.dir.ClusterID() != "" {
 		hooks.CheckCluster = d.dir.CheckCluster
 	}
+	hasOthers := strings.Contains(d.cfg.EtcdInitialCluster, ",")
+	if hasOthers && d.cfg.Waiting != nil {
+		var stop func()
+		hooks.WaitsToJoin, stop = d.reportQuorumWait(ctx)
+		defer stop()
+	}
 	return d.startEtcd(etcdstart.With(ctx, hooks))
+}
+
+// reportQuorumWait calls Config.Waiting until stop. setReason replaces the usual reason, unless it gets "".
+func (d *Daemon) reportQuorumWait(ctx context.Context) (setReason func(string), stop func()) {
+	const usual = "etcd is starting, and needs most members of its cluster: start them, and see that they reach each other"
+	var reason atomic.Value
+	reason.Store("")
+	ctx, cancel := context.WithCancel(ctx)
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		for pause.Sleep(ctx, quorumSaid) {
+			d.cfg.Waiting(errors.New(cmp.Or(reason.Load().(string), usual)))
+		}
+	})
+	return func(text string) { reason.Store(text) }, func() {
+		cancel()
+		reporter.Wait()
+	}
 }
 
 // checkEtcdLimits refuses an external etcd that takes smaller transactions than the daemon sends.

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -69,4 +70,24 @@ func TestDirectoryOfATrialIsRefusedBeforeItJoins(t *testing.T) {
 	external.DataDir = first.DataDir
 	must(t, daemontest.Start(t, external).Close())
 	daemontest.Start(t, first)
+}
+
+func TestWaitsForOtherMembersReachTheSupervisor(t *testing.T) {
+	t.Parallel()
+	for state, want := range map[string]string{"new": "most members", "existing": "no other member runs"} {
+		t.Run(state, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			cfg, told := planMembers(t)[0], ""
+			cfg.EtcdInitialClusterState = state
+			cfg.Waiting = func(reason error) {
+				told = reason.Error()
+				cancel()
+			}
+			if _, err := broker.Start(ctx, cfg); err == nil || !strings.Contains(told, want) {
+				t.Errorf("the supervisor was told %q, want %q; the start ended with: %v", told, want, err)
+			}
+		})
+	}
 }

@@ -104,6 +104,12 @@ func TestJournalKnowsWarningsAndErrors(t *testing.T) {
 	m.await(`journalctl -t muster -o cat -p err | grep '^muster: --log-level'`)
 }
 
+func TestUnitSaysThatItWaitsForAQuorum(t *testing.T) {
+	m := bootWithUnit(t, "10.90.17.0/24", threeMembers)
+	m.step(`systemctl start --no-block muster`)
+	m.await(`show StatusText | grep '^waiting: .*most members'`)
+}
+
 // exec runs a command on the machine to its end; it must succeed.
 func (m *machine) exec(t *testing.T, argv ...string) string {
 	t.Helper()

@@ -10,6 +10,8 @@ type Hooks struct {
 	ClusterKey string
 	// CheckCluster gets the id that the other members have, before this one joins them. An error refuses the start.
 	CheckCluster func(id string) error
+	// WaitsToJoin gets the reason after each attempt of an empty member to join, or "" once the wait is over.
+	WaitsToJoin func(reason string)
 }
 
 type key struct{}

@@ -179,6 +179,9 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		if err != nil {
 			return a.o, err
 		}
+		if a.hooks.WaitsToJoin != nil {
+			a.hooks.WaitsToJoin(waits)
+		}
 		if waits == "" {
 			return a.o, a.setDataAside()
 		}
