@@ -119,7 +119,9 @@ test $($page -u oncall:$(cat oncall.password)) = 200`))
 	commits()
 
 	add := titled(t, operate, "Add a node").blocks
-	step(slices.Concat(add[:1], install, add[1:])...)
+	// node1 gets its folder again, and no restart.
+	files, start := install[:len(install)-1], install[len(install)-1]
+	step(slices.Concat(add[:1], files, []*block{script("node2", start.text), script("node3", start.text)}, add[1:])...)
 
 	// All certificates end within a minute, and are renewed when the daemons warn of that.
 	renew := w.next("Renew the certificates")
