@@ -274,10 +274,9 @@ func TestWrongPassword(t *testing.T) {
 	}
 }
 
-// The role is that of the manual.
-func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
-	parallel(t)
-	g := newGuarded(t)
+// addDocumentedRole creates a user with the role that the manual has under that name.
+func (g *guarded) addDocumentedRole(name string) {
+	t := g.t
 	page, err := os.ReadFile("../../../docs/deploy-etcd.md")
 	must := func(_ any, err error) {
 		t.Helper()
@@ -290,18 +289,24 @@ func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
 	must(nil, err)
 	defer root.Close()
 	c, ctx := root.Client(), t.Context()
-	must(c.RoleAdd(ctx, "crawler"))
-	for _, m := range regexp.MustCompile(`grant-permission crawler (--prefix )?(\w+) /muster(\S+)`).FindAllStringSubmatch(string(page), -1) {
+	must(c.RoleAdd(ctx, name))
+	for _, m := range regexp.MustCompile(`grant-permission `+name+` (--prefix )?(\w+) /muster(\S+)`).FindAllStringSubmatch(string(page), -1) {
 		kind, _ := clientv3.StrToPermissionType(m[2])
 		key, end := "/kc/prod"+m[3], ""
 		if m[1] != "" {
 			end = clientv3.GetPrefixRangeEnd(key)
 		}
-		must(c.RoleGrantPermission(ctx, "crawler", key, end, kind))
+		must(c.RoleGrantPermission(ctx, name, key, end, kind))
 	}
-	must(c.UserAdd(ctx, "crawler", "secret"))
-	must(c.UserGrantRole(ctx, "crawler", "crawler"))
-	write(t, filepath.Join(g.dir, "crawler"), "secret")
+	must(c.UserAdd(ctx, name, "secret"))
+	must(c.UserGrantRole(ctx, name, name))
+	write(t, filepath.Join(g.dir, name), "secret")
+}
+
+func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
+	parallel(t)
+	g := newGuarded(t)
+	g.addDocumentedRole("crawler")
 	g.start("ready", g.as("alice", "server", "--data-dir", filepath.Join(g.dir, "data"), "--listen", "127.0.0.1:0")...)
 	alice, crawler := strings.Join(g.as("alice", ""), " "), strings.Join(g.as("crawler", ""), " ")
 	mustCall(t, 0, "topics create orders"+alice)

@@ -294,7 +294,7 @@ func commitsByName() *kversion.Versions {
 }
 
 // newColumns have been added since the release. They may only follow the released ones.
-var newColumns = []string{"LAG-TIME", "DONE-IN", "AT-KAFKA"}
+var newColumns = []string{"LAG-TIME", "DONE-IN", "AT-KAFKA", "WATCHED"}
 
 // withoutColumns removes the last columns of each table, as far as they have one of the headings. A table ends at a shorter line.
 func withoutColumns(output string, headings ...string) string {

@@ -133,7 +133,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 		return mustCall(t, status, n.viewer+" "+line, texts...)
 	}
 	for _, line := range []string{"topics list", "topics describe orders", "consume orders --from-beginning -e",
-		"groups history shop", "offsets export --group moved --store topic", "offsets reset moved --to-latest", "cluster members",
+		"groups history shop", "offsets export --group moved --store topic", "offsets reset moved --to-latest", "cluster members", "cluster agents",
 		"offsets reset --match mov* --to-latest",
 		"profiles list", "users list", "users describe alice", "acls list", "acls check --user alice --operation read --topic orders",
 		"registry ls /", "registry get /coordination/access/key", "registry tree /coordination/access"} {
@@ -201,8 +201,8 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	try(0, "consume orders --from-beginning -e", "input")
 	try(0, "cutover verify", "0 moves")
 
-	// These run until they are stopped, or read the old ZooKeeper. The next test has a watch.
-	others := []string{"muster groups watch", "muster registry watch", "muster cutover status"}
+	// These run until they are stopped, or read the old ZooKeeper. The next test has a watch, and that of agents a viewer.
+	others := []string{"muster agent", "muster groups watch", "muster registry watch", "muster cutover status"}
 	var check func(c *cli.Command)
 	check = func(c *cli.Command) {
 		if !cmdline.IsMenu(c) && !c.Hidden && cmdline.FindFlag(c, "profile") != nil && !tried[c.HelpName] && !slices.Contains(others, c.HelpName) {
