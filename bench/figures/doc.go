@@ -8,6 +8,8 @@
 //	start.go       start to ready; memory
 //	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
+//	agents.go      the same after crashes beside an agent and beside a daemon, in turns
+//	agents_idle.go the memory and the requests of idle agents
 //	deploys.go     rolling restarts, a partition that keeps failing, and lookups of owners
 //	deploys_kafka.go  the same restarts of static members at Kafka 4.4
 //	leaves.go      leaves and joins in a large group, by the probe of package rebalance

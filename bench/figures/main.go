@@ -70,6 +70,7 @@ var sections = []part{
 	{"start", (*bench).measureStart},
 	{"memory", (*bench).measureMemory},
 	{"takeover", (*bench).measureTakeover},
+	{"agents", (*bench).measureAgents},
 	{"deploys", (*bench).measureDeploys},
 	{"leaves", (*bench).measureLeaves},
 	{"commits", (*bench).measureCommits},
@@ -114,7 +115,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
+	for _, p := range slices.Concat(agentParts, dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -123,7 +124,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
 	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, compact, zookeeper, replacement (3 at most), produce, fetch, consumer, exec, checkpoints, baseline, transactions, share, behind, cutover and security")
-	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
+	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection; idle groups in coordinators")
@@ -138,7 +139,7 @@ func parseFlags() (o options, err error) {
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections agents, dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	o.fleets.defineFlags()

@@ -178,6 +178,7 @@ type takeovers struct {
 	group    string
 	owners   *owners
 	running  map[string]*process
+	command  func(t *takeovers, member string) (spec, error) // nil for a consumer of the strategy
 }
 
 func (t *takeovers) kill() {
@@ -205,6 +206,12 @@ func (t *takeovers) start(name string) error {
 	if !t.noticed {
 		// With a socket of its own, at which nobody listens, it asks at no other.
 		s.env = []string{"MUSTER_LOCAL_SOCKET=" + filepath.Join(t.b.dir, "nobody.sock")}
+	}
+	if t.command != nil {
+		var err error
+		if s, err = t.command(t, name); err != nil {
+			return err
+		}
 	}
 	c, err := t.b.start(s)
 	if err != nil {

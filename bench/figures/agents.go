@@ -1,0 +1,200 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+const (
+	targetBesideAgent = 1.5 // times the take-over beside a daemon
+	targetRunAgent    = 2
+)
+
+var agentParts = []part{
+	{"crash", (*bench).compareCrashes},
+	{"footprint", (*bench).weighAgent},
+	{"upkeep", (*bench).countUpkeep},
+}
+
+func (b *bench) measureAgents(ctx context.Context) error {
+	return b.runParts(ctx, "agents", agentParts)
+}
+
+// An agent is a muster agent of a site.
+type agent struct {
+	*process
+	socket string
+	ready  atomic.Bool
+}
+
+func (s *site) launchAgent(name string, login ...string) (a *agent, err error) {
+	a = &agent{socket: filepath.Join(s.dir, name+".sock")}
+	a.process, err = s.b.start(spec{name: "agent", args: s.daemons[0].client(append([]string{"agent", "--local-socket", a.socket}, login...)...),
+		lines: func(line string, _ time.Time) { a.ready.Store(line == "ready") }})
+	return a, err
+}
+
+func (a *agent) awaitReady(ctx context.Context) error {
+	return until(ctx, 10*time.Millisecond, crowdLimit, "the agent is ready", func() (bool, error) { return a.ready.Load(), a.Alive() })
+}
+
+// A crash is one way in which a member runs and dies.
+type crash struct {
+	name    string
+	target  float64 // for its time over that of the first; 0 for the first
+	command func(t *takeovers, member string) (spec, error)
+	kill    func(t *takeovers, member string) error
+}
+
+// compareCrashes kills members beside a daemon and beside an agent in turns, on three daemons.
+func (b *bench) compareCrashes(ctx context.Context) error {
+	for _, cluster := range []string{"plain", "secure"} {
+		s := &site{b: b}
+		if err := s.run(ctx, cluster, func() error { return s.compareCrashes(ctx, cluster) }); err != nil {
+			return fmt.Errorf("%s: %w", cluster, err)
+		}
+	}
+	return nil
+}
+
+func (s *site) compareCrashes(ctx context.Context, cluster string) error {
+	b, d := s.b, s.daemons[0]
+	setup := [][]string{{"topics", "create", takeoverTopic, "--partitions", strconv.Itoa(partitions)}}
+	var agentLogin, memberLogin, etcdctlLogin []string
+	if cluster == "secure" {
+		setup = append(setup, []string{"profiles", "create", "agents", "--agent", "--dir", s.dir},
+			[]string{"acls", "create", "--user", "fleet", "--operation", "read", "--topic", takeoverTopic})
+		agentLogin, memberLogin = []string{"--profile", filepath.Join(s.dir, "agents.profile")}, []string{"--profile", s.login[1]}
+		etcdctlLogin = []string{"--cacert", filepath.Join(s.dir, "ca.pem"), "--cert", s.admin[1], "--key", s.admin[1]}
+	}
+	for _, args := range setup {
+		if err := b.call(ctx, args[0], d.client(append(args, s.admin...)...)...); err != nil {
+			return err
+		}
+	}
+	a, err := s.launchAgent("agent", agentLogin...)
+	if err != nil {
+		return err
+	}
+	defer a.Kill()
+	if err := a.awaitReady(ctx); err != nil {
+		return err
+	}
+	cgroups, err := os.MkdirTemp(cgroupMount(), "muster-figures-")
+	if err != nil {
+		return fmt.Errorf("make a control group of version 2, which needs root: %w", err)
+	}
+	defer removeCgroups(cgroups)
+	crashes := listCrashes(a.socket, cgroups, memberLogin)
+	var groups []*takeovers
+	for i, c := range crashes {
+		t := &takeovers{b: b, d: d, group: fmt.Sprint("crash-", i), command: c.command, running: map[string]*process{}}
+		t.owners = newOwners("/consumers/" + t.group + "/")
+		w, err := b.start(spec{name: "watch", lines: t.owners.line,
+			args: slices.Concat([]string{"etcdctl", "--endpoints", d.etcd, "watch", "--rev", "1", "--prefix", t.owners.prefix}, etcdctlLogin)})
+		if err != nil {
+			return err
+		}
+		defer w.Kill()
+		defer t.kill()
+		groups = append(groups, t)
+	}
+	medians := make([]*figure, len(crashes))
+	for run := range b.stops {
+		for i, c := range crashes {
+			took, err := groups[i].crash(ctx, c, members[run%len(members)])
+			if err != nil {
+				return fmt.Errorf("%s: %w", c.name, err)
+			}
+			medians[i] = b.figure("agents", cluster+", "+c.name, "s")
+			medians[i].addTime(took)
+		}
+	}
+	for i, c := range crashes[1:] {
+		b.figure("agents", cluster+", "+c.name+", median over that beside a daemon", "times").target(c.target).add(medians[i+1].Median / medians[0].Median)
+	}
+	return nil
+}
+
+func listCrashes(socket, cgroups string, login []string) []crash {
+	beside := []string{"MUSTER_LOCAL_SOCKET=" + socket}
+	consume := func(env []string) func(*takeovers, string) (spec, error) {
+		return func(t *takeovers, member string) (spec, error) {
+			return spec{name: "consumer", env: env, args: append(t.d.client("consume", "--group", t.group, "--topic", takeoverTopic, "--id", member), login...)}, nil
+		}
+	}
+	run := func(t *takeovers, member string, wrapper ...string) spec {
+		return spec{name: "run", env: beside,
+			args: slices.Concat(wrapper, t.d.client("run", "--group", t.group, "--topic", takeoverTopic, "--id", member), login, []string{"--", "sleep", "1000"})}
+	}
+	killProcess := func(t *takeovers, member string) error { return t.running[member].Signal(syscall.SIGKILL) }
+	return []crash{
+		{"Go member beside a daemon", 0, consume(nil), killProcess},
+		{"Go member beside an agent", targetBesideAgent, consume(beside), killProcess},
+		{"muster run as a first process", targetRunAgent,
+			func(t *takeovers, member string) (spec, error) {
+				return run(t, member, "unshare", "--pid", "--fork", "--mount-proc", "--kill-child"), nil
+			},
+			func(t *takeovers, member string) error {
+				pid := t.running[member].Pid()
+				first, err := strconv.Atoi(strings.TrimSpace(readText(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))))
+				if err != nil {
+					return fmt.Errorf("find the first process: %w", err)
+				}
+				return syscall.Kill(first, syscall.SIGKILL)
+			}},
+		{"muster run with its control group killed", targetRunAgent,
+			func(t *takeovers, member string) (spec, error) {
+				// The kernel may kill what starts in a group that was killed before, so each member gets a new one.
+				dir := filepath.Join(cgroups, member)
+				_ = os.Remove(dir) // Mkdir reports a group that stays
+				return run(t, member, "sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir), os.Mkdir(dir, 0o755)
+			},
+			func(_ *takeovers, member string) error {
+				return os.WriteFile(filepath.Join(cgroups, member, "cgroup.kill"), []byte("1"), 0)
+			}},
+	}
+}
+
+// crash kills a member, and returns the time until the others own all partitions.
+func (t *takeovers) crash(ctx context.Context, c crash, victim string) (time.Duration, error) {
+	if err := errors.Join(t.complete(ctx), sleep(ctx, calm)); err != nil {
+		return 0, err
+	}
+	t.owners.begin(victim)
+	at := time.Now()
+	if err := c.kill(t, victim); err != nil {
+		return 0, err
+	}
+	defer t.running[victim].Kill()
+	delete(t.running, victim)
+	err := t.settle(ctx, slices.DeleteFunc(slices.Clone(members), func(name string) bool { return name == victim }))
+	return t.owners.moments().lastPut.Sub(at), errors.Join(err, sleep(ctx, calm)) // the next group must not meet this one's new children
+}
+
+func cgroupMount() string {
+	if readText("/sys/fs/cgroup/cgroup.controllers") != "" {
+		return "/sys/fs/cgroup"
+	}
+	return "/sys/fs/cgroup/unified"
+}
+
+// removeCgroups kills what is left in a control group, and removes it with those below it.
+func removeCgroups(dir string) {
+	_ = os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0) // what stays is empty, and does no harm
+	_ = until(context.Background(), 10*time.Millisecond, stopLimit, "remove "+dir, func() (bool, error) {
+		for _, member := range members {
+			_ = os.Remove(filepath.Join(dir, member))
+		}
+		return os.Remove(dir) == nil, nil
+	})
+}
