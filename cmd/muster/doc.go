@@ -19,6 +19,7 @@
 //   - troubles: "subject", "kind", "what", "why" and "since"; the "broker" or "group" that has it;
 //     the groups that it "affects"; a group's first "stall".
 //   - daemons: "broker", its "partitions", and its "state": "up", "silent" or "down".
+//   - agents: the number of agents that have a key, or null if that cannot be read.
 //   - groups: the number of groups, or null if they cannot be observed.
 //   - unknown: a sentence for each thing that cannot be observed.
 //
@@ -110,6 +111,7 @@
 //     "failing"; if they apply, finished_at, full_since, up to 100 dead_letters, "problem" and
 //     "error". The partition's "offset" is the start offset, and its "owner" only the first member.
 //   - assigned (members of "describe"): the partitions of a share group's member, by topic.
+//   - watched (members of "describe"): yes, no or unknown, only for Muster's own members.
 //   - client_id, instance_id (members of "describe"): as a Kafka client states them.
 //   - consumer (members of "describe"): "protocol", "epoch" (-2 if away), "rack", "current",
 //     "target", "revoking", "asked" and "deadline".
@@ -136,7 +138,8 @@
 // # While a daemon is down
 //
 // "list" and "describe" show everything else, name the broker on stderr, and exit with status 0.
-// They wait 5 s for a broker that hangs. If __consumer_offsets is in etcd, another daemon takes
+// They wait 5 s for a broker that hangs, and "describe" 4 s more to hear who is watched.
+// If __consumer_offsets is in etcd, another daemon takes
 // over the broker's groups, and only its log ends stay unknown.
 //
 //   - Offsets that the broker coordinates are "unknown". In JSON they are null, and "describe" sets

@@ -38,7 +38,7 @@
 // [Config.ReleaseTimeout] is set. The functions of [Listener] must not block at all.
 //
 // Start no work that outlives the process. A consumer always sets [membership.Config.Watched],
-// so a daemon on the same host lets the other members take over as soon as the process dies.
+// so a daemon or an agent on the same host lets the others take over as soon as the process dies.
 //
 // # More control
 //

@@ -16,7 +16,7 @@
 //     for each partition that the member owns.
 //  5. To leave the group, cancel Run's context. Close the Store after Run has returned.
 //
-// Most programs should set two more fields. With [Config.Watched], a daemon on the same host
+// Most programs should set two more fields. With [Config.Watched], a daemon or an agent on the same host
 // ends the session as soon as the process dies; without it the other members wait for the
 // session timeout. [Config.Logger] receives the warnings; without it a member waits silently
 // for a misspelled topic.

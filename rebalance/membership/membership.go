@@ -54,7 +54,7 @@ type Config struct {
 	// View, if not nil, is shared with other members of the group in this process. It must
 	// stay open until Run has returned.
 	View *View
-	// Watched asks a daemon on this host, if there is one, to revoke the session as soon as
+	// Watched asks a daemon or an agent on this host, if there is one, to end the session as soon as
 	// this process dies. The other members then take over at once instead of after
 	// SessionTimeout; see package vigil. Set it unless the work can outlive the process, as a
 	// child process can.

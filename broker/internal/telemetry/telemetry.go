@@ -62,7 +62,7 @@ func New(log *slog.Logger) *Metrics {
 			"Times that brokers and topics were listed again because a watch could not continue, by reason.", "reason", relistWatch, relistCompacted),
 		startSeconds: metric.Gauges(r, "start_seconds", "Time that each step of the daemon's start took.", "step"),
 		vigilDeaths: metric.CountersBy(r, "vigil_revocations_total",
-			"Sessions of members on this node whose process exited without closing them, by the result of revoking their lease.", "result", vigil.DeathResults[:]...),
+			"Sessions whose process exited without closing them, on this node or beside one of its agents, by the result of revoking their lease.", "result", vigil.DeathResults[:]...),
 		vigilRefused: metric.CountersBy(r, "vigil_refusals_total",
 			"Refused requests to watch a process or session, by reason.", "reason", vigil.RefusalReasons[:]...),
 		vigilTimes: metric.Histogram(r, "vigil_revocation_duration_seconds",
