@@ -18,7 +18,7 @@ func (u User) IsAgent() bool { return u.Profile != nil && u.Profile.Agent }
 
 var (
 	errAgentWrite = errors.New("an agent's profile may only keep its own key")
-	errNoAgent    = errors.New("permission denied: an agent needs the profile from muster profiles create NAME --agent")
+	errNoAgent    = errors.New("permission denied: an agent needs a profile that was created with --agent")
 	errNoGroup    = errors.New("permission denied: the user of the agent's address needs the right read on its members' groups")
 )
 

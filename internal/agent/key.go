@@ -63,7 +63,7 @@ func (k *keeper) run(ctx context.Context) {
 			// The link reports a cluster that is missing.
 			if ctx.Err() == nil && err != errNoCluster && time.Since(complained) >= complaintPause {
 				complained = time.Now()
-				k.log.Warn("cannot keep the agent's key, so muster status does not count it; trying again", "error", err)
+				k.log.Warn("cannot keep the agent's key, so it is missing from the count of agents; trying again", "error", err)
 			}
 		} else {
 			backoff.Reset()

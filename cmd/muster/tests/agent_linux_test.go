@@ -97,7 +97,7 @@ func TestAgentOnASecureCluster(t *testing.T) {
 	member, log := h.startMember(nil, "consume orders -g crawl --id one"+n.as("crawler"))
 	wait.Until(t, "the member warns of the missing socket", func() bool { return log.HasLine("level=WARN", "not watched", h.socket) })
 	for _, other := range []string{n.as("crawler"), n.viewer} {
-		stop := h.startAgent("profiles create NAME --agent", other)
+		stop := h.startAgent("created with --agent", other)
 		awaitWatched(t, "crawl"+n.admin, "one", "no")
 		stop()
 	}
