@@ -213,7 +213,7 @@ type Config struct {
 	DeadLetterTopicPrefix string
 
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
-	// etcd alarm, so that a supervisor can extend its timeout.
+	// etcd alarm or for a quorum, so that a supervisor can extend its timeout.
 	Waiting func(reason error)
 	// AwaitRestore makes Start wait, instead of failing, while the registry has lost its keys or
 	// is being restored.
