@@ -17,8 +17,10 @@ mount -t proc proc proc
 mount -t sysfs sysfs sys
 # In one control group, a systemd that stops a unit would remove the group in which another is starting it.
 mount -t cgroup2 cgroup2 sys/fs/cgroup
-mkdir -p "sys/fs/cgroup/muster-$2"
-echo $$ >"sys/fs/cgroup/muster-$2/cgroup.procs"
+# Another run of the tests may have a machine of this name. The kernel uses a namespace's number again, so few groups are left behind.
+group=sys/fs/cgroup/muster-$(stat -Lc %i proc/self/ns/pid)
+mkdir -p "$group"
+echo $$ >"$group/cgroup.procs"
 umount sys/fs/cgroup
 mount -t tmpfs tmpfs run
 mount -t tmpfs tmpfs tmp
