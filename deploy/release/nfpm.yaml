@@ -9,7 +9,8 @@ description: |
   Kafka's consumer coordination on etcd
   Muster coordinates consumer groups, and shows who owns each partition, who is
   behind, and why a partition moved. It stands in front of a Kafka cluster, or
-  stores records itself. This package has the daemon and its tools.
+  stores records itself. This package has the daemon, the agent for hosts
+  without a daemon, and the tools.
 depends:
   - systemd | systemd-standalone-sysusers | systemd-sysusers
 suggests:
@@ -26,11 +27,15 @@ contents:
   - {dst: /etc/muster/muster.env, src: deploy/release/muster.env, type: config, file_info: &plain {mode: 0644}}
   - {dst: /usr/lib/systemd/system/muster.service, src: "${WORK}/muster.service", expand: true, file_info: *plain}
   - {dst: /usr/lib/sysusers.d/muster.conf, src: deploy/systemd/muster.sysusers, file_info: *plain}
+  - {dst: /etc/muster-agent, type: dir, file_info: {mode: 0755}}
+  - {dst: /usr/lib/systemd/system/muster-agent.service, src: "${WORK}/muster-agent.service", expand: true, file_info: *plain}
+  - {dst: /usr/lib/sysusers.d/muster-agent.conf, src: deploy/systemd/muster-agent.sysusers, file_info: *plain}
   - {dst: /usr/share/man/man1/muster.1.gz, src: "${WORK}/muster.1.gz", expand: true, file_info: *plain}
   - {dst: /usr/share/bash-completion/completions/muster, src: "${WORK}/files/completions/muster.bash", expand: true, file_info: *plain}
   - {dst: /usr/share/zsh/vendor-completions/_muster, src: "${WORK}/files/completions/_muster", expand: true, file_info: *plain}
   - {dst: /usr/share/fish/vendor_completions.d/muster.fish, src: "${WORK}/files/completions/muster.fish", expand: true, file_info: *plain}
   - {dst: /usr/share/muster/, src: deploy/systemd/*.env, file_info: *plain}
+  - {dst: /usr/share/muster/worker.service, src: deploy/systemd/worker.service, file_info: *plain}
   - {dst: /usr/share/muster/alerts.yaml, src: deploy/prometheus/alerts.yaml, file_info: *plain}
   - {dst: /usr/share/muster/prometheus.yaml, src: deploy/prometheus/prometheus.yaml, file_info: *plain}
   - {dst: /usr/share/muster/dashboard.json, src: deploy/grafana/dashboard.json, file_info: *plain}

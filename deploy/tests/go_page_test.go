@@ -12,16 +12,13 @@ import (
 	"testing"
 )
 
-// buildGoPage builds the programs that the guide to workers prints or links to, in a module outside the
-// checkout. That module starts with the product's requirements, because there is no network here.
-func buildGoPage(t *testing.T) (programs []string) {
+// goPageSources returns the programs that the guide to workers prints or links to.
+func goPageSources(t *testing.T) (sources []string) {
 	t.Helper()
-	const module = "github.com/muster-io/muster"
 	page, err := os.ReadFile(filepath.Join(in.Repo, "docs/workers.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var sources []string
 	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
 		// TestBatchService in conformance/ builds the program that needs PostgreSQL.
 		if source := string(block[1]); strings.Contains(source, "package main\n") && !strings.Contains(source, "/pgx/") {
@@ -32,6 +29,14 @@ func buildGoPage(t *testing.T) (programs []string) {
 	for _, link := range regexp.MustCompile(`_examples/\w+/main\.go`).FindAllString(string(page), -1) {
 		sources = append(sources, run(t, toolLimit, "cat", filepath.Join(in.Repo, "docs", link)))
 	}
+	return sources
+}
+
+// buildPrograms builds each source in a module outside the checkout. That module starts with the
+// product's requirements, because there is no network here.
+func buildPrograms(t *testing.T, sources ...string) (programs []string) {
+	t.Helper()
+	const module = "github.com/muster-io/muster"
 	dir := t.TempDir()
 	for i, source := range sources {
 		name := fmt.Sprint("program", i+1)
@@ -47,7 +52,7 @@ func buildGoPage(t *testing.T) (programs []string) {
 
 func TestGoPage(t *testing.T) {
 	need(t, "ip", "curl")
-	programs := buildGoPage(t)
+	programs := buildPrograms(t, goPageSources(t)...)
 	if len(programs) != 4 {
 		t.Fatalf("the page has %d programs, and this test knows 4", len(programs))
 	}
@@ -89,7 +94,7 @@ func TestGoPage(t *testing.T) {
 		// A limit on the time would fail on a machine that stalls. The cause says that nobody
 		// waited for the lease.
 		until(t, patience, "the history says that the daemon saw the death", func() bool {
-			return strings.Contains(muster("groups", "history", c.group), "died (seen by the daemon on its host)")
+			return strings.Contains(muster("groups", "history", c.group), seenDeath)
 		})
 		survivor.stop(patience)
 	}

@@ -114,6 +114,9 @@ type container struct {
 	mounts        map[string]string // directory of the host to path in the container
 	hosts         string            // /etc/hosts
 	user          string            // in place of the image's
+	// ownPids makes the program the first process of a pid namespace. It is then the child of
+	// the process that startContainer returns, which forwards no signal.
+	ownPids bool
 
 	ns, root string
 }
@@ -126,6 +129,8 @@ func (n *network) startContainer(c *container) *process {
 	need(t, "setpriv", "unshare", "chroot")
 	if c.ns == "" {
 		c.ns = n.attach(c.address)
+	}
+	if c.root == "" {
 		c.root = c.image.unpack(t)
 		for _, dir := range []string{"proc", "etc"} {
 			if err := os.MkdirAll(filepath.Join(c.root, dir), 0o755); err != nil {
@@ -153,7 +158,11 @@ func (c *container) command(argv ...string) *exec.Cmd {
 	if user == "" {
 		user = c.image.user
 	}
-	words := []string{"netns", "exec", c.ns, "unshare", "--mount", "--uts", "sh", "testdata/container.sh", c.root, c.name, user}
+	words := []string{"netns", "exec", c.ns, "unshare", "--mount", "--uts"}
+	if c.ownPids {
+		words = append(words, "--pid", "--fork")
+	}
+	words = append(words, "sh", "testdata/container.sh", c.root, c.name, user)
 	for source, target := range c.mounts {
 		words = append(words, source+":"+target)
 	}
@@ -244,11 +253,11 @@ func (m *machine) up() {
 		return m.command("systemctl", "is-active", "-q", "boot.target").Run() == nil
 	}, m.p)
 	m.t.Cleanup(func() {
-		journal, _ := m.command("journalctl", "--no-pager", "-u", "muster").Output() // the machine may be off
+		journal, _ := m.command("journalctl", "--no-pager", "-u", "muster", "-u", "muster-agent").Output() // the machine may be off
 		rig.CheckLog(m.t, m.name, string(journal))
 		if m.t.Failed() {
 			// The journal may lag behind a start that has just failed, and lacks the reason if that is systemd's.
-			out, err := m.command("sh", "-c", "journalctl --sync; systemctl status -n 0 muster; journalctl --no-pager -u muster -n 60").CombinedOutput()
+			out, err := m.command("sh", "-c", "journalctl --sync; systemctl status -n 0 muster; journalctl --no-pager -u muster -u muster-agent -u crawl -n 60").CombinedOutput()
 			m.t.Logf("--- journal of %s (%v)\n%s", m.name, err, out)
 		}
 	})

@@ -12,7 +12,8 @@
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	stale_test.go       a roll of those pods while their names are stale
 //	workers_test.go     the manifest of workers, and a roll of its pods
-//	systemd_test.go     the unit
+//	systemd_test.go     the units
+//	agents_test.go      the guide to agents, and the takeovers on their hosts
 //	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
 //	recovery_test.go    the guide to recovery; repairs_test.go: its repairs in a row, under load

@@ -67,16 +67,22 @@ func wantSaid(t *testing.T, out string, texts ...string) {
 	}
 }
 
-const enabledLink = "etc/systemd/system/multi-user.target.wants/muster.service"
+const (
+	enabledLink      = "etc/systemd/system/multi-user.target.wants/muster.service"
+	enabledAgentLink = "etc/systemd/system/multi-user.target.wants/muster-agent.service"
+)
 
 func (r debianRoot) checkInstall(deb, version string) {
 	t := r.t
-	wantSaid(t, r.dpkg("--install", deb), "systemctl enable --now muster")
+	wantSaid(t, r.dpkg("--install", deb), "systemctl enable --now muster\n", "systemctl enable --now muster-agent\n")
 	wantSaid(t, r.dpkg("--status", "muster"), "Status: install ok installed", "Version: "+version+"\n", "Conffiles:\n /etc/muster/muster.env ")
 	wantSaid(t, run(t, toolLimit, r.path("usr/bin/muster"), "version"), "muster "+version+" (commit ")
 	wantSaid(t, run(t, toolLimit, "zcat", r.path("usr/share/man/man1/muster.1.gz")), ".TH MUSTER 1")
 	for name, text := range map[string]string{
 		"usr/lib/systemd/system/muster.service":           "\nExecStart=/usr/bin/muster server\n",
+		"usr/lib/systemd/system/muster-agent.service":     "\nExecStart=/usr/bin/muster agent\n",
+		"usr/share/muster/agent.env":                      "MUSTER_HTTP=",
+		"usr/share/muster/worker.service":                 "\nExecStart=muster run ",
 		"usr/share/bash-completion/completions/muster":    "complete -o default",
 		"usr/share/zsh/vendor-completions/_muster":        "#compdef muster",
 		"usr/share/fish/vendor_completions.d/muster.fish": "complete -c muster",
@@ -95,7 +101,8 @@ func (r debianRoot) checkInstall(deb, version string) {
 		t.Errorf("/etc/muster has mode %s, and the unit wants 750", mode)
 	}
 	r.wantText("etc/group", "muster:x:"+gid+":")
-	r.wantGone(enabledLink)
+	r.wantText("etc/passwd", "muster-agent:")
+	r.wantGone(enabledLink, enabledAgentLink)
 }
 
 // checkUpgradeAndRemoval needs the data of a daemon in /var/lib/muster. To dpkg, a second
@@ -106,6 +113,7 @@ func (r debianRoot) checkUpgradeAndRemoval(deb string) {
 	writeFile(t, r.path(settings), edited, 0o644)
 	run(t, toolLimit, "mkdir", "-p", filepath.Dir(r.path(enabledLink)))
 	run(t, toolLimit, "ln", "-s", "/usr/lib/systemd/system/muster.service", r.path(enabledLink))
+	run(t, toolLimit, "ln", "-s", "/usr/lib/systemd/system/muster-agent.service", r.path(enabledAgentLink))
 	data := func() (files []string) {
 		filepath.WalkDir(r.path("var/lib/muster"), func(name string, _ fs.DirEntry, err error) error {
 			files = append(files, name)
@@ -119,9 +127,9 @@ func (r debianRoot) checkUpgradeAndRemoval(deb string) {
 	r.wantText(settings, edited)
 	r.dpkg("--remove", "muster")
 	r.wantText(settings, edited)
-	r.wantGone("usr/bin/muster", "usr/lib/systemd/system/muster.service")
+	r.wantGone("usr/bin/muster", "usr/lib/systemd/system/muster.service", "usr/lib/systemd/system/muster-agent.service")
 	wantSaid(t, r.dpkg("--purge", "muster"), "kept the records and the registry in /var/lib/muster")
-	r.wantGone("etc/muster", enabledLink)
+	r.wantGone("etc/muster", "etc/muster-agent", enabledLink, enabledAgentLink)
 	r.wantText("etc/passwd", "muster:")
 	if after := len(data()); after != before || before < 10 {
 		t.Errorf("/var/lib/muster had %d files, and has %d", before, after)
@@ -139,9 +147,11 @@ func TestPurgeNamesTheKeysThatItLeaves(t *testing.T) {
 	writeFile(t, r.path("etc/muster/node-key.pem"), "key", 0o640)
 	wantSaid(t, purge(), "node-key.pem", "rm -r /etc/muster")
 	r.wantText("etc/muster/node-key.pem", "key")
+	run(t, toolLimit, "install", "-D", "/dev/null", r.path("etc/muster-agent/agents.profile"))
+	wantSaid(t, purge(), "rm -r /etc/muster-agent")
 }
 
-// TestPackageUnderSystemd takes a running daemon through the life of its package.
+// TestPackageUnderSystemd takes a running daemon and an agent through the life of its package.
 func TestPackageUnderSystemd(t *testing.T) {
 	soakOnly(t, "builds two packages and boots systemd")
 	need(t, "dpkg")
@@ -156,8 +166,14 @@ func TestPackageUnderSystemd(t *testing.T) {
 		{"rm -f /usr/sbin/policy-rc.d; dpkg -i old.deb; systemctl show -p ActiveState -p UnitFileState muster", "ActiveState=inactive\nUnitFileState=disabled"},
 		{"systemctl enable --now muster; muster topics create orders; echo kept | muster produce orders; stat -c %U /var/lib/muster/muster.json", "\nmuster\n"},
 		{"dpkg -i new.deb; /proc/$(systemctl show -p MainPID --value muster)/exe version", "muster 1.10.0 "},
+		{"systemctl show -p ActiveState -p UnitFileState muster-agent", "ActiveState=inactive\nUnitFileState=disabled"},
+		// The example's settings replace the profile.
+		{`sed -n 's/^#MUSTER_PROFILE/MUSTER_PROFILE/p' /usr/share/muster/agent.env >/etc/muster-agent/agent.env; systemctl enable --now muster-agent
+until muster cluster agents | grep -w connected; do sleep 0.2; done`, "node1 "},
+		{"systemctl stop muster; dpkg -i old.deb; /proc/$(systemctl show -p MainPID --value muster-agent)/exe version", "muster 1.2.3 "},
 		{"systemctl stop muster; dpkg -i new.deb; systemctl show -p ActiveState muster; systemctl start muster", "ActiveState=inactive"},
 		{"dpkg --remove muster; systemctl show -p ActiveState muster", "ActiveState=inactive"},
+		{"systemctl show -p ActiveState muster-agent; rm /etc/muster-agent/agent.env", "ActiveState=inactive"},
 		{"dpkg --purge muster; find /etc -name 'muster*' | wc -l", "rm -r /var/lib/muster\n0\n"},
 		{"dpkg -i new.deb; systemctl start muster; muster consume orders --from-beginning -c 1", "\nkept\n"},
 	} {

@@ -20,6 +20,7 @@ import (
 
 // A page marks what is run: the fence "```sh run" is for the reader's own machine,
 // "```sh run on=node1" for that machine, "on=each" for all three, one after the other.
+// "on=hosts" is for the further hosts, which have no daemon.
 // A block "```text output" after it is what it prints: spaces count as one, "…" stands
 // for anything within a line, or alone for any number of lines.
 // A line "<!-- test: TITLE -->" runs that chapter of stepsFile, which the reader need not see.
@@ -225,11 +226,12 @@ type reader struct {
 	t      *testing.T
 	homes  string // of root on each machine
 	shells map[string]*shell
+	hosts  []string // the machines besides those of machineNames
 }
 
-func newReader(t *testing.T, checkout, bin string) *reader {
+func newReader(t *testing.T, checkout, bin string, hosts ...string) *reader {
 	machines := t.TempDir()
-	for _, name := range machineNames {
+	for _, name := range slices.Concat(machineNames, hosts) {
 		// Root's home directory, which scp needs before the machine boots.
 		if err := os.Mkdir(filepath.Join(machines, name), 0o755); err != nil {
 			t.Fatal(err)
@@ -238,24 +240,29 @@ func newReader(t *testing.T, checkout, bin string) *reader {
 	env := append(cleanEnvironment(), "PATH="+bin+":"+os.Getenv("PATH"), "MACHINES="+machines)
 	here := exec.Command("bash", filepath.Join(in.Repo, "deploy/tests/testdata/shell.sh"))
 	here.Dir, here.Env = checkout, env
-	return &reader{t, machines, map[string]*shell{"here": startShell(t, "here", here, nil)}}
+	return &reader{t, machines, map[string]*shell{"here": startShell(t, "here", here, nil)}, hosts}
 }
 
-// follow runs blocks. The first one for a machine boots all three.
+// follow runs blocks. The first one for a machine boots all machines.
 func (r *reader) follow(blocks ...*block) {
 	t, shells := r.t, r.shells
 	for _, b := range blocks {
 		places := []string{"here"}
 		if _, on, ok := strings.Cut(b.info, "on="); ok {
-			if places = []string{on}; on == "each" {
+			switch on {
+			case "each":
 				places = machineNames
+			case "hosts":
+				places = r.hosts
+			default:
+				places = []string{on}
 			}
 			if len(shells) == 1 {
 				script, err := os.ReadFile("testdata/shell.sh")
 				if err != nil {
 					t.Fatal(err)
 				}
-				for name, m := range bootAll(t, r.homes) {
+				for name, m := range bootAll(t, r.homes, slices.Concat(machineNames, r.hosts)) {
 					m.put(t, "/run/shell.sh", script)
 					shells[name] = startShell(t, name, m.command("bash", "/run/shell.sh"), m)
 				}
@@ -436,17 +443,17 @@ func TestReadPage(t *testing.T) {
 	}
 }
 
-// bootAll starts the three machines of the page, with names that all know.
-func bootAll(t *testing.T, homes string) map[string]*machine {
+// bootAll starts the machines of a page, with names that all know.
+func bootAll(t *testing.T, homes string, names []string) map[string]*machine {
 	t.Helper()
 	n := newNetwork(t, netip.MustParsePrefix("10.90.2.0/24"))
 	var hosts string
-	for i, name := range machineNames {
+	for i, name := range names {
 		hosts += fmt.Sprintf("%s %s\n", n.address(11+i), name)
 	}
 	setHosts(t, hosts)
 	all := map[string]*machine{}
-	for i, name := range machineNames {
+	for i, name := range names {
 		all[name] = n.boot(name, n.address(11+i), hosts, filepath.Join(homes, name))
 	}
 	for _, m := range all {

@@ -173,7 +173,7 @@ func checkRelease(t *testing.T, dist, version, platform string) {
 	dir, name := t.TempDir(), "muster_"+version+"_"+platform
 	run(t, patience, "tar", "-x", "-C", dir, "-f", filepath.Join(dist, name+".tar.gz"))
 	run(t, toolLimit, "env", "-C", filepath.Join(dir, name), "ls", "LICENSE", "muster.1", "alerts.yaml", "prometheus.yaml", "dashboard.json", "completions/muster.bash",
-		"docs/secure.md", "docs/troubleshoot.md")
+		"docs/secure.md", "docs/troubleshoot.md", "deploy/systemd/muster-agent.service", "deploy/systemd/muster-agent.sysusers", "deploy/systemd/worker.service")
 	binary := filepath.Join(dir, name, "muster")
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {

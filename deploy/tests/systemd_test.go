@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -16,40 +17,42 @@ import (
 // 10. What is left of it is that the daemon talks to the network.
 const mostExposure = 2.0
 
-// TestUnit lets systemd itself judge the unit, on a machine where it is installed. That
-// it runs there, three times, is for the page to show.
+// TestUnit lets systemd itself judge the units, on a machine where they are installed. That
+// they run there is for the pages to show.
 func TestUnit(t *testing.T) {
 	soakOnly(t, "boots systemd")
+	home := t.TempDir()
+	run(t, toolLimit, "cp", "-r", "../systemd/.", home)
 	n := newNetwork(t, netip.MustParsePrefix("10.90.5.0/24"))
-	m := n.boot("node1", n.address(11), n.address(11)+" node1\n", t.TempDir())
+	m := n.boot("node1", n.address(11), n.address(11)+" node1\n", home)
 	m.up()
-	for path, file := range map[string]string{
-		"/etc/systemd/system/muster.service": "muster.service",
-		"/etc/sysusers.d/muster.conf":        "muster.sysusers",
-	} {
-		data, err := os.ReadFile(filepath.Join("../systemd", file))
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.exec(t, "mkdir", "-p", filepath.Dir(path))
-		m.put(t, path, data)
-	}
-	m.exec(t, "systemd-sysusers")
 	// verify asks only that the program is there and can be run.
-	m.exec(t, "ln", "-s", "/bin/true", "/usr/local/bin/muster")
-	if out := m.exec(t, "systemd-analyze", "verify", "--man=no", "/etc/systemd/system/muster.service"); out != "" {
-		t.Errorf("systemd-analyze verify: %s", out)
+	m.exec(t, "sh", "-ec", "cp *.service /etc/systemd/system; systemd-sysusers $PWD/*.sysusers; ln -s /bin/true /usr/local/bin/muster")
+	for _, unit := range []string{"muster.service", "muster-agent.service", "worker.service"} {
+		if out := m.exec(t, "systemd-analyze", "verify", "--man=no", "/etc/systemd/system/"+unit); out != "" {
+			t.Errorf("systemd-analyze verify %s: %s", unit, out)
+		}
 	}
-	out := m.exec(t, "systemd-analyze", "security", "--offline=yes", "--no-pager", "/etc/systemd/system/muster.service")
-	found := regexp.MustCompile(`Overall exposure level for muster.service: ([0-9.]+) (\S+)`).FindStringSubmatch(out)
-	if found == nil {
-		t.Fatalf("systemd-analyze security: %s", out)
+	for _, unit := range []string{"muster.service", "muster-agent.service"} {
+		out := m.exec(t, "systemd-analyze", "security", "--offline=yes", "--no-pager", "/etc/systemd/system/"+unit)
+		found := regexp.MustCompile(`Overall exposure level for \S+: ([0-9.]+) (\S+)`).FindStringSubmatch(out)
+		if found == nil {
+			t.Fatalf("systemd-analyze security: %s", out)
+		}
+		score, err := strconv.ParseFloat(found[1], 64)
+		if err != nil || score > mostExposure {
+			t.Errorf("%s: exposure %s, want at most %.1f\n%s", unit, found[1], mostExposure, out)
+		}
+		t.Logf("%s: exposure %s of 10, %s", unit, found[1], found[2])
 	}
-	score, err := strconv.ParseFloat(found[1], 64)
-	if err != nil || score > mostExposure {
-		t.Errorf("exposure %s, want at most %.1f\n%s", found[1], mostExposure, out)
+}
+
+func TestAgentIsAsConfinedAsTheDaemon(t *testing.T) {
+	_, confinement, found := strings.Cut(run(t, toolLimit, "grep", "^[A-Z]", "../systemd/muster.service"), "\nUMask=")
+	if !found {
+		t.Fatal("the daemon's unit has no UMask, with which its confinement begins")
 	}
-	t.Logf("exposure %s of 10, %s", found[1], found[2])
+	wantSaid(t, run(t, toolLimit, "grep", "^[A-Z]", "../systemd/muster-agent.service"), confinement)
 }
 
 // unitMachine is a machine on which the unit is installed, and not started.
