@@ -1,7 +1,7 @@
 # An example of workers: three pods of `muster run` share the topic shards, in the group crawl.
 # A roll moves no partition, and stops at the first pod of a broken build. Replace the image with
-# one that has muster and your program. Needs the Secret crawl-profile; docs/deploy-containers.md says how to
-# make it.
+# one that has muster and your program. Needs the Secrets crawl-profile and agents-profile;
+# docs/deploy-containers.md says how to make them.
 apiVersion: v1
 kind: Service
 metadata:
@@ -110,6 +110,31 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: profile, mountPath: /etc/muster/profile, readOnly: true}
+            - {name: agent-socket, mountPath: /run/muster-agent, readOnly: true}
+        # With Linux 6.5 or later, the other pods take over at once if the container above dies. Do not
+        # set shareProcessNamespace: `muster run` must be the first process of its pid namespace.
+        # The agent is no init container, because one that cannot start would keep the worker from starting.
+        # It has no probes, because a pod is unready while any of its containers is unready or restarts.
+        - name: agent
+          image: crawl
+          command: [muster, agent]
+          args:
+            - --profile=/etc/muster-agent/agents.profile
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: agent-socket, mountPath: /run/muster-agent}
+            - {name: agent-profile, mountPath: /etc/muster-agent, readOnly: true}
       volumes:
         - name: profile
           secret: {secretName: crawl-profile, defaultMode: 0440}
+        - name: agent-socket
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
+        # It is optional, so that the worker starts without it. The agent then fails, and the pod stays unready.
+        - name: agent-profile
+          secret: {secretName: agents-profile, defaultMode: 0440, optional: true}

@@ -31,6 +31,7 @@ type manifests struct {
 	budgets    []*policyv1.PodDisruptionBudget
 	policies   []*networkingv1.NetworkPolicy
 	sets       []*appsv1.StatefulSet
+	daemonSets []*appsv1.DaemonSet
 }
 
 // loadManifests decodes strictly: a field that the API does not have is an error, and
@@ -65,6 +66,8 @@ func loadManifests(t *testing.T, files ...string) *manifests {
 				err = decode(doc, &m.policies)
 			case "apps/v1 StatefulSet":
 				err = decode(doc, &m.sets)
+			case "apps/v1 DaemonSet":
+				err = decode(doc, &m.daemonSets)
 			default:
 				err = fmt.Errorf("%s %s is not known here", head.APIVersion, head.Kind)
 			}
@@ -238,13 +241,16 @@ func checkContainer(t *testing.T, m *manifests, set *appsv1.StatefulSet, service
 	for _, v := range set.Spec.VolumeClaimTemplates {
 		volumes[v.Name] = true
 	}
-	for _, v := range c.VolumeMounts {
-		if !volumes[v.Name] {
-			t.Errorf("no volume %s", v.Name)
+	unused := maps.Clone(volumes)
+	for _, c := range spec.Containers {
+		for _, v := range c.VolumeMounts {
+			if !volumes[v.Name] {
+				t.Errorf("no volume %s", v.Name)
+			}
+			delete(unused, v.Name)
 		}
-		delete(volumes, v.Name)
 	}
-	for v := range volumes {
+	for v := range unused {
 		t.Errorf("volume %s is not mounted", v)
 	}
 	checkEnv(t, m, set)
@@ -284,23 +290,41 @@ func checkEnv(t *testing.T, m *manifests, set *appsv1.StatefulSet) {
 // which the namespace enforces, and a root file system that nobody can write.
 func checkRestricted(t *testing.T, spec corev1.PodSpec) {
 	t.Helper()
-	p, c := spec.SecurityContext, spec.Containers[0].SecurityContext
-	is := func(b *bool, want bool) bool { return b != nil && *b == want }
+	p := spec.SecurityContext
 	for what, ok := range map[string]bool{
-		"runAsNonRoot":             is(p.RunAsNonRoot, true),
-		"runAsUser":                p.RunAsUser != nil && *p.RunAsUser != 0,
-		"seccompProfile":           p.SeccompProfile != nil && p.SeccompProfile.Type == corev1.SeccompProfileTypeRuntimeDefault,
-		"allowPrivilegeEscalation": is(c.AllowPrivilegeEscalation, false),
-		"readOnlyRootFilesystem":   is(c.ReadOnlyRootFilesystem, true),
-		"capabilities":             slices.Equal(c.Capabilities.Drop, []corev1.Capability{"ALL"}) && len(c.Capabilities.Add) == 0,
-		"automount":                is(spec.AutomountServiceAccountToken, false),
-		"host namespaces":          !spec.HostNetwork && !spec.HostPID && !spec.HostIPC,
+		"runAsNonRoot":    is(p.RunAsNonRoot, true),
+		"runAsUser":       p.RunAsUser != nil && *p.RunAsUser != 0,
+		"seccompProfile":  p.SeccompProfile != nil && p.SeccompProfile.Type == corev1.SeccompProfileTypeRuntimeDefault,
+		"hostPath":        !slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil }),
+		"automount":       is(spec.AutomountServiceAccountToken, false),
+		"host namespaces": !spec.HostNetwork && !spec.HostPID && !spec.HostIPC,
 	} {
 		if !ok {
 			t.Errorf("not restricted: %s", what)
 		}
 	}
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		checkUnprivileged(t, c)
+	}
 }
+
+// checkUnprivileged is the part of checkRestricted that each container sets for itself.
+func checkUnprivileged(t *testing.T, container corev1.Container) {
+	t.Helper()
+	c := container.SecurityContext
+	for what, ok := range map[string]bool{
+		"allowPrivilegeEscalation": is(c.AllowPrivilegeEscalation, false),
+		"readOnlyRootFilesystem":   is(c.ReadOnlyRootFilesystem, true),
+		"capabilities":             slices.Equal(c.Capabilities.Drop, []corev1.Capability{"ALL"}) && len(c.Capabilities.Add) == 0,
+	} {
+		if !ok {
+			t.Errorf("container %s is not restricted: %s", container.Name, what)
+		}
+	}
+}
+
+// is reports whether an optional field is set to that value.
+func is(b *bool, want bool) bool { return b != nil && *b == want }
 
 // optionalSecret returns where the pods mount a Secret that they can do without.
 func optionalSecret(t *testing.T, set *appsv1.StatefulSet, name string) string {

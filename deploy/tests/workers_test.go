@@ -12,10 +12,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 )
 
 const workerShards = 6
@@ -44,6 +46,77 @@ func TestWorkersManifest(t *testing.T) {
 	if limit := time.Duration(*set.Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second; err != nil || grace >= limit {
 		t.Errorf("kubelet kills a pod after %v, and --grace is %q", limit, flags["--grace"])
 	}
+}
+
+// agentDirectory has the socket that members try by themselves.
+const agentDirectory = "/run/muster-agent"
+
+func TestSidecarManifest(t *testing.T) {
+	spec := loadManifests(t, "workers.yaml").sets[0].Spec.Template.Spec
+	if len(spec.InitContainers) > 0 || len(spec.Containers) != 2 {
+		t.Fatal("want the worker and the agent as plain containers, so that neither waits for the other")
+	}
+	worker, agent := spec.Containers[0], spec.Containers[1]
+	if agent.StartupProbe != nil || agent.ReadinessProbe != nil || agent.LivenessProbe != nil {
+		t.Error("a probe of the agent decides the pod's readiness")
+	}
+	if is(spec.ShareProcessNamespace, true) {
+		t.Error("muster run is not the first process of its pid namespace")
+	}
+	socket := volumeAt(t, spec, agent, agentDirectory)
+	if socket.EmptyDir == nil || volumeAt(t, spec, worker, agentDirectory).Name != socket.Name {
+		t.Errorf("the containers share no emptyDir at %s", agentDirectory)
+	}
+	if !is(agentSecret(t, spec, agent).Optional, true) {
+		t.Error("the worker does not start without the agent's Secret")
+	}
+}
+
+func TestDaemonSetManifest(t *testing.T) {
+	m := loadManifests(t, "agents.yaml")
+	set, namespace := m.daemonSets[0], m.namespaces[0]
+	spec := set.Spec.Template.Spec
+	agent := spec.Containers[0]
+	if set.Namespace != namespace.Name || namespace.Labels["pod-security.kubernetes.io/enforce"] != "privileged" {
+		t.Error("the pods' namespace may forbid their hostPath")
+	}
+	if !maps.Equal(set.Spec.Selector.MatchLabels, set.Spec.Template.Labels) {
+		t.Error("the selector does not find the pods")
+	}
+	if set.Spec.UpdateStrategy.RollingUpdate.MaxSurge.IntValue() != 0 {
+		t.Error("a roll starts an agent while its predecessor has the socket")
+	}
+	if host := volumeAt(t, spec, agent, agentDirectory).HostPath; host == nil || host.Path != agentDirectory {
+		t.Errorf("the socket is not in the node's %s", agentDirectory)
+	}
+	if agent.LivenessProbe.HTTPGet.Path != "/healthz" || !slices.Contains(agent.Args, fmt.Sprint("--http=0.0.0.0:", agent.Ports[0].ContainerPort)) {
+		t.Error("kubelet kills an agent that only waits for its cluster")
+	}
+	agentSecret(t, spec, agent)
+	checkUnprivileged(t, agent)
+}
+
+// volumeAt returns the volume that a container has at a path.
+func volumeAt(t *testing.T, spec corev1.PodSpec, c corev1.Container, path string) corev1.Volume {
+	t.Helper()
+	for _, mount := range c.VolumeMounts {
+		for _, v := range spec.Volumes {
+			if mount.MountPath == path && mount.Name == v.Name {
+				return v
+			}
+		}
+	}
+	t.Fatalf("container %s has no volume at %s", c.Name, path)
+	return corev1.Volume{}
+}
+
+// agentSecret returns the Secret with an agent's profile, which must be the one that the page makes.
+func agentSecret(t *testing.T, spec corev1.PodSpec, agent corev1.Container) *corev1.SecretVolumeSource {
+	t.Helper()
+	dir, file := filepath.Split(strings.TrimPrefix(agent.Args[0], "--profile="))
+	secret := volumeAt(t, spec, agent, filepath.Clean(dir)).Secret
+	wantSaid(t, run(t, toolLimit, "cat", filepath.Join(in.Repo, containersPage)), "create secret generic "+secret.SecretName+" --from-file=pods/"+file)
+	return secret
 }
 
 // podArgs returns the arguments that kubelet gives the i-th pod.
@@ -75,9 +148,12 @@ func TestKubernetesWorkers(t *testing.T) {
 	run(t, toolLimit, tool("topics", "create", "shards", "--partitions", strconv.Itoa(workerShards), "--no-log")...)
 	run(t, toolLimit, tool("acls", "create", "--user", "crawl", "--operation", "read", "--topic", "shards", "--group", "crawl")...)
 	run(t, toolLimit, in.Muster, "profiles", "create", "crawl", "--dir", dir+"/pods")
-	profile := t.TempDir()
+	run(t, toolLimit, in.Muster, "profiles", "create", "agents", "--agent", "--dir", dir+"/pods")
+	profile, agentProfile := t.TempDir(), t.TempDir()
 	run(t, toolLimit, "cp", dir+"/pods/crawl.profile", profile)
+	run(t, toolLimit, "cp", dir+"/pods/agents.profile", agentProfile)
 
+	// The workers need no sidecar, so only the last step starts one.
 	w := startWorkers(daemons, profile, good)
 	settled := w.claims()
 	last := len(w.all) - 1
@@ -109,8 +185,50 @@ func TestKubernetesWorkers(t *testing.T) {
 	if mended := w.claims()[len(settled)+len(rolled):]; len(mended) != workerShards/len(w.all) {
 		t.Errorf("the broken build has moved shards: %v", mended)
 	}
-	stopAll(t, patience, w.all...)
+	w.crashBesideSidecar(last, agentProfile, func(args ...string) string { return run(t, toolLimit, tool(args...)...) })
+	stopAll(t, patience, w.all[:last]...)
 	stopAll(t, patience, daemons.all...)
+}
+
+// crashBesideSidecar starts both containers of a pod, each in a pid namespace of its own, and kills the worker.
+func (w *workers) crashBesideSidecar(i int, profile string, muster func(...string) string) {
+	t, worker := w.t, w.containers[i]
+	w.all[i].stop(patience)
+	worker.ownPids = true
+	crawler := w.net.startContainer(worker)
+
+	spec := w.set.Spec.Template.Spec.Containers[1]
+	im := ourImage(t)
+	im.entrypoint = spec.Command
+	sidecar := &container{name: worker.name, ns: worker.ns, image: im, hosts: worker.hosts, user: worker.user, args: spec.Args,
+		mounts: map[string]string{}, ownPids: true}
+	for _, v := range spec.VolumeMounts {
+		if v.MountPath != agentDirectory {
+			sidecar.mounts[w.volume(v.Name, map[string]string{"agents-profile": profile})] = v.MountPath
+		}
+	}
+	for source, target := range worker.mounts {
+		if target == agentDirectory {
+			sidecar.mounts[source] = target
+		}
+	}
+	agent := w.net.startContainer(sidecar)
+	until(t, patience, "the sidecar watches its worker", func() bool { return describeCrawl(t, muster).watched() == 1 }, crawler, agent)
+
+	children := run(t, toolLimit, "cat", fmt.Sprintf("/proc/%d/task/%[1]d/children", crawler.Pid()))
+	first, err := strconv.Atoi(strings.TrimSpace(children))
+	if err == nil {
+		err = syscall.Kill(first, syscall.SIGKILL)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, patience, "the history says that the death was seen", func() bool {
+		return strings.Contains(muster("groups", "history", "crawl"), seenDeath)
+	}, agent)
+	until(t, patience, "the other pods have taken over", func() bool {
+		return !slices.Contains(slices.Collect(maps.Values(latestOwners(w.claims()))), worker.name)
+	})
 }
 
 // buildCrawler returns a static program whose main function has that body.
