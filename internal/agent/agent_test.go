@@ -137,11 +137,24 @@ func TestAgentKeepsOneKey(t *testing.T) {
 	}
 }
 
+// A streamCounter counts the open streams of renewals.
+type streamCounter struct {
+	registry.Store
+	open atomic.Int32
+}
+
+func (s *streamCounter) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+	s.open.Add(1)
+	context.AfterFunc(ctx, func() { s.open.Add(-1) })
+	return s.Store.KeepAlive(ctx, id)
+}
+
 func TestKeyOutlastsItsLeaseAndWaitsForACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		root := registry.Root("/other")
-		k := &keeper{store: c.st, root: root, record: Record{ID: "a"}, log: soak.Logger(t)}
+		st := &streamCounter{Store: c.st}
+		k := &keeper{store: st, root: root, record: Record{ID: "a"}, log: soak.Logger(t)}
 		go k.run(t.Context())
 		leaseAfter := func(d time.Duration) registry.LeaseID {
 			time.Sleep(d)
@@ -155,6 +168,9 @@ func TestKeyOutlastsItsLeaseAndWaitsForACluster(t *testing.T) {
 		}
 		c.put(root.ClusterID(), "x", 0)
 		lease := leaseAfter(time.Minute)
+		if n := st.open.Load(); n != 1 {
+			t.Errorf("%d streams are open, so a rotation of the CAs cannot see the agent's profile", n)
+		}
 		if lease == 0 || leaseAfter(3*keyTTL) != lease {
 			t.Fatal("the key is missing, or its lease is not renewed")
 		}

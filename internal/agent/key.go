@@ -47,7 +47,8 @@ type keeper struct {
 	// connected tells of a new daemon, whose registry may be a restored one.
 	connected chan struct{}
 
-	lease registry.LeaseID // 0 for none
+	lease     registry.LeaseID // 0 for none
+	endStream func()           // nil before the first renewal
 }
 
 var errNoCluster = errors.New("the registry has no cluster")
@@ -89,7 +90,7 @@ func (k *keeper) keep(ctx context.Context) error {
 	case len(res.Items[0].KVs) == 0: // a key in an empty root would stand in the way of a restore
 		return errNoCluster
 	}
-	if err := k.renew(ctx); err != nil {
+	if err := k.keepLease(ctx); err != nil {
 		return fmt.Errorf("keep the lease of %s: %w", key, err)
 	}
 	if kvs := res.Items[1].KVs; len(kvs) == 1 && kvs[0].Lease == k.lease {
@@ -105,26 +106,43 @@ func (k *keeper) keep(ctx context.Context) error {
 	return nil
 }
 
-// renew renews the lease, or replaces one that is gone.
-func (k *keeper) renew(ctx context.Context) error {
+// keepLease renews the lease, or replaces one that is gone.
+func (k *keeper) keepLease(ctx context.Context) error {
 	if k.lease != 0 {
-		stream, err := k.store.KeepAlive(ctx, k.lease)
-		if err == nil {
-			err = stream.Send()
-		}
-		if err != nil {
-			return err
-		}
-		if ttl, err := stream.Recv(); err != nil || ttl > 0 {
+		if ttl, err := k.renew(ctx); err != nil || ttl > 0 {
 			return err
 		}
 	}
 	lease, err := k.store.Grant(ctx, keyTTL)
-	k.lease = lease.ID
+	if k.lease = lease.ID; err == nil {
+		_, err = k.renew(ctx)
+	}
 	return err
 }
 
+// renew leaves its stream open until the next call. By such streams the daemons find the copies of a
+// profile that will soon expire, or that a rotation of the CAs would cut off.
+func (k *keeper) renew(ctx context.Context) (ttl time.Duration, _ error) {
+	lasting, end := context.WithCancel(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, end)()
+	if k.endStream != nil {
+		defer k.endStream()
+	}
+	k.endStream = end
+	stream, err := k.store.KeepAlive(lasting, k.lease)
+	if err == nil {
+		err = stream.Send()
+	}
+	if err != nil {
+		return 0, err
+	}
+	return stream.Recv()
+}
+
 func (k *keeper) leave() {
+	if k.endStream != nil {
+		k.endStream()
+	}
 	if k.lease == 0 {
 		return
 	}
