@@ -74,7 +74,7 @@ func TestMixedGroupIsOneGroup(t *testing.T) {
 
 	s.expect("groups list", 0, "^shop stable 4 0 .* mixed 4 4 4 - -$")
 	s.expect("groups describe shop", 0, "^mixed group, members by kind: 1 zookeeper, 1 muster, 1 classic, 1 consumer$",
-		`^MEMBER SUBSCRIPTION KIND .*\na items:1 consumer .* web -\nold items:1 muster .*\nstatic:pod1 items:1 classic .* kgo pod1\nzk items:1 zookeeper .* kafka-0.8 -\n\n`)
+		`^MEMBER SUBSCRIPTION KIND .*\na items:1 consumer .* web - -\nold items:1 muster .* (yes|no)\nstatic:pod1 items:1 classic .* kgo pod1 -\nzk items:1 zookeeper .* kafka-0.8 - -\n\n`)
 	s.expect("groups describe shop -o json", 0, `"kind": ?"mixed"`, `"kind": ?"zookeeper"`)
 	s.expect("groups plan shop --without old", 0, "^items 1 1 old-0 a-0$")
 	s.expect("groups plan shop --without old --without zk", 1, "only Kafka clients would be left")

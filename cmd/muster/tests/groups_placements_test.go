@@ -43,8 +43,8 @@ func TestCommandsShowPlacements(t *testing.T) {
 	s.topic("t", 3)
 	s.plantPlacements()
 	for command, patterns := range map[string][]string{
-		"describe g": {`range, reserved\n`, pausedLine + drainedLine + `reserved for \S+: member b,`, `ADDRESS +STATE\n`, `\na .* "node\\x20a:80\\x1b" +active\n`,
-			`\nb .* reserved\n`, `\nc +t:1 .* drained\n`, `\nt +1 .* - +paused\n`, `\nt +2 .* b-0 +reserved\n`},
+		"describe g": {`range, reserved\n`, pausedLine + drainedLine + `reserved for \S+: member b,`, `ADDRESS +STATE +WATCHED\n`, `\na .* "node\\x20a:80\\x1b" +active +no\n`,
+			`\nb .* reserved +no\n`, `\nc +t:1 .* drained +no\n`, `\nt +1 .* - +paused\n`, `\nt +2 .* b-0 +reserved\n`},
 		"verify g":                  {pausedLine, `Consumer b has stopped, and its place is reserved\n`, `for 1 reason`},
 		"plan g --without b":        {pausedLine, `1 of 3 partitions would move`},
 		"history g --partition t:1": {`paused .* t:1 paused by ops: bad\\nrecord\n`},

@@ -62,6 +62,9 @@ var corrections = []substitution{
 	{`, on host 127\.0\.0\.1`, ""},
 }
 
+// newFields have been added to the JSON since the release.
+var newFields = regexp.MustCompile(`,"watched":"\w+"`)
+
 // variations remove what differs between two runs.
 var variations = []substitution{
 	{` +`, " "},
@@ -325,7 +328,7 @@ func (r *recording) execute(line string) (status int, stdout, stderr string) {
 func (r *recording) add(line, output string) {
 	var compact bytes.Buffer
 	if json.Compact(&compact, []byte(output)) == nil {
-		output = compact.String() + "\n"
+		output = newFields.ReplaceAllString(compact.String(), "") + "\n"
 	}
 	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, withoutColumns(output, newColumns...))
 }

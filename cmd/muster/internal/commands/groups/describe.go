@@ -25,10 +25,17 @@ import (
 
 // describedGroup is the result of describe for one group.
 type describedGroup struct {
+	// These hide the first fields of the Description, so that the members keep their place in the JSON.
+	Group    string            `json:"group"`
+	Revision int64             `json:"revision"`
+	State    groups.State      `json:"state"`
+	Strategy *string           `json:"strategy"`
+	Refusal  *string           `json:"refusal"`
+	Members  []describedMember `json:"members"`
+
 	*groups.Description
 	lagFacts
-	Members []describedMember `json:"members"` // hides those of the Description
-	Idle    []string          `json:"idle_but_for_sticky,omitempty"`
+	Idle []string `json:"idle_but_for_sticky,omitempty"`
 
 	facts   *groups.Facts
 	watched map[string]string
@@ -87,7 +94,8 @@ func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name
 		printPlacements(c.App.ErrWriter, d.Placements, time.Now())
 	}
 	watched := askWatched(ctx, cl, d)
-	return &describedGroup{d, newLagFacts(f), describeMembers(d.Members, watched), d.IdleButForSticky, f, watched}, nil
+	return &describedGroup{d.Group, d.Revision, d.State, d.Strategy, d.Refusal, describeMembers(d.Members, watched),
+		d, newLagFacts(f), d.IdleButForSticky, f, watched}, nil
 }
 
 func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, commands advice.Commands, brief bool, now time.Time) {
