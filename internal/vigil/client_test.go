@@ -180,7 +180,9 @@ func TestRevocationIsTriedAgain(t *testing.T) {
 	a, lease := f.registered("a")
 	b, leaseB := f.registered("b")
 	away := errors.New("etcd is away")
+	st.mu.Lock()
 	st.txns, st.revoke = []error{away}, []error{away, away}
+	st.mu.Unlock()
 	c := f.greeted(t)
 	if c.add(lease, a.key, a.secret) || f.countRefused(RefusedStore) != 1 {
 		t.Error("watched without a proof")

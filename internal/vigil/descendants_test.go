@@ -113,6 +113,32 @@ func TestGroupThatEmptiesWhileTheProcessLivesProvesNothing(t *testing.T) {
 	f.outlasts(t, "p0")
 }
 
+// The old group stays populated during the move, and empties after the death.
+func TestUnnoticedMoveProvesNothing(t *testing.T) {
+	t.Parallel()
+	old, now := cgrouptest.New(t), cgrouptest.New(t)
+	f := newFixture(t)
+	s := f.serve()
+	p := f.parent(t, "p", old.Attr())
+	moved := old.Pids()
+	f.child(t, "other", func(c *childConfig) { c.attr = old.Attr() }).says("watched by 1")
+	pidfd, err := openPid(p.cmd.Process.Pid)
+	must(t, err)
+	known := &process{file: os.NewFile(uintptr(pidfd), "pidfd")}
+	defer known.close()
+	if known.cgroupID() == 0 {
+		t.Skip("the kernel does not tell the control group of a pidfd")
+	}
+	p.signal(syscall.SIGSTOP)
+	for _, pid := range moved {
+		now.Adopt(pid)
+	}
+	p.signal(syscall.SIGKILL)
+	old.Kill()
+	wait.Until(t, "it is watched no more", func() bool { return s.Connections() == 0 })
+	f.outlasts(t, "p0")
+}
+
 func TestOnlyAPopulatedControlGroupIsAccepted(t *testing.T) {
 	t.Parallel()
 	empty := cgrouptest.New(t)
