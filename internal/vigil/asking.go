@@ -114,7 +114,7 @@ func (k *asking) greet(r *bufio.Reader) error {
 		k.broker = g.Broker
 		return fmt.Errorf("refused: %s", g.Reason)
 	}
-	if g.Version != protocolVersion || g.Cluster != k.c.o.ClusterID {
+	if g.Version != protocolVersion || g.Cluster != k.c.clusterID() {
 		return errors.New("it belongs to another cluster, or speaks another version")
 	}
 	k.broker = g.Broker

@@ -46,7 +46,7 @@ type ClientEvent struct {
 // best effort: no method waits or fails, and where nobody watches, the lease alone
 // decides. It is safe for concurrent use.
 type Client struct {
-	o       ClientOptions
+	o       ClientOptions // mu guards its ClusterID
 	log     *slog.Logger
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
@@ -105,6 +105,17 @@ func (c *Client) Brokers(ids []int32) {
 		c.brokers = slices.Clone(ids)
 		return true
 	})
+}
+
+// SetCluster replaces the cluster id, after the registry has been created anew.
+func (c *Client) SetCluster(id string) {
+	c.change(func() bool { c.o.ClusterID = id; return true })
+}
+
+func (c *Client) clusterID() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.o.ClusterID
 }
 
 // Add asks for a session to be watched: if this process ends before Remove, its lease

@@ -79,7 +79,12 @@ func (w *watch) run() {
 	}
 	linger := time.NewTimer(w.s.o.linger)
 	defer linger.Stop()
+	var abandoned <-chan struct{}
+	if w.cgroup != nil {
+		abandoned = w.cgroup.abandoned
+	}
 	select {
+	case <-abandoned:
 	case <-exited:
 		<-decided
 	case <-linger.C:

@@ -200,6 +200,8 @@ type Membership struct {
 	revision int64
 	// restores is Snapshot.Restores of the snapshots that member has seen.
 	restores int
+	// identified is Snapshot.Restores when the cluster id was last asked for.
+	identified int
 	// The latest state of the view, as keys and parsed.
 	keys     registry.Snapshot
 	snapshot rebalance.Snapshot

@@ -3,7 +3,9 @@ package membership
 import (
 	"context"
 	"sync"
+	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
@@ -29,7 +31,7 @@ func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 		tree = w.Tree()
 	}
 	if tree != nil && !tree.Provable() {
-		m.log.Debug("no daemon or agent watches this process: it is not the first of a pid namespace, and has no control group of cgroup version 2")
+		m.log.Info("no daemon or agent can watch this process: it is not the first of a pid namespace, and finds no control group of cgroup version 2")
 		return nil
 	}
 	n := &v.notices
@@ -88,6 +90,40 @@ func (m *Membership) brokersKnown(keys registry.Snapshot) {
 		}
 	}
 	m.vigil.Brokers(ids)
+	// What looks like a restore may be a new cluster. That has its id once a daemon has registered.
+	if keys.Restores != m.identified && len(ids) > 0 {
+		m.identified = keys.Restores
+		n := &m.seat.notices
+		m.tasks.Go(func() { n.followCluster(m) })
+	}
+}
+
+// followCluster reads the cluster id again, and passes it to the clients.
+func (n *notices) followCluster(m *Membership) {
+	for backoff := (pause.Backoff{Min: time.Second, Max: m.cfg.ComplaintPause}); ; {
+		ctx, cancel := context.WithTimeout(m.ctx, m.patience())
+		kv, _, err := registry.GetKey(ctx, m.store, m.cfg.Root.ClusterID())
+		cancel()
+		if kv != nil {
+			n.setCluster(string(kv.Value))
+		}
+		if err == nil || m.ctx.Err() != nil {
+			return
+		}
+		m.log.Warn("cannot read the cluster id after a restore, so this process may be unwatched; trying again", "error", err)
+		if !backoff.Wait(m.ctx) {
+			return
+		}
+	}
+}
+
+func (n *notices) setCluster(id string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.clusterID = id
+	for _, c := range n.clients {
+		c.SetCluster(id)
+	}
 }
 
 // noticeOf returns what a registration says of its secret, or "" if no daemon watches the process.
