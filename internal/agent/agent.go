@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -43,20 +46,20 @@ type Agent struct {
 	record Record
 	server *vigil.Server
 	closed func() error
-	// changed wakes the link, and reported a stop that waits for it.
-	changed, reported chan struct{}
+	// changed wakes the link, died hurries its call, and reported wakes a stop that waits for it.
+	changed, died, reported chan struct{}
 
 	mu         sync.Mutex
 	ledger     *ledger
 	clusterID  string
 	wasReady   bool
-	complained time.Time // zero unless the last word in the log is a complaint
+	complaints map[string]time.Time // when each reason was logged, since the last success
 }
 
 // Listen makes the socket. Until Run has found a daemon, members are refused there.
 func Listen(o Options) (*Agent, error) {
 	a := &Agent{o: o, log: o.Logger.With("part", "agent"), record: ownRecord(o.Path), ledger: newLedger(errors.New("the agent has not reached a daemon yet")),
-		changed: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
+		changed: make(chan struct{}, 1), died: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
 	// Each process takes up to three files.
 	watched := max(1, min(vigil.DefaultMaxConnections, monitor.OpenFileLimit()/4))
 	var err error
@@ -113,15 +116,26 @@ func (a *Agent) Fail(reason error) {
 	reason = errors.New(safetext.Abridge(reason.Error(), maxReasonBytes))
 	a.mu.Lock()
 	verdicts := a.ledger.fail(reason)
-	due := time.Since(a.complained) >= complaintPause
-	if due {
-		a.complained = time.Now()
-	}
+	due := a.noteComplaint(reason)
 	a.mu.Unlock()
 	if due {
 		a.log.Warn("cannot watch members, so takeovers on this host wait for the session timeout; trying again", "error", reason)
 	}
 	deliver(verdicts)
+}
+
+// noteComplaint reports whether a reason is news to the log. Ports and times in it do not count. The caller holds a.mu.
+func (a *Agent) noteComplaint(reason error) (isNew bool) {
+	kind := strings.Join(strings.FieldsFunc(reason.Error(), unicode.IsDigit), "")
+	maps.DeleteFunc(a.complaints, func(_ string, at time.Time) bool { return time.Since(at) >= complaintPause })
+	if _, said := a.complaints[kind]; said {
+		return false
+	}
+	if a.complaints == nil {
+		a.complaints = map[string]time.Time{}
+	}
+	a.complaints[kind] = time.Now()
+	return true
 }
 
 // nextBatch returns what the daemon must be told next.
@@ -145,7 +159,7 @@ func (a *Agent) expireReports() {
 func (a *Agent) succeed(b batch, res response) {
 	a.mu.Lock()
 	verdicts, first := a.ledger.apply(b, res), !a.wasReady
-	a.wasReady, a.complained = true, time.Time{}
+	a.wasReady, a.complaints = true, nil
 	a.mu.Unlock()
 	deliver(verdicts)
 	for i, r := range b.reports {
@@ -159,7 +173,7 @@ func (a *Agent) succeed(b batch, res response) {
 func (a *Agent) noteReport(r report, failure string) {
 	args := []any{"key", r.Key, "lease", registry.LeaseText(r.Lease), "took", time.Since(r.at)}
 	if failure == "" {
-		a.log.Info("a consumer's process has ended, a daemon has ended its session", args...)
+		a.log.Info("a consumer's process has ended, and so has its session", args...)
 	} else {
 		a.log.Warn("a consumer's process has ended, its lease is left to expire", append(args, "error", failure)...)
 	}
@@ -222,6 +236,9 @@ type promise struct {
 	e *entry
 }
 
-func (p promise) Report() { p.a.change(func(l *ledger) { l.report(p.e, time.Now()) }) }
+func (p promise) Report() {
+	p.a.change(func(l *ledger) { l.report(p.e, time.Now()) })
+	pause.Signal(p.a.died)
+}
 
 func (p promise) Cancel() { p.a.change(func(l *ledger) { l.cancel(p.e) }) }

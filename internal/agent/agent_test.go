@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -51,6 +53,38 @@ func TestReportOutlastsTheLossOfADaemon(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Without a death, the call would wait for its whole limit.
+func TestDeathCutsACallToAFrozenDaemonShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &Agent{ledger: newLedger(nil), died: make(chan struct{}, 1)}
+		l := &link{a: a, haste: reportLimit}
+		lasts := func(meanwhile func()) time.Duration {
+			began := time.Now()
+			_ = l.call(t.Context(), func(ctx context.Context) error { meanwhile(); <-ctx.Done(); return ctx.Err() })
+			return time.Since(began)
+		}
+		die := func() { time.Sleep(time.Second); promise{a, &entry{}}.Report() }
+		if idle, during, after := lasts(func() {}), lasts(die), lasts(func() {}); idle != callLimit || during != time.Second+reportLimit || after != reportLimit {
+			t.Errorf("a call lasts %s, with a death after 1s %s, and after a death %s", idle, during, after)
+		}
+	})
+}
+
+func TestEachReasonIsLoggedOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		a := &Agent{ledger: newLedger(nil), log: slog.New(slog.NewTextHandler(&log, nil))}
+		for second := range 90 {
+			a.Fail(fmt.Errorf("read from port %d", second))
+			a.Fail(errOldDaemon)
+			time.Sleep(time.Second)
+		}
+		if ports, old := strings.Count(log.String(), "port"), strings.Count(log.String(), "upgrade it"); ports != 2 || old != 2 {
+			t.Error(log.String())
+		}
+	})
 }
 
 func TestWatchedIsTrueWhenItIsSaid(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
@@ -29,7 +30,10 @@ const (
 	maxSearchPause = 2 * time.Second
 )
 
-var errOldDaemon = errors.New("its release knows no agents; upgrade it")
+var (
+	errOldDaemon = errors.New("its release knows no agents; upgrade it")
+	errSilent    = errors.New("it does not answer in time")
+)
 
 // A link is the driver that keeps an agent connected to one daemon.
 type link struct {
@@ -42,12 +46,11 @@ type link struct {
 	clusterID string
 	daemons   map[int32]string // their addresses, as last read
 	last      int32            // the daemon that has served last
-	haste     pause.Backoff    // the limit of a call while a death waits
+	haste     time.Duration    // the limit of a call while a death waits
 }
 
 func (l *link) run(ctx context.Context) {
-	l.haste = pause.Backoff{Min: reportLimit, Max: callLimit}
-	l.haste.Next()
+	l.haste = reportLimit
 	backoff := pause.Backoff{Min: minSearchPause, Max: maxSearchPause, Jitter: true}
 	for {
 		began := time.Now()
@@ -129,7 +132,7 @@ func (l *link) tryDaemons(ctx context.Context, failures map[int32]error) (served
 		served, failures[id] = l.converse(ctx, id)
 		l.a.change((*ledger).disconnect)
 		if l.a.countReports() > 0 && !served {
-			l.haste.Next()
+			l.haste = min(2*l.haste, callLimit)
 		}
 		if served && ctx.Err() == nil {
 			l.a.log.Info("lost the daemon; looking for another", "broker", id, "error", failures[id])
@@ -141,19 +144,37 @@ func (l *link) tryDaemons(ctx context.Context, failures map[int32]error) (served
 	return false
 }
 
-// limit returns how long a call may take now.
-func (l *link) limit() time.Duration {
-	if l.a.countReports() > 0 {
-		return l.haste.Last()
+// call runs f within callLimit. Once a death waits, even behind this call, f has only l.haste left.
+func (l *link) call(ctx context.Context, f func(context.Context) error) error {
+	var hurrier sync.WaitGroup
+	defer hurrier.Wait()
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	hurrier.Go(func() {
+		for l.a.countReports() == 0 {
+			select {
+			case <-l.a.died:
+			case <-ctx.Done():
+				return
+			}
+		}
+		pause.Sleep(ctx, l.haste)
+		cancel()
+	})
+	err := f(ctx)
+	if err != nil && ctx.Err() != nil {
+		return errSilent
 	}
-	return callLimit
+	return err
 }
 
 // converse tells a daemon all that happens, until that fails. served reports whether it has answered at all.
 func (l *link) converse(ctx context.Context, id int32) (served bool, _ error) {
-	dialing, cancel := context.WithTimeout(ctx, l.limit())
-	conn, err := l.dialer.DialTagged(dialing, l.daemons[id], private.ClientAgent)
-	cancel()
+	var conn *client.TaggedConn
+	err := l.call(ctx, func(ctx context.Context) (err error) {
+		conn, err = l.dialer.DialTagged(ctx, l.daemons[id], private.ClientAgent)
+		return err
+	})
 	if err != nil {
 		return false, err
 	}
@@ -169,7 +190,11 @@ func (l *link) converse(ctx context.Context, id int32) (served bool, _ error) {
 			}
 			continue
 		}
-		res, err := l.exchange(ctx, conn, b)
+		var res response
+		err := l.call(ctx, func(ctx context.Context) (err error) {
+			res, err = l.exchange(ctx, conn, b)
+			return err
+		})
 		if err != nil {
 			return served, err
 		}
@@ -178,8 +203,7 @@ func (l *link) converse(ctx context.Context, id int32) (served bool, _ error) {
 			pause.Signal(l.connected)
 		}
 		served, l.last, pingAt = true, id, time.Now().Add(pingPause)
-		l.haste.Reset()
-		l.haste.Next()
+		l.haste = reportLimit
 		l.a.succeed(b, res)
 	}
 	return served, ctx.Err()
@@ -194,7 +218,7 @@ func (l *link) exchange(ctx context.Context, conn *client.TaggedConn, b batch) (
 		req.Dead = append(req.Dead, death{r.Lease, r.Key, r.Secret})
 	}
 	value, _ := json.Marshal(req) // it has only text and numbers
-	tags, err := conn.Ask(ctx, private.TagAgent, value, l.limit())
+	tags, err := conn.Ask(ctx, private.TagAgent, value, callLimit)
 	if err != nil {
 		return res, err
 	}

@@ -235,6 +235,35 @@ func depthOf(pid int) (depth int) {
 	return depth
 }
 
+// The cluster has another id afterwards, which a running member must learn.
+func TestMemberIsWatchedInARebuiltCluster(t *testing.T) {
+	parallel(t)
+	cfg := daemonConfig(t)
+	d := daemontest.Start(t, cfg)
+	at, h := " --etcd-endpoints "+d.EtcdEndpoints()[0], newAgentHost(t)
+	h.startAgent("ready\n", at)
+	mustCall(t, 0, "topics create orders"+at)
+	h.startMember(nil, "consume orders -g crawl --id one"+at)
+	awaitWatched(t, "crawl"+at, "one", "yes")
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	cfg.DataDir = daemontest.Dir(t)
+	daemontest.Start(t, cfg)
+	mustCall(t, 0, "topics create orders"+at)
+	awaitWatched(t, "crawl"+at, "one", "yes")
+}
+
+func TestWaitingAgentFollowsItsProfile(t *testing.T) {
+	parallel(t)
+	d, _ := startDaemon(t, daemonConfig(t))
+	file, h := filepath.Join(t.TempDir(), "agents.profile"), newAgentHost(t)
+	write(t, file, "etcd-endpoints=http://"+daemontest.Address(t)+"\n")
+	h.startAgent("cannot watch members", "--profile "+file)
+	write(t, file, "etcd-endpoints="+d.EtcdEndpoints()[0]+"\n")
+	wait.Until(t, "the agent is ready", func() bool { return h.log.Contains("ready\n") })
+}
+
 func TestAgentRefusesWrongSettings(t *testing.T) {
 	parallel(t)
 	dir := daemontest.Dir(t)

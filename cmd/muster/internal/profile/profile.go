@@ -72,6 +72,19 @@ func Apply(l *cmdline.Line) (Profile, error) {
 	return p, nil
 }
 
+// RereadEndpoints takes the endpoints that the profile has now, unless the command line has overridden
+// them. A file that cannot be read changes nothing, because it may be half written.
+func RereadEndpoints(c *cli.Context) {
+	const flag = "etcd-endpoints"
+	p := Of(c)
+	if p == nil || c.String(flag) != p[flag] {
+		return
+	}
+	if now, err := readProfile(c.String("profile")); err == nil && c.Set(flag, now[flag]) == nil {
+		p[flag] = now[flag]
+	}
+}
+
 // clusterDir returns the --dir of a line, unless the line names an etcd.
 func clusterDir(l *cmdline.Line) (dir string) {
 	for _, flag := range l.Flags {

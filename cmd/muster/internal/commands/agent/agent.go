@@ -111,6 +111,7 @@ func serve(c *cli.Context, a *agent.Agent) error {
 		if !backoff.Wait(c.Context) {
 			return nil
 		}
+		profile.RereadEndpoints(c) // the nodes may have moved
 	}
 }
 

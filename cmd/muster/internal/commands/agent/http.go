@@ -48,7 +48,7 @@ const settled, failed = "settled", "failed"
 func newMetrics() metrics {
 	m := metrics{
 		reports: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_agent_reports_total",
-			Help: "Sessions whose process exited without closing them, by whether a daemon has ended them."}, []string{"result"}),
+			Help: "Sessions whose process exited without closing them, by whether a daemon has taken the report."}, []string{"result"}),
 		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_agent_refusals_total",
 			Help: "Refused requests to watch a process or session, by reason."}, []string{"reason"}),
 	}
