@@ -236,9 +236,19 @@ func (n *network) boot(name, address, hosts, home string) *machine {
 		t.Fatal(err)
 	}
 	m := &machine{t: t, name: name}
+	cgroup := fmt.Sprintf("muster-%s-%x", name, time.Now().UnixNano()) // another run of the tests may have a machine of this name
+	t.Cleanup(func() { removeCgroup(t, cgroup, root) })
 	m.p = start(t, name, exec.Command("ip", "netns", "exec", ns, "unshare", "--mount", "--uts", "--ipc", "--cgroup", "--pid", "--fork",
-		"--kill-child", "sh", "testdata/machine.sh", root, name, file, home))
+		"--kill-child", "sh", "testdata/machine.sh", root, name, file, home, cgroup))
 	return m
+}
+
+// removeCgroup removes the control groups of a machine, once its processes have ended. It mounts their hierarchy at dir for that.
+func removeCgroup(t testing.TB, name, dir string) {
+	const script = `mount -t cgroup2 cgroup2 "$0" && { [ ! -d "$0/$1" ] || find "$0/$1" -depth -type d -delete; }`
+	until(t, patience, "the control group "+name+" is removed", func() bool {
+		return exec.Command("unshare", "--mount", "--cgroup", "sh", "-c", script, dir, name).Run() == nil
+	})
 }
 
 // up waits until the machine takes commands.

@@ -2,7 +2,7 @@
 # Boots systemd as the first process of a machine that has a copy of this one's files,
 # in a directory. What it writes there is gone with it, except for the home of root.
 #
-#   machine.sh DIRECTORY HOSTNAME HOSTS HOME
+#   machine.sh DIRECTORY HOSTNAME HOSTS HOME CGROUP
 set -eu
 dir=$1
 hostname "$2"
@@ -17,10 +17,8 @@ mount -t proc proc proc
 mount -t sysfs sysfs sys
 # In one control group, a systemd that stops a unit would remove the group in which another is starting it.
 mount -t cgroup2 cgroup2 sys/fs/cgroup
-# Another run of the tests may have a machine of this name. The kernel uses a namespace's number again, so few groups are left behind.
-group=sys/fs/cgroup/muster-$(stat -Lc %i proc/self/ns/pid)
-mkdir -p "$group"
-echo $$ >"$group/cgroup.procs"
+mkdir "sys/fs/cgroup/$5"
+echo $$ >"sys/fs/cgroup/$5/cgroup.procs"
 umount sys/fs/cgroup
 mount -t tmpfs tmpfs run
 mount -t tmpfs tmpfs tmp
