@@ -104,7 +104,7 @@ func serve(c *cli.Context, a *agent.Agent) error {
 		if c.Context.Err() != nil {
 			return nil
 		}
-		if !mayPass(err) {
+		if !isTransient(err) {
 			return err
 		}
 		a.Fail(err)
@@ -115,8 +115,8 @@ func serve(c *cli.Context, a *agent.Agent) error {
 	}
 }
 
-// mayPass reports whether an error of the registry can end without a change of the agent's settings.
-func mayPass(err error) bool {
+// isTransient reports whether an error of the registry can end without a change of the agent's settings.
+func isTransient(err error) bool {
 	return slices.ContainsFunc([]error{registry.ErrUnreachable, registry.ErrNoLeader, registry.ErrSlow, registry.ErrPermission},
 		func(cause error) bool { return errors.Is(err, cause) })
 }

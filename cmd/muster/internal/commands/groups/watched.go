@@ -18,7 +18,9 @@ type describedMember struct {
 // askWatched returns for each of Muster's own members, by its id, whether a daemon or an agent watches it.
 func askWatched(ctx context.Context, cl *connect.Client, d *groups.Description) map[string]string {
 	own := slices.DeleteFunc(slices.Clone(d.Members), func(m groups.Member) bool {
-		return m.Lease == "" || m.ZooKeeperClient != "" || m.Kind != "" && m.Kind != groups.MemberMuster
+		ofKafkaGroup := m.Lease == ""
+		otherInMixedGroup := m.Kind != "" && m.Kind != groups.MemberMuster
+		return ofKafkaGroup || otherInMixedGroup || m.ZooKeeperClient != ""
 	})
 	if len(own) == 0 {
 		return nil

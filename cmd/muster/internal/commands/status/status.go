@@ -269,7 +269,7 @@ func daemonsText(list []groups.Daemon) string {
 	return fmt.Sprintf("%d of %s up", up, safetext.Count(len(list), "daemon"))
 }
 
-// countAgents returns nil if the number is unknown. No number is a problem, because hosts come and go.
+// countAgents returns nil if the number is unknown. The number never makes the cluster unhealthy, because hosts come and go.
 func countAgents(ctx context.Context, cl *connect.Client) *int {
 	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
 	defer cancel()
