@@ -76,7 +76,8 @@ type Store interface {
 type KeepAliver interface {
 	Send() error
 	// Recv returns the time to live that the oldest unanswered Send was granted;
-	// 0 or less means that the lease is gone.
+	// 0 or less means that the lease is gone. The lease does not expire within that time
+	// from the Send, so a replicated store returns only what a quorum stands behind.
 	Recv() (time.Duration, error)
 }
 

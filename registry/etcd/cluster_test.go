@@ -29,56 +29,79 @@ const memberVariable = "MUSTER_TEST_ETCD_MEMBER"
 
 // serveMember is the life of such a process. It ends with its stdin.
 func serveMember(options string) int {
-	var o ServerOptions
+	var o memberOptions
 	if err := json.Unmarshal([]byte(options), &o); err != nil {
 		panic(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	orders := make(chan string)
 	go func() {
-		io.Copy(io.Discard, os.Stdin)
+		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+			orders <- lines.Text()
+		}
 		cancel()
+		close(orders)
 	}()
 	o.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
-	server, err := StartServer(ctx, o)
+	m, err := startMember(ctx, o)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	fmt.Println("ready")
-	<-ctx.Done()
-	server.Close()
+	for order := range orders {
+		m.obey(order)
+		fmt.Println("done")
+	}
+	m.close()
 	return 0
 }
 
-// cluster is three members, each a process.
+// cluster is several members, each a process.
 type cluster struct {
 	t       *testing.T
 	members []*process
 }
 
 type process struct {
-	t     *testing.T
-	o     ServerOptions
-	cmd   *exec.Cmd
-	stdin io.Closer
-	ready chan struct{} // closed when it serves
-	ended chan struct{}
-	log   string
+	t        *testing.T
+	o        ServerOptions
+	external bool // see memberOptions
+	cmd      *exec.Cmd
+	stdin    io.WriteCloser
+	done     chan struct{} // signaled when it has obeyed an order
+	ready    chan struct{} // closed when it serves
+	ended    chan struct{}
+	log      string
 }
 
 func newTestCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{t: t}
+	return startProcesses(t, clusterOptions(t, 3))
+}
+
+// clusterOptions returns the options of a new cluster's members.
+func clusterOptions(t *testing.T, members int) []memberOptions {
+	options := make([]memberOptions, members)
 	var initial []string
-	for i := range 3 {
+	for i := range options {
 		name := fmt.Sprintf("m%d", i+1)
-		o := freePorts(t, filepath.Join(t.TempDir(), name))
-		o.Name = name
-		initial = append(initial, name+"="+o.ListenPeer)
-		c.members = append(c.members, &process{t: t, o: o, log: filepath.Join(t.TempDir(), name+".log")})
+		options[i].ServerOptions = freePorts(t, filepath.Join(t.TempDir(), name))
+		options[i].Name = name
+		initial = append(initial, name+"="+options[i].ListenPeer)
 	}
-	for _, m := range c.members {
-		m.o.InitialCluster = strings.Join(initial, ",")
+	for i := range options {
+		options[i].InitialCluster = strings.Join(initial, ",")
+	}
+	return options
+}
+
+func startProcesses(t *testing.T, options []memberOptions) *cluster {
+	t.Helper()
+	c := &cluster{t: t}
+	for _, o := range options {
+		m := &process{t: t, o: o.ServerOptions, external: o.External, log: filepath.Join(t.TempDir(), o.Name+".log")}
+		c.members = append(c.members, m)
 		m.start()
 	}
 	for _, m := range c.members {
@@ -89,7 +112,7 @@ func newTestCluster(t *testing.T) *cluster {
 
 func (p *process) start() {
 	p.t.Helper()
-	options, err := json.Marshal(p.o)
+	options, err := json.Marshal(memberOptions{p.o, p.external})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -114,11 +137,15 @@ func (p *process) start() {
 		p.t.Fatal(err)
 	}
 	p.cmd, p.stdin, p.ready, p.ended = cmd, stdin, make(chan struct{}), make(chan struct{})
-	ready, ended := p.ready, p.ended
+	p.done = make(chan struct{}, 1)
+	ready, ended, done := p.ready, p.ended, p.done
 	go func() {
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			if lines.Text() == "ready" {
+			switch lines.Text() {
+			case "ready":
 				close(ready)
+			case "done":
+				done <- struct{}{}
 			}
 		}
 		cmd.Wait()
@@ -139,6 +166,31 @@ func (p *process) await() {
 		p.t.Fatalf("%s ended: %s", p.o.Name, data)
 	case <-time.After(longEnough):
 		p.t.Fatalf("%s is not ready", p.o.Name)
+	}
+}
+
+// order has the process inject a fault; see testMember.obey.
+func (p *process) order(words ...string) {
+	p.t.Helper()
+	if _, err := fmt.Fprintln(p.stdin, strings.Join(words, " ")); err != nil {
+		p.t.Fatal(err)
+	}
+	select {
+	case <-p.done:
+	case <-time.After(longEnough):
+		p.t.Fatalf("%s does not obey %q", p.o.Name, words)
+	}
+}
+
+// cutOff cuts some members off from the others, without their help.
+func (c *cluster) cutOff(some ...*process) {
+	c.t.Helper()
+	for _, m := range c.members {
+		for _, lost := range some {
+			if !slices.Contains(some, m) {
+				m.order("cut", lost.o.Name)
+			}
+		}
 	}
 }
 

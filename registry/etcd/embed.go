@@ -35,13 +35,15 @@ type Server struct {
 	Endpoint string
 	listens  string // the host and port of the client listener
 
-	ctx    context.Context
-	cancel context.CancelFunc
-	work   sync.WaitGroup
+	started chan struct{} // closed when etcd and ctx are set; clients may come before
+	ctx     context.Context
+	cancel  context.CancelFunc
+	work    sync.WaitGroup
 
 	lags, behind atomic.Bool // see WatchBacklog
 	timesLagged  atomic.Int64
 	expiry       expiryHook
+	reads        quorumReads
 	connections  connections
 	files        *tlsFiles // nil without TLS
 	callers      callers
@@ -68,6 +70,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	var raftLog raftLog
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg), listens: cfg.ListenClientUrls[0].Host, connections: connections{Core: zapcore.NewNopCore()}}
 	s.expiry.Core = zapcore.NewNopCore()
+	s.started, s.reads.wanted = make(chan struct{}), make(chan struct{}, 1)
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.expiry, &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir})))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
@@ -79,6 +82,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions,
 			grpc.ChainUnaryInterceptor(s.callers.interceptCall), grpc.ChainStreamInterceptor(s.callers.interceptStream))
 	}
+	cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainStreamInterceptor(s.confirmRenewals))
 	var pages *pages
 	if o.limitsClients() {
 		pages = s.callers.takeOverPages(cfg)
@@ -101,6 +105,8 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		o.compaction = usualCompaction()
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	close(s.started)
+	s.work.Go(s.serveReads)
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
 	s.work.Go(s.renewCopies)

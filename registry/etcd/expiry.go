@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/muster-io/muster/internal/base/pause"
@@ -91,8 +90,7 @@ func calledToRevoke() bool {
 func (s *Server) confirmLead() bool {
 	ctx, cancel := context.WithTimeout(s.ctx, thawTime)
 	defer cancel()
-	term := s.etcd.Server.Term()
-	// With authentication etcd refuses the list, but only after it has heard from the quorum.
-	_, _ = s.etcd.Server.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
-	return ctx.Err() == nil && s.IsLeader() && s.etcd.Server.Term() == term
+	before := s.etcd.Server.Term()
+	after, err := s.readQuorum(ctx)
+	return err == nil && s.IsLeader() && after == before
 }

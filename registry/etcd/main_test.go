@@ -86,6 +86,9 @@ func freePorts(t *testing.T, dir string) ServerOptions {
 	return ServerOptions{Name: "test", Dir: dir, ListenClient: "http://" + freeport.Must(), ListenPeer: "http://" + freeport.Must()}
 }
 
+// deadAddress is a URL at which nothing listens.
+func deadAddress() string { return "http://" + freeport.Must() }
+
 // longEnough bounds a wait for what is sure to come, on a machine that stands still for
 // seconds too.
 const longEnough = time.Minute

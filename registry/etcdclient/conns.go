@@ -24,23 +24,24 @@ import (
 // conn is the connection to one member. What runs on it ends when the Store turns to
 // another.
 type conn struct {
-	endpoint string
-	address  string // from Options.Addresses; usually empty
-	client   *clientv3.Client
-	leases   pb.LeaseClient
-	login    *login
-	distance distance
-	reached  context.Context // ends when the member's host has first taken the connection
-	reach    context.CancelFunc
-	secrets  *tls.Config     // nil without TLS files
-	isMember atomic.Bool     // checkMember has passed
-	greeted  atomic.Int64    // the revision that checkMember has seen
-	ctx      context.Context // for streams: ends when the Store turns away
-	leave    context.CancelFunc
-	calls    context.Context // for calls: ends soon after that
-	endCalls context.CancelFunc
-	term     context.Context // likewise, and soon after the member has a new leader
-	endTerm  context.CancelFunc
+	endpoint    string
+	address     string // from Options.Addresses; usually empty
+	client      *clientv3.Client
+	leases      pb.LeaseClient
+	login       *login
+	distance    distance
+	reached     context.Context // ends when the member's host has first taken the connection
+	reach       context.CancelFunc
+	secrets     *tls.Config     // nil without TLS files
+	isMember    atomic.Bool     // checkMember has passed
+	greeted     atomic.Int64    // the revision that checkMember has seen
+	unconfirmed atomic.Bool     // the latest renewal needed a quorum read of ours
+	ctx         context.Context // for streams: ends when the Store turns away
+	leave       context.CancelFunc
+	calls       context.Context // for calls: ends soon after that
+	endCalls    context.CancelFunc
+	term        context.Context // likewise, and soon after the member has a new leader
+	endTerm     context.CancelFunc
 }
 
 func (c *conn) newTerm() { c.term, c.endTerm = context.WithCancel(c.calls) }
@@ -443,6 +444,11 @@ func (c *conn) ask(ctx context.Context) (*answer, error) {
 		return nil, err
 	}
 	c.awaitConnected(ctx) // gRPC serves calls a moment before it reports that it is ready
+	return c.readQuorum(ctx)
+}
+
+// readQuorum returns what the member knows after it has heard from a quorum. Every user may ask that.
+func (c *conn) readQuorum(ctx context.Context) (*answer, error) {
 	a, err := c.listMembers(ctx)
 	if !denied(err) {
 		return a, err

@@ -136,6 +136,9 @@ var (
 // errIncomplete stands for a response that lacks a part which etcd always sends.
 var errIncomplete = errors.New("the response is incomplete, so it is not from a member of etcd: use the addresses of etcd's members")
 
+// errOtherCluster means that two requests on one connection were answered by different clusters.
+var errOtherCluster = errors.New("etcd's address has led to two different clusters")
+
 // matching is an error that also matches another, without repeating its text.
 type matching struct {
 	error

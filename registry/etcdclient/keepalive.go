@@ -2,6 +2,7 @@ package etcdclient
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,7 +22,7 @@ func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.Ke
 	c, _, _ := s.conns.now()
 	bound, cancel := bind(ctx, c.ctx)
 	context.AfterFunc(bound, cancel) // ends with the stream's own context, or with the connection
-	k := &keepAliver{conns: s.conns, ctx: ctx, cancel: cancel, id: int64(id)}
+	k := &keepAliver{conns: s.conns, conn: c, bound: bound, ctx: ctx, cancel: cancel, id: int64(id)}
 	defer s.conns.expectAnswer(renewalLateness)() // a login may hang
 	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
 	var err error
@@ -34,17 +35,62 @@ func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.Ke
 
 type keepAliver struct {
 	conns  *conns
+	conn   *conn
 	ctx    context.Context    // of the caller
+	bound  context.Context    // of the stream
 	cancel context.CancelFunc // ends the stream
 	stream pb.Lease_LeaseKeepAliveClient
 	id     int64
+
+	mu    sync.Mutex   // Recv sends too
+	reads []quorumRead // one for each Send that Recv has not answered
 }
 
 func (k *keepAliver) Send() error {
-	if err := k.stream.Send(&pb.LeaseKeepAliveRequest{ID: k.id}); err != nil {
+	k.mu.Lock()
+	k.reads = append(k.reads, k.conn.newQuorumRead(k.bound))
+	k.mu.Unlock()
+	if err := k.sendRenewal(); err != nil {
 		return k.fail(err)
 	}
 	return nil
+}
+
+func (k *keepAliver) sendRenewal() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.stream.Send(&pb.LeaseKeepAliveRequest{ID: k.id})
+}
+
+// takeRead returns the read of the oldest Send, or nil.
+func (k *keepAliver) takeRead() (read quorumRead) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.reads) > 0 {
+		read, k.reads = k.reads[0], k.reads[1:]
+	}
+	return read
+}
+
+// recvConfirmed returns the first answer that a quorum stands behind.
+func (k *keepAliver) recvConfirmed() (*pb.LeaseKeepAliveResponse, error) {
+	var read quorumRead
+	for {
+		res, err := k.stream.Recv()
+		if err != nil {
+			return nil, err
+		}
+		if read == nil {
+			read = k.takeRead()
+		}
+		if read == nil {
+			return nil, errIncomplete // nobody has asked for this answer
+		}
+		if counts, err := k.conn.confirm(k.stream, res, read); counts || err != nil {
+			return res, err
+		}
+		_ = k.sendRenewal() // Recv returns the cause
+	}
 }
 
 func (k *keepAliver) Recv() (time.Duration, error) {
@@ -52,7 +98,7 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 	// leader by then. The end of the stream makes the session renew again.
 	stop := context.AfterFunc(k.conns.untilElection(), k.cancel)
 	began, answered := time.Now(), k.conns.expectAnswer(renewalLateness)
-	res, err := k.stream.Recv()
+	res, err := k.recvConfirmed()
 	answered()
 	stop()
 	if err != nil {

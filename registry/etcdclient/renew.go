@@ -159,10 +159,12 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 			return batch, cmp.Or(ctx.Err(), err)
 		}
 	}
+	reading, stopReading := context.WithCancel(ctx)
+	defer stopReading()
+	read := c.newQuorumRead(reading)
+	send := func(r renewal) { _ = s.client.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.id)}) } // Recv returns the cause
 	for _, r := range batch {
-		if s.client.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.id)}) != nil {
-			break // Recv returns the cause
-		}
+		send(r)
 	}
 	for ; len(batch) > 0; batch = batch[1:] { // etcd answers in order
 		res, err := s.client.Recv()
@@ -171,6 +173,15 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 		}
 		if res.ID != int64(batch[0].id) {
 			return batch, errIncomplete
+		}
+		counts, err := c.confirm(s.client, res, read)
+		if err != nil {
+			return batch, cmp.Or(ctx.Err(), err)
+		}
+		if !counts {
+			batch = append(batch, batch[0])
+			send(batch[0])
+			continue
 		}
 		if res.TTL <= 0 {
 			err = fmt.Errorf("lease %s: %w", registry.LeaseText(batch[0].id), registry.ErrLeaseNotFound)

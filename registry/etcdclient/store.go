@@ -150,7 +150,13 @@ func (s *Store) Revoke(ctx context.Context, id registry.LeaseID) error {
 func (s *Store) Remaining(ctx context.Context, id registry.LeaseID) (time.Duration, error) {
 	var res *clientv3.LeaseTimeToLiveResponse
 	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
-		res, err = c.client.TimeToLive(ctx, clientv3.LeaseID(id))
+		if res, err = c.client.TimeToLive(ctx, clientv3.LeaseID(id)); err != nil || res.TTL >= 0 {
+			return err
+		}
+		// A deposed leader lacks the leases of its successor. After a quorum read the member has them.
+		if _, err = c.readQuorum(ctx); err == nil {
+			res, err = c.client.TimeToLive(ctx, clientv3.LeaseID(id))
+		}
 		return err
 	})
 	if err != nil {

@@ -2,6 +2,8 @@ package storetest
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +16,7 @@ func leaseCases() []Case {
 		{"lease/renewed", leaseRenewed},
 		{"lease/revoked", leaseRevoked},
 		{"lease/dropped by a put", leaseDropped},
+		{"lease/deposed leader", leaseAtDeposedLeader},
 	}
 }
 
@@ -114,6 +117,70 @@ func leaseRevoked(t *testing.T, st registry.Store, prefix string) {
 	if get(t, st, prefix+"a") == nil {
 		t.Fatal("a revocation took a key that was no longer bound to the lease")
 	}
+}
+
+// A deposer is a replicated Store that speaks to its leader. DeposeLeader cuts that leader off without its
+// knowledge, and returns a Store at its successor. The cut lasts until mend is called.
+type deposer interface {
+	DeposeLeader(t *testing.T) (successor registry.Store, mend func())
+}
+
+// wrongAnswerTime is how long the cut stays, so that a wrong answer has time to arrive.
+const wrongAnswerTime = time.Second
+
+// A deposed leader has a lease that its successor has revoked, and lacks one that its successor has
+// granted. An error is a right answer. A Store that is no deposer is its own successor.
+func leaseAtDeposedLeader(t *testing.T, st registry.Store, _ string) {
+	revoked := grant(t, st, patience)
+	successor, mend := st, func() {}
+	if d, ok := st.(deposer); ok {
+		successor, mend = d.DeposeLeader(t)
+	}
+	if err := successor.Revoke(within(t), revoked); err != nil {
+		t.Fatal(err)
+	}
+	granted := grant(t, successor, patience)
+	ctx := within(t)
+	var asked sync.WaitGroup
+	asked.Go(func() {
+		if ttl, err := renewOnce(ctx, st, revoked); err == nil && ttl > 0 {
+			t.Errorf("a lease that is gone was renewed for %s", ttl)
+		}
+	})
+	asked.Go(func() {
+		if ttl, err := renewOnce(ctx, st, granted); err == nil && ttl <= 0 {
+			t.Error("a renewal says that a new lease is gone")
+		}
+	})
+	asked.Go(func() {
+		if _, err := st.Remaining(ctx, granted); errors.Is(err, registry.ErrLeaseNotFound) {
+			t.Error("Remaining says that a new lease is gone")
+		}
+	})
+	<-time.After(wrongAnswerTime)
+	mend()
+	asked.Wait()
+	ttl, err := renewOnce(ctx, st, granted)
+	for err != nil && ctx.Err() == nil { // the former leader has yet to find its successor
+		<-time.After(wrongAnswerTime / 10)
+		ttl, err = renewOnce(ctx, st, granted)
+	}
+	if ttl <= 0 {
+		t.Errorf("after the cut, the new lease is renewed for %s; error %v", ttl, err)
+	}
+}
+
+func renewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) (time.Duration, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := st.KeepAlive(ctx, id)
+	if err == nil {
+		err = stream.Send()
+	}
+	if err != nil {
+		return 0, err
+	}
+	return stream.Recv()
 }
 
 // case 61: what would happen if some code of ours put an ephemeral key again. None
