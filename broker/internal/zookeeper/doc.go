@@ -135,7 +135,7 @@
 //   - The session attaches elsewhere. The old connection closes, and its pending writes fail.
 //   - etcd is slow, or has lost its quorum. After 2.5 s without an answer the daemon refuses new
 //     connections. It closes each of the others after half of its session's timeout, but no sooner. After
-//     20 s, or if etcd has compacted what its watch has missed, it loads the registry again.
+//     20 s, or if etcd has compacted a change that its watch has missed, it loads the registry again.
 //   - Many clients connect at once. 32 new sessions and 128 old ones are served at a time. A new one
 //     waits up to a second more while others queue for etcd. While a renewal has taken more than
 //     500 ms, only one new session opens in each second.

@@ -23,7 +23,7 @@ const (
 )
 
 // A replica keeps a tree up to date, and holds the connections that rely on it. If etcd has
-// compacted what its watch has missed, was restored, or is silent for long, it ends, together with them.
+// compacted a change that its watch has missed, was restored, or is silent for long, it ends, together with them.
 // Clients then learn from setWatches what they have missed, as after the failure of a ZooKeeper server.
 type replica struct {
 	opts   *Options
@@ -38,6 +38,7 @@ type replica struct {
 	door    door
 
 	published registry.Op // by publishReport
+	history   *lineage    // only follow uses it
 
 	mu         sync.Mutex
 	tree       *tree
@@ -55,24 +56,39 @@ type replica struct {
 }
 
 func loadReplica(ctx context.Context, o *Options) (*replica, error) {
+	kvs, revision, err := listCurrent(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	r := &replica{opts: o, queued: linger.New(), visited: make(chan struct{}, 1), door: newDoor(),
+		shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
+		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
+	r.history = newLineage(o.Root, kvs)
+	r.sharedOps = min(o.MaxTxnOps, maxSharedOps)
+	r.saslHosts = map[string]time.Time{}
+	r.ctx, r.cancel = context.WithCancelCause(watchstream.ChooseForView(ctx))
+	return r, nil
+}
+
+// listCurrent lists the registry at its current revision.
+func listCurrent(ctx context.Context, o *Options) ([]registry.KV, int64, error) {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	// The list may come from this member alone, but a single key needs a quorum.
 	_, revision, err := registry.GetKey(limited, o.Store, o.Root.ClusterID())
 	if err != nil {
-		return nil, fmt.Errorf("read the registry: %w", err)
+		return nil, 0, fmt.Errorf("read the registry: %w", err)
 	}
-	kvs, revision, err := registry.List(ctx, coordkeys.Skip(o.Store, o.Root), o.Root.Prefix(), revision)
+	kvs, err := listAt(ctx, o, revision)
+	return kvs, revision, err
+}
+
+func listAt(ctx context.Context, o *Options, revision int64) ([]registry.KV, error) {
+	kvs, _, err := registry.List(ctx, coordkeys.Skip(o.Store, o.Root), o.Root.Prefix(), revision)
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
-	r := &replica{opts: o, queued: linger.New(), visited: make(chan struct{}, 1), door: newDoor(),
-		shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
-		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
-	r.sharedOps = min(o.MaxTxnOps, maxSharedOps)
-	r.saslHosts = map[string]time.Time{}
-	r.ctx, r.cancel = context.WithCancelCause(watchstream.ChooseForView(ctx))
-	return r, nil
+	return kvs, nil
 }
 
 // run returns why the replica has ended.
@@ -90,28 +106,74 @@ func (r *replica) run() error {
 // follow applies the registry's changes. After a failure it goes on where it was, because loading
 // the tree again would cost a struggling etcd most, and would bring all clients back at once.
 func (r *replica) follow() error {
-	var history lineage
 	backoff := pause.Backoff{Min: minRewatch, Max: maxRewatch}
-	for from := r.revision() + 1; from > 0; from = history.resume(r.revision()) {
-		for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), from) {
-			if errors.Is(res.Err, registry.ErrCompacted) || errors.Is(res.Err, registry.ErrPermission) {
-				return fmt.Errorf("watch the registry: %w", res.Err)
-			}
-			if res.Err != nil || history.precedes(res) {
-				continue
-			}
-			var err error
-			if res.Events, err = history.newChanges(res.Events); err != nil {
-				return err
-			}
-			r.apply(res)
-			backoff.Reset()
+	for from := r.revision() + 1; ; {
+		err := r.watch(from, &backoff)
+		compacted := errors.Is(err, registry.ErrCompacted)
+		if err != nil && !compacted {
+			return err
 		}
-		if !backoff.Wait(r.ctx) {
+		if !compacted && !backoff.Wait(r.ctx) {
 			return context.Cause(r.ctx)
 		}
+		if from = r.history.resume(r.revision()); compacted || from == 0 {
+			if from, err = r.compareKeys(&backoff); err != nil {
+				return err
+			}
+		}
 	}
-	return errors.New("the watch of the registry has ended before its first change")
+}
+
+// watch applies the changes of one watch. It returns nil if that has ended for a reason that may pass.
+func (r *replica) watch(from int64, backoff *pause.Backoff) error {
+	for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), from) {
+		if errors.Is(res.Err, registry.ErrCompacted) || errors.Is(res.Err, registry.ErrPermission) {
+			return fmt.Errorf("watch the registry: %w", res.Err)
+		}
+		if res.Err != nil || r.history.precedes(res) {
+			continue
+		}
+		var err error
+		if res.Events, err = r.history.newChanges(res.Events); err != nil {
+			return err
+		}
+		r.apply(res)
+		backoff.Reset()
+	}
+	return nil
+}
+
+// compareKeys returns the revision from which to watch, if the registry had the tree's keys just before it.
+// While etcd does not answer it tries again, until the probe ends the replica.
+func (r *replica) compareKeys(backoff *pause.Backoff) (from int64, _ error) {
+	for {
+		known := r.revision()
+		revision := known
+		kvs, err := listAt(r.ctx, r.opts, known)
+		if errors.Is(err, registry.ErrCompacted) {
+			kvs, revision, err = listCurrent(r.ctx, r.opts)
+		}
+		switch {
+		case errors.Is(err, registry.ErrPermission):
+			return 0, err
+		case err != nil:
+			r.opts.Logger.Debug("cannot compare the registry with the ZooKeeper tree, trying again", "error", err)
+		case r.history.hasKeys(kvs):
+			r.apply(registry.WatchResponse{Revision: revision})
+			from = r.history.resumeAfter(revision)
+		case revision == known:
+			return 0, otherHistory(known)
+		default:
+			return 0, fmt.Errorf("the registry has changed since revision %d: %w", known, registry.ErrCompacted)
+		}
+		// The pause also follows a success, because a store may refuse the watch again and again.
+		if !backoff.Wait(r.ctx) {
+			return 0, context.Cause(r.ctx)
+		}
+		if err == nil {
+			return from, nil
+		}
+	}
 }
 
 func (r *replica) apply(res registry.WatchResponse) {
