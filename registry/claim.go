@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/safetext"
 )
 
@@ -101,7 +102,8 @@ func (n Note) write(keys []string) []Op {
 //
 // A longer list is split into several transactions, each of which is atomic. results is in
 // the order of claims; after an error it covers only the parts that were completed. revision
-// is the revision of the last transaction.
+// is the revision of the last transaction. For an etcd user without the role root, the
+// transactions get shorter as the lease gets more keys, because etcd checks them all for each put.
 func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []OwnerClaim, note Note) (results []ClaimResult, revision int64, err error) {
 	if lease == 0 {
 		return nil, 0, errors.New("claim: an owner key needs a lease")
@@ -111,8 +113,14 @@ func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []Owner
 			return nil, 0, fmt.Errorf("claim %s: the owner key needs a value", c.Key)
 		}
 	}
+	keys := leasecost.Keys(ctx)
+	checked := leasecost.Applies(ctx, st, keys+len(claims))
 	for len(claims) > 0 {
-		part := claims[:claimable(g, claims)]
+		n := claimable(g, claims)
+		if checked {
+			n = min(n, leasecost.MaxPuts(keys+len(results)))
+		}
+		part := claims[:n]
 		claims = claims[len(part):]
 		decided, at, err := claimTogether(ctx, st, lease, g, part, note)
 		if at != 0 {

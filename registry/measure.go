@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
@@ -54,6 +55,12 @@ func (m *measured) Now() time.Duration { return m.store.Now() }
 var _ roundtrip.Meter = (*measured)(nil)
 
 func (m *measured) RoundTrip() time.Duration { return roundtrip.Of(m.store) }
+
+var _ leasecost.Meter = (*measured)(nil)
+
+func (m *measured) ChecksLeases(ctx context.Context, keys int) bool {
+	return leasecost.Applies(ctx, m.store, keys)
+}
 
 // measure runs one call and reports it.
 func measure[T any](m *measured, kind CallKind, call func() (T, error)) (T, error) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
@@ -26,8 +27,9 @@ func (m *Membership) callContext(s *registry.Session) (context.Context, context.
 const longOwnerBytes = 3000
 
 // claim creates the member's new owner keys (step 9 of Kafka's rebalancing algorithm). If the
-// previous owner still holds a key, the member asks for a watch on it and waits.
-func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry.Note) {
+// previous owner still holds a key, the member asks for a watch on it and waits. owned is the
+// number of partitions that the member has already.
+func (m *Membership) claim(s *registry.Session, a rebalance.Claim, owned int, note registry.Note) {
 	ctx, cancel := m.callContext(s)
 	defer cancel()
 	claims := make([]registry.OwnerClaim, len(a.Wants))
@@ -46,7 +48,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 	if a.Confirm {
 		guard.IDs = ""
 	}
-	results, revision, err := m.claimPermitted(ctx, s, guard, claims, note)
+	results, revision, err := m.claimPermitted(leasecost.WithKeys(ctx, owned), s, guard, claims, note)
 	confirm := a.Confirm && slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil && !isDenied(r) })
 	if confirm {
 		// The view sees a registration whoever has written it, which no cheap condition does.
@@ -108,7 +110,7 @@ func (m *Membership) claimPermitted(ctx context.Context, s *registry.Session, gu
 		if end := slices.IndexFunc(part, func(c registry.OwnerClaim) bool { return c.Topic != part[0].Topic }); end > 0 {
 			part = part[:end]
 		}
-		decided, at, err := registry.Claim(ctx, m.store, s.Lease(), guard, part, note)
+		decided, at, err := registry.Claim(leasecost.WithKeys(ctx, leasecost.Keys(ctx)+len(results)), m.store, s.Lease(), guard, part, note)
 		results, revision = append(results, decided...), max(revision, at)
 		if err != nil && !errors.Is(err, registry.ErrPermission) {
 			return results, revision, err

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -89,5 +91,24 @@ func TestMemberWithLimitedRights(t *testing.T) {
 		if !log.HasLine("refuses this member", "permission") || log.HasLine("does not answer") {
 			t.Errorf("after the revocation, the log has:\n%s", log.String())
 		}
+	})
+}
+
+// The second claim comes when the lease has all keys of the first.
+func TestClaimsAreShortForALimitedRole(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		st := leasecheck.New(a.st)
+		a.topic("t", 1000)
+		stop := a.runWork(func(ctx context.Context, _ *membership.Ownership) error { <-ctx.Done(); return nil },
+			func(c *membership.Config) {
+				c.Store = st
+				c.Subscription.Topics = map[string]int32{"t": 1, "later": 1}
+			})
+		defer func() { a.must(stop()) }()
+		wait.Until(t, "the first topic is claimed", func() bool { return len(a.list(a.group.Owners())) == 1000 })
+		a.topic("later", 100)
+		wait.Until(t, "the second topic is claimed", func() bool { return len(a.list(a.group.Owners())) == 1100 })
+		st.WantShort(t, 1100)
 	})
 }

@@ -203,7 +203,8 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 	switch a := a.(type) {
 	case rebalance.Claim:
 		s, note := m.session, m.note(registry.ActionClaimed, a.Reason, a.Causes, a.Snapshot)
-		m.tasks.Go(func() { m.claim(s, a, note) })
+		owned := len(m.owned)
+		m.tasks.Go(func() { m.claim(s, a, owned, note) })
 	case rebalance.Release:
 		causes, reason := m.explainRelease(a)
 		s, note := m.session, m.note(registry.ActionReleased, reason, causes, m.revision)

@@ -151,7 +151,7 @@ func TestClaimUnderATarget(t *testing.T) {
 			kv, _, err := registry.GetKey(context.Background(), b.st, b.cfg.Root.Topic("t"))
 			b.must(err)
 			claim.Incarnations = map[string]int64{"t": kv.CreateRevision}
-			b.tasks.Go(func() { b.claim(b.session, claim, nil) })
+			b.tasks.Go(func() { b.claim(b.session, claim, 0, nil) })
 			(<-b.posts)()
 			if got := b.there(b.group.Owner(p0)); got != (target == second) {
 				t.Errorf("under the record of %d, where that of %d stands: claimed %v", target, second, got)
@@ -169,14 +169,14 @@ func TestAnswerOfAFormerSession(t *testing.T) {
 		topic := b.put(b.cfg.Root.Topic("t"), "x")
 		claim := rebalance.Claim{Number: 1, Registration: b.reg, Snapshot: topic, Wants: []rebalance.Want{{Partition: p0}}, Incarnations: map[string]int64{"t": topic}}
 		s := b.session
-		b.tasks.Go(func() { b.claim(s, claim, nil) })
+		b.tasks.Go(func() { b.claim(s, claim, 0, nil) })
 		b.session = nil
 		(<-b.posts)()
 		if len(b.waits) != 0 {
 			t.Error("it is waited for in the name of a session that is over")
 		}
 		b.session = s
-		b.tasks.Go(func() { b.claim(s, claim, nil) })
+		b.tasks.Go(func() { b.claim(s, claim, 0, nil) })
 		(<-b.posts)()
 		if len(b.waits) != 1 {
 			t.Error("it is not waited for")

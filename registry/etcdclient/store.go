@@ -27,6 +27,7 @@ type Store struct {
 	conns   *conns
 	renewer *renewer
 	reads   keyReads
+	roles   knownRoles
 
 	keyWatches atomic.Int64 // the calls of WatchKey that have not ended
 	clock      bootClock

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
@@ -74,14 +75,20 @@ func (r *Registration) Run(ctx context.Context) {
 func (r *Registration) writeCounts(ctx context.Context, s *registry.Session) error {
 	r.mu.Lock()
 	topics := slices.Collect(maps.Keys(r.dirty))
+	keys := len(r.counts)
 	r.mu.Unlock()
+	batch := registry.MaxNested
 	limited, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	for part := range slices.Chunk(topics, registry.MaxNested) {
+	if leasecost.Applies(limited, r.opts.Store, keys) {
+		batch = min(batch, leasecost.MaxPuts(keys))
+	}
+	for part := range slices.Chunk(topics, batch) {
 		if !s.Alive() {
 			return nil // the next session writes them
 		}
-		if err := r.writeCountBatch(limited, s, part); err != nil {
+		r.Pulse.Beat() // all batches together may take minutes
+		if err := r.writeCountBatch(ctx, s, part); err != nil {
 			return err
 		}
 	}
@@ -89,6 +96,8 @@ func (r *Registration) writeCounts(ctx context.Context, s *registry.Session) err
 }
 
 func (r *Registration) writeCountBatch(ctx context.Context, s *registry.Session, topics []string) error {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
 	root, id := r.opts.Root, r.opts.BrokerID
 	var t registry.Txn
 	wrote := make(map[string]count, len(topics))

@@ -3,6 +3,7 @@ package registration
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -185,4 +187,21 @@ func TestSilentAddressLosesNoLease(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCountsAreWrittenInShortTransactionsForALimitedRole(t *testing.T) {
+	st := leasecheck.New(memory.New())
+	m := newRegistration(t, st)
+	s, err := registry.OpenSession(t.Context(), st, registry.SessionOptions{TTL: registry.MaxTTL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close(t.Context())
+	for i := range 1000 {
+		m.SetCount(fmt.Sprint("t", i), 1, 1)
+	}
+	if err := m.writeCounts(t.Context(), s); err != nil {
+		t.Fatal(err)
+	}
+	st.WantShort(t, 1000)
 }

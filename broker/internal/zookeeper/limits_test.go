@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
@@ -394,5 +396,36 @@ func TestLimitOfReadsForOldWatches(t *testing.T) {
 		if fired := len(again.Events()); len(reads) > 1000 || fired < 1500 || fired > 1510 {
 			t.Errorf("%d reads and %d events", len(reads), fired)
 		}
+	})
+}
+
+// One write is short enough by itself, but the writes of several sessions share a transaction.
+func TestSessionsWithManyNodesShareShortTransactionsForALimitedRole(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const sessions, nodes = 24, 400
+		slow := memory.New()
+		st := leasecheck.New(slow)
+		port := startServer(t, zookeeper.Options{Store: st, LeaseMeter: st})
+		clients := make([]*zk.Client, sessions)
+		for i := range clients {
+			clients[i] = port.client()
+			var creates []zk.Request
+			for n := range nodes {
+				creates = append(creates, zk.Create(fmt.Sprint("/n", i, "-", n), "", zk.Ephemeral))
+			}
+			for part := range slices.Chunk(creates, 10) {
+				clients[i].Must(zk.Multi(part...))
+			}
+		}
+		slow.SetHooks(memory.Hooks{Before: func(context.Context, string) error {
+			time.Sleep(10 * time.Millisecond) // so that the writes queue
+			return nil
+		}})
+		var writing sync.WaitGroup
+		for i, c := range clients {
+			writing.Go(func() { c.Must(zk.Create(fmt.Sprint("/last", i), "", zk.Ephemeral)) })
+		}
+		writing.Wait()
+		st.WantShort(t, 2*nodes)
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -18,6 +19,8 @@ type plan struct {
 	// lean omits optional puts, so that a full etcd takes deletions.
 	lean bool
 	room room
+	// checked is set if etcd checks all keys of a lease at each put; see package leasecost.
+	checked bool
 
 	drafts []draft
 	index  map[string]int  // into drafts, by path
@@ -131,7 +134,7 @@ func (p *plan) atomically(s *session, change func() error) error {
 	err := change()
 	switch shared := p.earlier > 0 || len(conds)+len(ops) > 0; {
 	case err != nil:
-	case shared && !p.fits(p.sharedOps):
+	case shared && !p.fits(p.sharedOps), shared && p.checksTooMany():
 		err = errNextPlan
 	case !shared && !p.fits(p.maxOps):
 		err = errSystem.because("the request exceeds one etcd transaction of %d operations and %d bytes; split it", p.maxOps, maxTxnBytes)
@@ -176,6 +179,32 @@ func (p *plan) fits(maxOps int) bool {
 		bytes += 2*len(op.Key) + len(op.Value) + framing
 	}
 	return 2*len(p.drafts)+max(len(p.conds), len(p.ops)) <= maxOps && bytes <= maxTxnBytes
+}
+
+// keysPerNode is how many keys an ephemeral node adds to its lease: the node and its metadata.
+const keysPerNode = 2
+
+// leaseKeys returns about how many keys the lease of a session has.
+func (t *tree) leaseKeys(id registry.LeaseID) int { return keysPerNode * len(t.ephemerals[id]) }
+
+// checksTooMany reports whether the puts of ephemeral nodes would hold up etcd's other writes.
+func (p *plan) checksTooMany() bool {
+	if !p.checked {
+		return false
+	}
+	checks := 0
+	for i := range p.drafts {
+		d := &p.drafts[i]
+		if changed := d.keyChanged || d.statChanged; changed && d.exists && d.lease != 0 {
+			checks += keysPerNode * p.tree.leaseKeys(d.lease)
+		}
+	}
+	for _, op := range p.ops {
+		if op.Lease != 0 {
+			checks += p.tree.leaseKeys(op.Lease)
+		}
+	}
+	return checks > leasecost.MaxChecks
 }
 
 // get returns a node, and makes the transaction depend on it.

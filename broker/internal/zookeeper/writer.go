@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -64,7 +65,7 @@ func (r *replica) share(ctx context.Context, asked write) write {
 func (r *replica) writeLoop() {
 	for r.ctx.Err() == nil {
 		began := time.Now()
-		batch, txn, full := r.nextBatch()
+		batch, txn, full := r.nextBatch(r.checksLeases())
 		if len(batch) == 0 {
 			r.queued.Wait(r.ctx)
 			continue
@@ -121,7 +122,20 @@ func (r *replica) newPlan(commits int) *plan {
 	return p
 }
 
-func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) {
+// checksLeases reports whether etcd is slow to add keys to the lease of a waiting write.
+func (r *replica) checksLeases() bool {
+	keys := 0
+	r.mu.Lock()
+	for _, w := range r.queue[:min(len(r.queue), maxBatch)] {
+		if w.session != nil {
+			keys = max(keys, r.tree.leaseKeys(w.session.id))
+		}
+	}
+	r.mu.Unlock()
+	return leasecost.Applies(r.ctx, r.opts.LeaseMeter, keys)
+}
+
+func (r *replica) nextBatch(checked bool) (batch []*queuedWrite, _ registry.Txn, full bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.queue) == 0 {
@@ -129,6 +143,7 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 	}
 	p := r.newPlan(min(len(r.queue), maxBatch))
 	p.sharedOps = r.sharedOps
+	p.checked = checked
 	for size := maxBatch; len(r.queue) > 0; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {

@@ -74,7 +74,7 @@ func (s *state) release() []registry.Txn {
 			moves[id] = append(moves[id], p)
 		}
 	}
-	return s.move(moves, registry.ActionReleased, func(t *registry.Txn, _ string, p registry.Partition) {
+	return s.move(moves, maxMoved, registry.ActionReleased, func(t *registry.Txn, _ string, p registry.Partition) {
 		t.Then = append(t.Then, registry.Delete(s.paths.Owner(p)))
 	})
 }
@@ -91,7 +91,7 @@ func (s *state) claim() []registry.Txn {
 			moves[wanted[p]] = append(moves[wanted[p]], p)
 		}
 	}
-	changes := s.move(moves, registry.ActionClaimed, func(t *registry.Txn, id string, p registry.Partition) {
+	changes := s.move(moves, min(maxMoved, s.maxPuts), registry.ActionClaimed, func(t *registry.Txn, id string, p registry.Partition) {
 		t.If = append(t.If, registry.CreatedAt(s.root.Topic(p.Topic), s.topic(p.Topic).created))
 		t.Then = append(t.Then, registry.Put(s.paths.Owner(p), []byte(rebalance.ThreadID(id, 0)), s.lease))
 	})
@@ -101,10 +101,10 @@ func (s *state) claim() []registry.Txn {
 	return changes
 }
 
-// move returns changes of owner keys, each with its entry in the history.
-func (s *state) move(moves map[string][]registry.Partition, action string, add func(*registry.Txn, string, registry.Partition)) (changes []registry.Txn) {
+// move returns changes of up to size owner keys, each with its entry in the history.
+func (s *state) move(moves map[string][]registry.Partition, size int, action string, add func(*registry.Txn, string, registry.Partition)) (changes []registry.Txn) {
 	for _, id := range slices.Sorted(maps.Keys(moves)) {
-		for part := range slices.Chunk(moves[id], maxMoved) {
+		for part := range slices.Chunk(moves[id], size) {
 			t := registry.Txn{Then: s.entry(id, action, part)}
 			for _, p := range part {
 				t.If = append(t.If, registry.CreatedAt(s.paths.Owner(p), s.owners[p].token))
@@ -153,14 +153,17 @@ func (s *state) refuseRequests(why error) (changes []registry.Txn) {
 // maxTxnBytes bounds the keys and values of a transaction; etcd accepts 1.5 MiB.
 const maxTxnBytes = 512 << 10
 
-// pack joins as many of the first changes as fit into a transaction.
-func pack(changes []registry.Txn) (t registry.Txn, rest []registry.Txn) {
-	size := 0
+// pack joins as many of the first changes as fit into a transaction with up to maxPuts puts of keys with a lease.
+func pack(changes []registry.Txn, maxPuts int) (t registry.Txn, rest []registry.Txn) {
+	size, puts := 0, 0
 	for i, c := range changes {
 		for _, op := range c.Then {
 			size += 2*len(op.Key) + len(op.Value)
+			if op.Lease != 0 {
+				puts++
+			}
 		}
-		if i > 0 && (size > maxTxnBytes || max(len(t.If)+len(c.If), len(t.Then)+len(c.Then)) > registry.MaxNested) {
+		if i > 0 && (size > maxTxnBytes || puts > maxPuts || max(len(t.If)+len(c.If), len(t.Then)+len(c.Then)) > registry.MaxNested) {
 			return t, changes[i:]
 		}
 		t.If, t.Then = append(t.If, c.If...), append(t.Then, c.Then...)

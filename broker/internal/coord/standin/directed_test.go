@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -49,6 +50,17 @@ func TestLedgerNoticesALostCommitInPhaseTopic(t *testing.T) {
 		if got := violations.String(); !strings.Contains(got, "goes back from 2 to 1 in the registry") {
 			w.t.Errorf("the ledger reports %q", got)
 		}
+	})
+}
+
+func TestClaimsAreShortForALimitedRole(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		st := leasecheck.New(w.etcd)
+		w.limited.Store(st)
+		w.createTopic(registry.TopicSpec{Name: "wide", Partitions: 600})
+		w.add(profile{kind: eager, silent: true}, "wide")
+		w.add(profile{kind: oldZooKeeper, silent: true}, "a")
+		st.WantShort(t, 600)
 	})
 }
 

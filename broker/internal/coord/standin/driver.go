@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -120,7 +121,18 @@ func (d *driver) read(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newState(d.memory, lineup, res, cluster, time.Now()), nil
+	s := newState(d.memory, lineup, res, cluster, time.Now())
+	d.limitPuts(ctx, s)
+	return s, nil
+}
+
+// limitPuts sets s.maxPuts by the number of keys that the stand-ins have or are due.
+func (d *driver) limitPuts(ctx context.Context, s *state) {
+	keys := len(s.lineup.Members) + max(len(s.owners)-s.foreignOwners, len(s.held), len(s.due))
+	s.maxPuts = registry.MaxTxnOps
+	if leasecost.Applies(ctx, d.opts.Store, keys) {
+		s.maxPuts = leasecost.MaxPuts(keys)
+	}
 }
 
 func (d *driver) lineupAfter(ctx context.Context, event func(time.Time) group.Output) (group.Lineup, error) {
@@ -143,6 +155,7 @@ func (d *driver) steer(ctx context.Context, s *state) error {
 	lineup, err := d.lineupAfter(ctx, func(now time.Time) group.Output { return m.Steer(d.name, epoch, shares, ending, now) })
 	if err == nil {
 		s.setLineup(lineup)
+		d.limitPuts(ctx, s)
 	}
 	return err
 }
@@ -177,7 +190,7 @@ func (d *driver) commit(ctx context.Context, t registry.Txn) (revision int64, er
 }
 
 func (d *driver) tidy(ctx context.Context, changes []registry.Txn) error {
-	t, _ := pack(changes) // the next round takes the others
+	t, _ := pack(changes, registry.MaxTxnOps) // the next round takes the others
 	_, err := d.commit(ctx, t)
 	return err
 }
@@ -206,7 +219,7 @@ func (d *driver) write(ctx context.Context, s *state, changes []registry.Txn) er
 	value, err := registry.Encode(record{Version: 1, Topics: s.shared})
 	for err == nil && len(changes) > 0 {
 		var t registry.Txn
-		t, changes = pack(changes)
+		t, changes = pack(changes, s.maxPuts)
 		err = d.fenced(ctx, s, t, registry.Put(d.paths.Mixed(), value, d.lease))
 	}
 	if err == nil && s.mixed.Key == "" {

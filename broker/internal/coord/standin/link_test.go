@@ -19,6 +19,8 @@ type link struct {
 
 func (p *process) store() registry.Store { return link{p.w.etcd, p} }
 
+func (l link) ChecksLeases(context.Context, int) bool { return l.w.limited.Load() != nil }
+
 var errLink = errors.New("the connection to etcd was lost")
 
 func (l link) pass(ctx context.Context) error {
@@ -116,7 +118,11 @@ func (l link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult, 
 	case slow:
 		delay(ctx)
 	}
-	res, err = l.Store.Txn(ctx, t)
+	st := l.Store
+	if limited := l.w.limited.Load(); limited != nil && writesMixed(t.Then) {
+		st = limited
+	}
+	res, err = st.Txn(ctx, t)
 	switch fault {
 	case unanswered:
 		return registry.TxnResult{}, errLink

@@ -60,6 +60,8 @@ type state struct {
 	due      map[registry.Partition]string // to that stand-in; nil until the group is steered
 	flushed  map[registry.Partition]bool   // aligned in this round; nil until that was tried
 	progress bool                          // a partition has become ready for its member
+
+	maxPuts int // of keys with the stand-ins' lease in one transaction
 }
 
 type owner struct {

@@ -35,6 +35,7 @@ import (
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -73,6 +74,8 @@ type world struct {
 	work   sync.WaitGroup // members, and messages on their way
 	faults atomic.Int32   // how many of a thousand messages are disturbed
 	trap   atomic.Pointer[trap]
+	// limited, if set, takes the transactions of the stand-ins, as for an etcd user without the role root.
+	limited atomic.Pointer[leasecheck.Store]
 	// excused, if set, gets the violations of a schedule that must fail.
 	excused atomic.Pointer[locked.Buffer]
 
