@@ -64,7 +64,7 @@ func newFetcher(d *driver) *fetcher {
 		d:      d,
 		dialer: dialer,
 		shelf:  rawfetch.NewShelf(),
-		links:  rawfetch.NewLinks(),
+		links:  rawfetch.NewLinks(d.log),
 		ready:  make(chan struct{}),
 		wake:   make(chan struct{}, 1),
 		want:   map[topicNumber]source{},
@@ -324,6 +324,7 @@ func (r *reading) reconcile() {
 			ended[tn.topic] = append(ended[tn.topic], tn.number)
 			delete(r.active, tn)
 			delete(r.failed, tn)
+			r.f.links.Remove(tn.topic, tn.number)
 		}
 	}
 	if len(ended) > 0 {
@@ -343,6 +344,7 @@ func (r *reading) reconcile() {
 		if s.epoch == noEpoch {
 			r.f.links.ExpectLookup()
 		}
+		r.f.links.Add(tn.topic, tn.number)
 		s.o.queue.fetchBegins()
 		r.active[tn] = s
 		if r.topics[tn.topic] == 0 {
@@ -377,6 +379,7 @@ func (r *reading) forget(incarnations map[string]int64) {
 		if incarnations[topic] != incarnation && !reads[topic] {
 			gone = append(gone, topic)
 			delete(r.topics, topic)
+			r.f.links.Purge(topic)
 		}
 	}
 	r.client.PurgeTopicsFromConsuming(gone...)

@@ -7,7 +7,7 @@
 // The consumer gets the batches with [Shelf.Redeem], splits them with [Cut], and opens a batch when
 // it has memory for it.
 //
-// The same connections let [Links] choose how long each fetch waits.
+// The same connections let [Links] choose how long each fetch waits, and report the failures that last.
 package rawfetch
 
 import (
@@ -67,6 +67,10 @@ type conn struct {
 	fetches     atomic.Bool // the client uses the connection for its fetches
 	interrupted atomic.Bool // links has closed the connection to end a long fetch
 
+	mu    sync.Mutex
+	sent  time.Time     // of the latest fetch
+	pause time.Duration // from then to the next one
+
 	shelf  *Shelf
 	broker string // its address
 	unread []byte // the rest of the current response
@@ -86,9 +90,34 @@ func (c *conn) Write(request []byte) (int, error) {
 	c.requests.Store(id, requestKind{key, version})
 	if key == kmsg.Fetch {
 		c.fetches.Store(true)
+		c.awaitPause()
 		request = c.rewriteFetch(request, r, version)
 	}
 	return c.Conn.Write(request)
+}
+
+// awaitPause returns when the next fetch may be sent.
+func (c *conn) awaitPause() {
+	c.mu.Lock()
+	left := c.pause - time.Since(c.sent)
+	c.mu.Unlock()
+	time.Sleep(left)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent = time.Now()
+}
+
+// setPause keeps the pause short, because the broker's other partitions wait for it too.
+func (c *conn) setPause(pause time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pause = min(pause, shortWait)
+}
+
+func (c *conn) fetchSent() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sent
 }
 
 func (c *conn) Close() error {
@@ -118,6 +147,9 @@ func (c *conn) rewriteFetch(request []byte, r kbin.Reader, version int16) []byte
 	if version >= fetchFlexible {
 		kmsg.SkipTags(&r)
 	}
+	if req := (kmsg.FetchRequest{Version: version}); req.ReadFrom(r.Src) == nil {
+		c.links.outcomes.noteRequest(c.broker, &req)
+	}
 	if version < fetchNoReplica {
 		r.Int32()
 	}
@@ -138,7 +170,7 @@ func (c *conn) Read(p []byte) (n int, err error) {
 	if len(c.unread) == 0 {
 		if c.unread, err = c.readResponse(); err != nil {
 			if c.fetches.Load() {
-				c.links.failFetch(c)
+				c.links.failFetch(c, err)
 			}
 			return 0, err
 		}
@@ -165,15 +197,18 @@ func (c *conn) readResponse() ([]byte, error) {
 	r := kbin.Reader{Src: frame[4:]}
 	stored, _ := c.requests.LoadAndDelete(r.Int32())
 	kind, _ := stored.(requestKind)
+	if kind.key == kmsg.Metadata {
+		// The client reports a response that cannot be decoded.
+		if res := (kmsg.MetadataResponse{Version: kind.version}); readBody(&res, &r) == nil {
+			c.links.outcomes.noteMetadata(&res, time.Now())
+		}
+	}
 	if kind.key != kmsg.Fetch {
 		c.links.noteResponse(c.broker, kind.key)
 		return frame, nil
 	}
 	res := kmsg.FetchResponse{Version: kind.version}
-	if res.IsFlexible() {
-		kmsg.SkipTags(&r)
-	}
-	if err := res.ReadFrom(r.Src); err != nil {
+	if err := readBody(&res, &r); err != nil {
 		return nil, fmt.Errorf("decode a fetch response: %w", err)
 	}
 	var filled []*kmsg.FetchResponseTopicPartition
@@ -198,6 +233,7 @@ func (c *conn) readResponse() ([]byte, error) {
 	if failed {
 		c.links.failures.Add(1)
 	}
+	c.setPause(c.links.outcomes.noteResponse(c.broker, &res, c.committed, time.Now()))
 	c.links.endFetch(c, len(batches) == 0 && !failed)
 	for i, receipt := range c.shelf.keep(c.broker, batches) {
 		filled[i].RecordBatches = envelope(filled[i].RecordBatches, receipt)
@@ -205,6 +241,14 @@ func (c *conn) readResponse() ([]byte, error) {
 	frame = res.AppendTo(bytes.Clone(frame[:len(frame)-len(r.Src)]))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	return frame, nil
+}
+
+// readBody decodes a response. r is behind its correlation id, and afterwards at its body.
+func readBody(res kmsg.Response, r *kbin.Reader) error {
+	if res.IsFlexible() {
+		kmsg.SkipTags(r)
+	}
+	return res.ReadFrom(r.Src)
 }
 
 // emptyAborted removes the records of the aborted batches, in place. Their headers stay, so that

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -35,7 +36,7 @@ func TestEveryVersionOfFetchReadsCommitted(t *testing.T) {
 	for req.Version = range req.MaxVersion() + 1 {
 		var sent recorder
 		req.IsolationLevel = 0
-		_, _ = (&conn{Conn: &sent, committed: true, links: NewLinks()}).Write(format.AppendRequest(nil, req, 7))
+		_, _ = (&conn{Conn: &sent, committed: true, links: NewLinks(slog.New(slog.DiscardHandler))}).Write(format.AppendRequest(nil, req, 7))
 		req.IsolationLevel = 1
 		if want := format.AppendRequest(nil, req, 7); !bytes.Equal(sent.written, want) {
 			t.Errorf("version %d: sent %x, want %x", req.Version, sent.written, want)
@@ -104,7 +105,7 @@ func TestDamagedBatchDoesNotPassForAborted(t *testing.T) {
 
 func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
 	var broker recorder
-	c := &conn{Conn: &broker, shelf: NewShelf(), links: NewLinks()}
+	c := &conn{Conn: &broker, shelf: NewShelf(), links: NewLinks(slog.New(slog.DiscardHandler))}
 	sent := [][]byte{slices.Concat(batchOf(0, 0, 0), batchOf(1, 0, 0)), nil, batchOf(5, 0, 0)}
 	for version := range new(kmsg.FetchResponse).MaxVersion() + 1 {
 		res := kmsg.FetchResponse{Version: version, Topics: make([]kmsg.FetchResponseTopic, 1)}

@@ -3,6 +3,7 @@ package rawfetch
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -41,6 +42,7 @@ var errInterrupted = fmt.Errorf("the consumer has ended the connection: %w", net
 // safe for concurrent use.
 type Links struct {
 	failures atomic.Int64
+	outcomes *outcomes
 
 	mu           sync.Mutex
 	brokers      map[string]*link // by address
@@ -60,8 +62,10 @@ type link struct {
 	waiting     *conn // has a long fetch under way, or is nil
 }
 
-// NewLinks returns Links that know no broker.
-func NewLinks() *Links { return &Links{brokers: map[string]*link{}} }
+// NewLinks returns Links that know no broker. They log the failures that last.
+func NewLinks(log *slog.Logger) *Links {
+	return &Links{brokers: map[string]*link{}, outcomes: newOutcomes(log)}
+}
 
 // linkTo returns the state of a broker. The caller holds l.mu.
 func (l *Links) linkTo(address string) *link {
@@ -83,6 +87,7 @@ func (l *Links) SetRegistered(addresses []string) {
 		if b.registered && !slices.Contains(addresses, address) {
 			b.registered = false
 			b.departed = true
+			l.outcomes.noteDeparture(address)
 			b.cancel()
 			b.ctx, b.cancel = context.WithCancel(context.Background())
 		}
@@ -203,18 +208,25 @@ func (l *Links) endFetch(c *conn, idle bool) {
 
 // failFetch notes that a fetch of c has got no response. The client also ends its fetches when it
 // moves or drops a partition, and then makes the others readable one by one.
-func (l *Links) failFetch(c *conn) {
+func (l *Links) failFetch(c *conn, err error) {
 	if !c.interrupted.Load() {
 		l.failures.Add(1)
+		if !l.hasDeparted(c.broker) {
+			l.outcomes.noteUnanswered(c.broker, err, time.Since(c.fetchSent()), time.Now())
+		}
 	}
 	l.endFetch(c, false)
 }
 
-// limitDeadline returns the deadline for a request to a broker, given that of the client.
-func (l *Links) limitDeadline(broker string, deadline time.Time) time.Time {
+func (l *Links) hasDeparted(broker string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.linkTo(broker).departed && time.Until(deadline) > departedSilence {
+	return l.linkTo(broker).departed
+}
+
+// limitDeadline returns the deadline for a request to a broker, given that of the client.
+func (l *Links) limitDeadline(broker string, deadline time.Time) time.Time {
+	if l.hasDeparted(broker) && time.Until(deadline) > departedSilence {
 		return time.Now().Add(departedSilence)
 	}
 	return deadline
@@ -236,6 +248,9 @@ func (l *Links) dial(ctx context.Context, d client.Dialer, network, address stri
 	defer cancel()
 	defer context.AfterFunc(present, cancel)()
 	nc, err := d.DialContext(limited, network, address)
+	if ctx.Err() == nil && !l.hasDeparted(address) {
+		l.outcomes.tracker.Note(connectingTo(address), err, time.Now())
+	}
 	if err != nil {
 		l.failures.Add(1)
 		if present.Err() != nil { // the client would not repeat a request that was cancelled

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"testing"
@@ -20,7 +21,7 @@ func TestEveryVersionOfFetchWaitsLongOnlyAfterShortOnes(t *testing.T) {
 	req, format := kmsg.NewPtrFetchRequest(), kmsg.NewRequestFormatter(kmsg.FormatterClientID("shop"))
 	for req.Version = range req.MaxVersion() + 1 {
 		var sent recorder
-		c := &conn{Conn: &sent, links: NewLinks()}
+		c := &conn{Conn: &sent, links: NewLinks(slog.New(slog.DiscardHandler))}
 		for i, wait := range []int32{100, 100, 100, 5000, 5000} {
 			req.MaxWaitMillis = 5000
 			_, _ = c.Write(format.AppendRequest(nil, req, 7))
@@ -55,7 +56,7 @@ func fetchUntilLong(c *conn) (short int) {
 }
 
 func TestFrequentResumesInterruptEverFewerFetches(t *testing.T) {
-	l := NewLinks()
+	l := NewLinks(slog.New(slog.DiscardHandler))
 	for _, want := range []int{3, 6, 12, 24, 48, 48} {
 		if got := fetchUntilLong(dialSilent(t, l, "a")); got != want {
 			t.Errorf("%d short fetches, want %d", got, want)
@@ -89,7 +90,7 @@ func TestOnlyAResponseThatMayAddAPartitionInterrupts(t *testing.T) {
 		{kmsg.ListOffsets, lookupTime, false, false},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			l := NewLinks()
+			l := NewLinks(slog.New(slog.DiscardHandler))
 			own, other := dialSilent(t, l, "a"), dialSilent(t, l, "b")
 			l.ExpectLookup()
 			fetchUntilLong(own)
@@ -105,7 +106,7 @@ func TestOnlyAResponseThatMayAddAPartitionInterrupts(t *testing.T) {
 
 func TestOnlyARegisteredBrokerIsAwaitedLong(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := NewLinks()
+		l := NewLinks(slog.New(slog.DiscardHandler))
 		for _, c := range []struct {
 			registered string
 			want       time.Duration
@@ -123,7 +124,7 @@ func TestOnlyARegisteredBrokerIsAwaitedLong(t *testing.T) {
 
 func TestSuspendedLinksSendNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := NewLinks()
+		l := NewLinks(slog.New(slog.DiscardHandler))
 		c := dialSilent(t, l, "a")
 		l.Suspend()
 		if _, err := c.Write([]byte("request")); !errors.Is(err, net.ErrClosed) {
