@@ -24,6 +24,8 @@ import (
 // error; none fails the whole answer. One that is named twice is answered once.
 // A leader that is not alive is told as none,
 // with LEADER_NOT_AVAILABLE; replicas on brokers that are not alive are offline.
+// So is a leader that cannot open the log, as with a failed directory in Kafka: producers
+// then choose another partition. A log that can still be read keeps its leader.
 //
 // With --kafka, the daemon asks Kafka about a topic that it does not know, and Kafka creates it if it
 // is set to as well. KafkaTopics.Leaders chooses the leaders. Muster's tools may ask for a report on
@@ -297,7 +299,8 @@ func (h *handlers) describeTopic(version int16, t *Topic, snap *Snapshot) kmsg.M
 		}
 		p.Leader = info.Leader
 		p.Replicas, p.ISR = info.Replicas, info.ISR
-		if _, alive := snap.broker(info.Leader); !alive {
+		closed := h.isClosed(t, info)
+		if _, alive := snap.broker(info.Leader); !alive || closed {
 			p.Leader = -1
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
 			if version >= metadataListener && slices.Contains(snap.unlisted, info.Leader) {
@@ -305,12 +308,23 @@ func (h *handlers) describeTopic(version int16, t *Topic, snap *Snapshot) kmsg.M
 			}
 		}
 		for _, id := range info.Replicas {
-			if _, alive := snap.broker(id); !alive {
+			lacksLog := closed && id == info.Leader
+			if _, alive := snap.broker(id); !alive || lacksLog {
 				p.OfflineReplicas = append(p.OfflineReplicas, id)
 			}
 		}
 	}
 	return out
+}
+
+// isClosed reports whether a partition's leader cannot open its log. The daemon knows that of its own logs
+// sooner than the registry, and also while the registry is away.
+func (h *handlers) isClosed(t *Topic, info *PartitionInfo) bool {
+	if t.InKafka || info.Leader != h.cluster.BrokerID() {
+		return info.Closed
+	}
+	_, err := h.cluster.Partition(t.Name, info.Number)
+	return errors.Is(err, kerr.KafkaStorageError)
 }
 
 // validTopic is Kafka's rule for new topics.

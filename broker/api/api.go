@@ -224,7 +224,7 @@ func (h *handlers) leaderEpoch(topic string, info *PartitionInfo) int32 {
 func (r *resolver) leader(topic string, number int32) (info PartitionInfo, b Broker, ok bool) {
 	t, _ := r.snap.Topics.Get(topic)
 	info, ok = t.Partition(number)
-	if !ok || t.InKafka {
+	if !ok || t.InKafka || r.h.isClosed(&t, &info) {
 		return PartitionInfo{}, Broker{}, false
 	}
 	b, alive := r.snap.broker(info.Leader)

@@ -101,6 +101,7 @@ type PartitionInfo struct {
 	Replicas    []int32
 	ISR         []int32
 	InEtcd      bool // its records are in etcd, not on the leader's disk
+	Closed      bool // its leader has said that it cannot open the log
 }
 
 // Kafka is what the handlers ask of the Kafka cluster behind the daemon.

@@ -5,6 +5,7 @@ package tests
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -336,6 +337,7 @@ func TestLostLogStaysClosedWhileACoordinatorIsDown(t *testing.T) {
 	if code := answer.Topics[0].Partitions[0].ErrorCode; code != kerr.KafkaStorageError.Code {
 		t.Errorf("a record got the code %d before the groups were marked", code)
 	}
+	c.leadersAre(-1)
 	c.stop(1) // the next start must find the loss again
 	c.start(2)
 	c.start(1)
@@ -448,4 +450,62 @@ func TestConsumerThatGoesBackClearsTheMarkOfALostLog(t *testing.T) {
 		awaitOffset(group, "5")
 	}
 	doctorNames(t, c.st, "outgrown", "to-end")
+}
+
+// leadersAre waits until each live daemon names these leaders for the partitions of topic t.
+func (c *threeDaemons) leadersAre(want ...int32) {
+	c.t.Helper()
+	for id, d := range c.live {
+		s := dial(c.t, d)
+		wait.For(c.t, func() string {
+			var got []int32
+			res := s.ask(&kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}}).(*kmsg.MetadataResponse)
+			for _, p := range res.Topics[0].Partitions {
+				got = append(got, p.Leader)
+				told := p.ErrorCode == kerr.LeaderNotAvailable.Code && slices.Equal(p.OfflineReplicas, p.Replicas)
+				if told != (p.Leader == -1) {
+					return fmt.Sprintf("daemon %d describes a partition as %+v", id, p)
+				}
+			}
+			if !slices.Equal(got, want) {
+				return fmt.Sprintf("daemon %d names the leaders %v, want %v", id, got, want)
+			}
+			return ""
+		})
+	}
+}
+
+func TestClosedLogHasNoLeaderAtAnyDaemon(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	create(t, c.st, "t", 2, 1)
+	c.leadersAre(1, 1)
+	appendRecords(t, c.live[1], "t", 2)
+	const state = "/brokers/topics/t/partitions/0/state"
+	before := keys(t, c.st, state)[state]
+	c.stop(1)
+	dir := filepath.Join(c.cfg[1].DataDir, "logs", "t-0")
+	obstacle := filepath.Join(dir, "min-leader-epoch") // the daemon reads this file, if it exists
+	must(t, os.Mkdir(obstacle, 0o750))
+	c.start(1)
+	c.leadersAre(-1, 1)
+	if _, err := groupClient(t, c.live[2]).ListOffsets(t.Context(), []groupapi.Partition{{Topic: "t"}}, groupapi.Latest); !errors.Is(err, kerr.KafkaStorageError) {
+		t.Errorf("Muster's tools get %v, which does not name the cause", err)
+	}
+
+	// The list ends with the daemon's session, and the next session has it again.
+	const list = "/cluster/closed_logs/1"
+	first := keys(t, c.st, list)[list].Lease
+	must(t, c.st.Revoke(t.Context(), first))
+	wait.Until(t, "the next session has the list", func() bool { return keys(t, c.st, list)[list].Lease != 0 })
+	c.leadersAre(-1, 1)
+
+	must(t, os.Remove(obstacle))
+	c.leadersAre(1, 1)
+	if offset := produce(t, producer(t, c.live[2]), "t", 0, "next"); offset != 2 {
+		t.Errorf("the log goes on at %d", offset)
+	}
+	if now := keys(t, c.st, state)[state]; now.ModRevision != before.ModRevision {
+		t.Errorf("the partition's state has become %s", now.Value)
+	}
 }

@@ -106,6 +106,10 @@ func TestTopicsFillTheDisk(t *testing.T) {
 	}
 	showing(t, d.HTTPAddress(), map[string]float64{"muster_disk_full": 1, "muster_disk_usable_bytes": 0})
 	probed(t, d.HTTPAddress(), "/readyz?verbose", http.StatusOK, "disk: full")
+	res := dial(t, d).ask(&kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders")}}}).(*kmsg.MetadataResponse)
+	if leader := res.Topics[0].Partitions[0].Leader; leader != 1 {
+		t.Errorf("a log that can be read has the leader %d", leader)
+	}
 	put(t, st, "/key", "value")
 	commitsTo(t, d, "orders")
 	deleteAllRecords(t, d, "orders")

@@ -5,6 +5,7 @@ package catalog
 import (
 	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -20,6 +21,7 @@ type Catalog struct {
 	brokers   map[int32]liveBroker
 	topics    map[string]*topicEntry
 	deletions map[string]uuid.UUID // deletion markers, with the topic id that they name or uuid.Nil
+	closed    map[int32]ClosedLogs // by broker
 	// kafka selects the topics of Kafka that the daemon serves. It is nil without --kafka.
 	kafka func(topic string) bool
 }
@@ -44,12 +46,13 @@ type topicEntry struct {
 
 // Prefixes returns the parts of the registry whose events a Catalog needs.
 func Prefixes(root registry.Root) []string {
-	return []string{root.Brokers(), root.Topics(), root.TopicConfigs(), root.DeletedTopics()}
+	return []string{root.Brokers(), root.Topics(), root.TopicConfigs(), root.DeletedTopics(), closedLogsPrefix(root)}
 }
 
 // New returns an empty catalog.
 func New(root registry.Root) *Catalog {
-	return &Catalog{root: root, brokers: map[int32]liveBroker{}, topics: map[string]*topicEntry{}, deletions: map[string]uuid.UUID{}}
+	return &Catalog{root: root, brokers: map[int32]liveBroker{}, topics: map[string]*topicEntry{}, deletions: map[string]uuid.UUID{},
+		closed: map[int32]ClosedLogs{}}
 }
 
 // ServeKafka makes the catalog show the mirrored topics that serves selects, and hide all topics with
@@ -81,6 +84,9 @@ func (c *Catalog) Apply(events []registry.Event) Change {
 }
 
 func (c *Catalog) applyEvent(e *registry.Event, ch *Change) error {
+	if strings.HasPrefix(e.Key, closedLogsPrefix(c.root)) {
+		return c.applyClosedLogs(e, ch)
+	}
 	at := c.root.Locate(e.Key)
 	if at.Problem != nil {
 		if e.Deleted {

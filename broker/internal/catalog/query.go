@@ -52,7 +52,8 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 			state.ISR = replicas
 		}
 		topic.Partitions = append(topic.Partitions, api.PartitionInfo{Number: number, Home: t.record.Partition(name, number).Home, Leader: state.Leader,
-			LeaderEpoch: state.LeaderEpoch, Replicas: replicas, ISR: state.ISR, InEtcd: state.InEtcd()})
+			LeaderEpoch: state.LeaderEpoch, Replicas: replicas, ISR: state.ISR, InEtcd: state.InEtcd(),
+			Closed: !state.InEtcd() && c.closed[state.Leader].has(topic.ID, number)})
 	}
 	slices.SortFunc(topic.Partitions, func(a, b api.PartitionInfo) int { return cmp.Compare(a.Number, b.Number) })
 	return topic, true

@@ -45,6 +45,7 @@ func (m *Manager) Withdraw(list []Removal) {
 		if m.entries[r.ID] != nil {
 			m.known.add(r.Topic, -1)
 		}
+		m.noteClosed(m.entries[r.ID], nil)
 		delete(m.entries, r.ID)
 		m.retiring[r.ID] = true
 		delete(m.queued, r.ID)

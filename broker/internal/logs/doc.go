@@ -24,7 +24,7 @@
 //     restored. The daemon serves reads, refuses appends with FENCED_LEADER_EPOCH and logs that.
 //     Write the state with the log's epoch or a later one.
 //   - The log fails to open. The daemon retries after 1 s, backing off to once a minute. Clients
-//     get error 56.
+//     get error 56, and every daemon shows the partition without a leader.
 //
 // To keep a stray log for more than a day, move it out of the data directory. To restore it by
 // hand, stop the daemon and move it to logs/, without the extra number at the end of its name. The
@@ -45,7 +45,7 @@
 // leader epochs, and committed offsets without one, cannot detect the loss.
 //
 // A missing log is replaced only after package lostlogs has marked the groups that have offsets in
-// it. Until then, clients get error 56.
+// it. Until then, it is like a log that fails to open.
 //
 // The daemon serves the new epoch at once and writes it to the registry in the background. Other
 // daemons show it after that write.

@@ -33,7 +33,7 @@ const (
 	warnInterval = time.Minute
 )
 
-// Options configure a Manager. FS, Disk and the counts of internal logs are optional.
+// Options configure a Manager. FS, Disk, SetClosed and the counts of internal logs are optional.
 type Options struct {
 	DataDir string
 	FS      storage.FS // nil for the machine's file system
@@ -45,6 +45,8 @@ type Options struct {
 	Borrowed       func() int
 	Disk           *disk.Budget
 	RetentionCheck time.Duration
+	// SetClosed is told when a log cannot be opened, and when that is over. It must not block.
+	SetClosed func(topic uuid.UUID, number int32, closed bool)
 	// VerifyCluster must succeed before logs unknown to the registry are removed.
 	VerifyCluster func(context.Context) error
 	Pulse         *monitor.Pulse // beats for each log of a long operation
@@ -168,7 +170,20 @@ func (m *Manager) put(e Entry) {
 	if e.Err != nil {
 		m.hasFailed.Store(true)
 	}
+	m.noteClosed(m.entries[e.ID], &e)
 	m.entries[e.ID] = &e
+}
+
+// noteClosed passes on the change from one entry of a partition to the next. Either may be nil.
+func (m *Manager) noteClosed(before, now *Entry) {
+	wasClosed, isClosed := before != nil && before.Err != nil, now != nil && now.Err != nil
+	switch {
+	case m.opts.SetClosed == nil:
+	case isClosed && !wasClosed:
+		m.opts.SetClosed(now.TopicID, now.Partition, true)
+	case wasClosed && !isClosed:
+		m.opts.SetClosed(before.TopicID, before.Partition, false)
+	}
 }
 
 func (m *Manager) allEntries() []*Entry {

@@ -47,7 +47,7 @@ func (r *Registration) wake() {
 	pause.Signal(r.kick)
 }
 
-// Run writes changed partition counts until ctx ends. Call it after Register.
+// Run writes changed partition counts and closed logs until ctx ends. Call it after Register.
 func (r *Registration) Run(ctx context.Context) {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
@@ -62,6 +62,10 @@ func (r *Registration) Run(ctx context.Context) {
 			continue
 		case <-r.kick:
 		case <-retry.C:
+		}
+		if err := r.writeClosed(ctx, r.announced().Session()); err != nil && ctx.Err() == nil {
+			r.opts.Logger.Warn("cannot tell the other daemons which logs are closed, trying again", "error", err)
+			retry.Reset(countsRetry)
 		}
 		if err := r.writeCounts(ctx, r.announced().Session()); err != nil && ctx.Err() == nil {
 			r.opts.Logger.Warn("cannot write the counts of partitions, trying again", "error", err)

@@ -1,5 +1,5 @@
 // Package registration keeps a daemon in the registry: its cluster id, its broker
-// record, and its partition counts.
+// record, its partition counts, and the list of its closed logs.
 package registration
 
 import (
@@ -69,15 +69,17 @@ type Registration struct {
 	kafka, kafkaTopics     string        // Kafka's cluster id and --kafka-topics; set before Register
 	view                   atomic.Pointer[registry.View]
 
-	mu           sync.Mutex
-	announcement *registry.Announcement
-	counts       map[string]count // wanted, by topic
-	dirty        map[string]bool  // topics whose count this session has yet to write
+	mu            sync.Mutex
+	announcement  *registry.Announcement
+	counts        map[string]count // wanted, by topic
+	dirty         map[string]bool  // topics whose count this session has yet to write
+	closed        map[closedLog]bool
+	closedChanged bool // this session has yet to write closed
 }
 
 // New returns a Registration. It does not contact the registry.
 func New(o Options) *Registration {
-	r := &Registration{opts: o, counts: map[string]count{}, dirty: map[string]bool{}, kick: make(chan struct{}, 1),
+	r := &Registration{opts: o, counts: map[string]count{}, dirty: map[string]bool{}, closed: map[closedLog]bool{}, kick: make(chan struct{}, 1),
 		attempts: metric.CountersBy(o.Metrics, "registrations_total", "Attempts of the daemon to register itself, by outcome.",
 			"outcome", "registered", "held", "failed"),
 		sessionsLost: metric.CountersBy(o.Metrics, "sessions_lost_total", "Sessions of the daemon that were lost, by reason.",
@@ -251,6 +253,7 @@ func (r *Registration) onAnnounceEvent(e registry.AnnounceEvent) {
 		for topic := range r.counts {
 			r.dirty[topic] = true
 		}
+		r.closedChanged = r.closedChanged || len(r.closed) > 0
 		r.wake()
 	case registry.AnnounceHeld:
 		r.attempts.WithLabelValues("held").Inc()

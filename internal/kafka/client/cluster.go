@@ -162,9 +162,14 @@ func (b *Broker) metadata(ctx context.Context, topics ...string) (Metadata, erro
 }
 
 // Leader returns the leader of p. The error is ErrUnreachable if no replica is alive, and
-// otherwise retriable.
+// otherwise retriable. A live broker that cannot open the only replica counts as the leader, because
+// its own answer names that cause.
 func (m Metadata) Leader(p kmsg.MetadataResponseTopicPartition) (Node, error) {
-	if n, ok := m.Nodes[p.Leader]; ok {
+	leader := p.Leader
+	if leader < 0 && len(p.Replicas) == 1 && slices.Equal(p.Replicas, p.OfflineReplicas) {
+		leader = p.Replicas[0]
+	}
+	if n, ok := m.Nodes[leader]; ok {
 		return n, nil
 	}
 	if len(p.Replicas) == 0 || slices.ContainsFunc(p.Replicas, func(id int32) bool { return m.Nodes[id] != Node{} }) {
