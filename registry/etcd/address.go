@@ -59,13 +59,6 @@ type connections struct {
 	dialing sync.Map // that member has opened a stream to this one, at some time
 }
 
-const (
-	peerActive   = "peer became active"
-	peerInactive = "peer became inactive"
-	streamOpened = "established TCP streaming connection with remote peer"
-	streamLost   = "lost TCP streaming connection with remote peer"
-)
-
 func (c *connections) Enabled(l zapcore.Level) bool {
 	return l == zapcore.InfoLevel || l == zapcore.WarnLevel
 }

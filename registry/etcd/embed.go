@@ -210,10 +210,10 @@ type knownPanics struct {
 
 func (k knownPanics) OnWrite(e *zapcore.CheckedEntry, _ []zapcore.Field) {
 	switch {
-	case strings.HasPrefix(e.Message, "tocommit("):
+	case strings.HasPrefix(e.Message, commitBeyondLog):
 		k.log.Error("this etcd data is not what the cluster knows of this member: it is an old copy, or that of another node or cluster; "+
 			"check that the node has its own folder and disk, or else move the directory away and start again", "dir", k.dir)
-	case strings.HasPrefix(e.Message, "failed to find local ID"):
+	case strings.HasPrefix(e.Message, notAMember):
 		k.log.Error("the cluster has removed this member of etcd; to join again, move the directory away", "dir", k.dir)
 	default:
 		logqueue.Of(k.log).Flush()
@@ -381,9 +381,9 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 // harmless reports whether an error that etcd logs needs nobody's attention.
 func harmless(message, cause string) bool {
 	switch message {
-	case "failed to update storage version": // a new database has no term until its first commit; etcd retries
-		return strings.Contains(cause, "missing term information")
-	case "unexpected error during readonly txn": // the client has given up
+	case storageVersionFailed: // a new database has no term until its first commit; etcd retries
+		return strings.Contains(cause, missingTerm)
+	case readFailed: // the client has given up
 		return strings.Contains(cause, context.Canceled.Error()) || strings.Contains(cause, context.DeadlineExceeded.Error())
 	}
 	return false

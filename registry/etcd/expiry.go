@@ -19,7 +19,6 @@ import (
 // etcd has no option for this. It logs that it skips the check, so a hook of its logger makes up for it.
 
 const (
-	skipsLeadCheck = "The member is active, skip checking leadership"
 	revokesExpired = "revokeExpiredLeases"
 
 	// A gap of minFreeze between two ticks is long enough for an election.

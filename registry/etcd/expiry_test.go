@@ -1,12 +1,8 @@
 package etcd
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -52,19 +48,12 @@ func TestAfterAFreezeOnlyAConfirmedLeaderRevokesLeases(t *testing.T) {
 	}
 }
 
-// The hook depends on etcd's wording, and on a round that checks its lead before it does anything else.
+// The hook depends on a round that checks its lead before it does anything else.
 func TestEtcdRevokesLeasesAsTheHookExpects(t *testing.T) {
 	t.Parallel()
-	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "go.etcd.io/etcd/server/v3").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := os.ReadFile(filepath.Join(strings.TrimSpace(string(dir)), "etcdserver", "server.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	source := readSource(t, moduleDir(t, serverModule), "etcdserver", "server.go")
 	round := regexp.MustCompile(revokesExpired + `\(.*{\s*s.GoAttach\(func\(\) {(\s*//.*)*\s*lg := s.Logger\(\)\s*if !s.ensureLeadership\(\)`)
-	if !round.Match(source) || !strings.Contains(string(source), `Debug("`+skipsLeadCheck+`"`) {
+	if !round.MatchString(source) {
 		t.Error("etcd has changed; adapt expiryHook, or delete it if etcd always confirms its lead")
 	}
 }

@@ -157,7 +157,7 @@ func (h applyHook) Enabled(l zapcore.Level) bool {
 func (h applyHook) With([]zapcore.Field) zapcore.Core { return h }
 
 func (h applyHook) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if e.Message != "Applying entries" {
+	if e.Message != appliesEntries {
 		return ce
 	}
 	if server := h.log.snapshotDue.Swap(nil); server != nil {

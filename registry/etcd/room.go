@@ -181,7 +181,7 @@ func (h snapshotHook) Enabled(l zapcore.Level) bool {
 func (h snapshotHook) With([]zapcore.Field) zapcore.Core { return h }
 
 func (h snapshotHook) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if h.Enabled(e.Level) && e.Message == "triggering snapshot" {
+	if h.Enabled(e.Level) && e.Message == triggersSnapshot {
 		h.room.free(snapshotBytes)
 	}
 	return ce

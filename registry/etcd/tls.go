@@ -266,7 +266,7 @@ func (h handshakeLog) Enabled(l zapcore.Level) bool { return l == zapcore.WarnLe
 func (h handshakeLog) With([]zapcore.Field) zapcore.Core { return h }
 
 func (h handshakeLog) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if h.Enabled(e.Level) && strings.HasPrefix(e.Message, "rejected connection on ") {
+	if h.Enabled(e.Level) && strings.HasPrefix(e.Message, rejectsConnection) {
 		return ce.AddCore(e, h)
 	}
 	return ce
