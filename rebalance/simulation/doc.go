@@ -11,7 +11,8 @@
 // the registry serves one request at a time, so that its answers get slower with its load,
 // and in a third the members act as they do in a large group. In a quarter, members
 // reserve their places, an operator pauses and drains, claims are denied, and some members may
-// know none of that. Then nothing goes wrong any more, and the group must become quiet. One seed
+// know none of that. In a fifth, members are cut off with a deposed leader that still answers renewals.
+// Then nothing goes wrong any more, and the group must become quiet. One seed
 // decides everything.
 //
 // An observer judges what users see: records handed over, commits admitted, and who

@@ -53,6 +53,7 @@ const (
 	machineConfirm
 	claimPaused
 	machinePause
+	confirmRenewal
 	numGuards
 )
 
@@ -109,6 +110,8 @@ var guardNames = [numGuards]string{
 
 	claimPaused:  "a claim requires the pauses of its snapshot",
 	machinePause: "machine: a pause applies at once",
+
+	confirmRenewal: "a renewal counts only if a quorum stands behind it",
 }
 
 func (g guard) String() string { return guardNames[g] }

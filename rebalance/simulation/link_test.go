@@ -115,6 +115,9 @@ const (
 
 func (l link) fate() fate {
 	w := l.w
+	if l.p != nil && w.now < l.p.deposed {
+		return lostRequest
+	}
 	if l.p != nil && w.now < w.outage {
 		return fate(1 + w.r.IntN(3))
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
@@ -36,6 +37,7 @@ type process struct {
 	standing bool     // it is stopped: nothing of it happens
 	backlog  []queued
 	slow     time.Duration // until then its watches lag
+	deposed  time.Duration // until then it reaches only a deposed leader
 
 	view             int // the last one that was taken, in world.views
 	coming           int // the last one that is on its way
@@ -226,6 +228,38 @@ func (s *session) renew() {
 		return
 	}
 	sent := w.now
+	if sent < p.deposed {
+		s.renewAtDeposedLeader()
+	} else {
+		s.renewAtLeader(sent)
+	}
+	p.at(sent+s.ttl/3, free, s.renew)
+}
+
+// renewAtDeposedLeader gets an answer at once, of which the registry knows nothing. The quorum read ends
+// only with the cut, in the successor's term.
+func (s *session) renewAtDeposedLeader() {
+	const answerTerm, readTerm = 1, 2
+	p, w, sent := s.p, s.p.w, s.p.w.now
+	w.counts[deposedAnswers]++
+	confirmed := p.deposed
+	if w.off == confirmRenewal {
+		confirmed = sent
+	}
+	p.at(confirmed+w.latency(), free, func() {
+		switch {
+		case !s.alive():
+		case w.off == confirmRenewal || renewals.Confirms(readTerm, answerTerm):
+			s.extend(sent, s.ttl)
+		default:
+			s.renewAtLeader(sent)
+		}
+	})
+}
+
+// renewAtLeader sends a renewal whose answer counts from sent.
+func (s *session) renewAtLeader(sent time.Duration) {
+	p, w := s.p, s.p.w
 	fate := p.link.fate()
 	if fate == fine || fate == lostReply {
 		w.serve(0, func() {
@@ -252,7 +286,6 @@ func (s *session) renew() {
 	} else {
 		w.counts[lostRenewals]++
 	}
-	p.at(sent+s.ttl/3, free, s.renew)
 }
 
 const (
@@ -288,8 +321,8 @@ func (p *process) viewSoon(i int) {
 
 // lag is what it takes until a watch tells.
 func (p *process) lag() time.Duration {
-	if w := p.w; w.outage > w.now {
-		return w.outage - w.now + w.latency()
+	if w, cut := p.w, max(p.w.outage, p.deposed); cut > w.now {
+		return cut - w.now + w.latency()
 	}
 	if p.slow > p.w.now {
 		p.w.counts[lateWatches]++

@@ -84,6 +84,7 @@ const (
 	followedDrains
 	deniedClaims
 	calmRestarts
+	deposedAnswers
 	numCounts
 )
 
@@ -95,7 +96,8 @@ var countNames = [numCounts]string{"joins", "leaves", "crashes", "restarts at on
 	"second processes with an id", "outages of the registry", "suspends of all", "compactions", "calm joins", "calm leaves", "calm partitions", "calm crashes", "calm broker losses", "calm topics of no concern",
 	"crashes of the coordinator", "coordinators that begin anew", "sweeps that forget floors", "fences that the owner key proved", "commits admitted in the topic",
 	"requests that queued for a second", "requests given up in the queue", "claims confirmed by the view", "sessions lost",
-	"members that know no orders", "places reserved", "reserved places taken", "pauses that returned", "drains", "registrations replaced for a drain", "denied claims", "calm restarts"}
+	"members that know no orders", "places reserved", "reserved places taken", "pauses that returned", "drains", "registrations replaced for a drain", "denied claims", "calm restarts",
+	"renewals that a deposed leader answered"}
 
 // result is what one run came to.
 type result struct {
@@ -125,6 +127,7 @@ func simulate(seed uint64, off guard, trace func(string)) (r result) {
 	w.draw()
 	w.drawLoad(seed)
 	w.drawPlacement(seed)
+	w.profile.deposes = seed%5 == 1
 	w.begin()
 	w.storm()
 	r.quiet = w.calm()
@@ -368,6 +371,11 @@ func (w *world) disturb() {
 	if p.dead {
 		return
 	}
+	if w.profile.deposes && w.chance(6) {
+		p.deposed = max(p.deposed, w.now+w.between(100*ms, w.profile.ttl*2))
+		w.tell("%s reaches only a deposed leader until %s", p.id, p.deposed)
+		return
+	}
 	switch w.r.IntN(26) {
 	case 25:
 		// A process stands so long that another is started in its place, and goes on.
@@ -573,6 +581,11 @@ func (w *world) calm() time.Duration {
 	}
 	// An outage that began before goes on, and with it what comes late of it.
 	w.run(max(w.outage-w.now, 0))
+	for _, p := range slices.Clone(w.procs) {
+		if p.deposed > w.now {
+			w.run(p.deposed - w.now)
+		}
+	}
 	quiet := w.settle(quietBound)
 	// What is still under way of the storm may come late.
 	w.run(maxLate)

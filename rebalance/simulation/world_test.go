@@ -66,6 +66,7 @@ type world struct {
 
 // profile is what of a run is drawn at its beginning.
 type profile struct {
+	deposes    bool // some members are cut off together with a leader of the registry
 	ttl        time.Duration
 	handling   time.Duration // mean of what a handler takes for a record
 	commits    time.Duration // commit interval

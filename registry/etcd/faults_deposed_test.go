@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -141,21 +142,24 @@ func thaw(p *process)   { p.signal(syscall.SIGCONT) }
 // side must have done its last work before the owner on the other side does its first.
 func TestOneOwnerAfterTheLeaderHasStoodStill(t *testing.T) {
 	soak.Only(t, "it waits for sessions of up to a minute; TestContractAtADeposedLeader has the rule")
-	for kind, external := range kindsOfEtcd {
-		for _, s := range []standstill{
-			{"frozen", 3, freeze, thaw},
-			{"stalled disk", 3, func(p *process) { p.order("stall") }, func(p *process) { p.order("resume") }},
-			{"frozen with a follower", 5, freeze, thaw},
-		} {
-			t.Run(kind+"/"+s.name, func(t *testing.T) {
+	if race.Enabled {
+		t.Skip("the race detector leaves no processor for twenty members")
+	}
+	for _, s := range []standstill{
+		{"frozen", 3, freeze, thaw},
+		{"stalled disk", 3, func(p *process) { p.order("stall") }, func(p *process) { p.order("resume") }},
+		{"frozen with a follower", 5, freeze, thaw},
+	} {
+		t.Run(s.name, func(t *testing.T) {
+			for kind, external := range kindsOfEtcd {
 				for _, ttl := range []time.Duration{6 * time.Second, 20 * time.Second, registry.MaxTTL} {
-					t.Run(fmt.Sprint(ttl), func(t *testing.T) {
+					t.Run(fmt.Sprint(kind, " ", ttl), func(t *testing.T) {
 						t.Parallel()
 						ownAcrossStandstill(t, external, s, ttl)
 					})
 				}
-			})
-		}
+			}
+		})
 	}
 }
 
@@ -189,7 +193,10 @@ func ownAcrossStandstill(t *testing.T, external bool, s standstill, ttl time.Dur
 		}
 	})
 	defer first.Abandon(errors.New("the test has ended"))
-	awaitRenewal(t, first)
+	wait.Until(t, "the owner's lease is fresh", func() bool {
+		first.Check()
+		return first.Renewed() < time.Second
+	})
 
 	for _, m := range lost {
 		s.begin(m)
