@@ -30,7 +30,7 @@ type QuorumMember struct {
 	Name     string // empty until it has started
 	PeerURLs []string
 	Learner  bool // it does not vote
-	// Committed is the number of committed entries in its log, or -1 if it has not answered. It is
-	// at most the leader's.
+	// Committed is the number of committed entries in its log, or -1 if it has not answered. Such a
+	// member may be down, or only out of the caller's reach. The number is at most the leader's.
 	Committed int64
 }

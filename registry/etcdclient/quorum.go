@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -45,34 +46,59 @@ func (s *Store) quorum(ctx context.Context, c *conn) (registry.Quorum, error) {
 	if q.Leader < 0 {
 		return registry.Quorum{}, errors.New("it is electing a leader")
 	}
-	var asked sync.WaitGroup
+	committed := s.askCommitted(ctx, c, list, own)
 	for i, m := range members {
-		q.Members[i] = registry.QuorumMember{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, Learner: m.IsLearner, Committed: int64(own.RaftIndex)}
-		if m.ID != own.Leader && m.ID != own.Header.GetMemberId() {
-			asked.Go(func() { q.Members[i].Committed = min(s.committed(ctx, c, m), int64(own.RaftIndex)) })
+		q.Members[i] = registry.QuorumMember{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, Learner: m.IsLearner, Committed: -1}
+		if index, answered := committed[m.ID]; answered {
+			q.Members[i].Committed = int64(min(index, own.RaftIndex))
 		}
 	}
-	asked.Wait()
 	return q, nil
 }
 
-// committed returns the commit index of a member other than that of c, or -1.
-func (s *Store) committed(ctx context.Context, c *conn, m *pb.Member) int64 {
+// askCommitted returns the commit index of each member that answers. It tries the given endpoints too,
+// because an advertised address may lead nowhere from here, or to another member.
+func (s *Store) askCommitted(ctx context.Context, c *conn, list *clientv3.MemberListResponse, own *pb.StatusResponse) map[uint64]uint64 {
 	ctx, cancel := context.WithTimeout(ctx, localLimit)
 	defer cancel()
-	for _, endpoint := range m.ClientURLs {
+	committed := map[uint64]uint64{own.Leader: own.RaftIndex, own.Header.GetMemberId(): own.RaftIndex}
+	var endpoints []string
+	given := slices.Clone(s.options.Endpoints)
+	for _, m := range list.Members {
+		given = slices.DeleteFunc(given, func(e string) bool { return e == c.endpoint || slices.Contains(m.ClientURLs, e) })
+		if _, known := committed[m.ID]; !known {
+			endpoints = append(endpoints, m.ClientURLs...)
+		}
+	}
+	if len(endpoints) == 0 {
+		return committed
+	}
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for _, endpoint := range slices.Concat(endpoints, given) {
 		if !trusted([]string{c.endpoint}, endpoint) {
 			continue
 		}
-		other, err := s.conns.dial(ctx, endpoint, nil)
-		if err != nil {
-			continue
-		}
-		status, err := other.status(ctx)
-		other.close()
-		if err == nil && status.Header.GetMemberId() == m.ID { // a loopback address may lead to another
-			return int64(status.RaftIndex)
-		}
+		asked.Go(func() {
+			other, err := s.conns.dial(ctx, endpoint, nil)
+			if err != nil {
+				return
+			}
+			defer other.close()
+			status, err := other.status(ctx)
+			if err != nil || status.Header.GetClusterId() != own.Header.GetClusterId() {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if _, known := committed[status.Header.GetMemberId()]; !known {
+				committed[status.Header.GetMemberId()] = status.RaftIndex
+			}
+			if len(committed) == len(list.Members) {
+				cancel()
+			}
+		})
 	}
-	return -1
+	asked.Wait()
+	return committed
 }

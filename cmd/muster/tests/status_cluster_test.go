@@ -135,6 +135,8 @@ func TestSituationsOfACluster(t *testing.T) {
 
 	nodes[2].stop(syscall.SIGTERM)
 	eyes.await("daemon 3 daemon_down")
+	matches(t, f.want(0, "cluster members"), `n3 \S+ voter \S+ unknown from here`)
+	f.want(0, "cluster members -o json", `"runs": null`)
 	f.want(1, "cluster remove n2", "would have no quorum; first start or remove n3")
 	nodes[2].start()
 	eyes.await()

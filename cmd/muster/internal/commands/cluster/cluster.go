@@ -50,7 +50,17 @@ type etcdMember struct {
 	Name     *string  `json:"name"` // null until it has started
 	Role     string   `json:"role"` // leader, voter or learner
 	PeerURLs []string `json:"peer_urls"`
-	Answers  bool     `json:"answers"`
+	Answers  bool     `json:"answers"` // it has answered this command
+	// Runs is null if the member has not answered, since its address may merely be out of reach from here.
+	Runs *bool `json:"runs"`
+}
+
+// runs returns whether a member runs, or nil if that is unknown.
+func runs(m registry.QuorumMember) *bool {
+	if answers, neverStarted := m.Committed >= 0, m.Name == ""; answers || neverStarted {
+		return &answers
+	}
+	return nil
 }
 
 func memberID(m registry.QuorumMember) string { return strconv.FormatUint(m.ID, 16) }
@@ -69,7 +79,7 @@ func listMembers(c *cli.Context) error {
 		}
 		list := make([]etcdMember, len(q.Members))
 		for i, m := range q.Members {
-			list[i] = etcdMember{ID: memberID(m), Role: "voter", PeerURLs: m.PeerURLs, Answers: m.Committed >= 0}
+			list[i] = etcdMember{ID: memberID(m), Role: "voter", PeerURLs: m.PeerURLs, Answers: m.Committed >= 0, Runs: runs(m)}
 			if m.Name != "" {
 				list[i].Name = &m.Name
 			}
@@ -81,7 +91,11 @@ func listMembers(c *cli.Context) error {
 		return output.Show(c, list, func(w io.Writer) {
 			output.Row(w, "NAME", "ID", "ROLE", "PEER", "ANSWERS")
 			for _, m := range list {
-				output.Row(w, output.Or(m.Name, "-"), m.ID, m.Role, strings.Join(m.PeerURLs, ","), output.YesNo(m.Answers))
+				answers := "unknown from here"
+				if m.Runs != nil {
+					answers = output.YesNo(m.Answers)
+				}
+				output.Row(w, output.Or(m.Name, "-"), m.ID, m.Role, strings.Join(m.PeerURLs, ","), answers)
 			}
 		})
 	})
@@ -186,8 +200,12 @@ func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, nam
 	if err != nil {
 		return err
 	}
-	if found.Committed >= 0 && terminal.Is(c.App.Reader) {
-		fmt.Fprintf(c.App.ErrWriter, "member %s is running, and its daemon will end; type yes to remove it: ", safetext.Name(found.Name))
+	if running := runs(found); output.Or(running, true) && terminal.Is(c.App.Reader) {
+		state := "is running, and its daemon will end"
+		if running == nil {
+			state = "does not answer this command, but may be running, and its daemon would then end"
+		}
+		fmt.Fprintf(c.App.ErrWriter, "member %s %s; type yes to remove it: ", safetext.Name(found.Name), state)
 		if !terminal.SaysYes(ctx, c.App.Reader) {
 			return errors.New("nothing was removed")
 		}
@@ -202,7 +220,7 @@ func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, nam
 	defer cancel()
 	switch err := cl.Store.RemoveMember(ctx, found.ID); {
 	case errors.Is(err, etcdclient.ErrNeededForQuorum) && len(silent) > 0:
-		return fmt.Errorf("%w; first start or remove %s", err, safetext.List(silent, 5))
+		return fmt.Errorf("%w; first start or remove %s, unless only this command does not reach it", err, safetext.List(silent, 5))
 	case err != nil:
 		return err
 	}
