@@ -33,8 +33,12 @@ type conn struct {
 	reached     context.Context // ends when the member's host has first taken the connection
 	reach       context.CancelFunc
 	secrets     *tls.Config     // nil without TLS files
-	isMember    atomic.Bool     // checkMember has passed
-	greeted     atomic.Int64    // the revision that checkMember has seen
+	identified  context.Context // ends when checkMember has passed
+	identify    context.CancelFunc
+	member      atomic.Uint64 // the id that checkMember has seen
+	greeted     atomic.Int64  // the revision that checkMember has seen
+	raftTerm    atomic.Uint64 // in the answer to the latest question
+	renewals    pendingRenewals
 	unconfirmed atomic.Bool     // the latest renewal needed a quorum read of ours
 	ctx         context.Context // for streams: ends when the Store turns away
 	leave       context.CancelFunc
@@ -118,6 +122,10 @@ type conns struct {
 	watches atomic.Int64 // that are running and not quiet
 	renews  atomic.Bool  // a session has used the Store
 	late    atomic.Int64 // failover.lateAfter
+	inFleet bool         // the Store is that of a group's member, even before its first session
+	// These count from began.
+	sessionEnd atomic.Int64 // when the last of the Store's leases expires at the earliest
+	lastSign   atomic.Int64 // failover.lastSign
 
 	mu      sync.Mutex
 	current *conn
@@ -131,19 +139,21 @@ type conns struct {
 // connEvent is an answer, the loss of a connection, a new one to the same member, or a request
 // that is late. The zero event only wakes the machine.
 type connEvent struct {
-	conn    *conn // that was asked, lost, or is new; nil if there is none
-	answer  *answer
-	lost    bool
-	late    bool
-	reached string
-	renewed time.Duration
-	former  *conn         // in place of which conn is new
-	taken   chan struct{} // if there, closed when the event has had its effect
+	conn       *conn // that was asked, lost, or is new; nil if there is none
+	answer     *answer
+	lost       bool
+	late       bool
+	reached    string
+	greeted    greeting
+	leaderless bool // conn's member has said so
+	renewed    time.Duration
+	former     *conn         // in place of which conn is new
+	taken      chan struct{} // if there, closed when the event has had its effect
 }
 
 // newConns takes over c, the member that gave the first answer.
 func newConns(o Options, dial func(context.Context, string, *login) (*conn, error), c *conn, first *answer) *conns {
-	m := &conns{dial: dial, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now()}
+	m := &conns{dial: dial, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now(), inFleet: o.inFleet()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	f := newFailover(0, o.Endpoints, first)
 	f.rotation = rand.N(1 << 16)
@@ -240,6 +250,17 @@ func (m *conns) expectAnswer(lateness int64) (answered func() bool) {
 	return time.AfterFunc(time.Duration(lateness*m.late.Load()), func() { m.tell(connEvent{late: true}) }).Stop
 }
 
+// noteSign records that the member in use has answered.
+func (m *conns) noteSign() { m.lastSign.Store(int64(time.Since(m.began))) }
+
+// noteLease records a lease that was granted or renewed for ttl, on a request from the given time.
+func (m *conns) noteLease(sent time.Time, ttl time.Duration) {
+	end := int64(sent.Sub(m.began) + ttl)
+	for known := m.sessionEnd.Load(); known < end && !m.sessionEnd.CompareAndSwap(known, end); {
+		known = m.sessionEnd.Load()
+	}
+}
+
 // keepAsking has the member in use asked often until stop is called. A watch needs that, because it
 // cannot tell a frozen member from keys that do not change.
 func (m *conns) keepAsking() (stop func()) {
@@ -309,6 +330,8 @@ func (m *conns) run(f *failover) {
 				continue
 			case e.lost && e.conn == m.current:
 				in.broken = e.conn.endpoint
+			case e.leaderless:
+				in.leaderless = e.conn == m.current
 			case e.answer != nil:
 				if e.conn != nil && e.conn.ctx.Err() != nil && e.answer.endpoint == m.current.endpoint {
 					// It was asked on a connection that was replaced meanwhile.
@@ -322,17 +345,17 @@ func (m *conns) run(f *failover) {
 				case e.conn.ctx.Err() != nil:
 					in.answer.err = "connection closed"
 				default:
-					spare[e.conn.endpoint] = e.conn
+					spare[e.answer.endpoint] = e.conn
 				}
 			}
 		}
-		in.late, in.reached, in.renewed = e.late, e.reached, e.renewed
-		f.quiet = m.watches.Load() == 0
-		f.lineage = m.identity.lineage()
-		act := f.step(time.Since(m.began), in)
+		in.late, in.reached, in.greeted, in.renewed = e.late, e.reached, e.greeted, e.renewed
+		now := time.Since(m.began)
+		m.inform(now, f)
+		act := f.step(now, in)
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
-			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "reason", m.doubt())
+			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "etcd_member", strconv.FormatUint(f.member, 16), "reason", m.doubt())
 			m.turnTo(c, act.slack)
 			m.identity.revision.Store(f.lineage.revision)
 		}
@@ -343,22 +366,32 @@ func (m *conns) run(f *failover) {
 		if e.taken != nil {
 			close(e.taken)
 		}
-		if act.dropSpares {
-			for _, c := range spare {
+		for target, c := range spare {
+			if act.dropSpares || target == act.drop {
 				m.work.Go(c.close)
+				delete(spare, target)
 			}
-			clear(spare)
 		}
-		for _, endpoint := range act.ask {
-			c := spare[endpoint]
-			if endpoint == m.current.endpoint {
+		for _, target := range act.ask {
+			c := spare[target]
+			if target == m.current.endpoint {
 				c = m.current
 			}
+			endpoint, _ := addressOf(target)
 			identify := f.suspects[endpoint]
-			m.work.Go(func() { m.ask(endpoint, c, identify) })
+			m.work.Go(func() { m.ask(target, c, identify) })
 		}
 		wake.Reset(act.wake)
 	}
+}
+
+// inform gives the machine what changes without an event.
+func (m *conns) inform(now time.Duration, f *failover) {
+	f.quiet = m.watches.Load() == 0
+	isMember := m.inFleet || m.renews.Load()
+	f.sessionless = f.quiet && isMember && now >= time.Duration(m.sessionEnd.Load())
+	f.lastSign = time.Duration(m.lastSign.Load())
+	f.lineage = m.identity.lineage()
 }
 
 // show lets callers see whether there is doubt.
@@ -393,15 +426,40 @@ func (m *conns) turnTo(c *conn, linger time.Duration) {
 	})
 }
 
-// ask puts the question to a member, on a new connection if c is nil. With identify, it also reads the member's lineage.
-func (m *conns) ask(endpoint string, c *conn, identify bool) {
+// dialTarget prepares the connection to another member, or a redial.
+func (m *conns) dialTarget(target string) (*conn, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, dialLimit)
+	defer cancel()
+	endpoint, redial := addressOf(target)
+	if !redial {
+		return m.dial(ctx, endpoint, nil)
+	}
+	current, _, _ := m.now()
+	return m.dial(ctx, endpoint, current.login.fork())
+}
+
+// noteFinding takes what an examination of a target has found.
+func (m *conns) noteFinding(target string, c *conn, found error) {
+	if _, redial := addressOf(target); redial {
+		return
+	}
+	m.findings.set(target, found)
+	switch current, _, _ := m.now(); {
+	case c != current:
+	case found == nil:
+		m.noteSign()
+	case found == errNoQuorum:
+		m.tell(connEvent{conn: c, leaderless: true})
+	}
+}
+
+// ask puts the question to a target, on a new connection if c is nil. With identify, it also reads the member's lineage.
+func (m *conns) ask(target string, c *conn, identify bool) {
 	fresh := c == nil
 	if fresh {
-		ctx, cancel := context.WithTimeout(m.ctx, dialLimit)
-		defer cancel()
 		var err error
-		if c, err = m.dial(ctx, endpoint, nil); err != nil {
-			m.tell(connEvent{answer: failedAnswer(endpoint, err)})
+		if c, err = m.dialTarget(target); err != nil {
+			m.tell(connEvent{answer: failedAnswer(target, err)})
 			return
 		}
 	}
@@ -412,13 +470,15 @@ func (m *conns) ask(endpoint string, c *conn, identify bool) {
 		first = examineMemberAfter
 	}
 	if current, _, _ := m.now(); c != current {
-		defer context.AfterFunc(c.reached, func() { m.tell(connEvent{reached: endpoint}) })()
+		defer context.AfterFunc(c.reached, func() { m.tell(connEvent{reached: target}) })()
+		defer context.AfterFunc(c.identified, func() { m.tell(connEvent{greeted: greeting{target, c.member.Load()}}) })()
 	}
-	a, err := c.askAndExamine(ctx, first, func(found error) { m.findings.set(endpoint, found) })
+	a, err := c.askAndExamine(ctx, first, func(found error) { m.noteFinding(target, c, found) })
 	if err != nil {
-		a = failedAnswer(endpoint, err)
+		a = failedAnswer(target, err)
 	} else {
 		m.findings.clear()
+		a.endpoint = target
 		a.lineage.revision = c.greeted.Load()
 	}
 	if err == nil && identify {
@@ -432,11 +492,14 @@ func (m *conns) ask(endpoint string, c *conn, identify bool) {
 }
 
 func failedAnswer(endpoint string, err error) *answer {
-	return &answer{endpoint: endpoint, err: reason(err), refused: refused(err)}
+	return &answer{endpoint: endpoint, err: reason(err), refused: refused(err), learner: refusedByLearner(err)}
 }
 
 // ask puts the question whether the member can serve: to name the members of the
 // cluster it must hear from its leader, and the leader from its quorum.
+//
+// That needs no database, but a renewal does, so a member that is being defragmented answers only the question.
+// A pending renewal therefore counts as a part of the question, which costs no request.
 func (c *conn) ask(ctx context.Context) (*answer, error) {
 	ctx, cancel := bind(ctx, c.ctx)
 	defer cancel()
@@ -444,7 +507,15 @@ func (c *conn) ask(ctx context.Context) (*answer, error) {
 		return nil, err
 	}
 	c.awaitConnected(ctx) // gRPC serves calls a moment before it reports that it is ready
-	return c.readQuorum(ctx)
+	a, err := c.readQuorum(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// After an election the renewal may be waiting for the former leader, until this answer ends it.
+	if former := c.raftTerm.Swap(a.term); former != a.term {
+		return a, nil
+	}
+	return a, c.renewals.await(ctx)
 }
 
 // readQuorum returns what the member knows after it has heard from a quorum. Every user may ask that.
@@ -459,7 +530,7 @@ func (c *conn) readQuorum(ctx context.Context) (*answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &answer{endpoint: c.endpoint, cluster: h.ClusterId, member: h.MemberId, term: h.RaftTerm}, nil
+	return &answer{endpoint: c.endpoint, cluster: h.ClusterId, member: h.MemberId, term: h.RaftTerm, unlisted: true}, nil
 }
 
 func (c *conn) listMembers(ctx context.Context) (*answer, error) {
@@ -474,6 +545,8 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 	for _, m := range res.Members {
 		if m.Name != "" && !m.IsLearner { // without a name it has not started yet
 			a.members = append(a.members, member{id: m.ID, endpoints: m.ClientURLs})
+		} else {
+			a.learners++
 		}
 	}
 	return a, nil
@@ -483,6 +556,9 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 func reason(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || status.Code(err) == codes.DeadlineExceeded || status.Code(err) == codes.Canceled {
 		return noAnswer
+	}
+	if refusedByLearner(err) {
+		return errLearner.Error()
 	}
 	text := err.Error()
 	if s, ok := status.FromError(err); ok {

@@ -20,8 +20,10 @@ import (
 )
 
 // A call to etcd ends in the same timeout whether the port refuses connections, TLS fails, the member
-// has no leader, or it is only slow. Each needs another remedy, and that of a lost quorum does
-// harm in the other cases. This file finds out which it is.
+// has no leader, or it is only slow. Each needs another remedy. This file finds out which it is.
+//
+// No message advises muster recover. A member without a leader cannot tell whether the others are lost
+// or work on without it, and a recovery would then split the cluster.
 
 const (
 	// A member is examined when a question to it has had no answer for examineAfter, and then ever
@@ -31,10 +33,13 @@ const (
 	// recallLimit bounds the call that only fetches why gRPC has no connection.
 	recallLimit = 100 * time.Millisecond
 
-	adviseSlow = "check the processors and the disks of its members, and the network to them"
+	adviseSlow   = "check the processors and the disks of its members, and the network to them"
+	adviseQuorum = "start the members that are down, or see why they do not reach each other"
 )
 
-var errNoQuorum = matching{errors.New("it answers, but most members of its cluster do not: start them, or if their data is lost, run muster recover on the survivor"), registry.ErrNoLeader}
+var errNoQuorum = matching{errors.New("it answers, but most members of its cluster do not answer it: " + adviseQuorum), registry.ErrNoLeader}
+
+var errLearner = errors.New("it is a learner, which serves no clients until it is promoted: use the address of a voting member, or take the learner out of the load balancer")
 
 var errSlow = matching{errors.New("it answers, but too slowly: " + adviseSlow), registry.ErrSlow}
 

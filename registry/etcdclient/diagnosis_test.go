@@ -22,7 +22,7 @@ import (
 
 func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 	t.Parallel()
-	for cause, says := range map[error]string{registry.ErrSlow: "slow", registry.ErrNoLeader: "muster recover", registry.ErrUnreachable: "connection refused"} {
+	for cause, says := range map[error]string{registry.ErrSlow: "slow", registry.ErrNoLeader: "start the members", registry.ErrUnreachable: "connection refused"} {
 		t.Run(says, func(t *testing.T) {
 			t.Parallel()
 			var broken atomic.Bool
@@ -47,7 +47,7 @@ func TestEachCauseOfSilenceHasItsMessage(t *testing.T) {
 				way.Close()
 			}
 			told := func(err error) bool {
-				if cause != registry.ErrNoLeader && strings.Contains(err.Error(), "recover") {
+				if strings.Contains(err.Error(), "recover") {
 					t.Fatalf("the advice does harm: %v", err)
 				}
 				return errors.Is(err, cause) && strings.Contains(err.Error(), says)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,11 +48,19 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 		answered()
 		if err == nil {
 			c.distance.noteAnswer(time.Since(sent))
+			s.conns.noteSign()
 		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) || duringElection(err) {
 			s.conns.tell(connEvent{late: true}) // the call may have ended before it counted as late
 		}
 		stop()
 		release()
+		if refusedByLearner(err) { // gRPC has reconnected, and the address has led to another member
+			s.conns.tellAndWait(connEvent{conn: c, lost: true})
+			if pause.Sleep(ctx, askAgain) { // a learner refuses a call before it has any effect
+				continue
+			}
+			return errLearner
+		}
 		if transportFailed(err) {
 			// The next call is to find what this one has found out. gRPC itself comes to
 			// know a little later.
@@ -110,6 +119,11 @@ func transportFailed(err error) bool {
 	return status.Code(err) == codes.Unavailable
 }
 
+// refusedByLearner goes by the text, because the code differs between versions of etcd.
+func refusedByLearner(err error) bool {
+	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner))
+}
+
 // sentInVain tells whether the connection was lost between question and answer. gRPC
 // says the same of one that could not be had, but for the text.
 func sentInVain(err error) bool {
@@ -124,9 +138,10 @@ var (
 	// context or by Close may also have been applied, though its error need not match.
 	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: check, then try again")
 	// ErrNoQuorum means that no member could serve a call, which may be for want of a quorum. The
-	// error has this text only if that is certain, and then matches [registry.ErrNoLeader] too.
+	// error has this text only if a member has said that it has no leader, and then matches
+	// [registry.ErrNoLeader] too. That member may merely be cut off from a working cluster.
 	// Otherwise it matches [registry.ErrSlow] or [registry.ErrUnreachable], and says so.
-	ErrNoQuorum = errors.New("etcd has no quorum: start the members that are down, or see why they do not reach each other; if most have lost their data, run muster recover")
+	ErrNoQuorum = errors.New("etcd has no quorum, or the member in use is cut off from it: " + adviseQuorum)
 	// ErrNoSpace is [registry.ErrNoSpace]. See [Store.Reclaim].
 	ErrNoSpace = registry.ErrNoSpace
 	// ErrCorrupt means that etcd has found that its members' data differ.

@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -17,7 +18,10 @@ import (
 // twice a second, or by a quiet Store only when a request is late. When it gives no answer it is
 // in doubt, and the others are asked. If it has failed, the first that can serve is used. If it is
 // only silent, another must prove to be quicker, because a turn costs the writes under way and all
-// members may be slow. No member has more than one question at a time.
+// members may be slow. No connection has more than one question at a time.
+//
+// Each handshake prolongs an overload. So a Store without a session bears with a member that is only
+// slow: it doubts one that has failed, has no leader, or has given no sign of life for a long time.
 type failover struct {
 	given   []string // endpoints of the options
 	current string
@@ -25,12 +29,19 @@ type failover struct {
 	term    uint64            // of its leader
 	learned map[string]uint64 // endpoint -> id, of the other members of the cluster
 	targets []string          // whom to ask when the current one is in doubt, that one included
+	member  uint64            // the id of the current one
+	voters  int               // of the cluster
+	shared  bool              // the current address may stand for several members
+	redials redials
 
 	// The driver sets these. quiet means that no watch depends on regular questions. rotation is a
 	// random number, which spreads the Stores of a fleet over the other members and over time.
 	quiet    bool
 	rotation int
 	lineage  lineage // of the member in use
+	// sessionless means that the Store belongs to a member of a group, and has no session to save.
+	sessionless bool
+	lastSign    time.Duration // when the member in use has last answered anything
 
 	// suspects are the others whose last answer did not fit. Only a question to one of those reads its lineage,
 	// which costs a request.
@@ -47,6 +58,7 @@ type failover struct {
 	involved   int             // with doubt: how many of the others are asked
 	involvedAt time.Duration   // when the last of those was added
 	reached    map[uint64]bool // with doubt: the other members whose hosts have taken a connection
+	refusals   int             // with doubt: how many questions to the others have failed
 	sparesEnd  time.Duration   // until when connections to the others are kept
 
 	doubt  bool
@@ -73,10 +85,15 @@ const (
 	silence = 700 * time.Millisecond
 	// longestSilence applies instead while answers are slow. Such a session still survives.
 	longestSilence = 2 * time.Second
+	// sessionlessSilence applies to a Store without a session. Within it, a slow member has been
+	// examined, and has answered that.
+	sessionlessSilence = 10 * time.Second
 	// prompt is the time of an answer which shows that the cluster itself is not slow.
 	prompt = silence / 4
 	// askAgain is the pause before one that cannot serve is asked again.
 	askAgain = 200 * time.Millisecond
+	// For a Store without a session that pause doubles, up to maxAskAgain.
+	maxAskAgain = 3 * time.Second
 	// keepSpares is how long connections to the others outlast a doubt. A busy cluster causes one
 	// doubt after another, and should not pay for new handshakes each time.
 	keepSpares = 20 * time.Second
@@ -87,13 +104,16 @@ const noAnswer = "no answer"
 
 // answer is what a member said to the question whether it can serve.
 type answer struct {
-	endpoint string
+	endpoint string // or the name of a redial
 	err      string // why it cannot, or gave no answer; empty if it can
+	learner  bool   // it is one, so the address leads to several members
 	refused  bool   // it does not know the user, which says nothing of what it can
 	cluster  uint64
 	member   uint64
 	term     uint64   // of its leader
-	members  []member // of its cluster
+	members  []member // the voters of its cluster
+	learners int      // the other members, which cannot serve yet
+	unlisted bool     // it does not name the members to this user
 	// lineage has only the revision at which the connection began, unless the member is a suspect.
 	lineage lineage
 }
@@ -104,16 +124,19 @@ type member struct {
 }
 
 type failoverInput struct {
-	answer  *answer
-	broken  string        // endpoint to which the connection was lost
-	late    bool          // a renewal or call is overdue, or has failed
-	renewed time.Duration // how long an answered renewal has taken
-	reached string        // endpoint whose host has taken a connection
+	answer     *answer
+	broken     string        // endpoint to which the connection was lost
+	late       bool          // a renewal or call is overdue, or has failed
+	renewed    time.Duration // how long an answered renewal has taken
+	reached    string        // endpoint whose host has taken a connection
+	greeted    greeting
+	leaderless bool // the member in use has said that it has no leader
 }
 
 type failoverAction struct {
-	ask []string // each in a question of its own, to be answered even if in vain
-	use string   // turn to this one; empty: stay
+	ask  []string // each in a question of its own, to be answered even if in vain
+	use  string   // turn to this one; empty: stay
+	drop string   // close the connection of this redial
 	// elected: the member in use has a new leader, and has caught up with it. What it
 	// had sent to the former leader has an answer by now, or is lost.
 	elected bool
@@ -129,12 +152,13 @@ type failoverAction struct {
 func newFailover(now time.Duration, given []string, a *answer) *failover {
 	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term, reached: map[uint64]bool{}, suspects: map[string]bool{},
 		asked: map[string]time.Duration{}, next: map[string]time.Duration{}, fails: map[string]string{}, passed: map[string]bool{}}
+	f.redials.greeted = map[string]uint64{}
 	f.settle(now, a)
 	return f
 }
 
 // alone tells whether there is nobody else to turn to.
-func (f *failover) alone() bool { return len(f.targets) < 2 }
+func (f *failover) alone() bool { return len(f.targets) < 2 && !f.shared }
 
 // allowedSilence is how long the member in use may take for an answer.
 func (f *failover) allowedSilence() time.Duration {
@@ -174,6 +198,21 @@ func (f *failover) doubtAfter() time.Duration {
 	return f.allowedSilence()
 }
 
+// doubtAt returns when an unanswered question puts the member in use in doubt.
+func (f *failover) doubtAt() time.Duration {
+	if f.sessionless {
+		return max(f.silentFrom, f.lastSign) + sessionlessSilence
+	}
+	return f.silentFrom + f.doubtAfter()
+}
+
+// distrust begins a doubt, unless there is one.
+func (f *failover) distrust(now time.Duration) {
+	if !f.doubt {
+		f.doubt, f.redials.last = true, now
+	}
+}
+
 // due returns when to ask a member next.
 func (f *failover) due(endpoint string) time.Duration {
 	if f.quiet && !f.urged && !f.doubt {
@@ -187,6 +226,9 @@ func (f *failover) due(endpoint string) time.Duration {
 // asked only when the one before has failed, or is silent too.
 func (f *failover) involveOthers(now time.Duration) []string {
 	others := f.targets[1:]
+	if len(others) == 0 {
+		return nil
+	}
 	first := f.rotation % len(others)
 	others = slices.Concat(others[first:], others[:first])
 	switch {
@@ -209,7 +251,8 @@ func (f *failover) awaitsMajority() bool {
 // trust ends the doubt.
 func (f *failover) trust() {
 	f.doubt, f.failed, f.stale = false, false, false
-	f.involved = 0
+	f.involved, f.refusals, f.redials.tried = 0, 0, 0
+	clear(f.redials.greeted)
 	clear(f.reached)
 	clear(f.fails)
 	clear(f.passed)
@@ -217,7 +260,10 @@ func (f *failover) trust() {
 
 // settle makes the member that answered the one in use.
 func (f *failover) settle(now time.Duration, a *answer) {
-	f.current = a.endpoint
+	if a.endpoint != f.current {
+		f.redials.open = nil
+	}
+	f.current, f.member, f.voters, f.shared = a.endpoint, a.member, cmp.Or(len(a.members), usualVoters), mayBeShared(a)
 	f.trust()
 	clear(f.next)
 	clear(f.suspects)
@@ -227,7 +273,9 @@ func (f *failover) settle(now time.Duration, a *answer) {
 			continue // other names of the same one
 		}
 		for _, e := range m.endpoints {
-			if trusted(f.given, e) {
+			if id, known := f.learned[e]; known && id != m.id {
+				f.learned[e] = anyMember
+			} else if trusted(f.given, e) {
 				f.learned[e] = m.id
 			}
 		}
@@ -244,6 +292,9 @@ func (f *failover) settle(now time.Duration, a *answer) {
 	}
 }
 
+// anyMember stands in failover.learned for an address that several members advertise.
+const anyMember = 0
+
 // trusted keeps a Store that was told to use TLS from sending a password without.
 func trusted(given []string, endpoint string) bool {
 	plain := func(e string) bool { return !strings.HasPrefix(e, "https://") && !strings.HasPrefix(e, "unixs:") }
@@ -254,9 +305,14 @@ func trusted(given []string, endpoint string) bool {
 func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	var act failoverAction
 	if in.answer != nil {
+		target := in.answer.endpoint
 		act.use = f.heard(now, in.answer)
-		if in.answer.endpoint == f.current && f.term != in.answer.term && in.answer.err == "" {
+		inUse := target == f.current || target == act.use
+		if inUse && f.term != in.answer.term && in.answer.err == "" {
 			f.term, act.elected = in.answer.term, true
+		}
+		if _, redial := addressOf(target); redial && !inUse && !slices.Contains(f.redials.open, target) {
+			act.drop = target
 		}
 	}
 	if in.renewed > 0 && f.quiet {
@@ -266,17 +322,21 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		f.silentFrom = min(f.silentFrom, now)
 	}
 	_, waiting := f.asked[f.current]
-	allowed, broken := f.doubtAfter(), in.broken == f.current
+	broken := in.broken == f.current
+	if _, pending := f.asked[in.greeted.target]; pending && f.doubt {
+		f.redials.greeted[in.greeted.target] = in.greeted.member
+	}
 	if id, known := f.learned[in.reached]; known && f.doubt {
 		f.reached[id] = true
 	}
 	if in.late && !waiting && !f.alone() {
 		f.urged = true
 	}
-	overdue := waiting && now-f.silentFrom >= allowed
-	suspect := broken || overdue
+	overdue := waiting && now >= f.doubtAt()
+	leaderless := waiting && in.leaderless
+	suspect := broken || overdue || leaderless
 	if !f.alone() && !f.doubt && suspect {
-		f.doubt = true
+		f.distrust(now)
 		f.fails[f.current] = noAnswer
 	}
 	f.failed = f.doubt && (f.failed || broken)
@@ -288,13 +348,19 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		if len(asks) < len(f.targets) && !f.awaitsMajority() {
 			wake = f.involvedAt + silence
 		}
+		asks = append(asks, f.involveRedials(now)...)
+		if at, needed := f.nextRedial(); needed {
+			wake = min(wake, at)
+		}
 		f.sparesEnd = now + keepSpares
 	}
-	act.dropSpares = now >= f.sparesEnd
+	if act.dropSpares = now >= f.sparesEnd; act.dropSpares {
+		f.redials.open = nil
+	}
 	for _, e := range asks {
 		if _, waiting := f.asked[e]; waiting {
 			if e == f.current && !f.doubt && !f.alone() { // a lone member is never doubted, so that time may be past
-				wake = min(wake, f.silentFrom+allowed)
+				wake = min(wake, f.doubtAt())
 			}
 			continue
 		}
@@ -308,7 +374,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 			f.silentFrom = now
 		}
 		act.ask = append(act.ask, e)
-		wake = min(wake, now+allowed)
+		wake = min(wake, now+f.doubtAfter())
 	}
 	act.wake = wake - now
 	return act
@@ -318,8 +384,12 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	took := now - f.asked[a.endpoint]
 	delete(f.asked, a.endpoint)
+	delete(f.redials.greeted, a.endpoint)
+	address, redial := addressOf(a.endpoint)
+	if redial && !slices.Contains(f.redials.open, a.endpoint) {
+		return "" // the Store has left its address, or has dropped its spares
+	}
 	f.next[a.endpoint] = now + askAgain
-	id := f.learned[a.endpoint]
 	switch {
 	case a.refused && a.endpoint == f.current:
 		f.next[f.current] = now + askEvery
@@ -330,21 +400,10 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		f.cluster = a.cluster // it was rebuilt, as for a restore
 	default:
 		a.err = f.misfit(a)
-		f.suspects[a.endpoint] = a.err != "" || f.suspects[a.endpoint]
+		f.suspects[address] = a.err != "" || f.suspects[address]
 	}
 	if a.err != "" {
-		if a.endpoint != f.current && !f.doubt {
-			return ""
-		}
-		f.fails[a.endpoint] = a.err
-		delete(f.passed, a.endpoint)
-		delete(f.reached, id)
-		if a.endpoint == f.current && !f.alone() {
-			f.doubt, f.failed = true, f.failed || a.err != noAnswer
-			if !f.failed {
-				f.next[f.current] -= took // or another would answer first when a stall ends
-			}
-		}
+		f.noteFailure(now, took, a)
 		return ""
 	}
 	if a.term == f.term { // an election says nothing of the pace
@@ -374,8 +433,46 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	}
 	f.cluster = a.cluster
 	f.lineage.revision = max(f.lineage.revision, a.lineage.revision)
-	f.settle(now, a)
+	f.turn(now, *a)
 	return a.endpoint
+}
+
+// noteFailure takes the answer of a member that cannot serve.
+func (f *failover) noteFailure(now, took time.Duration, a *answer) {
+	if _, redial := addressOf(a.endpoint); redial {
+		f.forgetRedial(a.endpoint) // a new one has a better chance
+		return
+	}
+	if a.endpoint != f.current && !f.doubt {
+		return
+	}
+	if a.endpoint == f.current && a.learner {
+		f.shared = true
+	}
+	f.fails[a.endpoint] = a.err
+	delete(f.passed, a.endpoint)
+	delete(f.reached, f.learned[a.endpoint])
+	switch {
+	case a.endpoint != f.current && f.sessionless:
+		f.next[a.endpoint] = now + min(askAgain<<min(f.refusals, 10), maxAskAgain)
+		f.refusals++
+	case a.endpoint == f.current && !f.alone():
+		f.distrust(now)
+		f.failed = f.failed || a.err != noAnswer
+		if !f.failed {
+			f.next[f.current] -= took // or another would answer first when a stall ends
+		}
+	}
+}
+
+// turn makes another member, or a redial, the one in use.
+func (f *failover) turn(now time.Duration, a answer) {
+	f.forgetRedial(a.endpoint)
+	a.endpoint, _ = addressOf(a.endpoint)
+	if _, pending := f.asked[a.endpoint]; pending { // the driver puts that question again, on the new connection
+		f.asked[a.endpoint], f.silentFrom = now, now
+	}
+	f.settle(now, &a)
 }
 
 // misfit says why a member that can serve must not be turned to, or returns "".
@@ -387,7 +484,7 @@ func (f *failover) misfit(a *answer) string {
 		// What an address means depends on where one stands: 127.0.0.1 is
 		// somebody else here.
 		return "it belongs to another cluster"
-	case isLearned && a.member != id:
+	case isLearned && id != anyMember && a.member != id:
 		return "it is another member"
 	case a.lineage.precedesRecovery(f.lineage):
 		return "it has the data from before a recovery"

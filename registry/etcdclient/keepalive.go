@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,7 +24,7 @@ func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.Ke
 	bound, cancel := bind(ctx, c.ctx)
 	context.AfterFunc(bound, cancel) // ends with the stream's own context, or with the connection
 	k := &keepAliver{conns: s.conns, conn: c, bound: bound, ctx: ctx, cancel: cancel, id: int64(id)}
-	defer s.conns.expectAnswer(renewalLateness)() // a login may hang
+	defer k.expectAnswer()() // a login may hang
 	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
 	var err error
 	if k.stream, err = c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(bound), grpc.WaitForReady(true)); err != nil {
@@ -97,7 +98,7 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 	// A follower waits 7 s for a renewal that it has passed to a frozen leader, even if there is a new
 	// leader by then. The end of the stream makes the session renew again.
 	stop := context.AfterFunc(k.conns.untilElection(), k.cancel)
-	began, answered := time.Now(), k.conns.expectAnswer(renewalLateness)
+	began, answered := time.Now(), k.expectAnswer()
 	res, err := k.recvConfirmed()
 	answered()
 	stop()
@@ -105,7 +106,22 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 		return 0, k.fail(err)
 	}
 	k.conns.tell(connEvent{renewed: time.Since(began)})
-	return time.Duration(res.TTL) * time.Second, nil
+	ttl := time.Duration(res.TTL) * time.Second
+	k.conns.noteLease(began, ttl)
+	return ttl, nil
+}
+
+// expectAnswer has the member questioned if it is late, and doubted if it stays so.
+func (k *keepAliver) expectAnswer() (answered func()) {
+	stop := k.conns.expectAnswer(renewalLateness)
+	if renewals.MayBeExpired(k.ctx) {
+		return func() { stop() }
+	}
+	k.conn.renewals.begin()
+	return func() {
+		stop()
+		k.conn.renewals.end()
+	}
 }
 
 // fail has the member questioned, and holds err back during a doubt. The session would otherwise try
@@ -116,4 +132,43 @@ func (k *keepAliver) fail(err error) error {
 		k.conns.use(k.ctx)
 	}
 	return convert(err)
+}
+
+// pendingRenewals lets a question wait for the renewals on its connection. The end of any one is enough,
+// since it shows that the member serves renewals, or leads to another question.
+type pendingRenewals struct {
+	mu    sync.Mutex
+	ended chan struct{} // nil unless a renewal has begun since the last one ended
+}
+
+func (p *pendingRenewals) begin() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ended == nil {
+		p.ended = make(chan struct{})
+	}
+}
+
+func (p *pendingRenewals) end() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ended != nil {
+		close(p.ended)
+		p.ended = nil
+	}
+}
+
+func (p *pendingRenewals) await(ctx context.Context) error {
+	p.mu.Lock()
+	ended := p.ended
+	p.mu.Unlock()
+	if ended == nil {
+		return nil
+	}
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

@@ -97,6 +97,21 @@ func (l *login) authenticate(cc *grpc.ClientConn, t *token) {
 	}
 }
 
+// fork returns a login for another connection to the same address. It begins with the token of l, which all
+// members accept, but never waits for an attempt of l, whose member may be lost.
+func (l *login) fork() *login {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	forked := &login{user: l.user, password: l.password}
+	if l.latest != nil && l.latest.finished() {
+		forked.latest = l.latest
+	}
+	return forked
+}
+
 // forget drops the token after the loss of a connection. If the member was restored from a
 // snapshot meanwhile, it would not refuse a simple token but wait for the raft index in it.
 func (l *login) forget() {

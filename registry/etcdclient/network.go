@@ -3,9 +3,12 @@ package etcdclient
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +25,7 @@ import (
 // would only cost that process another handshake.
 const (
 	connectTimeout = 5 * time.Second  // for TCP's handshake
+	pickTimeout    = time.Second      // for that with one of several addresses, after which all are tried
 	ackTimeout     = 3 * time.Second  // for TCP's acknowledgement of sent data
 	greetTimeout   = 30 * time.Second // for the handshakes of TLS and HTTP/2
 	// A connection that is silent for keepAliveTime is pinged. gRPC allows no shorter time; sessions
@@ -67,7 +71,7 @@ func reachedDirectly(endpoint string) bool {
 func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	// gRPC's pings make TCP's own probes needless.
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1}
-	socket, err := dialer.DialContext(ctx, "tcp", cmp.Or(c.address, address))
+	socket, err := dialAny(ctx, dialer, cmp.Or(c.address, address))
 	if err != nil {
 		return nil, err
 	}
@@ -76,6 +80,29 @@ func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	c.distance.kernel.Store(int64(prepareSocket(tcp)))
 	// On a bare TCPConn, gRPC would replace ackTimeout by the timeout of its pings.
 	return struct{ *net.TCPConn }{tcp}, nil
+}
+
+// dialAny connects to a random address of a host's name. The dialer itself would always take the first, so
+// each new connection would lead to the same member.
+func dialAny(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
+	host, port, _ := net.SplitHostPort(address) // the last dial reports what is wrong
+	looking, cancel := context.WithTimeout(ctx, connectTimeout)
+	ips, _ := dialer.Resolver.LookupNetIP(looking, "ip", host)
+	cancel()
+	if len(ips) == 1 {
+		return dialer.DialContext(ctx, "tcp", net.JoinHostPort(ips[0].Unmap().String(), port))
+	}
+	// The resolver puts the family first that is more likely to work.
+	preferred := slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Unmap().Is4() != ips[0].Unmap().Is4() })
+	if len(preferred) > 1 {
+		hasty := dialer
+		hasty.Timeout = pickTimeout
+		picked := preferred[rand.N(len(preferred))].Unmap()
+		if socket, err := hasty.DialContext(ctx, "tcp", net.JoinHostPort(picked.String(), port)); err == nil {
+			return socket, nil
+		}
+	}
+	return dialer.DialContext(ctx, "tcp", address)
 }
 
 // longestRoundTrip is about that to the other side of the earth.

@@ -53,9 +53,13 @@ const (
 	slowNotice = 3 * time.Second
 )
 
+// inFleet reports whether the options are those of a member that may start among many others.
+func (o *Options) inFleet() bool { return o.DialTimeout > defaultDialTimeout }
+
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
 // uses the endpoint that first says it can serve; the
-// cluster's other members are learned from it, for when it cannot any more.
+// cluster's other members are learned from it, for when it cannot any more. An endpoint
+// may stand for several members, as the address of a load balancer does.
 func Open(ctx context.Context, o Options) (*Store, error) {
 	if err := o.applyProfile(); err != nil {
 		return nil, fmt.Errorf("read the profile: %w", err)
@@ -153,6 +157,7 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 	}
 	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], login: l, secrets: secrets}
 	c.reached, c.reach = context.WithCancel(context.Background())
+	c.identified, c.identify = context.WithCancel(context.Background())
 	dialOptions, pingTimeout := c.networkOptions(o.DialTimeout)
 	c.ctx, c.leave = context.WithCancel(context.Background())
 	client, err := clientv3.New(clientv3.Config{

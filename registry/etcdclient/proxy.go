@@ -16,7 +16,7 @@ var errProxy = errors.New("that is etcd's gRPC proxy, which cannot tell a watch 
 // The proxy can pass on every other question, so this one asks to watch an empty range. A
 // member names its cluster in the refusal. The proxy refuses by itself, and names none.
 func (c *conn) checkMember(ctx context.Context) error {
-	if c.isMember.Load() {
+	if c.identified.Err() != nil {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -37,6 +37,7 @@ func (c *conn) checkMember(ctx context.Context) error {
 		return errProxy
 	}
 	c.greeted.Store(res.Header.GetRevision())
-	c.isMember.Store(true)
+	c.member.Store(res.Header.GetMemberId())
+	c.identify()
 	return nil
 }

@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/muster-io/muster/internal/base/pause"
@@ -33,7 +35,7 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 	for {
 		s := o.newSearch(secrets, limit/2)
 		c, a, err := s.run(ctx)
-		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, registry.ErrNoLeader)
+		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, ErrNoQuorum)
 		if !answers || ctx.Err() != nil {
 			return c, a, err
 		}
@@ -81,29 +83,31 @@ func (t trial) await(ctx context.Context) {
 	}
 }
 
+// A result is what a search has found at one endpoint.
+type result struct {
+	endpoint string
+	conn     *conn
+	answer   *answer
+	err      error
+}
+
 // run tries the endpoints side by side, since one that is down keeps silent for as long
 // as it is given, and returns the first that can serve.
 func (o *search) run(given context.Context) (*conn, *answer, error) {
 	ctx, cancel := context.WithTimeout(given, o.DialTimeout)
 	defer cancel()
-	type result struct {
-		endpoint string
-		conn     *conn
-		answer   *answer
-		err      error
-	}
 	results := make(chan result, len(o.Endpoints))
 	go func() { // ends before the last result is received
 		for n, i := range rand.Perm(len(o.Endpoints)) {
 			t := trial{make(chan struct{}, 1), make(chan struct{}, 1)}
 			go func() {
-				c, a, err := o.firstAnswer(ctx, o.Endpoints[i], t)
+				c, a, err := o.findBehind(ctx, o.Endpoints[i], t)
 				if err != nil {
 					pause.Signal(t.failed)
 				}
 				results <- result{o.Endpoints[i], c, a, err}
 			}()
-			if o.DialTimeout > defaultDialTimeout && n < len(o.Endpoints)-1 {
+			if o.inFleet() && n < len(o.Endpoints)-1 {
 				t.await(ctx)
 			}
 		}
@@ -132,7 +136,7 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 			} else if errors.Is(r.err, registry.ErrSlow) && cause != registry.ErrNoLeader {
 				cause = registry.ErrSlow
 			}
-			answers = answers || r.err == errNoQuorum || r.err == errSlow
+			answers = answers || r.err == errNoQuorum || r.err == errSlow || errors.Is(r.err, errCannotServe)
 		}
 	}
 	// A caller that gave up has learned nothing of them.
@@ -170,17 +174,75 @@ func adviseStart(endpoints []string) string {
 
 var errSilent = matching{errors.New("no answer: it is slow or cut off: " + adviseSlow), registry.ErrSlow}
 
+// errCannotServe matches the failures of members that have answered with an error.
+var errCannotServe = errors.New("the member cannot serve")
+
+// maxConnections bounds the connections that a search keeps to one endpoint.
+const maxConnections = 5
+
+// findBehind is firstAnswer for an address that may stand for several members. If a connection's member is
+// silent or has no leader, it adds another connection. It keeps the former ones, whose members may be only
+// slow or electing. The error is that of the first connection, unless the user is refused.
+func (o *search) findBehind(ctx context.Context, endpoint string, t trial) (*conn, *answer, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var connections sync.WaitGroup
+	var decided sync.Once
+	var found result
+	backoff := o.newBackoff()
+	for n := range maxConnections {
+		stalled := make(chan struct{}, 1)
+		connections.Go(func() {
+			c, a, err := o.firstAnswer(ctx, endpoint, t, func() { pause.Signal(stalled) })
+			if err != nil && n > 0 && !refused(err) {
+				pause.Signal(stalled)
+				return
+			}
+			decided.Do(func() { found = result{endpoint, c, a, err} })
+			cancel()
+			if c != nil && c != found.conn {
+				c.close()
+			}
+		})
+		select {
+		case <-stalled:
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil || !backoff.Wait(ctx) {
+			break
+		}
+	}
+	connections.Wait()
+	return found.conn, found.answer, found.err
+}
+
+// newBackoff paces the connections to an address whose member cannot serve.
+func (o *search) newBackoff() pause.Backoff {
+	return pause.Backoff{Min: retryOpen, Max: max(o.DialTimeout/5, retryOpen)}
+}
+
 // firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
 // failing one is tried again for o.retryFor. The error is the last failure.
-func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial) (*conn, *answer, error) {
+func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stalled func()) (*conn, *answer, error) {
 	var last error = errSilent
+	backoff := o.newBackoff()
 	for refusals := 0; ; {
 		if ctx.Err() != nil {
 			return nil, nil, last
 		}
-		c, err := o.connect(ctx, endpoint, o.secrets, func() { pause.Signal(t.reached) })
+		// A bare client of etcd waits 20 s for a handshake, and so does a member of a fleet.
+		silent := time.AfterFunc(o.DialTimeout/3, stalled)
+		c, err := o.connect(ctx, endpoint, o.secrets, func() { pause.Signal(t.reached) }, func(leaderless bool) {
+			if silent.Stop(); leaderless {
+				stalled()
+			}
+		})
+		silent.Stop()
 		if err == nil {
-			return askFirst(ctx, c, o.DialTimeout/2)
+			var a *answer
+			if c, a, err = askFirst(ctx, c, o.DialTimeout/2, stalled); !errors.Is(err, errCannotServe) {
+				return c, a, err
+			}
 		}
 		pause.Signal(t.failed)
 		err = explainSilence(err)
@@ -200,7 +262,11 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial) (*co
 		if o.FailFast && strings.Contains(err.Error(), "connection refused") {
 			refusals++
 		}
-		if refused(err) || refusals == maxRefusals || time.Since(o.began) > o.retryFor || !pause.Sleep(ctx, retryOpen) {
+		delay := retryOpen
+		if !transportFailed(err) { // the attempt has cost a member a handshake
+			delay = max(min(backoff.Next(), o.retryFor-time.Since(o.began)), retryOpen)
+		}
+		if refused(err) || refusals == maxRefusals || time.Since(o.began) > o.retryFor || !pause.Sleep(ctx, delay) {
 			return nil, nil, last
 		}
 	}
@@ -212,6 +278,8 @@ func explainSilence(err error) error {
 	switch known := rpctypes.Error(err); {
 	case greetedLate(err):
 		return errSilent
+	case refusedByLearner(err):
+		return matching{errLearner, errCannotServe}
 	case errors.Is(known, rpctypes.ErrNoLeader):
 		return errNoQuorum
 	case timedOutInEtcd(err), errors.Is(known, rpctypes.ErrLeaderChanged), errors.Is(known, rpctypes.ErrTooManyRequests):
@@ -231,13 +299,15 @@ const (
 )
 
 // connect makes one attempt to reach an endpoint, and checks its version. It calls reached when the
-// endpoint's host has taken a connection.
-func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) (*conn, error) {
+// endpoint's host has taken a connection, and beforeLogin before a login, which may take long.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, reached func(), beforeLogin func(leaderless bool)) (*conn, error) {
 	if o.User != "" {
 		// A login waits for a connection, and never says why there is none.
-		if err := o.reachable(ctx, endpoint, secrets, reached); err != nil {
+		err := o.checkHealth(ctx, endpoint, secrets, reached)
+		if transportFailed(err) || refusedByLearner(err) {
 			return nil, err
 		}
+		beforeLogin(errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader))
 	}
 	c, err := o.dial(ctx, endpoint, secrets, nil)
 	if err != nil {
@@ -251,32 +321,38 @@ func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Con
 	return c, nil
 }
 
-// reachable returns an error if no gRPC server answers at the endpoint.
-func (o *Options) reachable(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) error {
+// checkHealth asks a member for its leader without a login.
+func (o *Options) checkHealth(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) error {
 	c, err := (&Options{Addresses: o.Addresses}).dial(ctx, endpoint, secrets, nil)
 	if err != nil {
 		return err
 	}
 	defer c.close()
 	defer context.AfterFunc(c.reached, reached)()
-	if _, err := healthpb.NewHealthClient(c.client.ActiveConnection()).Check(ctx, &healthpb.HealthCheckRequest{}); transportFailed(err) {
-		return err
-	}
-	return nil
+	_, err = healthpb.NewHealthClient(c.client.ActiveConnection()).Check(clientv3.WithRequireLeader(ctx), &healthpb.HealthCheckRequest{})
+	return err
 }
 
-// askFirst asks whether the member can serve, and closes c if it cannot.
-func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *answer, error) {
+// askFirst asks whether the member can serve, and closes c if it cannot. It calls stalled if the member has no leader.
+func askFirst(ctx context.Context, c *conn, patience time.Duration, stalled func()) (*conn, *answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var found error
-	a, err := c.askAndExamine(ctx, max(examineAfter, min(patience/5, examineMemberAfter)), func(err error) { found = err })
+	a, err := c.askAndExamine(ctx, max(examineAfter, min(patience/5, examineMemberAfter)), func(err error) {
+		if found = err; found == errNoQuorum {
+			stalled()
+		}
+	})
 	if err == nil {
 		return c, a, nil
 	}
 	c.close()
-	if !refused(err) && !errors.Is(err, errProxy) && !errors.Is(err, errIncomplete) {
+	switch {
+	case refused(err), errors.Is(err, errProxy), errors.Is(err, errIncomplete):
+	case ctx.Err() != nil, reason(err) == noAnswer, timedOutInEtcd(err):
 		err = cmp.Or[error](found, errSlow)
+	default:
+		err = matching{errors.New(reason(err)), errCannotServe}
 	}
 	return nil, nil, err
 }

@@ -122,6 +122,7 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 func (s *Store) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
 	seconds := int64((ttl + time.Second - 1) / time.Second)
 	var res *clientv3.LeaseGrantResponse
+	sent := time.Now()
 	// A grant whose answer was lost leaves a lease without keys, which runs out.
 	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
 		res, err = c.client.Grant(ctx, seconds)
@@ -130,7 +131,9 @@ func (s *Store) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, e
 	if err != nil {
 		return registry.Lease{}, err
 	}
-	return registry.Lease{ID: registry.LeaseID(res.ID), TTL: time.Duration(res.TTL) * time.Second}, nil
+	lease := registry.Lease{ID: registry.LeaseID(res.ID), TTL: time.Duration(res.TTL) * time.Second}
+	s.conns.noteLease(sent, lease.TTL)
+	return lease, nil
 }
 
 // Revoke implements registry.Store.

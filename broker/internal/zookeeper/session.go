@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -204,7 +205,7 @@ func (c *conn) renewAlone(ctx context.Context) error {
 	select {
 	case tokens <- struct{}{}:
 		defer func() { <-tokens }()
-		return RenewOnce(ctx, c.server.opts.Store, c.id)
+		return RenewOnce(renewals.OfExpired(ctx), c.server.opts.Store, c.id)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

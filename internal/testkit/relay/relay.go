@@ -18,6 +18,7 @@ import (
 // Options are the settings of a Relay.
 type Options struct {
 	To     string        // the server's address, with or without http://
+	Others []string      // further servers, which take turns with that one, as behind a load balancer
 	Listen string        // the relay's address; the default is a free port on loopback
 	Delay  time.Duration // how long each connection withholds what follows the server's greeting
 }
@@ -28,7 +29,7 @@ type Relay struct {
 	Close    func() // frees the port and ends all connections; it may be called more than once
 
 	mu   sync.Mutex
-	to   string
+	to   []string // the next is first
 	open []net.Conn
 }
 
@@ -39,7 +40,7 @@ func Start(t testing.TB, opts Options) *Relay {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Relay{Endpoint: "http://" + ln.Addr().String(), to: opts.To}
+	r := &Relay{Endpoint: "http://" + ln.Addr().String(), to: append([]string{opts.To}, opts.Others...)}
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	work.Go(func() {
@@ -63,7 +64,8 @@ func Start(t testing.TB, opts Options) *Relay {
 func (r *Relay) dialFor(client net.Conn) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	server, err := net.Dial("tcp", strings.TrimPrefix(r.to, "http://"))
+	server, err := net.Dial("tcp", strings.TrimPrefix(r.to[0], "http://"))
+	r.to = append(r.to[1:], r.to[0])
 	if err == nil {
 		r.open = append(r.open, client, server)
 	}
@@ -94,7 +96,7 @@ func (r *Relay) Cut() {
 // Redirect ends the open connections, and forwards new ones to another server.
 func (r *Relay) Redirect(to string) {
 	r.mu.Lock()
-	r.to = to
+	r.to = []string{to}
 	r.mu.Unlock()
 	r.Cut()
 }
