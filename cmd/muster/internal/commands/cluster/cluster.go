@@ -200,7 +200,8 @@ func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, nam
 	if err != nil {
 		return err
 	}
-	if running := runs(found); output.Or(running, true) && terminal.Is(c.App.Reader) {
+	running := runs(found)
+	if mayRun := running == nil || *running; mayRun && terminal.Is(c.App.Reader) {
 		state := "is running, and its daemon will end"
 		if running == nil {
 			state = "does not answer this command, but may be running, and its daemon would then end"
