@@ -8,7 +8,8 @@ import "time"
 // The deadline is the time at which the last answered renewal was sent, plus the time to live
 // in the answer, minus a margin. The store starts counting after the sending, so the deadline
 // always precedes the expiry in the store. That holds however late the answer comes, so an
-// overdue renewal is repeated on a new stream, but its answer still counts.
+// overdue renewal is repeated on a new stream, but its answer still counts. A [KeepAliver] gives
+// only answers that a quorum stands behind.
 type renewal struct {
 	deadline time.Duration
 	ttl      time.Duration
