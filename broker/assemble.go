@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -47,6 +48,7 @@ func (s *connectedStore) ChecksLeases(ctx context.Context, keys int) bool {
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
+	d.logFailures = lasting.NewTracker(d.log)
 	d.assembleGuard()
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
 	d.dialer.Dial = d.dial
@@ -74,6 +76,7 @@ func (d *Daemon) assemble() {
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
 		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
 		SetClosed: d.registration.SetClosed, VerifyCluster: d.registration.VerifyStrays, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
+		Failures: d.logFailures,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
@@ -87,6 +90,7 @@ func (d *Daemon) assemble() {
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
 		Coordinator: d.coordinator, Leaders: d.leaders, Shares: d.shares, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+		Failures: d.logFailures,
 	})
 	d.assembleKafka()
 	d.assembleZooKeeper()
@@ -101,7 +105,7 @@ func (d *Daemon) assembleShares() {
 		Memory:      share.Memory{Used: &d.groupMemory, Limit: cfg.GroupMaxMemoryBytes},
 		MaxSessions: int(cfg.GroupShareMaxShareSessions), DeadLetterPrefix: cfg.DeadLetterTopicPrefix,
 		CheckSession: d.registration.CheckSession, MarkDirectory: d.dir.SetUsesShareGroups,
-		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
 	})
 }
 
@@ -133,7 +137,7 @@ func (d *Daemon) assembleCoordinator() {
 		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, DisconnectGrace: d.groupSettings.DisconnectGrace,
 		MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
-		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
+		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil,

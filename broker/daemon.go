@@ -51,6 +51,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/etcdstart"
@@ -92,6 +93,7 @@ type Daemon struct {
 	backups       *backups.Keeper
 	registration  *registration.Registration
 	logs          *logs.Manager
+	logFailures   *lasting.Tracker // of the work on logs, on disk and in etcd
 	state         *cluster.State
 	groupSettings *groupsettings.Table
 	host          *host.Host // of the offsets topic

@@ -147,6 +147,7 @@ func (l *leader[M]) run(before <-chan struct{}) {
 		case errors.Is(c.failed, errForeign):
 			backoff.Reset()
 		case unread:
+			tell(l.opts.Listener.Unread, Failed{Partition: l.partition, Err: err})
 			backoff.Wait(l.ctx)
 		default:
 			<-l.ctx.Done() // only the next Lead can help

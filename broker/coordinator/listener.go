@@ -9,6 +9,8 @@ type Listener struct {
 	BadRecord func(BadRecord)
 	Appended  func(Appended)
 	Failed    func(Failed)
+	// Unread is told of each load that has failed and will be repeated. Failed is told only of the first.
+	Unread func(Failed)
 }
 
 // Loaded tells that the log of a partition has been read.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,7 +37,9 @@ func (r *Reconciler) publishEpochs(ctx context.Context) {
 		case <-r.logs.NewEpoch():
 		}
 		for ahead := r.logs.Ahead(); len(ahead) > 0; ahead = r.logs.Ahead() {
-			if err := r.raiseEpochs(ctx, ahead); err != nil && ctx.Err() == nil && time.Since(warned) > silenceWarnInterval {
+			err := r.raiseEpochs(ctx, ahead)
+			r.opts.Failures.Note(lasting.Work("writing new leader epochs to the registry"), err, time.Now())
+			if err != nil && ctx.Err() == nil && time.Since(warned) > silenceWarnInterval {
 				warned = time.Now()
 				r.opts.Logger.Warn("new leader epochs cannot be written to the registry, trying again", "error", err)
 			}

@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,6 +31,7 @@ type adoption struct {
 }
 
 func newJanitor(o Options) *janitor {
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	return &janitor{opts: o, adoptions: map[string]adoption{}, deletions: map[string]time.Time{}, kick: make(chan struct{}, 1)}
 }
 
@@ -122,6 +125,7 @@ func (j *janitor) adoptTopic(ctx context.Context, topic string, a adoption) bool
 	limited, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	adopted, err := registry.AdoptTopic(limited, j.opts.Store, j.opts.Root, topic, a.id)
+	j.opts.Failures.Note(lasting.Topic("giving an id to", topic), err, time.Now())
 	if err != nil {
 		if ctx.Err() == nil {
 			j.opts.Logger.Warn("topic has no id and cannot be given one, trying again", "topic", topic, "error", err)
@@ -142,11 +146,13 @@ func (j *janitor) adoptTopic(ctx context.Context, topic string, a adoption) bool
 func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time) bool {
 	// It visits every group, so only the store's limit for each call applies.
 	done, err := registry.FinishDeletion(ctx, j.opts.Store, j.opts.Root, topic)
+	deleting := lasting.Topic("deleting", topic)
 	switch {
 	case errors.Is(err, registry.ErrNoTopic):
 	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord), errors.Is(err, registry.ErrInKafka):
 		j.opts.Logger.Warn("requested deletion of a topic is refused", "topic", topic, "error", err)
 	case err != nil:
+		j.opts.Failures.Fail(deleting, err, time.Now())
 		if ctx.Err() == nil {
 			j.opts.Logger.Warn("deletion of a topic cannot be finished, trying again", "topic", topic, "error", err)
 		}
@@ -154,6 +160,7 @@ func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time
 	default:
 		j.opts.Logger.Info("topic deleted", "topic", topic, "partitions", done.Partitions, "groups", done.Groups, "owners", done.Owners, "offsets", done.Offsets)
 	}
+	j.opts.Failures.Succeed(deleting)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.deletions[topic] == at { // unless rescheduled meanwhile

@@ -4,6 +4,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
@@ -55,7 +57,7 @@ type Registration interface {
 	SetCount(topic string, partitions int32, created int64)
 }
 
-// Options configure a Reconciler. All fields but TopicDefaults and Shares are required.
+// Options configure a Reconciler. All fields but TopicDefaults, Shares and Failures are required.
 type Options struct {
 	TopicDefaults map[string]string
 	Store         registry.Store
@@ -66,6 +68,8 @@ type Options struct {
 	Registration  Registration
 	Pulse         *monitor.Pulse // beats while Run makes progress
 	Logger        *slog.Logger
+	// Failures, if set, gets the work that keeps failing.
+	Failures *lasting.Tracker
 }
 
 // Reconciler applies the registry's changes to a State and its logs. Give Enqueue to a
@@ -85,6 +89,7 @@ type Reconciler struct {
 
 // NewReconciler returns the only writer of a State.
 func NewReconciler(s *State, o Options) *Reconciler {
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	return &Reconciler{opts: o, state: s, logs: s.logs, janitor: newJanitor(o), reported: map[string]bool{}, queued: make(chan struct{}, 1),
 		planner: planner{brokerID: s.brokerID, topicDefaults: o.TopicDefaults, catalog: catalog.New(o.Root), logs: s.logs}}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -73,6 +74,9 @@ func sinceMilli(now time.Time, ms int64) time.Duration {
 	return time.Duration(min(max(now.UnixMilli()-max(ms, 0), 0), most)) * time.Millisecond
 }
 
+// compacting is the work of the cleaner, for package lasting.
+const compacting = "compacting"
+
 // cleaner compacts the logs of topics with cleanup.policy=compact, one at a time, the
 // dirtiest first.
 type cleaner struct {
@@ -84,7 +88,7 @@ type cleaner struct {
 type cleanerState struct {
 	pause       time.Duration // backoff after a failure
 	until       time.Time
-	lastError   string
+	lastError   error
 	undecodable int64
 }
 
@@ -123,7 +127,9 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 			continue
 		}
 		known[l.Log] = true
-		if now.Before(c.state[l.Log].until) {
+		if state := c.state[l.Log]; now.Before(state.until) {
+			// An attempt may read the whole log, so the pauses outlast lasting.Gap. The failure stands meanwhile.
+			c.logs.noteUpkeep(compacting, l.ID, state.lastError)
 			continue
 		}
 		j := dirtyLog{id: l.ID, log: l.Log, settings: l.Settings.cleaning}
@@ -140,6 +146,8 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 		if j.settings.wantsCompaction(dirt, now) {
 			j.ratio = dirtyRatio(dirt)
 			list = append(list, j)
+		} else {
+			c.logs.opts.Failures.Forget(lasting.Partition(compacting, l.Topic, l.Partition))
 		}
 	}
 	maps.DeleteFunc(c.state, func(p *partition.Local, _ cleanerState) bool { return !known[p] })
@@ -156,6 +164,7 @@ func (c *cleaner) compact(ctx context.Context, j dirtyLog) {
 		c.backOff(j, err)
 		return
 	}
+	c.logs.noteUpkeep(compacting, j.id, nil)
 	undecodable := c.state[j.log].undecodable
 	c.state[j.log] = cleanerState{undecodable: max(undecodable, done.Undecodable)}
 	if done.Passes == 0 {
@@ -183,10 +192,11 @@ func (c *cleaner) backOff(j dirtyLog, err error) {
 		c.logs.reportDiskError(j.id)
 	}
 	f := c.state[j.log]
-	if lastError := err.Error(); lastError != f.lastError {
-		f.lastError = lastError
+	if f.lastError == nil || f.lastError.Error() != err.Error() {
 		c.logs.opts.Logger.Error("log cannot be compacted, trying again", "topic", j.id.Topic, "partition", j.id.Partition, "error", err)
 	}
+	f.lastError = err
+	c.logs.noteUpkeep(compacting, j.id, err)
 	f.pause = pause.Backoff{Min: minCleanRetry, Max: maxCleanRetry}.After(f.pause)
 	f.until = time.Now().Add(f.pause)
 	c.state[j.log] = f

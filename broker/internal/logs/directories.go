@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,8 +41,9 @@ type directories struct {
 	// forget, if set, is called for each stray log that is removed.
 	forget func(storage.JournalID)
 
-	mu     sync.Mutex
-	strays map[string][]string // asideBase -> directories in stray/
+	mu       sync.Mutex
+	strays   map[string][]string // asideBase -> directories in stray/
+	failures *lasting.Tracker
 }
 
 const (
@@ -53,7 +56,7 @@ const (
 )
 
 func newDirectories(path string, log *slog.Logger, verifyCluster func(ctx context.Context) error) *directories {
-	return &directories{path: path, log: log, verifyCluster: verifyCluster, kick: make(chan struct{}, 1), strays: map[string][]string{}}
+	return &directories{failures: lasting.NewTracker(log), path: path, log: log, verifyCluster: verifyCluster, kick: make(chan struct{}, 1), strays: map[string][]string{}}
 }
 
 func (d *directories) logs() string     { return filepath.Join(d.path, "logs") }
@@ -252,8 +255,12 @@ func (d *directories) sweepLoop(ctx context.Context) {
 	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
 	for {
-		d.sweep(ctx, time.Now())
+		var retry <-chan time.Time
+		if !d.sweep(ctx, time.Now()) {
+			retry = time.After(minCleanRetry)
+		}
 		select {
+		case <-retry:
 		case <-ctx.Done():
 			return
 		case <-d.kick:
@@ -262,24 +269,21 @@ func (d *directories) sweepLoop(ctx context.Context) {
 	}
 }
 
-// sweep removes the logs of deleted topics and expired strays.
-func (d *directories) sweep(ctx context.Context, now time.Time) {
+// sweep removes the logs of deleted topics and expired strays. It reports whether the former are gone.
+func (d *directories) sweep(ctx context.Context, now time.Time) bool {
 	if err := d.removeStrays(ctx, now); err != nil {
 		d.log.Error("stray logs cannot be removed, trying again later", "error", err)
 	}
 	d.trimRemovals(keptRemovals)
-	names, err := readNames(d.deleting())
-	if err != nil {
-		d.log.Error("cannot look for logs to remove", "error", err)
-	}
+	names, failure := readNames(d.deleting())
 	for _, name := range names {
 		if ctx.Err() != nil {
-			return
+			return false
 		}
-		if err := os.RemoveAll(filepath.Join(d.deleting(), name)); err != nil {
-			d.log.Error("log cannot be removed, trying again later", "error", err)
-		}
+		failure = cmp.Or(failure, os.RemoveAll(filepath.Join(d.deleting(), name)))
 	}
+	d.failures.Note(lasting.Work("removing the logs of deleted topics"), failure, now)
+	return failure == nil
 }
 
 // removeStrays expires strays, unless the registry has lost its keys.

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/base/diskspace"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/monitor"
 )
@@ -52,6 +53,8 @@ type Options struct {
 	Pulse         *monitor.Pulse // beats for each log of a long operation
 	Metrics       prometheus.Registerer
 	Logger        *slog.Logger
+	// Failures, if set, gets the work that keeps failing.
+	Failures *lasting.Tracker
 }
 
 // ID names a partition.
@@ -133,6 +136,7 @@ type Manager struct {
 
 // New returns a Manager without logs. It does not touch the disk.
 func New(o Options) *Manager {
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
@@ -140,6 +144,7 @@ func New(o Options) *Manager {
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
 	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk
+	m.dirs.failures = o.Failures
 	return m
 }
 
@@ -255,6 +260,15 @@ func (m *Manager) Reconfigure(list []Entry) (failed []Entry) {
 
 func (m *Manager) logger(id ID) *slog.Logger {
 	return m.opts.Logger.With("topic", id.Topic, "partition", id.Partition)
+}
+
+// noteUpkeep notes an attempt to compact or trim a log. A full disk is a problem of its own.
+func (m *Manager) noteUpkeep(work string, id ID, err error) {
+	if subject := lasting.Partition(work, id.Topic, id.Partition); m.diskFull(err) {
+		m.opts.Failures.Forget(subject)
+	} else {
+		m.opts.Failures.Note(subject, err, time.Now())
+	}
 }
 
 // parallel calls f for 0 to n-1, maxParallel at a time.

@@ -117,6 +117,9 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
 	m.dirs.forgetRemoval(e.TopicID, e.Partition)
+	if e.Err != nil {
+		log.Info("partition that could not be opened is served again")
+	}
 	if recovery.BytesCut > 0 {
 		log.Warn("log was cut to its last whole batch", "bytes_cut", recovery.BytesCut, "end_offset", recovery.ValidOffset, "reason", recovery.Reason)
 	} else if !recovery.Clean {

@@ -58,7 +58,7 @@ type retainerFailure struct {
 	until   time.Time
 }
 
-// urgentCheck is the interval of retention checks while the disk is full.
+// urgentCheck is the interval of retention checks while the disk is full, and for the logs whose check has failed.
 const urgentCheck = time.Second
 
 func (r *retainer) deleteLoop(ctx context.Context) {
@@ -67,12 +67,14 @@ func (r *retainer) deleteLoop(ctx context.Context) {
 	urgent := time.NewTicker(urgentCheck)
 	defer urgent.Stop()
 	for {
+		onlyFailed := false
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		case <-urgent.C:
-			if !r.logs.opts.Disk.Full() {
+			onlyFailed = !r.logs.opts.Disk.Full()
+			if onlyFailed && len(r.failures) == 0 {
 				continue
 			}
 		}
@@ -86,12 +88,21 @@ func (r *retainer) deleteLoop(ctx context.Context) {
 			if l.Log == nil || l.Log.Failure() != nil {
 				continue
 			}
-			if p, bad := failures[l.Log]; bad && now.Before(p.until) {
-				r.failures[l.Log] = p
+			before, bad := failures[l.Log]
+			if bad && now.Before(before.until) {
+				r.failures[l.Log] = before
 				continue
 			}
-			if err := r.deleteExpired(l, now); err != nil && !errors.Is(err, storage.ErrClosed) {
-				r.backOff(l, failures[l.Log], err)
+			if onlyFailed && !bad {
+				continue
+			}
+			err := r.deleteExpired(l, now)
+			if errors.Is(err, storage.ErrClosed) {
+				continue
+			}
+			r.logs.noteUpkeep("deleting old records of", l.ID, err)
+			if err != nil {
+				r.backOff(l, before, err)
 			}
 		}
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
@@ -112,6 +113,8 @@ type Options struct {
 	Roster  *roster.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
+	// Failures, if set, gets the work that keeps failing.
+	Failures *lasting.Tracker
 
 	GroupMetrics *groupmetrics.Collector
 	Guard        *contain.Guard // of the metrics and the history; may be nil
@@ -180,12 +183,26 @@ func New(o Options) *Manager {
 		MaxBatchBytes: math.MaxInt32, // only the topic's max.message.bytes limits a group's record
 		CommitTimeout: o.CommitTimeout,
 		Logger:        o.Logger,
-		Listener:      m.metrics.listener(),
+		Listener:      m.listener(),
 	})
 	m.host.SetRuntime(hosted{m.runtime, m})
 	m.exportGroups()
 	m.exportOffsetMemory()
 	return m
+}
+
+// listener feeds the metrics, and reports a partition whose log cannot be read.
+func (m *Manager) listener() coordinator.Listener {
+	failures := cmp.Or(m.opts.Failures, lasting.NewTracker(m.opts.Logger))
+	loading := func(number int32) lasting.Subject { return lasting.Partition("loading", private.OffsetsTopic, number) }
+	l := m.metrics.listener()
+	count := l.Loaded
+	l.Loaded = func(e coordinator.Loaded) {
+		count(e)
+		failures.Succeed(loading(e.Partition))
+	}
+	l.Unread = func(e coordinator.Failed) { failures.Fail(loading(e.Partition), e.Err, time.Now()) }
+	return l
 }
 
 // SetRouter completes the Manager. It and the router use each other.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/registry"
@@ -202,6 +203,7 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 	l.work.Go(func() {
 		for logged := ""; ctx.Err() == nil; pause.Sleep(ctx, openRetry) {
 			err := l.open(ctx, ld)
+			l.noteAttempt(ctx, "opening", ld.Partition, err)
 			if err == nil {
 				l.hand()
 				pause.Signal(l.wakeLeads) // it may be deposed already
@@ -214,6 +216,15 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 			}
 		}
 	})
+}
+
+// noteAttempt passes the outcome of work on a partition to package lasting.
+func (l *Leaders) noteAttempt(ctx context.Context, work string, number int32, err error) {
+	if subject := lasting.Partition(work, l.opts.Topic, number); ctx.Err() != nil {
+		l.opts.Failures.Forget(subject)
+	} else {
+		l.opts.Failures.Note(subject, err, time.Now())
+	}
 }
 
 // open reads a partition that was taken, unless ctx ends because it is dropped.

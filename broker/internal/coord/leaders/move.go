@@ -48,6 +48,7 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 		misplaced, staying := l.surveyStores()
 		note := func(p int32, err error) {
 			failed = failed || err != nil
+			l.noteAttempt(ctx, "changing the store of", p, err)
 			if err != nil && ctx.Err() == nil && logged[p] != err.Error() {
 				logged[p] = err.Error()
 				l.opts.Logger.Warn("cannot move a partition to the other store; retrying", "topic", l.opts.Topic, "partition", p, "error", err)

@@ -7,6 +7,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -25,6 +26,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/peers"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -56,6 +58,8 @@ type Options struct {
 	Root    registry.Root
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
+	// Failures, if set, gets the work that keeps failing.
+	Failures *lasting.Tracker
 }
 
 const (
@@ -95,11 +99,19 @@ func New(o Options) *Service {
 		sessions: sessions{memory: o.Memory, limit: o.MaxSessions, open: map[sessionKey]*session{}},
 		creating: make(chan struct{}, 1), copiers: make(chan struct{}, maxCopiers), sweepDue: make(chan struct{}, 1),
 		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
+	failures := cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	loading := func(number int32) lasting.Subject {
+		return lasting.Partition("loading", private.ShareStateTopic, number)
+	}
 	s.runtime = coordinator.New(coordinator.Options[*share.Table]{
 		New: func(int32) *share.Table { return s.replaceTable(share.NewTable(o.Memory)) },
 		Loaded: func(*share.Table, time.Time) coordinator.Result {
 			pause.Signal(s.sweepDue)
 			return coordinator.Result{}
+		},
+		Listener: coordinator.Listener{
+			Loaded: func(e coordinator.Loaded) { failures.Succeed(loading(e.Partition)) },
+			Unread: func(e coordinator.Failed) { failures.Fail(loading(e.Partition), e.Err, time.Now()) },
 		},
 		// A window must learn the outcome of each write, however long the disk takes.
 		CommitTimeout: 365 * 24 * time.Hour,
