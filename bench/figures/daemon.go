@@ -70,11 +70,15 @@ func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, erro
 }
 
 // launch starts the daemon's process with these flags.
-func (d *daemon) launch(flags []string) (err error) {
+func (d *daemon) launch(flags []string) error {
+	return d.launchCommand("server", append([]string{d.b.binary, "server"}, flags...))
+}
+
+func (d *daemon) launchCommand(name string, command []string) (err error) {
 	d.ready = make(chan time.Time, 1)
 	d.process, err = d.b.start(spec{
-		name: "server",
-		args: append([]string{d.b.binary, "server"}, flags...),
+		name: name,
+		args: command,
 		lines: func(line string, at time.Time) {
 			if strings.HasPrefix(line, "ready") {
 				select {

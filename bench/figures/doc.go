@@ -56,7 +56,8 @@
 //	scale_fleet.go  fleets beside the floor: flags, plans, the throttle, targets
 //	scale_trial.go  one fleet's start, rest and return, and frozen nodes
 //	scale_site.go   its cluster
-//	scale_links.go  the links among its nodes, which can be cut
+//	scale_external.go  such a cluster on an external etcd
+//	scale_links.go the links among its nodes, which can be cut
 //	scale_old.go    a fleet of old consumers
 //	scale_distant.go  a lone member behind a slow network
 //	scale_daemon.go  thousands of old consumers beside thousands of topics: memory, starts, dual commits
@@ -238,6 +239,8 @@
 //
 //   - Clusters. one is a single daemon, and plain is three without TLS. secure is three from muster
 //     cluster init, where the members' user may read the topic and all groups. All daemons have --http.
+//     external, which runs only if it is named, is three daemons and three members of a plain etcd. There
+//     the throttle, the faults, the processor time and the memory are those of etcd's members.
 //   - Members. Each is alone in its group, has its own connection and a session of 6 s, and is given all
 //     nodes. It works when it owns the four partitions of an empty topic. A consumer must also know
 //     its offsets. Bystanders are of the fleet's kind, and work before the fleet starts.
@@ -252,7 +255,8 @@
 //     quarter less is beyond it. If the floor itself loses sessions, its time is no measure.
 //   - A return follows 15 s of SIGSTOP for all daemons, and its time counts from their end. A frozen
 //     node is stopped for 15 s, and sessions are counted for 11 s more. The scenario cut, which runs only
-//     if it is named and only on plain, cuts a follower off from its peers for that time.
+//     if it is named and only on plain, cuts a follower off from its peers for that time. The scenario
+//     election, which also has to be named, kills the leader and starts it again after 6 s.
 //   - If a fleet does not work within -bound, the figure is the number of members that do not.
 //     The fleet then gets that time again, without the throttle, before its next scenario.
 //   - Requests are the gRPC messages that the members send, also on streams. For consumers, the requests

@@ -38,7 +38,7 @@ func (o *fleetOptions) defineFlags() {
 	}
 	list(&o.clusters, "clusters", slices.Sorted(maps.Keys(siteLaunchers))...)
 	list(&o.kinds, "kinds", "floor", "worker", "consumer", "old")
-	list(&o.scenarios, "scenarios", "start", "idle", "return", "cut", "follower", "leader")
+	list(&o.scenarios, "scenarios", "start", "idle", "return", "cut", "follower", "leader", "election")
 	flag.IntVar(&o.members, "members", 0, "members in the parts fleet, small, frozen and claims, in place of each part's own number")
 	flag.IntVar(&o.rounds, "rounds", 1, "runs of the parts fleet, small, frozen, claims and distant")
 	flag.IntVar(&o.pprof, "pprof", 0, "the first daemon of a fleet serves its profiles at this `PORT` of loopback")

@@ -28,7 +28,8 @@ type site struct {
 	cuttable  bool // the nodes reach each other through links
 	links     peerLinks
 	daemons   []*daemon
-	metrics   []string // the URL of each daemon's metrics
+	etcds     []*daemon // the members of an external etcd, or nil
+	metrics   []string  // the URL of each daemon's metrics
 	web       http.Transport
 	admin     []string   // the flags with which a tool logs in
 	login     []string   // the flags with which a crowd logs in
@@ -37,9 +38,18 @@ type site struct {
 
 // siteLaunchers has the values of -clusters.
 var siteLaunchers = map[string]func(*site, context.Context) error{
-	"one":    func(s *site, _ context.Context) error { return s.launchPlain(&ports{}) },
-	"plain":  func(s *site, _ context.Context) error { return s.launchPlain(&ports{}, &ports{}, &ports{}) },
-	"secure": (*site).launchSecure,
+	"one":      func(s *site, _ context.Context) error { return s.launchPlain(&ports{}) },
+	"plain":    func(s *site, _ context.Context) error { return s.launchPlain(&ports{}, &ports{}, &ports{}) },
+	"secure":   (*site).launchSecure,
+	"external": (*site).launchExternal,
+}
+
+// nodes returns the processes that run etcd. Those are throttled, stopped and measured.
+func (s *site) nodes() []*daemon {
+	if s.etcds != nil {
+		return s.etcds
+	}
+	return s.daemons
 }
 
 // run calls f while a new cluster runs that has the topic t.
@@ -51,7 +61,7 @@ func (s *site) run(ctx context.Context, cluster string, f func() error) (err err
 	}
 	defer func() {
 		s.web.CloseIdleConnections()
-		for _, d := range s.daemons {
+		for _, d := range slices.Concat(s.daemons, s.etcds) {
 			err = errors.Join(err, d.Alive())
 			d.Kill()
 		}
@@ -145,7 +155,7 @@ func (s *site) pprofFlags() []string {
 func (s *site) throttle(ctx context.Context, cores float64) (end func()) {
 	var ends []func()
 	if cores > 0 {
-		for _, d := range s.daemons {
+		for _, d := range s.nodes() {
 			ends = append(ends, d.throttle(ctx, cores))
 		}
 	}
@@ -157,12 +167,12 @@ func (s *site) throttle(ctx context.Context, cores float64) (end func()) {
 }
 
 func (s *site) signal(signal syscall.Signal) error {
-	return together(len(s.daemons), func(i int) error { return s.daemons[i].Signal(signal) })
+	return together(len(s.nodes()), func(i int) error { return s.nodes()[i].Signal(signal) })
 }
 
 // usage returns the processor time and the resident memory of all daemons together.
 func (s *site) usage() (cpu time.Duration, mib float64, err error) {
-	for _, d := range s.daemons {
+	for _, d := range s.nodes() {
 		used, err1 := d.cpu()
 		resident, err2 := d.memory("VmRSS")
 		cpu += used
@@ -181,6 +191,11 @@ type siteMetrics struct {
 
 func (s *site) readMetrics(ctx context.Context) (siteMetrics, error) {
 	m := siteMetrics{kafka: map[string]int{}, lost: make([]int, len(s.daemons)), leader: -1}
+	for i, e := range s.etcds {
+		if text, err := s.getPage(ctx, e.etcd+"/metrics"); err == nil && strings.Contains(text, "\netcd_server_is_leader 1\n") {
+			m.leader = i
+		}
+	}
 	for i, url := range s.metrics {
 		text, err := s.getPage(ctx, url)
 		if err != nil {

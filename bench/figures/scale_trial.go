@@ -80,6 +80,7 @@ func (t *trial) run(ctx context.Context) error {
 			{"cut", func(ctx context.Context) error { return t.measureFault(ctx, false, t.cutOffNode) }},
 			{"follower", func(ctx context.Context) error { return t.measureFault(ctx, false, t.freezeNode) }},
 			{"leader", func(ctx context.Context) error { return t.measureFault(ctx, true, t.freezeNode) }},
+			{"election", func(ctx context.Context) error { return t.measureFault(ctx, true, t.killNode) }},
 		} {
 			if !t.has(s.name) {
 				continue
@@ -290,8 +291,26 @@ func (t *trial) measureIdle(ctx context.Context) error {
 }
 
 func (t *trial) freezeNode(ctx context.Context, node int) error {
-	d := t.site.daemons[node]
+	d := t.site.nodes()[node]
 	return errors.Join(d.Signal(syscall.SIGSTOP), sleep(ctx, outage), d.Signal(syscall.SIGCONT))
+}
+
+// killNode starts the node again after a session timeout.
+func (t *trial) killNode(ctx context.Context, node int) error {
+	nodes := t.site.nodes()
+	if nodes[node].again == nil {
+		return errors.New("it needs -clusters plain or external")
+	}
+	nodes[node].Kill()
+	if err := sleep(ctx, lease); err != nil {
+		return err
+	}
+	d, err := nodes[node].again()
+	if err != nil {
+		return err
+	}
+	nodes[node] = d
+	return d.awaitReady(ctx)
 }
 
 func (t *trial) cutOffNode(ctx context.Context, node int) error {
@@ -312,7 +331,7 @@ func (t *trial) cutOffNode(ctx context.Context, node int) error {
 // measureFault counts the sessions that a fault of etcd's leader, or of a follower, costs.
 func (t *trial) measureFault(ctx context.Context, ofLeader bool, fault func(ctx context.Context, node int) error) error {
 	if len(t.site.daemons) == 1 {
-		return errors.New("it needs three nodes: give -clusters plain or secure")
+		return errors.New("it needs three nodes: give -clusters plain, secure or external")
 	}
 	var before census
 	err := until(ctx, time.Second, startLimit, "find the leader of etcd", func() (_ bool, err error) {
@@ -326,7 +345,7 @@ func (t *trial) measureFault(ctx context.Context, ofLeader bool, fault func(ctx 
 	if !ofLeader {
 		victim = (victim + 1) % len(t.site.daemons)
 	}
-	if t.scenario != "cut" { // a stopped daemon cannot keep its own session
+	if t.scenario != "cut" && t.site.etcds == nil { // a stopped daemon cannot keep its own session
 		before.lost[victim]++
 	}
 	if err := fault(ctx, victim); err != nil {
