@@ -354,7 +354,8 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		}
 		f.sparesEnd = now + keepSpares
 	}
-	if act.dropSpares = now >= f.sparesEnd; act.dropSpares {
+	act.dropSpares = now >= f.sparesEnd
+	if act.dropSpares {
 		f.redials.open = nil
 	}
 	for _, e := range asks {

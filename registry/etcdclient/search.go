@@ -233,7 +233,8 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stal
 		// A bare client of etcd waits 20 s for a handshake, and so does a member of a fleet.
 		silent := time.AfterFunc(o.DialTimeout/3, stalled)
 		c, err := o.connect(ctx, endpoint, o.secrets, func() { pause.Signal(t.reached) }, func(leaderless bool) {
-			if silent.Stop(); leaderless {
+			silent.Stop()
+			if leaderless {
 				stalled()
 			}
 		})
@@ -339,7 +340,8 @@ func askFirst(ctx context.Context, c *conn, patience time.Duration, stalled func
 	defer cancel()
 	var found error
 	a, err := c.askAndExamine(ctx, max(examineAfter, min(patience/5, examineMemberAfter)), func(err error) {
-		if found = err; found == errNoQuorum {
+		found = err
+		if found == errNoQuorum {
 			stalled()
 		}
 	})
