@@ -39,7 +39,8 @@ func (d *Daemon) assembleCutover() {
 	d.cutover = cutovercoord.New(cutovercoord.Options{
 		ClusterID: d.dir.ClusterID, Audit: d.copier.Audit, AuditReturn: d.copier.AuditReturn, ClientsAtKafka: d.copier.ClientsAtKafka,
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
-		Dial: dial, Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
+		NoteAttempt: d.kafka.NoteAttempt,
+		Dial:        dial, Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

@@ -189,6 +189,7 @@ func (d selfCheck) Report() checkup.Report {
 			r.Kafka = c.Reason
 		} else {
 			r.Delays = d.kafkaDelays()
+			r.Failing = firstCauses(d.kafka.Failures())
 		}
 	}
 	if c := d.checkDisk(); c.Reason == "" {
@@ -210,7 +211,14 @@ func (d *Daemon) kafkaDelays() string {
 	for _, delay := range d.kafka.Delays() {
 		causes = append(causes, delay.String())
 	}
+	return firstCauses(causes)
+}
+
+func firstCauses(causes []string) string {
 	shown := min(len(causes), 3)
+	for i := range shown {
+		causes[i] = safetext.Abridge(causes[i], 500)
+	}
 	return safetext.More(strings.Join(causes[:shown], "; "), len(causes)-shown)
 }
 

@@ -69,6 +69,7 @@ const (
 	TroubleOldZooKeeper TroubleKind = "old_zookeeper_unreachable"
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
+	TroubleWorkFailing  TroubleKind = "work_failing"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
 	TroubleTLSFile      TroubleKind = "tls_file_unused"
 	TroubleCertificate  TroubleKind = "certificate_expiring"

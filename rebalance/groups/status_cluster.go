@@ -192,6 +192,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Kafka != "" && kafka == "" {
 			add(TroubleKafkaDown, "cannot reach Kafka", a.Kafka)
 		}
+		if a.Failing != "" && kafka == "" {
+			add(TroubleWorkFailing, "has work that keeps failing", a.Failing)
+		}
 		if a.Delays != "" && kafka == "" {
 			add(TroubleKafkaSlow, "has clients that wait for Kafka", a.Delays)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
@@ -108,9 +109,24 @@ func (c *Copier) Run(ctx context.Context) {
 		if !c.opts.Gate.Begun() {
 			continue
 		}
-		if err := cutover.Lead(ctx, c.opts.Session(), c.paths.Copier(), c.opts.BrokerID, c.runTerm); err != nil && ctx.Err() == nil {
-			c.opts.Logger.Debug("cannot copy offsets to Kafka, trying again", "error", err)
+		if err := cutover.Lead(ctx, c.opts.Session(), c.paths.Copier(), c.opts.BrokerID, c.runTerm); err != nil {
+			c.noteAttempt(ctx, starting, err)
 		}
+	}
+}
+
+// These subjects are the copier's work for all groups, in the reports of lasting failures.
+var (
+	starting  = lasting.Work("starting to copy offsets to Kafka")
+	listing   = lasting.Work("listing the groups whose offsets are copied to Kafka")
+	gathering = lasting.Work("reading the offsets that are copied to Kafka")
+	answering = lasting.Work("answering a request to copy offsets to Kafka")
+)
+
+// noteAttempt notes the outcome of work that the copier repeats, unless ctx has cut that work short.
+func (c *Copier) noteAttempt(ctx context.Context, s lasting.Subject, err error) {
+	if ctx.Err() == nil {
+		c.opts.Kafka.NoteAttempt(s, err)
 	}
 }
 
@@ -146,6 +162,7 @@ func (c *Copier) runTerm(ctx context.Context, own *registry.Ownership) (err erro
 		return fmt.Errorf("read the groups: %w", err)
 	}
 	defer t.view.Close()
+	c.noteAttempt(ctx, starting, nil)
 	return t.run(ctx)
 }
 
@@ -169,7 +186,7 @@ func (t *term) run(ctx context.Context) error {
 			}
 			sweep.Reset(next)
 		}
-		err = cmp.Or(err, t.answerRequests(ctx))
+		t.noteAttempt(ctx, answering, t.answerRequests(ctx))
 		if err != nil && ctx.Err() == nil {
 			t.opts.Logger.Debug("cannot compare offsets with Kafka's, trying again", "error", err)
 		}
@@ -200,6 +217,7 @@ func (t *term) sweepAllGroups(ctx context.Context) (next time.Duration, err erro
 	t.copiedAll = time.Now()
 	maps.DeleteFunc(t.sightings, func(_ string, s *sighting) bool { return s == nil || time.Since(s.at) > 2*copyEvery })
 	names, err = t.allGroups(ctx)
+	t.noteAttempt(ctx, listing, err)
 	err = cmp.Or(t.pass(ctx, t.served(names), allWrites), err)
 	if down := t.opts.Kafka.Up(); down != nil {
 		return next, fmt.Errorf("%w: %w", errResign, down)

@@ -13,6 +13,8 @@ import (
 
 // facts holds everything that the copier reads about one group in order to decide which offsets to write.
 type facts struct {
+	failed error // the failure that save has stored in this pass
+
 	holds.Upstream
 	name     string
 	now      time.Time

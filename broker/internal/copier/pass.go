@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
@@ -247,13 +248,20 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
 	for part := range slices.Chunk(names, passBatch) {
 		list, err := t.gather(ctx, part, refusal)
+		t.noteAttempt(ctx, gathering, err)
 		if err != nil {
 			return err
 		}
 		errs := make([]error, len(list))
 		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, refusal != nil, mayExpire) })
-		for _, f := range list {
+		for i, f := range list {
 			t.sightings[f.name] = f.last
+			switch err, copying := cmp.Or(errs[i], f.failed), lasting.Group("copying the offsets of", f.name); {
+			case refusal != nil, f.ignored: // an upgrade is under way, or nobody needs the copies
+				t.noteAttempt(ctx, copying, nil)
+			case err != nil, f.before.Problem == "": // otherwise the write that has failed was not due again
+				t.noteAttempt(ctx, copying, err)
+			}
 		}
 		failure = cmp.Or(failure, cmp.Or(errs...))
 	}
@@ -397,6 +405,7 @@ func (t *term) save(ctx context.Context, f *facts, c cutover.Copies, failure err
 		}
 	}
 	if failure != nil {
+		f.failed = failure
 		c.Problem, c.Passing = safetext.Abridge(failure.Error(), maxProblem), client.Moving(failure)
 	}
 	c.ProblemSince = 0

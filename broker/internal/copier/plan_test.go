@@ -95,8 +95,8 @@ func inKafka(o holds.Offset) fact {
 func copyOf(offset int64) fact {
 	return inKafka(holds.Offset{Offset: offset, Lasting: true, Copy: true})
 }
-func lasting(offset int64) fact  { return inKafka(holds.Offset{Offset: offset, Lasting: true}) }
-func ordinary(offset int64) fact { return inKafka(holds.Offset{Offset: offset, Metadata: "own"}) }
+func lastingAt(offset int64) fact { return inKafka(holds.Offset{Offset: offset, Lasting: true}) }
+func ordinary(offset int64) fact  { return inKafka(holds.Offset{Offset: offset, Metadata: "own"}) }
 func logOf(start, end int64) fact {
 	return func(f *facts) { f.rows[0].log = bounds{start, end} }
 }
@@ -250,15 +250,15 @@ func TestWrites(t *testing.T) {
 		{"a hold in phase topic fills none", given{topic, held}, ""},
 
 		{"a larger offset is never lowered", given{ordinary(70)}, ""},
-		{"a larger offset is not lowered after a commit", given{inspected, lasting(70), committedHere(60)}, ""},
+		{"a larger offset is not lowered after a commit", given{inspected, lastingAt(70), committedHere(60)}, ""},
 		{"a smaller offset rises after a commit", given{inspected, ordinary(30), committedHere(60)}, "commit 60 over 30"},
 		{"a smaller offset rises if the log has dropped it", given{ordinary(5)}, "commit 50 over 5"},
 		{"a smaller offset does not rise to a key from before the take", given{ordinary(30)}, "commit 30 over 30 own"},
-		{"a smaller offset does not rise to a key that Kafka's clients have outdated", given{inspected, outdated, lasting(30), committedHere(60)}, ""},
+		{"a smaller offset does not rise to a key that Kafka's clients have outdated", given{inspected, outdated, lastingAt(30), committedHere(60)}, ""},
 		{"a smaller offset does not rise in phase dual", given{dual, ordinary(30), committedHere(60)}, ""},
 
 		{"an equal offset is made to last", given{ordinary(50)}, "commit 50 over 50 own"},
-		{"an equal offset that lasts stays", given{lasting(50)}, ""},
+		{"an equal offset that lasts stays", given{lastingAt(50)}, ""},
 		{"an equal offset stays if its key is not due", given{inspected, ordinary(50)}, ""},
 		{"an equal offset stays while the group is at Kafka", given{inspected, stillDue, wasAtKafka, ordinary(50)}, ""},
 		{"an equal offset from a held client stays", given{inspected, held, committedHere(60), ordinary(60)}, ""},
@@ -271,15 +271,15 @@ func TestWrites(t *testing.T) {
 		{"an offset without a key is made to last after a race", given{inspected, overtaken, emptyKey, ordinary(30)}, "commit 30 over 30 own"},
 		{"an offset without a key stays at later passes", given{inspected, emptyKey, ordinary(30)}, ""},
 		{"an offset without a key stays if members have committed it", given{noKey, joined, ordinary(30)}, ""},
-		{"an offset without a key stays if it lasts", given{noKey, lasting(30)}, ""},
+		{"an offset without a key stays if it lasts", given{noKey, lastingAt(30)}, ""},
 		{"a partition without any offset gets none", given{noKey}, ""},
 
 		{"a group that began at Muster gets a copy", given{unrecorded}, "copy 50 over -1"},
 		{"it leaves a namesake's smaller offset", given{inspected, born, ordinary(30), committedHere(60)}, ""},
 		{"it leaves a namesake's equal offset", given{unrecorded, ordinary(50)}, ""},
 		{"it leaves a namesake's offset without a key", given{unrecorded, emptyKey, ordinary(30)}, ""},
-		{"it leaves a namesake's offset that was made to last", given{inspected, born, namesake, lasting(30), committedHere(60)}, ""},
-		{"it raises its own lasting offset", given{inspected, born, lasting(30), committedHere(60)}, "commit 60 over 30"},
+		{"it leaves a namesake's offset that was made to last", given{inspected, born, namesake, lastingAt(30), committedHere(60)}, ""},
+		{"it raises its own lasting offset", given{inspected, born, lastingAt(30), committedHere(60)}, "commit 60 over 30"},
 		{"an ignored group gets no copy", given{ignored}, ""},
 		{"an ignored group's copy still falls with its key", given{copied, ignored, committedHere(20)}, "copy 20 over -1"},
 
@@ -331,8 +331,8 @@ func TestRenewalsOfPlainMarks(t *testing.T) {
 		want  string
 	}{
 		{"a copy stays a copy", given{copied, plain}, ofCopy},
-		{"a lasting offset stays one", given{inspected, lasting(50), seen, plain}, ofLasting},
-		{"a lasting offset does not follow its key", given{inspected, topic, lasting(50), seen, plain, committedHere(60)}, ofLasting},
+		{"a lasting offset stays one", given{inspected, lastingAt(50), seen, plain}, ofLasting},
+		{"a lasting offset does not follow its key", given{inspected, topic, lastingAt(50), seen, plain, committedHere(60)}, ofLasting},
 		{"a group rests at Kafka", given{copied, wasAtKafka, plain}, ofCopy},
 		{"an encoded mark stays", given{copied}, ""},
 		{"a new copy has its own mark", given{copied, plain, committedHere(60)}, ""},
@@ -395,7 +395,7 @@ func TestMoves(t *testing.T) {
 		{"a larger offset follows a hold in phase registry", given{copied, wasHeld, ordinary(70)}, false, ""},
 		{"a larger offset follows a hold in phase topic", given{copied, wasHeld, topic, ordinary(70)}, false, ""},
 		{"a larger offset comes under a hold", given{copied, held, ordinary(70)}, false, ""},
-		{"a larger offset is Muster's own", given{copied, lasting(70)}, false, ""},
+		{"a larger offset is Muster's own", given{copied, lastingAt(70)}, false, ""},
 		{"a larger offset is not new", given{copied, wasAhead, ordinary(70)}, false, ""},
 		{"a namesake precedes the first pass", given{ordinary(70)}, false, ""},
 		{"a migrated group has left before the first pass", given{dual, ordinary(70)}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
@@ -424,7 +424,7 @@ func TestMoves(t *testing.T) {
 		{"a job commits to a new partition while no daemon runs", given{inspected, noKey, taken, ordinary(70), hadNoPartitions}, true, toKafka + "unknown: t:0 offsets 10 to 69 (no-offset)"},
 		{"members start at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), taken}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
 		{"a job has run at Kafka after its offset has expired", given{inspected, wasAtKafka, doubted(cutover.NoCopy), ordinary(90)}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
-		{"a recommit restores an expired offset", given{inspected, wasAtKafka, doubted(cutover.NoCopy), lasting(50), taken}, true, ""},
+		{"a recommit restores an expired offset", given{inspected, wasAtKafka, doubted(cutover.NoCopy), lastingAt(50), taken}, true, ""},
 		{"members start just after the log has overtaken them", given{copied, members, logOf(60, 100)}, false, "after a rest at muster, gap: t:0 from offset 50 (outside-log)"},
 		{"members start at Kafka just after a deletion", given{copied, wasAtKafka, noOffset, taken}, true, "after a rest at kafka, unknown: t:0 from offset 50 (no-copy)"},
 		{"a partition shows just after a start", given{inspected, noKey, members, seen, ran, hadNoPartitions}, false, "after a rest at muster, unknown: t:0 from offset 10 (no-offset)"},
@@ -458,9 +458,9 @@ func TestMoves(t *testing.T) {
 		{"arrival at a larger copy", given{copied, taken, committedHere(20)}, true, toKafka + "gap: t:0 offsets 20 to 49 (larger-offset)"},
 		{"second arrival at a larger copy", given{copied, movedOnce, taken, committedHere(20)}, true, toKafka + "gap: t:0 offsets 20 to 49 (larger-offset)"},
 		{"second arrival at the offset of the first stay", given{inspected, movedOnce, ordinary(70), seen, taken}, true, toKafka + "intact"},
-		{"arrival at a larger offset in phase topic", given{inspected, topic, lasting(70), taken}, true, toKafka + "intact"},
-		{"arrival at an offset that only Kafka has", given{inspected, noKey, lasting(70), taken}, true, toKafka + "intact"},
-		{"arrival at a larger offset after a hold", given{inspected, lasting(70), seen, wasHeld, taken}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
+		{"arrival at a larger offset in phase topic", given{inspected, topic, lastingAt(70), taken}, true, toKafka + "intact"},
+		{"arrival at an offset that only Kafka has", given{inspected, noKey, lastingAt(70), taken}, true, toKafka + "intact"},
+		{"arrival at a larger offset after a hold", given{inspected, lastingAt(70), seen, wasHeld, taken}, true, toKafka + "unknown: t:0 offsets 50 to 69 (unseen)"},
 		{"arrival at a namesake's offset", given{inspected, ordinary(70), seen, taken}, true, toKafka + "gap: t:0 offsets 50 to 69 (larger-offset)"},
 
 		// What they may have skipped, if they have committed since.
@@ -527,7 +527,7 @@ func TestDoubts(t *testing.T) {
 		{"Kafka's clients have come already", given{taken}, "", ""},
 		{"a namesake is ahead", given{ordinary(70)}, larger, larger},
 		{"a copy is ahead", given{copied, committedHere(20)}, "", ""},
-		{"a migrated group is ahead", given{dual, lasting(70)}, "", ""},
+		{"a migrated group is ahead", given{dual, lastingAt(70)}, "", ""},
 		{"a held group is ahead", given{held, ordinary(70)}, "", ""},
 		{"a group is ahead since its stay at Kafka", given{inspected, movedOnce, wasAhead, ordinary(70)}, "", ""},
 		{"the log has overtaken a resting group", given{copied, logOf(60, 100)}, outside, outside},
@@ -561,7 +561,7 @@ func TestStoredState(t *testing.T) {
 		{"a copy ends a failure and a withdrawal", given{inspected, stillDue, failed, overtaken, withdrawn}, state{Revision: revKey, Seen: revKey, Keys: 1}},
 		{"a key stays due while its topic is not served", given{unserved}, state{Seen: revKey, Keys: 1}},
 		{"a key stays due behind a namesake", given{ordinary(70)}, state{Seen: revKey, Keys: 1, Ahead: true}},
-		{"a key is not due behind a migrated group", given{dual, lasting(70)}, state{Revision: revKey, Seen: revKey, Keys: 1}},
+		{"a key is not due behind a migrated group", given{dual, lastingAt(70)}, state{Revision: revKey, Seen: revKey, Keys: 1}},
 		{"a key is not due behind a group at Kafka", given{copied, stillDue, ordinary(70)}, state{Revision: revKey, Seen: revKey, Keys: 1, Ahead: true, AtKafka: true}},
 		{"Kafka's clients outdate the keys", given{copied, taken, committedHere(60)}, state{Revision: revKey, Seen: revLater, Keys: 1, Outdated: revLater, AtKafka: true}},
 		{"a return makes all keys due", given{copied, wasAtKafka, kafkaMembers}, state{Seen: revKey, Keys: 1}},

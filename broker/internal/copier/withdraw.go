@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/cutover"
 )
 
@@ -19,7 +20,9 @@ func (t *term) withdraw(ctx context.Context, names []string) (failure error) {
 			continue
 		}
 		if c := e.Copies[name]; c.Inspected && !c.Withdrawn {
-			failure = cmp.Or(failure, t.withdrawOf(ctx, &facts{name: name, takenAt: record.ModRevision, before: c}))
+			err := t.withdrawOf(ctx, &facts{name: name, takenAt: record.ModRevision, before: c})
+			t.noteAttempt(ctx, lasting.Group("withdrawing the copied offsets of", name), err)
+			failure = cmp.Or(failure, err)
 		}
 	}
 	return failure

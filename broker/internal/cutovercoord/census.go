@@ -62,6 +62,7 @@ func (t *term) keepCensus(ctx context.Context, session ZooKeeper) {
 			watching = err == nil
 		}
 		counts, err := c.update(ctx, t.view.Snapshot().Under(viewCutover))
+		t.noteAttempt(ctx, counting, err)
 		for _, state := range []cutover.State{cutover.There, cutover.Taking, cutover.Here, cutover.Returning} {
 			if err != nil {
 				t.census.DeleteLabelValues(string(state))

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
@@ -57,6 +58,8 @@ type Options struct {
 	Release func(ctx context.Context, group string) error
 	// Session returns the daemon's newest session.
 	Session func() *registry.Session
+	// NoteAttempt gets the outcomes of the work that belongs to no group; see upstream.Cluster.NoteAttempt.
+	NoteAttempt func(lasting.Subject, error)
 
 	Store registry.Store
 	// ViewStore is Store, but it may omit the keys that Keep rejects.
@@ -134,9 +137,23 @@ func (c *Coordinator) Announce(ctx context.Context) error {
 // Run takes part in the election until ctx ends. It returns at once without an Address.
 func (c *Coordinator) Run(ctx context.Context) {
 	for ok := c.opts.Address != ""; ok; ok = pause.Sleep(ctx, maxRetry/4) {
-		if err := c.campaign(ctx); err != nil && ctx.Err() == nil {
-			c.log.Debug("cannot coordinate the cut-over, trying again", "error", err)
+		if err := c.campaign(ctx); err != nil {
+			c.noteAttempt(ctx, starting, err)
 		}
+	}
+}
+
+// These subjects are the coordinator's work for all groups, in the reports of lasting failures.
+var (
+	starting  = lasting.Work("starting to coordinate the cut-over")
+	searching = lasting.Work("searching the old ZooKeeper for blockers")
+	counting  = lasting.Work("listing the groups of the old ZooKeeper")
+)
+
+// noteAttempt notes the outcome of work that the coordinator repeats, unless ctx has cut that work short.
+func (c *Coordinator) noteAttempt(ctx context.Context, s lasting.Subject, err error) {
+	if ctx.Err() == nil {
+		c.opts.NoteAttempt(s, err)
 	}
 }
 
@@ -157,7 +174,10 @@ func (t *term) keepSession(ctx context.Context) {
 			var search sync.WaitGroup
 			open, closed := context.WithCancel(ctx)
 			search.Go(func() {
-				for t.findBlockers(session) != nil && pause.Sleep(open, probeLimit) {
+				for again := true; again; {
+					err := t.findBlockers(session)
+					t.noteAttempt(open, searching, err)
+					again = err != nil && pause.Sleep(open, probeLimit)
 				}
 			})
 			search.Go(func() { t.keepCensus(open, session) })

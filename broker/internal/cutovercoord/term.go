@@ -117,6 +117,7 @@ func (c *Coordinator) runTerm(ctx context.Context, own *registry.Ownership, leas
 		return fmt.Errorf("read the groups: %w", err)
 	}
 	defer t.view.Close()
+	c.noteAttempt(ctx, starting, nil)
 	var work sync.WaitGroup
 	for range maxTurns {
 		work.Go(func() { t.work(ctx) })

@@ -235,6 +235,9 @@ func (t *turn) report(failure error) error {
 	if r.Blocked != "" && r.Blocked != was.Blocked {
 		t.log.Warn("cut-over of a group is blocked", "group", g.name, "error", r.Blocked)
 	}
+	if r.Blocked == "" && was.Blocked != "" {
+		t.log.Info("cut-over of a group is no longer blocked", "group", g.name)
+	}
 	if r.Members > 0 && was.Members == 0 {
 		t.log.Info("group has consumers in ZooKeeper", "group", g.name, "consumers", r.Members, "members_here", len(t.Members), "state", t.record.State)
 	}

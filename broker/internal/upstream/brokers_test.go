@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
 )
 
 // A brokersRig is a Cluster and two brokers in virtual time. --kafka names only broker 0, which leads
@@ -30,6 +31,8 @@ type brokersRig struct {
 	kafka  *kfake.Cluster
 	direct *kgo.Client
 	frozen [2]atomic.Bool // by broker
+	log    locked.Buffer
+	logger *slog.Logger
 }
 
 type freezingConn struct {
@@ -51,6 +54,7 @@ func withBrokers(t *testing.T, test func(*brokersRig), opts ...kfake.Opt) {
 		// Package upstreamtest would link the whole daemon into these tests.
 		var err error
 		r := &brokersRig{T: t}
+		r.logger = slog.New(slog.NewTextHandler(&r.log, nil))
 		r.kafka, err = kfake.NewCluster(append(opts, kfake.Ports(9000, 9001), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "orders"))...)
 		r.must(err)
 		t.Cleanup(r.kafka.Close)
@@ -62,7 +66,7 @@ func withBrokers(t *testing.T, test func(*brokersRig), opts ...kfake.Opt) {
 			conn, err := network.DialContext(ctx, "tcp", address)
 			return freezingConn{conn, &r.frozen[address[len(address)-1]-'0']}, err
 		}}
-		r.Cluster = upstream.New(upstream.Options{Seeds: r.kafka.ListenAddrs()[:1], Dialer: dialer, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+		r.Cluster = upstream.New(upstream.Options{Seeds: r.kafka.ListenAddrs()[:1], Dialer: dialer, Metrics: prometheus.NewRegistry(), Logger: r.logger})
 		t.Cleanup(r.Close)
 		r.must(r.Connect(t.Context()))
 		done := make(chan struct{})

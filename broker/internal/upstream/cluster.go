@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -52,15 +53,16 @@ type Options struct {
 // A Cluster is the Kafka behind a daemon. Call Connect, then Run, and Close at the end. It is safe
 // for concurrent use.
 type Cluster struct {
-	opts    Options
-	metrics *metrics
-	probe   *Client // asks for metadata; its connections are not verified first
-	shared  *Client
-	routes  atomic.Pointer[Routes]
-	delays  delays
-	denials Denials
-	wake    chan struct{}
-	refused bool // Kafka is down although it answers; only Run uses it
+	opts     Options
+	metrics  *metrics
+	probe    *Client // asks for metadata; its connections are not verified first
+	shared   *Client
+	routes   atomic.Pointer[Routes]
+	delays   delays
+	denials  Denials
+	failures *lasting.Tracker
+	wake     chan struct{}
+	refused  bool // Kafka is down although it answers; only Run uses it
 
 	mu      sync.Mutex
 	id      string
@@ -70,6 +72,7 @@ type Cluster struct {
 	down    bool
 	changed chan struct{}
 	next    *question
+	lacking map[string]string // by address, the request versions that a broker lacks
 }
 
 // A question collects what the next Metadata request asks for.
@@ -87,6 +90,8 @@ func New(o Options) *Cluster {
 	c := &Cluster{opts: o, wake: make(chan struct{}, 1), changed: make(chan struct{}), next: newQuestion(), down: true,
 		failure: fmt.Errorf("%s has not answered yet", kafkaAt(o.Seeds...))}
 	c.routes.Store(&Routes{})
+	c.failures = lasting.NewTracker(o.Logger)
+	c.lacking = map[string]string{}
 	c.delays.episodes = map[delayKey]episode{}
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
 	c.view = newView(o.Seeds, time.Now())
@@ -106,6 +111,7 @@ func (c *Cluster) noteHangUp() {
 func (c *Cluster) Connect(ctx context.Context) error {
 	err := c.ask(ctx, &question{all: true})
 	c.record(err)
+	c.checkVersions(ctx, 2*hedgeDelay) // a silent broker must not delay the start
 	return err
 }
 
@@ -196,6 +202,11 @@ func (c *Cluster) Run(ctx context.Context) {
 	reviews.Go(func() {
 		for pause.Sleep(ctx, listInterval) {
 			c.Review(ctx)
+		}
+	})
+	reviews.Go(func() {
+		for pause.Sleep(ctx, versionsInterval) {
+			c.checkVersions(ctx, metadataLimit)
 		}
 	})
 	list := time.NewTicker(listInterval)

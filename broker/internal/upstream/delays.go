@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/internal/kafka/behind"
 )
 
 const (
@@ -118,10 +120,11 @@ func (c *Cluster) NoteDelay(cause Cause, topic string) {
 // noteOutcome notes whether the broker at an address has answered a request, and has throttled it.
 func (c *Cluster) noteOutcome(ctx context.Context, address string, began time.Time, quota Cause, throttled time.Duration, err error) {
 	silent := delayKey{SilentBroker, address}
+	_, tooOld := errors.AsType[*behind.VersionError](err)
 	switch {
 	case address == "":
 		return
-	case err == nil:
+	case err == nil, tooOld:
 		c.delays.mu.Lock()
 		delete(c.delays.episodes, silent)
 		c.delays.mu.Unlock()

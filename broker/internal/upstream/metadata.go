@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/hedge"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
@@ -24,8 +25,6 @@ const (
 	// metadataLimit bounds the wait for one broker's metadata, and hedgeDelay the wait before the
 	// next broker is asked as well.
 	metadataLimit, hedgeDelay = 5 * time.Second, 500 * time.Millisecond
-	// metadataTopicIDs is the first version of Metadata with topic ids. It came with Kafka 2.8.
-	metadataTopicIDs = 10
 )
 
 var (
@@ -124,8 +123,8 @@ func (c *Cluster) metadataOf(ctx context.Context, address string, topics []strin
 	}
 	resp := got.(*kmsg.MetadataResponse)
 	switch {
-	case resp.Version < metadataTopicIDs:
-		return nil, errBefore28
+	case resp.Version < behind.MinMetadata:
+		return nil, fmt.Errorf("%w, with Metadata %d; it serves Metadata only up to version %d", errBefore28, behind.MinMetadata, resp.Version)
 	case resp.ErrorCode != 0:
 		return nil, kerr.ErrorForCode(resp.ErrorCode)
 	case resp.ClusterID == nil || *resp.ClusterID == "" || len(resp.Brokers) == 0:

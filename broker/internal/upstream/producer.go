@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
@@ -97,9 +98,9 @@ func (p *Producer) take(ctx context.Context, broker int32) (*producerConn, error
 	if err != nil {
 		return nil, err
 	}
-	if raw.MaxVersion(kmsg.Produce) < client.MinRawProduce {
+	if err := behind.CheckVersions(raw.Supports, kmsg.Produce); err != nil {
 		raw.Close()
-		return nil, fmt.Errorf("broker %d: %w", broker, errBefore28)
+		return nil, fmt.Errorf("broker %d: %w", broker, err)
 	}
 	return &producerConn{Raw: raw, socket: socket}, nil
 }

@@ -156,7 +156,8 @@ func TestABacklogIsReadUnderAQuota(t *testing.T) {
 
 func TestAFetchFindsWhatTheWindowLacks(t *testing.T) {
 	r := newFetchRig(t, 1, nil)
-	r.withholdFetches(0, func(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 })
+	// The polls of the window have a short wait, and the requests for chunks a long one.
+	r.withholdFetches(0, func(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis < 1000 })
 	offset := 0
 	for version := range int16(19) {
 		c := r.reader(version)

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 
@@ -11,8 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
@@ -112,4 +116,30 @@ func TestGroupAtKafkaHasNotStopped(t *testing.T) {
 		}
 		return false, "the page would not know that audit is at Kafka"
 	})
+}
+
+func TestLackingVersionIsNamed(t *testing.T) {
+	parallel(t)
+	const cause = "lacks request versions that Muster needs: Produce 9"
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 7)
+	f := startFront(t, upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders"), kfake.MaxVersions(versions)), broker.KafkaCredentials{})
+	f.await("status", cause)
+	f.await("cutover status", cause)
+	says(t, f.awaitFindings("work-failing"), cause)
+	direct, err := survey.Run(t.Context(), survey.Options{Kafka: f.kafka.ListenAddrs()})
+	if text, _ := json.Marshal(direct); err != nil || !strings.Contains(string(text), cause) {
+		t.Errorf("a survey without daemons gives %v: %s", err, text)
+	}
+}
+
+func TestLastingFailureIsAProblemUntilItEnds(t *testing.T) {
+	soak.Only(t, "the failure must last for 30 s")
+	f := newFront(t)
+	f.write("a")
+	fault := f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.KafkaStorageError, Count: -1})
+	upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ConsumeTopics("orders"))
+	f.await("status", "reading partition 0 of topic orders at offset 0 keeps failing: KAFKA_STORAGE_ERROR")
+	fault.Remove()
+	f.await("status", "healthy")
 }

@@ -40,11 +40,18 @@ type Subject struct {
 	group     string
 	topic     string
 	partition int32 // one more than its number
+	offset    int64 // one more than it
 }
 
 // Partition returns the subject for work on a partition. The work is a gerund, such as "reading".
 func Partition(work, topic string, number int32) Subject {
 	return Subject{work: work, topic: topic, partition: number + 1}
+}
+
+// At narrows a partition's subject to one offset, so that successes at other offsets do not hide a failure there.
+func (s Subject) At(offset int64) Subject {
+	s.offset = offset + 1
+	return s
 }
 
 // Topic returns the subject for work on a topic.
@@ -59,6 +66,8 @@ func Work(work string) Subject { return Subject{work: work} }
 // String returns words such as "reading partition 3 of topic orders".
 func (s Subject) String() string {
 	switch {
+	case s.offset > 0:
+		return fmt.Sprintf("%s partition %d of topic %s at offset %d", s.work, s.partition-1, s.topic, s.offset-1)
 	case s.partition > 0:
 		return fmt.Sprintf("%s partition %d of topic %s", s.work, s.partition-1, s.topic)
 	case s.topic != "":
@@ -79,6 +88,9 @@ func (s Subject) attrs() []any {
 	}
 	if s.partition > 0 {
 		attrs = append(attrs, "partition", s.partition-1)
+	}
+	if s.offset > 0 {
+		attrs = append(attrs, "offset", s.offset-1)
 	}
 	return attrs
 }
@@ -198,7 +210,7 @@ func (t *Tracker) Lasting(now time.Time) (list []Failure) {
 	slices.SortFunc(list, func(a, b Failure) int {
 		x, y := a.Subject, b.Subject
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(x.work, y.work), cmp.Compare(x.group, y.group),
-			cmp.Compare(x.topic, y.topic), cmp.Compare(x.partition, y.partition))
+			cmp.Compare(x.topic, y.topic), cmp.Compare(x.partition, y.partition), cmp.Compare(x.offset, y.offset))
 	})
 	return list
 }

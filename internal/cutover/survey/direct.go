@@ -104,9 +104,12 @@ func (d *direct) listTopics(ctx context.Context, b *client.Broker, k *kafkaFacts
 		hasIDs = hasIDs || t.TopicID != [16]byte{}
 	}
 	k.clusterID = *cmp.Or(res.ClusterID, new(""))
-	if !b.Supports(kmsg.Metadata, 10) {
+	switch lack := behind.CheckVersions(b.Supports); {
+	case !b.Supports(kmsg.Metadata, behind.MinMetadata):
 		k.tooOld = b.Node.String() + " is older than Kafka 2.8, which Muster needs"
-	} else if !hasIDs {
+	case lack != nil:
+		k.tooOld = b.Node.String() + ": " + lack.Error()
+	case !hasIDs:
 		k.tooOld = noTopicIDs
 	}
 	return nil

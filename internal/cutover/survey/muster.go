@@ -102,7 +102,9 @@ func openDaemons(ctx context.Context, o Options, f *facts) (_ kafkaAsker, err er
 	if d.seeds, _, err = client.Seeds(ctx, o.Store, o.Root); err != nil {
 		return nil, err
 	}
-	if _, d.first, err = d.report(ctx); err == nil {
+	var first behind.Report
+	if first, d.first, err = d.report(ctx); err == nil {
+		f.kafka.tooOld = first.LackingVersions
 		d.Client, err = groupapi.OpenWith(o.Dialer, d.seeds...)
 	}
 	if err != nil {

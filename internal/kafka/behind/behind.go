@@ -31,6 +31,8 @@ type Report struct {
 	Brokers   []Broker `json:"brokers"`           // sorted by id
 	// Topics has the topics that the request names. It omits those that the daemon does not serve.
 	Topics map[string]Topic `json:"topics,omitempty"`
+	// LackingVersions names a broker and the requests that it does not serve in a version that the daemon needs.
+	LackingVersions string `json:"lacking_versions,omitempty"`
 	// Retention is set only for AskRetention.
 	Retention *Retention `json:"retention,omitempty"`
 }

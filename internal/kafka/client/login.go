@@ -88,6 +88,9 @@ func (r *Raw) MaxVersion(key kmsg.Key) int16 {
 	return -1
 }
 
+// Supports reports whether the broker serves a version of a request, or a later one.
+func (r *Raw) Supports(key kmsg.Key, version int16) bool { return r.MaxVersion(key) >= version }
+
 // Expired reports whether the login is about to end (connections.max.reauth.ms), after which the
 // broker closes the connection.
 func (r *Raw) Expired() bool { return !r.expires.IsZero() && time.Now().After(r.expires) }

@@ -28,6 +28,9 @@
 // timestamps older than 23 hours, to topics with a message.format.version below 0.11, and if Kafka
 // refuses the daemon a producer id.
 //
+// A partition whose writes keep failing is reported as package lasting says. A refusal of the records
+// themselves counts only with acks=0, because other producers get the error.
+//
 // An old producer is sent back to the daemon that has its last request, so that its records keep
 // their order. Daemons recognize it by its host, its client id and the numbers of its requests.
 // A daemon that does not answer the others within 6 s counts as gone.

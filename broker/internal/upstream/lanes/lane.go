@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/base/lasting"
 )
 
 // idWait bounds one question for a producer id.
@@ -85,6 +86,9 @@ func (l *lane) act(now time.Time) []*flight {
 	for _, d := range out.delays {
 		l.all.kafka.NoteDelay(d.cause, d.topic)
 	}
+	for _, a := range out.attempts {
+		l.all.kafka.NoteAttempt(lasting.Partition("writing", a.Topic, a.Number), a.failure)
+	}
 	for _, c := range out.checks {
 		l.all.work.Go(func() { l.checkSet(c) })
 	}
@@ -96,7 +100,7 @@ func (l *lane) act(now time.Time) []*flight {
 	}
 	send := out.send
 	clear(out.done)
-	*out = output{send: send[:0], done: out.done[:0]}
+	*out = output{send: send[:0], done: out.done[:0], attempts: out.attempts[:0]}
 	return send
 }
 

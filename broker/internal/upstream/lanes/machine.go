@@ -123,18 +123,26 @@ type flight struct {
 	// These belong to the driver.
 	ctx    context.Context
 	cancel context.CancelFunc
+	err    error // of the request as a whole; it is set before the flight lands
 }
 
 // output is what the driver must do.
 type output struct {
-	send   []*flight
-	cancel []*flight // they still land
-	done   []*Request
-	stale  []string // topics whose routes seem out of date
-	resent []reason
-	askID  bool    // identified gets the answer
-	checks []check // checked gets each verdict
-	delays []delay
+	send     []*flight
+	cancel   []*flight // they still land
+	done     []*Request
+	stale    []string // topics whose routes seem out of date
+	resent   []reason
+	askID    bool    // identified gets the answer
+	checks   []check // checked gets each verdict
+	delays   []delay
+	attempts []attempt
+}
+
+// attempt is the outcome of a write, for upstream.Cluster.NoteAttempt.
+type attempt struct {
+	Partition
+	failure error
 }
 
 // delay says why the batches for a topic wait.
@@ -253,6 +261,7 @@ func (m *machine) leader(q *queue, route router, now time.Time) (broker int32, o
 		return 0, false
 	}
 	m.out.delays = append(m.out.delays, delay{upstream.NoLeader, q.Topic})
+	m.out.attempts = append(m.out.attempts, attempt{q.Partition, err})
 	m.postpone(q, -1, now)
 	return 0, false
 }

@@ -81,11 +81,28 @@ func (m *machine) landed(f *flight, outcomes []outcome, throttleMillis int32, no
 				e.part.request.ThrottleMillis = max(e.part.request.ThrottleMillis, throttleMillis)
 			}
 		}
+		first := q.entries[0].part
+		told := !first.answered && first.request.Acks != AcksNone
 		m.settle(q, f.broker, &outcomes[i], now)
+		m.noteAttempt(q, f, &outcomes[i], told && first.answered)
 		if len(q.entries) > 0 {
 			m.waiting = append(m.waiting, q)
 		}
 	}
+}
+
+// noteAttempt tells the driver whether a write has failed. If Kafka refuses records for good and their
+// client has been told so, nothing is tried again and nothing vanishes, so that is no failure of the lane.
+func (m *machine) noteAttempt(q *queue, f *flight, o *outcome, told bool) {
+	var failure error
+	switch why, _ := passing(o); {
+	case o.ErrorCode == 0, why == "" && told:
+	case f.err != nil:
+		failure = f.err
+	default:
+		failure = errorOf(o)
+	}
+	m.out.attempts = append(m.out.attempts, attempt{q.Partition, failure})
 }
 
 // settle decides whether a head is done, is sent again as it is, or is made anew.

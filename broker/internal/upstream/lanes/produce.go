@@ -25,6 +25,7 @@ func produce(ctx context.Context, kafka *upstream.Producer, f *flight) (outcomes
 		req.Topics[len(req.Topics)-1].Partitions = partitions[first : i+1]
 	}
 	resp, err := kafka.Produce(ctx, f.broker, req)
+	f.err = err
 
 	outcomes = make([]outcome, len(f.queues))
 	code := int16(noAnswer) // also for a partition that the response leaves out

@@ -127,6 +127,7 @@ func (m *Mirror) findSubstitute(ctx context.Context) int32 {
 func (m *Mirror) Report(ctx context.Context, names []string) behind.Report {
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !m.Serves(name) })
 	r := behind.Report{ClusterID: m.opts.Kafka.ID(), Seeds: m.opts.Kafka.Seeds(), Pattern: m.opts.Pattern, Topics: map[string]behind.Topic{}}
+	r.LackingVersions = m.opts.Kafka.LackingVersions()
 	rights, err := m.ping(ctx, names)
 	if err != nil {
 		r.Trouble = err.Error()

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
@@ -200,14 +201,21 @@ func (m *Mirror) pass(ctx context.Context, expire time.Time) bool {
 		if err != nil {
 			if ctx.Err() == nil {
 				m.report("", err)
+				m.opts.Kafka.NoteAttempt(syncingAll, err)
 			}
 			return false
 		}
 		settled = settled && !result.pending
 	}
 	m.report("", nil)
+	m.opts.Kafka.NoteAttempt(syncingAll, nil)
 	return settled
 }
+
+// syncingAll and syncing are the mirror's work in the reports of lasting failures.
+var syncingAll = lasting.Work("syncing topic metadata from Kafka")
+
+func syncing(topic string) lasting.Subject { return lasting.Topic("syncing the metadata of", topic) }
 
 // differing returns the names whose keys seem to need a change, in order.
 func (m *Mirror) differing(expire time.Time) (names []string) {
@@ -240,6 +248,9 @@ func (m *Mirror) planTopic(name string, r record, routes *upstream.Routes, agree
 	s := plan(facts{record: r, kafka: routes.Topics[name], served: m.Serves(name), agreed: agreed, unsettled: routes.Unsettled && !deleted, now: now, expire: expire})
 	if routes.Topics[name] != nil { // a refused topic drops out of each list, and still has its problem
 		m.report(name, s.problem)
+	}
+	if s.action == leave {
+		m.opts.Kafka.NoteAttempt(syncing(name), nil)
 	}
 	return s
 }

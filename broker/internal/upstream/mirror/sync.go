@@ -118,7 +118,16 @@ func (m *Mirror) proven(ctx context.Context, changes []change) []change {
 	}
 	brokers := m.opts.Kafka.Routes().Brokers
 	answers := m.poll(ctx, brokers, names)
-	return slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return !c.needs.holds(c.before.id, answers[c.name], len(brokers)) })
+	var proven []change
+	for _, c := range changes {
+		if c.needs.holds(c.before.id, answers[c.name], len(brokers)) {
+			proven = append(proven, c)
+			continue
+		}
+		m.opts.Kafka.NoteAttempt(syncing(c.name),
+			fmt.Errorf("%d of Kafka's %d brokers answer, and they do not confirm that the topic has changed", len(answers[c.name]), len(brokers)))
+	}
+	return proven
 }
 
 // poll asks each of Kafka's brokers about some topics. It leaves out brokers that do not answer.
@@ -231,6 +240,7 @@ func (m *Mirror) remove(ctx context.Context, c change) error {
 	succeeded := exists(m.opts.Kafka.Routes().Topics[c.name])
 	if succeeded {
 		if err := m.settleOffsets(ctx, c); err == errUndecided {
+			m.opts.Kafka.NoteAttempt(syncing(c.name), err)
 			return nil // the next round tries again
 		} else if err != nil {
 			return err

@@ -22,6 +22,9 @@ func (r *request) encode(version int16) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.ReplicaID, req.SessionID, req.SessionEpoch = version, -1, r.session, r.epoch
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = int32(r.wait.Milliseconds()), 1, int32(r.maxBytes)
+	if r.kind == forChunks && r.depth == mayBeAtEnd {
+		req.MinBytes = 0 // Kafka then spends the wait only on remote storage
+	}
 	if r.source.committed {
 		req.IsolationLevel = 1
 	}

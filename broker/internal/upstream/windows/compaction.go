@@ -32,15 +32,16 @@ const (
 
 // A lifetime is the greatest age of a topic's chunks.
 type lifetime struct {
-	age   time.Duration
-	askAt time.Time
+	age       time.Duration
+	askAt     time.Time
+	compacted bool
 }
 
 // dropOldChunks applies a partition's lifetime, unless Kafka could not replace the chunks.
 func (m *machine) dropOldChunks(p *part, now time.Time) {
 	life, known := m.lifetimes[p.topic]
 	if !known {
-		life = lifetime{unknownLifetime, now}
+		life = lifetime{age: unknownLifetime, askAt: now}
 		m.lifetimes[p.topic] = life
 	}
 	m.out.askSettings = m.out.askSettings || !now.Before(life.askAt)
@@ -72,7 +73,7 @@ func (m *machine) dueTopics(now time.Time) (due []string) {
 }
 
 func (m *machine) setLifetime(topic string, s upstream.Settings, now time.Time) {
-	life := lifetime{forever, now.Add(settingsTime)}
+	life := lifetime{age: forever, askAt: now.Add(settingsTime), compacted: s.Compacted()}
 	switch {
 	case errors.Is(s.Err, kerr.TopicAuthorizationFailed):
 		life.age = unknownLifetime

@@ -13,13 +13,14 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 const (
 	// Kafka 2.8 serves Fetch up to minVersion. From maxVersion on, topics are named by their ids.
 	// Later versions add nothing for consumers that the routes do not tell.
-	minVersion, maxVersion = 12, 13
+	minVersion, maxVersion = behind.MinFetch, 13
 	// idleTime is how long a connection stays open without a request. It is below Kafka's default.
 	idleTime = time.Minute
 	// boundsTime bounds the wait for the offsets that go with OFFSET_OUT_OF_RANGE.
@@ -103,8 +104,8 @@ func (c *conn) open(ctx context.Context) error {
 		return err
 	}
 	c.raw, c.unwatch = raw, context.AfterFunc(ctx, raw.Close)
-	if newest := raw.MaxVersion(kmsg.Fetch); newest < minVersion {
-		return fmt.Errorf("it serves Fetch only up to version %d; --kafka needs Kafka 2.8 or later", newest)
+	if err := behind.CheckVersions(raw.Supports, kmsg.Fetch); err != nil {
+		return fmt.Errorf("broker %d: %w", c.source.broker, err)
 	}
 	return nil
 }

@@ -33,6 +33,8 @@
 //     the next fetch.
 //   - ListOffsets also waits up to 29 s. From version 1 on it waits only 5 s if another broker has
 //     answered for some of its partitions.
+//   - Kafka gets 5 s for records in remote storage. A fetch that keeps failing, or stays empty below the
+//     end of a log that is not compacted, is reported as package lasting says.
 //   - After Kafka has throttled a fetch, the daemon asks for less, and does not read ahead for a
 //     minute.
 //

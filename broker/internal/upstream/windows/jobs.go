@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/base/lasting"
 )
 
 const (
@@ -17,6 +19,20 @@ const (
 	confirmationBytes = 1
 	// maxJobs bounds the partitions in one request for chunks.
 	maxJobs = 512
+	// coldWait is how long Kafka may take for records that it has to get from remote storage. Kafka 3.6
+	// and 3.7 cancel that read when the request's wait ends, which also fails their other consumers.
+	coldWait = 5 * time.Second
+)
+
+// A depth says how long Kafka may hold the request for a job. Jobs of different depths share no
+// request, so that a reader at the end of a log never waits for cold records.
+type depth int
+
+const (
+	mayBeAtEnd depth = iota // Kafka answers at once, unless it has to read remote storage
+	belowEnd                // Kafka answers when it has records
+	stuck                   // likewise, and the last answer had none
+	depths
 )
 
 type jobKey struct {
@@ -35,7 +51,18 @@ type job struct {
 	wanted  time.Time // when a reader last had a use for it
 
 	started, ended bool
-	barren         bool // Kafka has had no records for it, although its offset is below the end
+	barren         bool  // Kafka has had no records for it, although its offset is below the end
+	failure        error // of its last attempt
+}
+
+func (j *job) depth() depth {
+	switch {
+	case j.offset >= j.part.visible():
+		return mayBeAtEnd
+	case j.barren:
+		return stuck
+	}
+	return belowEnd
 }
 
 type sourceKey struct {
@@ -48,6 +75,8 @@ type source struct {
 	sourceKey
 	jobs   []*job // oldest first
 	kicked bool   // it is in actions.sources
+	// underWay counts the requests for chunks.
+	underWay [depths]int
 	session
 
 	rations        [forJoiners + 1]ration // by the kind of request
@@ -56,6 +85,14 @@ type source struct {
 
 	mismatch mismatch
 	byName   bool // see mismatchLimit
+}
+
+// hasRoom reports whether a request for chunks may start. One connection stays free for the readers at
+// the end of a log, and the jobs that are stuck take turns on one of the others.
+func (s *source) hasRoom(d depth) bool {
+	connectionIsFree := s.underWay[belowEnd]+s.underWay[stuck] < chunkConnections-1
+	hasItsTurn := d != stuck || s.underWay[stuck] == 0
+	return d == mayBeAtEnd || connectionIsFree && hasItsTurn
 }
 
 func (m *machine) source(key sourceKey) *source {
@@ -91,6 +128,7 @@ func (m *machine) want(p *part, key jobKey, now time.Time) *job {
 		m.conversions, m.out.convert = append(m.conversions, j), true
 		m.promise(&j.promise, p.shelves[asItCame].find(key.offset), now)
 	case p.source == nil:
+		m.noteAttempt(j, errNoLeader)
 		m.fail(p, now)
 	default:
 		p.source.jobs = append(p.source.jobs, j)
@@ -107,11 +145,18 @@ func (m *machine) endJob(j *job) {
 	}
 }
 
+// noteAttempt notes what has become of an attempt to fetch a job's chunk. A nil failure is a success.
+func (m *machine) noteAttempt(j *job, failure error) {
+	j.failure = failure
+	m.out.attempts = append(m.out.attempts, attempt{lasting.Partition("reading", j.part.topic, j.part.number).At(j.offset), failure})
+}
+
 // A request is a Fetch to one broker.
 type request struct {
 	source         *source
 	kind           requestKind
 	byName         bool
+	depth          depth // of a request for chunks
 	wait           time.Duration
 	maxBytes       int
 	session, epoch int32
@@ -144,6 +189,7 @@ type want struct {
 	part       *part
 	generation int
 	job        *job // nil in a session
+	refused    bool // the response had an error for it
 }
 
 func (p *part) want(offset int64, maxBytes int) *want {
@@ -176,7 +222,7 @@ func (m *machine) next(s *source, kind requestKind, now time.Time) *request {
 	return m.nextChunks(s, now)
 }
 
-// nextChunks takes the oldest jobs that can go into one request. That request never waits in Kafka.
+// nextChunks takes the oldest jobs that can go into one request.
 func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 	if now.Before(s.yieldUntil) {
 		return nil
@@ -190,7 +236,8 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 	most = min(most, allowed)
 	for _, j := range s.jobs {
 		p := j.part
-		if j.started || now.Before(p.retryAt) || len(j.waiters.set) == 0 && !roomy {
+		putOff := now.Before(p.retryAt) || len(j.waiters.set) == 0 && !roomy
+		if j.started || putOff || !s.hasRoom(j.depth()) {
 			continue
 		}
 		if r == nil && !m.admits() {
@@ -198,10 +245,11 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 			return nil
 		}
 		if r == nil {
-			r = &request{source: s, kind: forChunks, byName: s.byName, epoch: noSession, index: newIndex(), sent: now}
+			r = &request{source: s, kind: forChunks, depth: j.depth(), wait: coldWait, byName: s.byName, epoch: noSession, index: newIndex(), sent: now}
 		}
 		size := min(j.chunkSize(roomy, most), allowed)
-		if r.index.wants[p.name] != nil || len(r.wants) == maxJobs || expected > 0 && expected+size > most {
+		isFull := len(r.wants) == maxJobs || expected > 0 && expected+size > most
+		if isFull || r.index.wants[p.name] != nil || j.depth() != r.depth {
 			m.kick(s) // for another connection
 			continue
 		}
@@ -215,6 +263,7 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 	}
 	if r != nil {
 		m.asked += r.maxBytes
+		s.underWay[r.depth]++
 	}
 	return r
 }
@@ -269,6 +318,7 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 		m.leaveSession(p, now)
 		return
 	case a.err != nil:
+		w.refused = true
 		m.refused(w.job, a, now)
 		return
 	}
@@ -305,6 +355,7 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 	}
 	if atEnd || w.maxBytes == confirmationBytes {
 		r.progressed = true
+		m.noteAttempt(w.job, nil)
 		m.endJob(w.job)
 	}
 }
@@ -331,6 +382,9 @@ func (m *machine) store(p *part, f form, c *chunk, now time.Time) *chunk {
 	m.requeue(c, now)
 	for _, j := range p.jobs {
 		if j.form == f && c.from <= j.offset && j.offset < c.to {
+			if f == asItCame {
+				m.noteAttempt(j, nil)
+			}
 			m.offer(&j.waiters, c, now)
 			m.endJob(j)
 		}
@@ -364,6 +418,7 @@ func (s *source) noteMismatch(id uuid.UUID, now time.Time) {
 // refused handles Kafka's error for a job.
 func (m *machine) refused(j *job, a *answer, now time.Time) {
 	p := j.part
+	m.noteAttempt(j, a.err)
 	if a.err == kerr.InconsistentTopicID {
 		p.source.noteMismatch(p.id, now)
 	}
@@ -381,6 +436,9 @@ func (m *machine) refused(j *job, a *answer, now time.Time) {
 	if a.err == kerr.OffsetOutOfRange && 0 <= a.Start && a.Start <= j.offset && j.offset <= a.End {
 		m.fail(p, now) // the log has just grown, or this broker has not learned that it leads no more
 		return
+	}
+	if a.err == kerr.OffsetOutOfRange {
+		m.noteAttempt(j, nil) // this is the right answer, and the reader goes on elsewhere
 	}
 	j.waiters.refuse(fmt.Errorf("fetch offset %d from Kafka: %w", j.offset, a.err), a.Bounds)
 	m.endJob(j)
@@ -405,17 +463,35 @@ func (m *machine) finish(r *request, session int32, err error, now time.Time) {
 		return
 	}
 	m.asked -= r.maxBytes
-	for _, w := range r.wants {
+	r.source.underWay[r.depth]--
+	for i, w := range r.wants {
 		w.job.started = false // if the response had no room for it, it keeps its place in line
 		switch {
 		case w.job.ended:
 		case err != nil:
+			m.noteAttempt(w.job, err)
 			m.fail(w.part, now)
-		case !r.progressed:
-			// Compaction may have left nothing, but tiered storage gives the same answer. So
-			// the offsets are not skipped.
-			w.part.retryAt, w.job.barren = now.Add(tickInterval/2), r.throttle == 0
-			w.job.waiters.wake()
+		case !r.progressed, i == 0: // the first partition always has room
+			m.gotNothing(r, w, now)
 		}
+	}
+	if first := r.wants[0].job; first.barren && !first.ended {
+		// Kafka reads remote storage only for one partition of a request, so the others must get a turn.
+		r.source.jobs = append(slices.DeleteFunc(r.source.jobs, func(j *job) bool { return j == first }), first)
+	}
+}
+
+// gotNothing puts off a job whose response had no records. Compaction may have left none, but tiered
+// storage gives the same answer, so the offsets are not skipped.
+func (m *machine) gotNothing(r *request, w *want, now time.Time) {
+	w.part.retryAt = now.Add(tickInterval / 2)
+	w.job.barren = r.throttle == 0
+	w.job.waiters.wake()
+	switch {
+	case w.refused:
+	case r.throttle > 0, m.lifetimes[w.topic].compacted: // Kafka moves no compacted log to remote storage
+		m.noteAttempt(w.job, nil)
+	default:
+		m.noteAttempt(w.job, lasting.ErrEmpty)
 	}
 }

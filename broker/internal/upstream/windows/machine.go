@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/kafka/behind"
 )
 
 const (
@@ -99,6 +101,13 @@ type actions struct {
 	drop        []Holder
 	askSettings bool     // see dueTopics
 	leaderless  []string // topics whose readers have been told that there is no leader
+	attempts    []attempt
+}
+
+// An attempt is the outcome of a fetch, for upstream.Cluster.NoteAttempt.
+type attempt struct {
+	subject lasting.Subject
+	failure error
 }
 
 // A machine decides what is fetched, converted, served and evicted. It is not safe for concurrent use.
@@ -271,7 +280,9 @@ func (m *machine) giveUp(p *part, now time.Time) {
 	for _, j := range p.jobs {
 		if j.form == asItCame && len(j.waiters.set) > 0 {
 			j.waiters.refuse(err, noBounds)
-			m.out.leaderless = append(m.out.leaderless, p.topic)
+			if _, tooOld := errors.AsType[*behind.VersionError](j.failure); !tooOld {
+				m.out.leaderless = append(m.out.leaderless, p.topic)
+			}
 		}
 	}
 }
@@ -299,6 +310,9 @@ func (m *machine) sweep(now time.Time) {
 		for _, j := range p.jobs {
 			if len(j.waiters.set) > 0 {
 				j.wanted = now
+				if j.failure != nil { // without a leader, or behind other jobs that are stuck, it gets no further attempt
+					m.noteAttempt(j, j.failure)
+				}
 			} else if !j.started && now.Sub(j.wanted) >= placeTime {
 				m.endJob(j)
 			}

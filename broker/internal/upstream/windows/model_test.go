@@ -214,7 +214,7 @@ func (c *modelConn) respond(w *world) bool {
 		a := w.logs[want.number].fetch(want, c.source.sourceKey, c.request.maxBytes-size, size == 0)
 		answers, size, failed = append(answers, a), size+len(a.records), failed || a.err != nil
 	}
-	if size > 0 || failed || !w.now.Before(c.deadline) {
+	if size >= int(c.request.encode(maxVersion).MinBytes) || failed || !w.now.Before(c.deadline) {
 		c.answers = answers
 	}
 	return c.answers != nil

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// chunkConnections is the number of requests for chunks that a source has under way.
-	chunkConnections = 4
+	// chunkConnections is the number of requests for chunks that a source has under way; see hasRoom.
+	chunkConnections = 5
 	// maxConverters bounds the conversions under way. Each needs a few times the size of a
 	// decompressed batch, on the heap.
 	maxConverters = 4
@@ -105,6 +105,9 @@ func (w *Windows) do(event func(m *machine, now time.Time)) {
 	}
 	for _, topic := range out.leaderless {
 		w.kafka.NoteDelay(upstream.NoLeader, topic)
+	}
+	for _, a := range out.attempts {
+		w.kafka.NoteAttempt(a.subject, a.failure)
 	}
 	for _, topic := range out.stale {
 		w.kafka.Stale(topic)
