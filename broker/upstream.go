@@ -56,6 +56,9 @@ func (d *Daemon) assembleHolds() {
 			return slices.ContainsFunc(d.state.Snapshot().Brokers, func(b api.Broker) bool { return b.ID == id })
 		},
 		Confirm: func(ctx context.Context, p int32) error { return d.coordinator.ConfirmLead(ctx, p) },
+		Subscribed: func(ctx context.Context, group string) ([]string, error) {
+			return d.coordinator.SubscribedTopics(ctx, group)
+		},
 		WithoutEncodedMarks: func(ctx context.Context) ([]int32, error) {
 			return daemons.WithoutEncodedMarks(ctx, d.store, d.cfg.Root)
 		},

@@ -74,7 +74,7 @@ func (b upstreamBackend) seemsEmpty(ctx context.Context, name string) bool {
 }
 
 // stopOwners ends the sessions of the registry's members that own partitions of a group which clients
-// of Kafka have got. Nothing else stops a consumer of Kafka 0.8, or one that commits nothing. They
+// of Kafka have got, or could get. Nothing else stops a consumer of Kafka 0.8, or one that commits nothing. They
 // register again, and wait for their offsets.
 func (b upstreamBackend) stopOwners(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -197,7 +197,7 @@ func (b upstreamBackend) peekUsers(name string) authority.Facts {
 	return users
 }
 
-// taken reports whether clients of Kafka have a group. Its members here must then stop reading.
+// taken reports whether clients of Kafka have a group, or could get it. Its members here must then stop reading.
 func (b upstreamBackend) taken(name string) bool {
 	_, taken := b.holds.State(name)
 	return taken

@@ -2,11 +2,13 @@ package groupcoord
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
@@ -151,4 +153,37 @@ func (b upstreamBackend) coverUnreadTopics(s holds.Survey, before map[string]tim
 		}
 	}
 	return searched
+}
+
+// SubscribedTopics returns the topics that the members of a group may be reading, in the registry and
+// at this coordinator.
+func (m *Manager) SubscribedTopics(ctx context.Context, name string) (topics []string, _ error) {
+	var joined map[string]bool
+	var g group.Summary
+	err := m.readGroups(ctx, []string{name}, func(t *shard, _ int) {
+		g, _ = t.groups.Summary(name)
+		joined = t.groups.Subscriptions(name)
+	})[0]
+	if err != nil {
+		return nil, err
+	}
+	if joined == nil && g.Members > 0 && !g.Mixed { // the members of a mixed group have registrations
+		return nil, errors.New("the topics of its members here are unknown")
+	}
+	all, err := m.opts.Roster.Keys(ctx, true)
+	if err != nil {
+		return nil, fmt.Errorf("look for the members of the group: %w", err)
+	}
+	paths, owned := m.opts.Root.Group(name), map[string]bool{}
+	for _, kv := range all.WithPrefix(paths.Owners()) { // some clients register without their topics
+		owned[m.opts.Root.Locate(kv.Key).Partition.Topic] = true
+	}
+	subscription, _ := keys.SubscriptionOf(all.WithPrefix(paths.IDs()))
+	subscribes := subscription.Matcher()
+	for topic := range m.opts.Cluster.Snapshot().Topics.All() {
+		if joined[topic.Name] || owned[topic.Name] || subscribes(topic.Name) {
+			topics = append(topics, topic.Name)
+		}
+	}
+	return topics, nil
 }

@@ -29,6 +29,9 @@ const (
 	maxTopics = 1000 // likewise
 
 	stateEmpty, stateDead = "Empty", "Dead"
+
+	// unknownMember stands for a member id that Kafka does not tell.
+	unknownMember = "unknown"
 )
 
 // Describe asks Kafka who is in some groups.
@@ -162,6 +165,8 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 			case v == nil || err == kerr.UnsupportedVersion:
 			case err == kerr.GroupIDNotFound:
 				v.untyped = !v.known
+			case err == kerr.TopicAuthorizationFailed:
+				failed[g.Group] = h.lookAtHidden(ctx, g.Group, v)
 			case err != nil:
 				failed[g.Group] = err
 			default:
@@ -180,6 +185,40 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 	}
 }
 
+// hiddenClient stands for the members of a group that Kafka does not show.
+var hiddenClient = client.KafkaMember{
+	ID:       unknownMember,
+	ClientID: "a client with a topic that the daemons' user lacks the right Describe for",
+	Host:     "an unknown host",
+}
+
+// lookAtHidden fills the view of a group of the newer protocol that Kafka refuses to describe, because a
+// member has a topic that the daemon may not describe. A heartbeat tells whether the instance is in the
+// group. Without that proof a join could take partitions from clients that read them.
+func (h *Holds) lookAtHidden(ctx context.Context, name string, v *view) error {
+	member := unknownMember
+	h.mu.Lock()
+	if g := h.groups[name]; g != nil && g.member != "" {
+		member = g.member // Kafka logs each heartbeat that it fences
+	}
+	h.mu.Unlock()
+	// No member has this generation, so the heartbeat renews no session.
+	switch err := h.heartbeat(ctx, &group{name: name, coordinator: -1}, action{member: member, generation: -1}); {
+	case errors.Is(err, kerr.FencedInstanceID):
+		v.own = unknownMember
+	case err == nil, isAny(err, kerr.IllegalGeneration, kerr.RebalanceInProgress):
+		v.own = member
+	case !errors.Is(err, kerr.UnknownMemberID):
+		return fmt.Errorf("its members are hidden, and a heartbeat fails: %w", err)
+	}
+	v.hidden = true
+	v.known, v.joined = true, true
+	v.holder = -1
+	v.lowest = map[string]int32{}
+	h.addMember(v, nil, hiddenClient)
+	return nil
+}
+
 // lookAtStreams finds the groups of Kafka Streams' own protocol (KIP-1071). The holder is never a member of one.
 func (h *Holds) lookAtStreams(ctx context.Context, names []string, found map[string]*view, failed map[string]error) {
 	answered := map[string]bool{}
@@ -193,6 +232,8 @@ func (h *Holds) lookAtStreams(ctx context.Context, names []string, found map[str
 			answered[g.Group] = true
 			switch v, err := found[g.Group], kerr.ErrorForCode(g.ErrorCode); {
 			case v == nil || err == kerr.GroupIDNotFound || err == kerr.UnsupportedVersion:
+			case err == kerr.TopicAuthorizationFailed:
+				failed[g.Group] = fmt.Errorf("it is a group of Kafka Streams, and the daemons' user lacks the right Describe on one of its topics: %w", err)
 			case err != nil:
 				failed[g.Group] = err
 			default:

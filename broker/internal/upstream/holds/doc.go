@@ -62,6 +62,10 @@
 //   - Kafka has not confirmed the hold for 45 s, or its clients have got the group. The daemon
 //     makes the members rejoin, and they wait for their offsets. They repeat their uncommitted
 //     records.
+//   - A daemon cannot enter the group of its members, as in a take-over. It stops them in the same way:
+//     at once if Kafka refuses, and after 10 s of other failures.
+//   - Kafka hides the members, because a client with group.protocol=consumer has a topic that the daemon
+//     may not describe. The daemon takes the holder's place only if a heartbeat proves that there is one.
 //
 // The holder releases the group on muster offsets release, or 30 s after the last member has left.
 // It skips those 30 s if a client of Kafka waits. After a commit by a client that is no member, it
@@ -76,6 +80,8 @@
 //     offsets back. The group with the empty name is never held.
 //   - While a client with group.protocol=consumer waits, it gets the partitions and topics that are
 //     added. Old consumers that need those wait until one side stops.
+//   - While Kafka hides the members, a daemon that takes over assumes that the hold has all partitions of
+//     the topics of the members here. Both sides then read those that the waiting client has got before.
 //   - For up to 3 s after the last such client has left, a new one can get partitions and read
 //     beside the old consumers. Kafka has cut the holder's assignment, and tells it only at a heartbeat. Such a
 //     client can also get the group if it comes just as another daemon takes over a group that rebalances.

@@ -40,6 +40,8 @@ type Options struct {
 	ClusterID func() string
 	// Confirm returns nil if this daemon has coordinated a shard at some time after the call began.
 	Confirm func(ctx context.Context, shard int32) error
+	// Subscribed returns the topics of a group's members at the daemons.
+	Subscribed func(ctx context.Context, group string) ([]string, error)
 	// WithoutEncodedMarks returns the daemons that would misread an encoded mark.
 	WithoutEncodedMarks func(context.Context) ([]int32, error)
 
@@ -249,6 +251,8 @@ func (h *Holds) logChange(g *group, at time.Time) {
 	}
 	if now.failing && !was.failing {
 		log.Warn("cannot serve the upstream group; retrying", "error", trouble)
+	} else if was.failing && !now.failing {
+		log.Info("the upstream group no longer fails")
 	}
 }
 
@@ -322,7 +326,8 @@ type Members struct {
 }
 
 // Surveyed holds the groups that have members, and releases those that have had none for long enough.
-// It returns the groups whose members need the hold and do not have it, because clients of Kafka do.
+// It returns the groups whose members need the hold and do not have it, because clients of Kafka do or
+// because Kafka does not give it.
 func (h *Holds) Surveyed(s Survey) (lost []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -349,7 +354,7 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		} else {
 			h.advance(g, now)
 		}
-		if g.local == kafkaMembers && g.taken {
+		if g.local == kafkaMembers && g.mustStopMembers() {
 			lost = append(lost, name)
 		}
 	}
@@ -383,12 +388,12 @@ func (h *Holds) Abandon(shard int32) {
 }
 
 // State reports whether this daemon holds a group, or else has reason to think that clients of Kafka
-// have it. It does not ask Kafka.
+// have it or could get it. It does not ask Kafka.
 func (h *Holds) State(name string) (held, taken bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[name]
-	return g != nil && g.held() && g.local != orphaned, g != nil && g.taken
+	return g != nil && g.held() && g.local != orphaned, g != nil && g.mustStopMembers()
 }
 
 // Covers reports whether this daemon holds a group with the partitions of list. It does not ask Kafka.

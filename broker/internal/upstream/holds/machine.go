@@ -26,6 +26,9 @@ const (
 	memberGrace = 30 * time.Second
 	// commitGrace keeps a group held after the commits of an outsider, which has no other sign of life.
 	commitGrace = 10 * time.Minute
+	// entryLimit is how long the members may read while the daemon fails to enter their group. It is
+	// far below the usual session, because a successor does not know that of the former holder.
+	entryLimit = 10 * time.Second
 	// resetLasts is how long a tool may take for the commits of one reset.
 	resetLasts = 5 * time.Second
 
@@ -72,6 +75,8 @@ type machine struct {
 
 	problem error     // of the last action
 	failing time.Time // since when there is a problem; zero for a refusal
+	// exposed means that the problem keeps the daemon out of the group, where a former hold may lapse at any time.
+	exposed bool
 	pause   time.Duration
 	resume  time.Time // no action starts before
 }
@@ -195,7 +200,8 @@ func (m *machine) next(now time.Time) action {
 	case len(m.queue) > 0 || m.local == kafkaMembers || now.Before(m.lookUntil):
 		a.step = look
 	case now.Sub(m.used) >= memberGrace: // no look will bring these up to date
-		m.problem, m.taken = nil, false
+		m.endProblem()
+		m.taken = false
 	}
 	if m.member == "" {
 		m.offsets = nil // clients of Kafka may change them at any time
@@ -332,8 +338,9 @@ func (m *machine) join(v *view, now time.Time) action {
 		}
 		m.wantAll(r)
 	}
-	if m.member == "" && v.own != "" && m.isClassic() && len(v.topics) == 0 {
-		// A rebalance hides the former holder's topics. The instance keeps what the join claims of them.
+	topicsUnknown := len(v.topics) == 0 && (m.isClassic() || v.hidden)
+	if m.member == "" && v.own != "" && topicsUnknown {
+		// A rebalance or a missing right hides the former holder's topics. The instance keeps what the join claims of them.
 		m.covered = maps.Clone(m.wanted)
 	}
 	m.lookUntil = now.Add(2 * sessionTimeout) // the response may get lost
@@ -469,6 +476,12 @@ func (m *machine) delete() action {
 		return action{step: deleteGroup}
 	}
 	return action{step: deleteOffsets, offsets: slices.Clone(r.Offsets)}
+}
+
+// mustStopMembers reports whether clients of Kafka may be reading the group, or soon could be.
+func (m *machine) mustStopMembers() bool {
+	readUnheld := m.exposed && m.member == "" && m.local == kafkaMembers
+	return m.taken || readUnheld
 }
 
 // trouble returns what keeps the holder from its work, unless that may be a single failure.

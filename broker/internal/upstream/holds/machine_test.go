@@ -226,3 +226,76 @@ func TestShardThatReturnsBetweenTwoSurveysIsInherited(t *testing.T) {
 		t.Errorf("inherited %d groups and then %d, want 1 and 0", first, second)
 	}
 }
+
+// failTakeOver has a new coordinator fail at one step of a take-over. It returns how long that daemon lets its members read.
+func failTakeOver(t *testing.T, failing step, err error, takes time.Duration) time.Duration {
+	w, _ := calmWorld(t)
+	w.registered = true
+	w.ask(Acquire, Member, t0)
+	d, began := w.daemons[1], w.now
+	d.survey(kafkaMembers, w.now, w.now)
+	for ; !d.mustStopMembers() && w.now.Sub(began) < time.Hour; w.now = w.now.Add(tickInterval) {
+		switch a := d.next(w.now); a.step {
+		case wait:
+		case failing:
+			w.now = w.now.Add(takes)
+			d.finish(a, result{err: err}, w.now)
+		default:
+			d.finish(a, w.kafka.perform(a, w.now), w.now)
+		}
+	}
+	stoppedAfter := w.now.Sub(began)
+	for !d.held() {
+		if w.now = w.now.Add(tickInterval); d.mustStopMembers() != (d.member == "") {
+			t.Fatalf("the member in Kafka is %q, and the members here must stop: %v", d.member, d.mustStopMembers())
+		}
+		if a := d.next(w.now); d.busy {
+			d.finish(a, w.kafka.perform(a, w.now), w.now)
+		}
+	}
+	return stoppedAfter
+}
+
+func TestRefusedTakeOverStopsTheMembersAtOnce(t *testing.T) {
+	for _, failing := range []step{look, join} {
+		for _, err := range []error{kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.GroupMaxSizeReached, errNoSession} {
+			if after := failTakeOver(t, failing, err, 0); after > time.Second {
+				t.Errorf("step %d fails with %v, and the members stop after %v", failing, err, after)
+			}
+		}
+	}
+}
+
+func TestTakeOverThatKeepsFailingStopsTheMembersBeforeTheHoldLapses(t *testing.T) {
+	for _, failing := range []step{look, join} {
+		for err, takes := range map[error]time.Duration{kerr.CoordinatorNotAvailable: 0, errUnanswered: actionTimeout, kerr.GroupIDNotFound: 0} {
+			if after := failTakeOver(t, failing, err, takes); after < 5*time.Second || after > 15*time.Second {
+				t.Errorf("step %d fails with %v, and the members stop after %v", failing, err, after)
+			}
+		}
+	}
+}
+
+func TestRefusalStopsNoMembersThatUseOnlyTheRegistry(t *testing.T) {
+	w, d := calmWorld(t)
+	d.survey(someMembers, w.now, w.now)
+	d.finish(d.next(w.now), result{err: kerr.GroupAuthorizationFailed}, w.now)
+	if d.mustStopMembers() {
+		t.Error("the members must stop")
+	}
+}
+
+func TestTakeOverOfAHiddenGroupClaimsTheTopicsOfTheMembers(t *testing.T) {
+	w, _ := calmWorld(t)
+	w.registered = true
+	w.ask(Acquire, Member, t0)
+	w.kafka.strangerJoins(newerStranger)
+	w.kafka.hidesView, w.lead = true, 1
+	w.settle(2 * sessionTimeout)
+	if err := w.ask(Acquire, Member, t0); err != nil || !w.kafka.exclusive(t0) || w.daemons[1].mustStopMembers() {
+		t.Errorf("got %v, and the instance has %v", err, w.kafka.owned)
+	}
+	if err := w.ask(Acquire, Member, Partition{"u", 0}); err != ErrTaken {
+		t.Errorf("a topic of the waiting client: got %v", err)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
@@ -38,6 +39,9 @@ func (h *Holds) perform(g *group, a action) (res result) {
 	case look:
 		views, errs := h.look(ctx, []string{g.name})
 		attempt, res.view, res.err = "describe", views[0], errs[0]
+		if res.view.hidden && res.view.own == unknownMember {
+			res.view.topics, res.err = h.opts.Subscribed(ctx, g.name) // the former holder had at least these
+		}
 	case join, rejoin:
 		attempt, res = "join", h.join(ctx, g, a)
 	case read:
@@ -58,6 +62,7 @@ func (h *Holds) perform(g *group, a action) (res result) {
 	case deleteGroup:
 		attempt, res.err = "delete", h.deleteGroup(ctx, g.name)
 	}
+	h.noteAttempt(g, a, res.err)
 	if res.err != nil {
 		if !isAny(res.err, kerr.RebalanceInProgress) {
 			g.coordinator = -1
@@ -69,6 +74,21 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		}
 	}
 	return res
+}
+
+// repeatedWork has the steps of a member whose failure is followed by a join. The join succeeds and
+// so ends the machine's problem, although the step may fail again each time.
+var repeatedWork = map[step]string{commit: "committing to", leave: "leaving", evict: "removing the waiting clients from"}
+
+func (h *Holds) noteAttempt(g *group, a action, err error) {
+	work, repeated := repeatedWork[a.step]
+	if !repeated || a.member == "" || h.ctx.Err() != nil {
+		return
+	}
+	if isAny(err, kerr.UnknownMemberID, kerr.FencedInstanceID) {
+		err = nil // the membership is over, and the step is not repeated
+	}
+	h.opts.Kafka.NoteAttempt(lasting.Group(work, g.name), err)
 }
 
 // send sends a request once, to the group's coordinator in Kafka. franz-go would repeat a commit

@@ -43,6 +43,8 @@ type modelGroup struct {
 	downgraded    bool      // from the newer protocol, and no rebalance has ended since
 	silentUntil   time.Time // the classic stranger joins no rebalance before
 
+	hidesView bool // the stranger has a topic that the daemons may not describe; the members here read t
+
 	stranger stranger
 	reads    map[string]int32 // the stranger's first partition of each topic; it has all later ones
 }
@@ -122,6 +124,12 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 		}
 		if k.stranger != noStranger {
 			res.view.others = []client.KafkaMember{{ID: "stranger"}}
+		}
+		if k.hidesView {
+			res.view.hidden, res.view.lowest, res.view.topics = true, map[string]int32{}, []string{"t"}
+			if k.member != "" && a.member != k.member {
+				res.view.own = unknownMember
+			}
 		}
 	case join, rejoin:
 		return k.join(a, now)

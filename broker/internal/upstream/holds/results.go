@@ -65,6 +65,7 @@ type result struct {
 // A view says who is in a group in Kafka.
 type view struct {
 	known    bool
+	hidden   bool                 // Kafka does not show the members; see lookAtHidden
 	untyped  bool                 // no request describes it, but Kafka may have it with a type that is newer than these requests
 	joined   bool                 // it has had members
 	own      string               // the member id of this cluster's instance, if it is there
@@ -119,9 +120,15 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	working := m.held() && m.offsets != nil && m.genState != stale
 	idle := m.member == "" && m.local != kafkaMembers && len(m.queue) == 0 && len(m.waiting) == 0
 	if a.step != look && a.step != heartbeat || working || idle || m.taken {
-		m.problem, m.pause = nil, 0
+		m.endProblem()
+		m.pause = 0
 	}
 	m.answer(res.errs, now)
+}
+
+func (m *machine) endProblem() {
+	m.problem = nil
+	m.exposed = false
 }
 
 func (m *machine) looked(v view) {
@@ -307,12 +314,19 @@ func (m *machine) failed(a action, err error, now time.Time) {
 	}
 	m.pause = pause.Backoff{Min: 50 * time.Millisecond, Max: time.Second}.After(m.pause)
 	m.resume = now.Add(m.pause)
-	if !lost && !outdated || errors.Is(err, kerr.GroupIDNotFound) {
-		if refused {
-			m.failing = time.Time{}
-		} else if m.problem == nil {
-			m.failing = now
-		}
-		m.problem = err
+	mendedByAJoin := (lost || outdated) && a.member != "" && !errors.Is(err, kerr.GroupIDNotFound)
+	if mendedByAJoin {
+		return
+	}
+	if refused {
+		m.failing = time.Time{}
+	} else if m.problem == nil {
+		m.failing = now
+	}
+	m.problem = err
+	mayPass := !answered || kerr.IsRetriable(err) || lost || outdated
+	tookLong := now.Sub(m.began) >= entryLimit && !outdated // a join that waits for a rebalance keeps the instance alive
+	if m.member == "" && (!mayPass || tookLong || now.Sub(m.failing) >= entryLimit) {
+		m.exposed = true
 	}
 }
