@@ -2,9 +2,20 @@ package api
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/untimed"
+	"github.com/muster-io/muster/internal/monitor/contain"
 )
 
 type listedOffset = kmsg.ListOffsetsResponseTopicPartition
@@ -14,6 +25,7 @@ type listedOffset = kmsg.ListOffsetsResponseTopicPartition
 //
 // Kafka 4 does not tell where its segments begin, so version 0 gets less than from a log on disk:
 // for the latest, the end and the start; for a time, the first record from then on, or else the end.
+// Records without a timestamp move that answer back; see rewindUntimed.
 func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, denied map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, silentWait)
 	defer cancel()
@@ -47,7 +59,125 @@ func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRe
 			out.OldStyleOffsets[0] = answer.Offset
 		}
 	})
+	h.rewindUntimed(ctx, req, resp, ends)
 }
+
+// maxSearches bounds the partitions of one request whose records are read at a time.
+const maxSearches = 8
+
+// rewindUntimed moves the answers of version 0 for times back over records of unknown age. ends has the
+// entries that Kafka has been asked about.
+func (h *handlers) rewindUntimed(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, ends map[*listedOffset]int64) {
+	var searches []func()
+	for i, t := range req.Topics {
+		for j, in := range t.Partitions {
+			out := &resp.Topics[i].Partitions[j]
+			found, asked := ends[out]
+			switch {
+			case !asked || in.Timestamp < 0:
+				continue
+			case out.ErrorCode == 0:
+				found = out.OldStyleOffsets[0]
+			case out.ErrorCode != kerr.UnsupportedForMessageFormat.Code: // with that code, the topic's format has no timestamps
+				continue
+			}
+			searches = append(searches, func() {
+				offset, err := kafkaLog{h, t.Topic, in.Partition}.rewind(ctx, found, in.Timestamp)
+				out.ErrorCode, out.OldStyleOffsets = 0, []int64{offset}
+				if err != nil {
+					if code, ok := errors.AsType[*kerr.Error](err); !ok || code.Retriable || code == kerr.OffsetOutOfRange {
+						err = kerr.NotLeaderForPartition // old clients know this code, and ask again
+					}
+					out.ErrorCode, out.OldStyleOffsets = h.codeFor(kmsg.ListOffsets, req.Version, err, "request", "list_offsets"), nil
+				}
+			})
+		}
+	}
+	contain.Each(len(searches), maxSearches, func(i int) { searches[i]() })
+}
+
+// A kafkaLog is a partition in Kafka.
+type kafkaLog struct {
+	h      *handlers
+	topic  string
+	number int32
+}
+
+// rewind is untimed.Log.Rewind. A Kafka that still serves version 0 knows when its segments were
+// written, which can spare the client most of the records.
+func (l kafkaLog) rewind(ctx context.Context, found, timestamp int64) (int64, error) {
+	start, err := l.ask(ctx, l.question(earliest))
+	if err != nil {
+		return 0, err
+	}
+	log := untimed.Log{
+		Start: start.Offset,
+		Read:  func(offset int64) ([]byte, error) { return l.read(ctx, offset) },
+		FirstTimed: func() (int64, error) {
+			first, err := l.ask(ctx, l.question(0))
+			if err == kerr.UnsupportedForMessageFormat {
+				return -1, nil
+			}
+			return first.Offset, err
+		},
+	}
+	offset, err := log.Rewind(found, time.UnixMilli(timestamp), time.Now())
+	if err != nil || offset == found {
+		return offset, err
+	}
+	if segments, err := l.ask(ctx, &upstream.SegmentsRequest{ListOffsetsRequest: *l.question(timestamp)}); err == nil && len(segments.OldStyleOffsets) > 0 {
+		offset = max(offset, min(segments.OldStyleOffsets[0], found))
+	}
+	return offset, nil
+}
+
+func (l kafkaLog) question(timestamp int64) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID, req.TimeoutMillis = -1, int32(relayWait.Milliseconds())
+	p := kmsg.ListOffsetsRequestTopicPartition{Partition: l.number, CurrentLeaderEpoch: -1, Timestamp: timestamp, MaxNumOffsets: 1}
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: l.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	return req
+}
+
+func (l kafkaLog) ask(ctx context.Context, req kmsg.Request) (listedOffset, error) {
+	for _, shard := range l.h.opts.Kafka.Topics.Ask(ctx, req) {
+		if resp, _ := shard.Resp.(*kmsg.ListOffsetsResponse); shard.Err == nil && resp != nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1 {
+			answer := resp.Topics[0].Partitions[0]
+			return answer, kerr.ErrorForCode(answer.ErrorCode)
+		}
+	}
+	return listedOffset{}, client.ErrNoAnswer
+}
+
+// read returns a copy of the first batches from an offset on, or nothing if Kafka has none there.
+func (l kafkaLog) read(ctx context.Context, offset int64) ([]byte, error) {
+	fetcher, woken := l.h.opts.Kafka.Fetcher, make(chan struct{}, 1)
+	q := &windows.Query{Topic: l.topic, Partition: l.number, Epoch: -1, Offset: offset, Magic: recordbatch.Magic, Zstd: true,
+		MaxBytes: 256 << 10, Whole: true, Holder: briefHolder{}, Waiter: &windows.Waiter{Wake: func() { pause.Signal(woken) }}}
+	defer fetcher.Stop(q.Waiter)
+	for {
+		r := fetcher.Read(q)
+		if r.Region != nil {
+			records := slices.Clone(r.Region.Bytes())
+			r.Region.Release()
+			return records, nil
+		}
+		if r.Err != nil || r.State == windows.AtEnd {
+			return nil, r.Err
+		}
+		select {
+		case <-woken:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// A briefHolder releases its regions at once, so nobody has to ask for them.
+type briefHolder struct{}
+
+func (briefHolder) Hurry() {}
+func (briefHolder) Drop()  {}
 
 // askOffsets asks Kafka one question about each of its partitions in req. choose returns the time to
 // ask for, or false to leave the partition's entry alone. take gets each answer that has no error.

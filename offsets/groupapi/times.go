@@ -1,11 +1,13 @@
 package groupapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -13,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/untimed"
 )
 
 // maxTimedBatch bounds the decompressed batch in which Times looks for a record.
@@ -122,7 +125,11 @@ func (l *timedLog) firstTime(batch *recordbatch.Batch, offset int64) (at int64, 
 }
 
 func (l *timedLog) fetch(ctx context.Context, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
-	res, err := probeRequest(l.Partition, l.topicID, offset).RequestWith(ctx, l.broker)
+	return l.send(ctx, probeRequest(l.Partition, l.topicID, offset))
+}
+
+func (l *timedLog) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponseTopicPartition, error) {
+	res, err := req.RequestWith(ctx, l.broker)
 	if err != nil {
 		return nil, err
 	}
@@ -141,4 +148,108 @@ func probeRequest(of Partition, topicID [16]byte, offset int64) *kmsg.FetchReque
 	req.IsolationLevel, req.MinBytes, req.MaxBytes, req.MaxWaitMillis = client.ReadCommitted, 1, probeBytes, int32(probeWait.Milliseconds())
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: of.Topic, TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	return req
+}
+
+// coldWait is how long a broker may take for old records, which can be in remote storage.
+const coldWait = 4 * time.Second
+
+// A TimedStart is where a reader begins in order to miss no record from some time on.
+type TimedStart struct {
+	// Offset is -1 if all records are older.
+	Offset int64
+	// Doubt says why the age of some records is unknown. It is empty if the offset is exact.
+	Doubt string
+}
+
+// TimedStarts is like ListOffsets for a time, but it does not pass over records without a timestamp
+// unless an older record follows them. It reads a few records of each partition for that.
+func (c *Client) TimedStarts(ctx context.Context, partitions []Partition, at time.Time) (map[Partition]TimedStart, error) {
+	// The ends come first, so that no record lies before them that the search has not seen.
+	ends, errEnds := c.ListOffsets(ctx, partitions, Latest)
+	firsts, errFirsts := c.ListOffsets(ctx, partitions, Earliest)
+	found, errFound := c.searchTime(ctx, partitions, max(0, at.UnixMilli())) // negative times have special meanings
+	partitions = slices.DeleteFunc(slices.Clone(partitions), func(p Partition) bool {
+		_, hasEnd := ends[p]
+		_, hasFirst := firsts[p]
+		_, hasFound := found[p]
+		return !hasEnd || !hasFirst || !hasFound
+	})
+	starts, failed := map[Partition]TimedStart{}, map[Partition]error{}
+	work, m := c.leaders(ctx, partitions, failed)
+	askEach(ctx, c, work, func(b *client.Broker, led []Partition) (map[Partition]TimedStart, error) {
+		rewound := map[Partition]TimedStart{}
+		for _, p := range led {
+			log := timedLog{Partition: p, broker: b, topicID: m.Topics[p.Topic].TopicID, start: firsts[p], end: ends[p]}
+			start, err := c.rewind(ctx, &log, found[p], at)
+			if err != nil {
+				return rewound, fmt.Errorf("search %s: %w", safetext.Partition(p.Topic, p.Number), err)
+			}
+			rewound[p] = start
+		}
+		return rewound, nil
+	}, func(led []Partition, rewound map[Partition]TimedStart, err error) {
+		maps.Copy(starts, rewound)
+		for _, p := range led {
+			failed[p] = err
+		}
+	})
+	return starts, cmp.Or(errEnds, errFirsts, errFound, client.JoinErrors(slices.Collect(maps.Values(failed))...))
+}
+
+// searchTime is ListOffsets for a time. A log whose format has no timestamps has no record from that time on.
+func (c *Client) searchTime(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
+	var oldFormat []Partition
+	request := func(list []Partition) *kmsg.ListOffsetsRequest { return listOffsetsRequest(list, timestamp) }
+	found, err := c.listOffsets(ctx, partitions, request, func(res *kmsg.ListOffsetsResponse) {
+		for _, t := range res.Topics {
+			for _, p := range t.Partitions {
+				if p.ErrorCode == kerr.UnsupportedForMessageFormat.Code {
+					oldFormat = append(oldFormat, Partition{t.Topic, p.Partition})
+				}
+			}
+		}
+	})
+	for _, p := range oldFormat {
+		found[p] = -1
+	}
+	if slices.ContainsFunc(partitions, func(p Partition) bool { _, known := found[p]; return !known }) {
+		return found, err
+	}
+	return found, nil
+}
+
+// rewind moves a broker's answer for a time back over the records of unknown age.
+func (c *Client) rewind(ctx context.Context, l *timedLog, answer int64, at time.Time) (TimedStart, error) {
+	log := untimed.Log{
+		Start: l.start,
+		FirstTimed: func() (int64, error) {
+			first, err := c.searchTime(ctx, []Partition{l.Partition}, 0)
+			if offset, found := first[l.Partition]; found {
+				return offset, nil
+			}
+			return -1, err
+		},
+		Read: func(offset int64) ([]byte, error) {
+			req := probeRequest(l.Partition, l.topicID, offset)
+			req.IsolationLevel, req.MaxWaitMillis = 0, int32(coldWait.Milliseconds())
+			got, err := l.send(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			return got.RecordBatches, nil
+		},
+	}
+	found := answer
+	if answer < 0 {
+		found = l.end
+	}
+	switch offset, err := log.Rewind(found, at, time.Now()); {
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return TimedStart{answer, "without the right Read on the topic, it is unknown whether this skips records that have no timestamps"}, nil
+	case err != nil:
+		return TimedStart{}, err
+	case offset < found:
+		return TimedStart{offset, "the records from there on have no timestamps, so some may be older than that time"}, nil
+	}
+	return TimedStart{Offset: answer}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,9 +29,10 @@ type Place struct {
 	Start, End int64  // of the log
 	Timed      int64  // offset of the first record from Reset.Time on; -1 for none
 
-	doubt string // why Position may not be the group's own
-	into  Which  // the stores that the reset writes
-	open  int64  // how many offsets before End the oldest open transaction begins
+	timeDoubt string // why the age of some records around Timed is unknown
+	doubt     string // why Position may not be the group's own
+	into      Which  // the stores that the reset writes
+	open      int64  // how many offsets before End the oldest open transaction begins
 	// named, if not nil, receives an offset that the user has named. Only such an offset can be a checkpoint.
 	named *int64
 }
@@ -61,12 +63,44 @@ func ToOffset(offset int64) Aim {
 	return func(at Place) (int64, bool, string) { return at.exactly(offset, "") }
 }
 
-// ToTime aims at the first record from Reset.Time on.
+// ToTime aims at the first record from Reset.Time on. If the Asker is a groupapi.Client, records
+// without a timestamp count as from that time on, unless an older record follows them.
 func ToTime(at Place) (int64, bool, string) {
 	if at.Timed < 0 {
-		return at.End - at.open, true, "no record is at or after that time, so the end of the log is used"
+		return at.End - at.open, true, cmp.Or(at.timeDoubt, "no record is at or after that time, so the end of the log is used")
 	}
-	return at.Timed, true, ""
+	return at.Timed, true, at.timeDoubt
+}
+
+// A timeAsker is an Asker that can read records.
+type timeAsker interface {
+	TimedStarts(ctx context.Context, partitions []groupapi.Partition, at time.Time) (map[groupapi.Partition]groupapi.TimedStart, error)
+}
+
+var _ timeAsker = (*groupapi.Client)(nil)
+
+// timedStarts are the places of a time in some logs.
+type timedStarts struct {
+	found map[groupapi.Partition]groupapi.TimedStart
+	err   error // why some are missing, if that is known
+}
+
+// askTime searches the logs whose ends are known.
+func askTime(ctx context.Context, logs Asker, known extents, at *time.Time) (t timedStarts) {
+	if at == nil || len(known.ends) == 0 {
+		return t
+	}
+	partitions := slices.Collect(maps.Keys(known.ends))
+	if asker, ok := logs.(timeAsker); ok {
+		t.found, t.err = asker.TimedStarts(ctx, partitions, *at)
+		return t
+	}
+	t.found = map[groupapi.Partition]groupapi.TimedStart{}
+	// Negative times have special meanings, such as the log end.
+	for p, offset := range logs.Logs(ctx, partitions, max(0, at.UnixMilli())) {
+		t.found[p] = groupapi.TimedStart{Offset: offset}
+	}
+	return t
 }
 
 // ShiftBy aims so many records before (below 0) or after where the group is.
@@ -336,11 +370,7 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 	}
 	known := askLogs(ctx, logs, g.withLogs(chosen))
 	stable := stableEnds(ctx, logs, known)
-	var timed map[groupapi.Partition]int64
-	if r.Time != nil && logs != nil {
-		// Negative times have special meanings, such as the log end.
-		timed = logs.Logs(ctx, g.withLogs(chosen), max(0, r.Time.UnixMilli()))
-	}
+	timed := askTime(ctx, logs, known, r.Time)
 	plan := g.plan(into)
 	plan.NewGroup, plan.lostLogs = g.empty(), g.lostLogs
 	if r.ToPosition {
@@ -475,7 +505,7 @@ func (g *groupOffsets) planRow(p registry.Partition, known extents) PlanRow {
 }
 
 // aim finds the offset for a row, or says in the row why there is none.
-func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64) (to int64, ok bool) {
+func (g *groupOffsets) aim(row *PlanRow, r Reset, timed timedStarts) (to int64, ok bool) {
 	_, exists := g.topics[row.Topic]
 	own := g.unregistered.Position(row.place)
 	switch {
@@ -501,10 +531,15 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]i
 		at.doubt = "a ZooKeeper client has its own position: adopt it with --to-position first, or shift the group's offset with --store"
 	}
 	if r.Time != nil {
-		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
+		start, found := timed.found[onTopic(row.place)]
+		if !found {
 			row.refuse("no broker reports its offset at that time")
+			if timed.err != nil {
+				row.note(safetext.Abridge(timed.err.Error(), 200))
+			}
 			return 0, false
 		}
+		at.Timed, at.timeDoubt = start.Offset, start.Doubt
 	}
 	to, ok, why := r.Aim(at)
 	if !ok {

@@ -38,6 +38,13 @@ type shard struct {
 	pinned         bool     // no other broker can answer it
 }
 
+// A SegmentsRequest is a ListOffsets that is sent only in version 0, which tells where segments begin.
+// It fails at Kafka 4.
+type SegmentsRequest struct{ kmsg.ListOffsetsRequest }
+
+// MaxVersion implements kmsg.Request.
+func (*SegmentsRequest) MaxVersion() int16 { return 0 }
+
 // split returns the shards of a request, which it does not change.
 func (c *Client) split(ctx context.Context, req kmsg.Request) []shard {
 	routes := c.cluster.Routes()
@@ -49,6 +56,12 @@ func (c *Client) split(ctx context.Context, req kmsg.Request) []shard {
 				return t.Topic, &t.Partitions
 			},
 			func(p kmsg.ListOffsetsRequestTopicPartition) int32 { return p.Partition })
+	case *SegmentsRequest:
+		shards := c.split(ctx, &r.ListOffsetsRequest)
+		for i := range shards {
+			shards[i].req = &SegmentsRequest{*shards[i].req.(*kmsg.ListOffsetsRequest)}
+		}
+		return shards
 	case *kmsg.OffsetForLeaderEpochRequest:
 		return splitByLeader(routes, r,
 			func(r *kmsg.OffsetForLeaderEpochRequest) *[]kmsg.OffsetForLeaderEpochRequestTopic { return &r.Topics },

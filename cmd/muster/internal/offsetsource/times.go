@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -64,12 +65,12 @@ func (s *Source) PlaceByTime(ctx context.Context, brokers *groupapi.Client) ([]t
 		for _, l := range list {
 			partitions = append(partitions, partitionOf(*l))
 		}
-		found, err := brokers.ListOffsets(ctx, partitions, at)
+		found, err := brokers.TimedStarts(ctx, partitions, time.UnixMilli(at))
 		if err != nil {
 			return nil, fmt.Errorf("--by-time: search the logs: %w", err)
 		}
 		for _, l := range list {
-			l.Offset = found[partitionOf(*l)]
+			l.Offset = found[partitionOf(*l)].Offset
 			if l.Offset < 0 {
 				l.Offset = ends[partitionOf(*l)]
 			}
