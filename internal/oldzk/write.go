@@ -3,6 +3,7 @@ package oldzk
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/go-zookeeper/zk"
@@ -27,7 +28,8 @@ const (
 	Delete
 	Check
 	// RequireEmpty fails if the node has children. ZooKeeper has no such check, so the node is
-	// deleted and created again.
+	// deleted and created again. If that would change its ACL, the children are only listed before
+	// the multi, so one that comes just then is not noticed.
 	RequireEmpty
 )
 
@@ -51,6 +53,12 @@ func (c *Conn) Multi(ops ...Op) error {
 			if err != nil {
 				return fmt.Errorf("read the ACL of %s: %w", safetext.Name(path), c.explain(err))
 			}
+			if slices.ContainsFunc(acl, isMasked) {
+				if err := c.checkEmpty(op.Path); err != nil {
+					return err
+				}
+				continue
+			}
 			requests = append(requests, &zk.DeleteRequest{Path: path, Version: -1}, &zk.CreateRequest{Path: path, Acl: acl})
 			paths = append(paths, path)
 		}
@@ -66,6 +74,20 @@ func (c *Conn) Multi(ops ...Op) error {
 		return fmt.Errorf("write %s: %w", safetext.Name(paths[len(paths)-1]), c.explain(err))
 	}
 	return nil
+}
+
+// isMasked reports whether ZooKeeper has hidden the digest of an entry, as it does from a session without
+// the right ADMIN. Written back, the entry would lock its user out.
+func isMasked(entry zk.ACL) bool {
+	return entry.Scheme == "digest" && strings.HasSuffix(entry.ID, ":x")
+}
+
+func (c *Conn) checkEmpty(path string) error {
+	names, err := c.Children(path)
+	if err == nil && len(names) > 0 {
+		return fmt.Errorf("write %s: %w", safetext.Name(c.chroot+path), zk.ErrNotEmpty)
+	}
+	return err
 }
 
 // Touch raises the version of a node, and returns the new one. It creates a missing node.

@@ -1,7 +1,7 @@
 // Package fakezk simulates the old ZooKeeper and a consumer of Kafka 0.8, for muster demo and for tests.
 //
 // Muster's own port cannot stand in, because etcd does not delete and create a key in one transaction.
-// This server keeps its nodes in memory and has no ACLs. A session ends with its connection.
+// This server keeps its nodes in memory and enforces no ACLs. A session ends with its connection.
 package fakezk
 
 import (
@@ -43,7 +43,8 @@ type Server struct {
 }
 
 type node struct {
-	value []byte
+	value  []byte
+	masked bool // see MaskACL
 	zk.Stat
 }
 
@@ -86,6 +87,15 @@ func (s *Server) Put(name, value string) {
 	}
 	s.change(opSet, name, []byte(value), -1)
 	s.notify()
+}
+
+// MaskACL makes a node show its ACL as ZooKeeper shows one with a digest to a session without the right ADMIN.
+func (s *Server) MaskACL(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[name]
+	n.masked = true
+	s.nodes[name] = n
 }
 
 // Get returns the value of a node, or "".
@@ -213,6 +223,8 @@ func (s *Server) look(c *session, op int, name string, watches bool) (body []any
 		return nil, errNoNode
 	case op == opGet:
 		body = []any{string(n.value)}
+	case op == opACL && n.masked:
+		body = []any{2, zk.PermAll, "digest", "app:x", zk.PermAll &^ zk.PermAdmin, "world", "anyone"}
 	case op == opACL:
 		body = []any{1, zk.PermAll, "world", "anyone"}
 	case op == opChildren:
@@ -273,7 +285,7 @@ func (s *Server) create(name string, value []byte, owner int64) (code int) {
 		return errNoNode
 	}
 	now := time.Now().UnixMilli()
-	s.nodes[name] = node{value, zk.Stat{Czxid: s.zxid, Mzxid: s.zxid, Pzxid: s.zxid, Ctime: now, Mtime: now, EphemeralOwner: owner, DataLength: int32(len(value))}}
+	s.nodes[name] = node{value: value, Stat: zk.Stat{Czxid: s.zxid, Mzxid: s.zxid, Pzxid: s.zxid, Ctime: now, Mtime: now, EphemeralOwner: owner, DataLength: int32(len(value))}}
 	s.countChild(name, 1, zk.EventNodeCreated)
 	return 0
 }
