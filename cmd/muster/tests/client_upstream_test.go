@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
@@ -169,4 +170,19 @@ func TestToolsBlameKafka(t *testing.T) {
 	f.want(0, "groups list", cause)
 	f.want(0, "brokers list", "yes no", "daemon 1 cannot reach Kafka: ")
 	f.awaitFindings(inspect.CodeKafkaUnreachable, inspect.CodeKafkaGroupUnknown)
+}
+
+func TestProduceToAFormatWithoutSequences(t *testing.T) {
+	f := newFront(t)
+	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.UnsupportedForMessageFormat, Count: -1, When: func(req kmsg.Request) bool {
+		batch, _, _ := recordbatch.Cut(req.(*kmsg.ProduceRequest).Topics[0].Partitions[0].Records)
+		return batch.ProducerID >= 0
+	}})
+	if status, out := f.call("a\n", "produce orders"); status != 1 || !strings.Contains(out, "add --no-idempotence") {
+		t.Errorf("status %d: %s", status, out)
+	}
+	if status, out := f.call("b\n", "produce orders --no-idempotence"); status != 0 {
+		t.Errorf("status %d: %s", status, out)
+	}
+	f.want(0, "consume orders --from-beginning -e -f [%s]", "[b]")
 }

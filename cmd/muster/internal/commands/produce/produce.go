@@ -32,6 +32,7 @@ func Command() *cli.Command {
 		&cli.IntFlag{Name: "partition", Aliases: []string{"p"}, Value: -1, DefaultText: "by the key", Usage: "write all records to partition `N`"},
 		&cli.StringSliceFlag{Name: "header", Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
 		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
+		&cli.BoolFlag{Name: "no-idempotence", Usage: "write without sequence numbers, as a topic with a message format before 0.11 needs; a retry may then store a record twice"},
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, Usage: "give up with status 1 when a record has waited this long; 0 means never"},
 	}
 	return &cli.Command{
@@ -65,6 +66,9 @@ func produce(c *cli.Context) error {
 	options := []kgo.Opt{kgo.DefaultProduceTopic(topics[0]), kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(MetadataMinAge)}
 	if partition >= 0 {
 		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	}
+	if c.Bool("no-idempotence") {
+		options = append(options, kgo.DisableIdempotentWrite())
 	}
 	template := kgo.Record{Partition: int32(max(partition, 0))}
 	for _, text := range c.StringSlice("header") {
@@ -164,6 +168,8 @@ func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *records
 				sent.Acknowledge(r)
 			case errors.Is(err, kerr.UnknownTopicOrPartition):
 				stop(fmt.Errorf("line %d: topic %s does not exist or has no log; see: muster topics list: %w", n, sent.Topic, err))
+			case errors.Is(err, kerr.UnsupportedForMessageFormat) && !c.Bool("no-idempotence"):
+				stop(fmt.Errorf("line %d: topic %s has a message format before 0.11; add --no-idempotence: %w", n, sent.Topic, err))
 			default:
 				stop(fmt.Errorf("line %d: %w", n, err))
 			}
