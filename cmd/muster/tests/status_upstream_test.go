@@ -138,7 +138,7 @@ func TestLastingFailureIsAProblemUntilItEnds(t *testing.T) {
 	f := newFront(t)
 	f.write("a")
 	fault := f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.KafkaStorageError, Count: -1})
-	upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ConsumeTopics("orders"))
+	f.start("consume", "orders", "--from-beginning")
 	f.await("status", "reading partition 0 of topic orders at offset 0 keeps failing: KAFKA_STORAGE_ERROR")
 	fault.Remove()
 	f.await("status", "healthy")
