@@ -39,8 +39,8 @@ func haproxy(t *testing.T, endpoints []string) string {
 		t.Skip(err)
 	}
 	address := freeport.Must()
-	config := "listen etcd\n bind " + address + "\n mode tcp\n balance roundrobin\n option httpchk GET /health\n" +
-		" timeout connect 1s\n timeout client 1m\n timeout server 1m\n"
+	config := "listen etcd\n bind " + address + "\n mode tcp\n balance roundrobin\n option redispatch 1\n" +
+		" option httpchk GET /health\n timeout connect 1s\n timeout client 1m\n timeout server 1m\n"
 	for i, e := range endpoints {
 		config += fmt.Sprintf(" server etcd-%d %s check\n", i, strings.TrimPrefix(e, "http://"))
 	}
@@ -132,7 +132,9 @@ func loseMemberBehind(t *testing.T, balance balancer, choose func(*cluster) *pro
 	for range endpoints { // one of them meets the lost member
 		opening.Go(func() {
 			o := o
-			o.DialTimeout = 2 * ttl
+			if ttl > registry.DefaultTTL { // the machine may be busy
+				o.DialTimeout = 2 * ttl
+			}
 			if st, err := Open(t.Context(), o); err != nil {
 				t.Errorf("a new Store: %v", err)
 			} else {

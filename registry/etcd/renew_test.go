@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -100,5 +103,22 @@ func TestRenewOutlastsTheLeader(t *testing.T) {
 			t.Error("a batch has waited for the former leader until its limit")
 		}
 		leader.back(signal)
+	}
+}
+
+// A client that finds the header makes no quorum read of its own.
+func TestKeepAliveStreamsSayThatTheyAreConfirmed(t *testing.T) {
+	t.Parallel()
+	_, secure, _ := startWithViewer(t, 0)
+	for name, st := range map[string]*Store{"plain": open(t).Store, "TLS": secure} {
+		stream, err := pb.NewLeaseClient(st.Client().ActiveConnection()).LeaseKeepAlive(within(t, longEnough))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(longLease(t, st))}) // Recv returns the cause
+		res, err := stream.Recv()
+		if header, _ := stream.Header(); res.GetTTL() <= 0 || len(header[renewals.ConfirmedHeader]) == 0 {
+			t.Errorf("%s: answer %v with the header %v; error %v", name, res, header, err)
+		}
 	}
 }

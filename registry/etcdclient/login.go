@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -127,7 +128,7 @@ func (l *login) forget() {
 
 // interceptCall repeats a call whose token is refused. etcd has not applied such a call.
 func (l *login) interceptCall(ctx context.Context, method string, req, res any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) (err error) {
-	if method == pb.Auth_Authenticate_FullMethodName {
+	if method == pb.Auth_Authenticate_FullMethodName || method == healthpb.Health_Check_FullMethodName {
 		return invoke(ctx, method, req, res, cc, opts...)
 	}
 	var t *token

@@ -152,6 +152,24 @@ func clientTLS(o Options) (*tls.Config, error) {
 // dial prepares a connection to one member, and shares l if that is not nil. With a user
 // it takes a token, which shows that the member is there; without, it returns at once.
 func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config, l *login) (*conn, error) {
+	c, err := o.prepare(endpoint, secrets, l)
+	if err != nil || c.login == nil {
+		return c, err
+	}
+	if err := c.logIn(ctx); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *conn) logIn(ctx context.Context) error {
+	_, err := c.login.checkedToken(ctx, c.client.ActiveConnection())
+	return clientv3.ContextError(ctx, err)
+}
+
+// prepare is dial without the login.
+func (o *Options) prepare(endpoint string, secrets *tls.Config, l *login) (*conn, error) {
 	if l == nil && o.User != "" {
 		l = &login{user: o.User, password: o.Password}
 	}
@@ -177,13 +195,6 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 	c.calls, c.endCalls = context.WithCancel(context.Background())
 	c.newTerm()
 	c.client, c.leases = client, clientv3.RetryLeaseClient(client)
-	if l == nil {
-		return c, nil
-	}
-	if _, err := l.checkedToken(ctx, client.ActiveConnection()); err != nil {
-		c.close()
-		return nil, clientv3.ContextError(ctx, err)
-	}
 	return c, nil
 }
 

@@ -187,33 +187,53 @@ func (o *search) findBehind(ctx context.Context, endpoint string, t trial) (*con
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var connections sync.WaitGroup
+	adding, stopAdding := context.WithCancel(ctx)
+	defer stopAdding()
 	var decided sync.Once
 	var found result
+	var firstErr error
 	backoff := o.newBackoff()
 	for n := range maxConnections {
 		stalled := make(chan struct{}, 1)
 		connections.Go(func() {
 			c, a, err := o.firstAnswer(ctx, endpoint, t, func() { pause.Signal(stalled) })
-			if err != nil && n > 0 && !refused(err) {
+			switch {
+			case err == nil || refused(err):
+				decided.Do(func() { found = result{endpoint, c, a, err} })
+				cancel()
+				if c != nil && c != found.conn {
+					c.close()
+				}
+			case n > 0:
 				pause.Signal(stalled)
-				return
-			}
-			decided.Do(func() { found = result{endpoint, c, a, err} })
-			cancel()
-			if c != nil && c != found.conn {
-				c.close()
+			default:
+				firstErr = err
+				stopAdding()
+				if err == errNoQuorum { // the others have had the time to find a member with a leader
+					cancel()
+				}
 			}
 		})
 		select {
 		case <-stalled:
-		case <-ctx.Done():
+		case <-adding.Done():
 		}
-		if ctx.Err() != nil || !backoff.Wait(ctx) {
+		if adding.Err() != nil || !backoff.Wait(adding) {
 			break
 		}
 	}
 	connections.Wait()
+	decided.Do(func() { found.err = firstErr })
 	return found.conn, found.answer, found.err
+}
+
+// greetPatience is how long a search waits for a member's first answer before it adds a connection. With
+// the advised minute, a member of a fleet waits as long as a bare client of etcd waits for a handshake.
+func (o *search) greetPatience() time.Duration {
+	if o.inFleet() {
+		return o.DialTimeout / 3
+	}
+	return o.DialTimeout / 5
 }
 
 // newBackoff paces the connections to an address whose member cannot serve.
@@ -226,19 +246,22 @@ func (o *search) newBackoff() pause.Backoff {
 func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stalled func()) (*conn, *answer, error) {
 	var last error = errSilent
 	backoff := o.newBackoff()
+	silent := time.AfterFunc(o.greetPatience(), stalled)
+	defer silent.Stop()
+	var greeted bool
+	tell := attempt{reached: func() { pause.Signal(t.reached) }, stalled: stalled, greeted: func() {
+		greeted = true
+		silent.Stop()
+	}}
 	for refusals := 0; ; {
 		if ctx.Err() != nil {
 			return nil, nil, last
 		}
-		// A bare client of etcd waits 20 s for a handshake, and so does a member of a fleet.
-		silent := time.AfterFunc(o.DialTimeout/3, stalled)
-		c, err := o.connect(ctx, endpoint, o.secrets, func() { pause.Signal(t.reached) }, func(leaderless bool) {
-			silent.Stop()
-			if leaderless {
-				stalled()
-			}
-		})
-		silent.Stop()
+		if greeted { // the next connection may lead to a silent member
+			greeted = false
+			silent.Reset(o.greetPatience())
+		}
+		c, err := o.connect(ctx, endpoint, o.secrets, tell)
 		if err == nil {
 			var a *answer
 			if c, a, err = askFirst(ctx, c, o.DialTimeout/2, stalled); !errors.Is(err, errCannotServe) {
@@ -299,39 +322,58 @@ const (
 	maxRefusals = 10
 )
 
-// connect makes one attempt to reach an endpoint, and checks its version. It calls reached when the
-// endpoint's host has taken a connection, and beforeLogin before a login, which may take long.
-func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, reached func(), beforeLogin func(leaderless bool)) (*conn, error) {
-	if o.User != "" {
-		// A login waits for a connection, and never says why there is none.
-		err := o.checkHealth(ctx, endpoint, secrets, reached)
-		if transportFailed(err) || refusedByLearner(err) {
-			return nil, err
-		}
-		beforeLogin(errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader))
-	}
-	c, err := o.dial(ctx, endpoint, secrets, nil)
+// An attempt tells its search how a connection fares.
+type attempt struct {
+	reached func() // the endpoint's host has taken the connection
+	greeted func() // a member has answered on it
+	stalled func() // that member has no leader
+}
+
+// connect makes one attempt to reach an endpoint, logs in, and checks the member's version.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, tell attempt) (*conn, error) {
+	c, err := o.prepare(endpoint, secrets, nil)
 	if err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(c.reached, reached)()
-	if err := c.checkVersion(ctx); err != nil {
+	defer context.AfterFunc(c.reached, tell.reached)()
+	if c.login != nil {
+		err = c.logInFirst(ctx, tell)
+	}
+	if err == nil {
+		err = c.checkVersion(ctx)
+	}
+	if err != nil {
 		c.close()
 		return nil, err
 	}
+	tell.greeted()
 	return c, nil
 }
 
-// checkHealth asks a member for its leader without a login.
-func (o *Options) checkHealth(ctx context.Context, endpoint string, secrets *tls.Config, reached func()) error {
-	c, err := (&Options{Addresses: o.Addresses}).dial(ctx, endpoint, secrets, nil)
-	if err != nil {
+// logInFirst is logIn for a member of which nothing is known. A login waits for a connection and for a
+// leader, and never says which is missing. A check of the member's health needs no login, and does say.
+func (c *conn) logInFirst(ctx context.Context, tell attempt) error {
+	check := func(ctx context.Context) error {
+		_, err := healthpb.NewHealthClient(c.client.ActiveConnection()).Check(clientv3.WithRequireLeader(ctx), &healthpb.HealthCheckRequest{})
+		if errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader) {
+			tell.stalled()
+		}
 		return err
 	}
-	defer c.close()
-	defer context.AfterFunc(c.reached, reached)()
-	_, err = healthpb.NewHealthClient(c.client.ActiveConnection()).Check(clientv3.WithRequireLeader(ctx), &healthpb.HealthCheckRequest{})
-	return err
+	if err := check(ctx); transportFailed(err) || refusedByLearner(err) {
+		return err
+	}
+	tell.greeted()
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	loggingIn, done := context.WithCancel(ctx)
+	defer done()
+	checking.Go(func() { // a member that has just been cut off still believes in its leader
+		for wait := examineAfter; pause.Sleep(loggingIn, wait); wait *= 2 {
+			_ = check(loggingIn) // the login meets any other failure by itself
+		}
+	})
+	return c.logIn(ctx)
 }
 
 // askFirst asks whether the member can serve, and closes c if it cannot. It calls stalled if the member has no leader.
