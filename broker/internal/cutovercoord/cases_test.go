@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-zookeeper/zk"
+
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/cutover"
 	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -519,5 +522,17 @@ func TestNothingIsLeftOfAnUnusedGroup(t *testing.T) {
 				t.Errorf("%d records and the nodes %q are left", records(), left)
 			}
 		})
+	})
+}
+
+func TestCensusThatKeepsFailingIsLogged(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() { w.old.unlistable = "/consumers" })
+		time.Sleep(2 * lasting.Limit)
+		if !w.log.HasLine("keeps failing", "listing the groups of the old ZooKeeper", zk.ErrNoAuth.Error()) {
+			t.Error("the failure is not logged")
+		}
+		w.do(func() { w.old.unlistable = "" })
+		w.await("the end is logged", func() bool { return w.log.Contains("succeeds again") })
 	})
 }

@@ -20,6 +20,8 @@ type tree struct {
 	zxid    int64
 	watches map[string][]func()
 	down    bool
+	// unlistable is a node whose ACL hides its children.
+	unlistable string
 }
 
 type node struct {
@@ -136,6 +138,9 @@ func (s *session) Children(path string) ([]string, error) { return s.Watch(path,
 func (s *session) Watch(path string, changed func()) ([]string, error) {
 	var names []string
 	err := s.call("", func(t *tree) error {
+		if path == t.unlistable && path != "" {
+			return zk.ErrNoAuth
+		}
 		if names = t.children(path); changed != nil {
 			t.watches[path] = append(t.watches[path], func() {
 				s.d.w.delay()

@@ -2,6 +2,7 @@ package upstream_test
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"strings"
 	"sync"
@@ -180,6 +181,29 @@ func TestReadsThatKeepFailingAreReported(t *testing.T) {
 				mend := r.fail(kmsg.Fetch, err)
 				r.keepReading(1, false)
 				r.wantLasting("reading partition 0 of topic orders at offset 1", err.Message, mend)
+			})
+		})
+	}
+}
+
+func TestQuestionsBesideTheRecordsThatKeepFailingAreReported(t *testing.T) {
+	for key, want := range map[kmsg.Key]string{kmsg.DescribeConfigs: "reading the settings of topic orders", kmsg.InitProducerID: "getting a producer id"} {
+		t.Run(key.Name(), func(t *testing.T) {
+			withTraffic(t, func(r *trafficRig) {
+				r.fail(key, kerr.UnknownServerError)
+				r.keepReading(0, false)
+				// This message of format 0 has neither a key nor a value. Only old producers need the daemon's producer id.
+				set, _ := hex.DecodeString("0000000000000000" + "0000000e" + "a7ec6803" + "0000" + "ffffffff" + "ffffffff")
+				for range 4 {
+					now := time.Now()
+					req := &lanes.Request{Acks: lanes.AcksLeader, Received: now, Deadline: now.Add(time.Minute), ClientDeadline: now.Add(time.Minute)}
+					r.must(r.lanes.AddSet(req, lanes.Partition{Topic: "orders", ID: r.Routes().Topics["orders"].ID}, set))
+					r.lanes.Send(r.Context(), lanes.Connection{}, "", req)
+					time.Sleep(lasting.Limit / 2)
+				}
+				if got := r.Failures(); len(got) != 1 || !strings.HasPrefix(got[0], want+" keeps failing: UNKNOWN_SERVER_ERROR") {
+					r.Errorf("the failures are %q", got)
+				}
 			})
 		})
 	}

@@ -167,7 +167,9 @@ func (l *lane) identify() {
 	refused := l.machine.identified(producer{id: id, epoch: epoch}, err, now)
 	if refused {
 		l.all.warnRefusedID(err)
+		err = nil // the lane works without an id, and no producer waits for one
 	}
+	l.all.kafka.NoteAttempt(lasting.Work("getting a producer id"), err)
 	l.start(l.act(now))
 }
 

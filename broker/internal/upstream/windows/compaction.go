@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/base/lasting"
 )
 
 // Kafka does not tell when compaction removes a record. A reader that got a value from an old chunk
@@ -101,6 +102,10 @@ func (w *Windows) followSettings(ctx context.Context) {
 		}
 		for topic, s := range w.kafka.Settings(ctx, due...) {
 			w.do(func(m *machine, now time.Time) { m.setLifetime(topic, s, now) })
+			if errors.Is(s.Err, kerr.TopicAuthorizationFailed) {
+				s.Err = nil // Settings has logged the denial, and the daemon works without the right
+			}
+			w.kafka.NoteAttempt(lasting.Topic("reading the settings of", topic), s.Err)
 		}
 	}
 }

@@ -473,3 +473,35 @@ func TestChunksAndAThrottledSessionTakeTurns(t *testing.T) {
 		w.pass(yieldTime)
 	}
 }
+
+func TestPartitionsThatAreStuckDelayNoOtherReader(t *testing.T) {
+	const stuckLogs = 40
+	w := newWorld(t, 1, 128<<20, stuckLogs+2)
+	for range chunkConnections - 2 { // the world has two
+		w.conns = append(w.conns, &modelConn{source: w.machine.source(sourceKey{}), kind: forChunks})
+	}
+	for number, l := range w.logs {
+		l.add(w.rng, 0, 1, 10)
+		if l.stuck = number < stuckLogs; l.stuck {
+			w.addReader(Query{Partition: int32(number), Magic: 2, MaxBytes: 1000})
+		}
+	}
+	run := func(d time.Duration) {
+		for range d / tickInterval {
+			w.quiesce()
+			w.pass(tickInterval)
+		}
+		w.quiesce()
+	}
+	run(time.Minute)
+	r := w.addReader(Query{Partition: stuckLogs, Magic: 2, MaxBytes: 1000})
+	if run(0); len(r.got) != 1 {
+		t.Errorf("a reader of another partition has got %v", r.got)
+	}
+	// Kafka reads only one of the cold partitions of a request.
+	last := w.readers[stuckLogs-1]
+	w.logs[stuckLogs-1].stuck, w.logs[stuckLogs-1].cold = false, true
+	if run(2 * stuckLogs * coldWait); len(last.got) != 1 {
+		t.Errorf("a reader of a partition that has recovered has got %v", last.got)
+	}
+}

@@ -24,6 +24,8 @@ type modelLog struct {
 	open          int64 // first offset of the open transaction, or -1
 	aborted       []transaction
 	leader, epoch int32
+	// A cold log has records only for the first partition of a request, and a stuck one has none.
+	cold, stuck bool
 }
 
 type modelBatch struct {
@@ -212,6 +214,9 @@ func (c *modelConn) respond(w *world) bool {
 	answers, size, failed := []modelAnswer{}, 0, false
 	for _, want := range wants {
 		a := w.logs[want.number].fetch(want, c.source.sourceKey, c.request.maxBytes-size, size == 0)
+		if l := w.logs[want.number]; l.stuck || l.cold && want != wants[0] {
+			a.records = nil
+		}
 		answers, size, failed = append(answers, a), size+len(a.records), failed || a.err != nil
 	}
 	if size >= int(c.request.encode(maxVersion).MinBytes) || failed || !w.now.Before(c.deadline) {
