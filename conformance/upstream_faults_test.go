@@ -69,6 +69,11 @@ func TestOldClientsOutlastBrokers(t *testing.T) {
 			l.after("broker %d is back", b.id)
 		}
 	}
+	for _, n := range l.daemons.nodes {
+		if lines := n.daemon.linesWith("keeps failing|cannot fully use"); len(lines) > 0 {
+			t.Errorf("daemon %d takes a restart of a broker for a lasting failure: %s", n.id, lines)
+		}
+	}
 	for name, v := range l.endProducers() {
 		if !v.onceInOrder() || len(v.failed) > 0 {
 			t.Errorf("%s: %v", name, v)

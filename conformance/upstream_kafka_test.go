@@ -236,8 +236,14 @@ func (k *realKafka) startThreeInFront(flags ...string) *three {
 // startKafka2 starts one broker of a Kafka 2.x with its ZooKeeper. All its listeners are the same.
 func startKafka2(b *sandbox, version string, settings ...string) *realKafka {
 	b.t.Helper()
-	k := &realKafka{peer: newPeer(b, "kafka-2", "-Dkafka="+version)}
-	ports := freePorts(b, 2)
+	return newPeer(b, "kafka-2", "-Dkafka="+version).startKafkaOnZooKeeper(settings...)
+}
+
+// startKafkaOnZooKeeper is startKafka2 for the jars of any Kafka before 4.0.
+func (p *peer) startKafkaOnZooKeeper(settings ...string) *realKafka {
+	p.t.Helper()
+	k := &realKafka{peer: p}
+	ports := freePorts(p.sandbox, 2)
 	k.direct, k.front = "127.0.0.1:"+ports[1], "127.0.0.1:"+ports[1]
 	k.serveZooKeeper(ports[0])
 	config := k.file("kafka-"+ports[1]+".properties", append(slices.Concat(smallKafka(1), settings), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
