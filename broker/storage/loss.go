@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // A log that loses records gives their offsets to new ones. Clients can notice that only
@@ -58,14 +60,51 @@ func (o *opener) refuseReplacement() error {
 		return nil
 	}
 	var afterLoss minEpoch
-	if err := afterLoss.load(o.fs, o.dir); err != nil || afterLoss.epoch <= o.opts.LeaderEpoch {
+	if err := afterLoss.load(o.fs, o.dir); err != nil {
 		return err
 	}
-	written, err := o.writtenEpochs()
-	if keepsOlder := len(written) > 0 && written[0].epoch <= o.opts.LeaderEpoch; err != nil || keepsOlder {
+	malformed := afterLoss.unsaved
+	if !malformed && afterLoss.epoch <= o.opts.LeaderEpoch {
+		return nil
+	}
+	first, known, err := o.firstEpoch()
+	keepsOlder := known && first <= o.opts.LeaderEpoch
+	noEvidence := malformed && !known
+	if err != nil || keepsOlder || noEvidence {
 		return err
 	}
 	return ErrMissing
+}
+
+// firstEpoch returns the oldest epoch in which the log was written. If the file of epochs does not tell it,
+// the first batch does.
+func (o *opener) firstEpoch() (epoch int32, known bool, _ error) {
+	written, err := o.writtenEpochs()
+	if err != nil {
+		return 0, false, err
+	}
+	if len(written) > 0 {
+		return written[0].epoch, true, nil
+	}
+	bases, err := listOffsets(o.fs, o.dir, logSuffix)
+	if err != nil || len(bases) == 0 {
+		return 0, false, err
+	}
+	f, err := o.fs.Open(fileName(o.dir, bases[0], logSuffix))
+	if err != nil {
+		return 0, false, err
+	}
+	size, err := f.Size()
+	if err != nil || size < recordbatch.HeaderSize {
+		return 0, false, errors.Join(err, f.Close())
+	}
+	data := make([]byte, recordbatch.HeaderSize)
+	if err := errors.Join(readFull(f, data, 0), f.Close()); err != nil {
+		return 0, false, err
+	}
+	var h recordbatch.Header
+	h.Load(data)
+	return h.LeaderEpoch, recordbatch.MagicOf(data) == recordbatch.Magic, nil
 }
 
 // writtenEpochs returns no epochs for a malformed file, which loadEpochs repairs.

@@ -65,6 +65,36 @@ func TestNewEpochOnAFullDisk(t *testing.T) {
 	}
 }
 
+// The registry still has epoch 4, so it knows nothing of the loss that has begun epoch 5.
+func TestReplacementIsToldFromADamagedLogDespiteAMalformedFile(t *testing.T) {
+	for _, malformed := range []string{"", "leader-epoch-checkpoint", "min-leader-epoch"} {
+		for name, mem := range map[string]*storage.MemFS{"damaged": tornLog(t), "replaced": storage.NewMemFS()} {
+			l, _ := open(t, mem, storage.Options{LeaderEpoch: 4, Existed: true})
+			if _, err := l.Append(plain(1, 0, 10), l.LeaderEpoch(), 0); err != nil {
+				t.Fatal(err)
+			}
+			closeLog(t, l)
+			if malformed != "" {
+				f, err := mem.Open(testDir + "/" + malformed)
+				if err != nil {
+					t.Fatal(err)
+				}
+				_, err = f.WriteAt([]byte("nonsense"), 0)
+				if err := errors.Join(err, f.Close()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			l, _, err := storage.Open(testDir, storage.Options{FS: mem, LeaderEpoch: 4, Existed: true, MustExist: true}, 0)
+			if err == nil {
+				closeLog(t, l)
+			}
+			if errors.Is(err, storage.ErrMissing) != (name == "replaced") || err != nil && name != "replaced" {
+				t.Errorf("a %s log with a malformed %q: %v", name, malformed, err)
+			}
+		}
+	}
+}
+
 func TestTryDiskNeedsRoomForTheRefusedAppend(t *testing.T) {
 	mem, tried := storage.NewMemFS(), int64(0)
 	l, _ := open(t, &storage.FaultFS{FS: mem, Before: func(op storage.Op, name string) (err error) {
