@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/broker/internal/admin"
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/backups"
@@ -239,6 +241,7 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 		return errors.Join(err, d.registration.Close())
 	}
 	d.undo = append(d.undo, d.registration.Close) // unregister before the logs close
+	marker := d.newMarker()
 	d.phase.enter(stepServe)
 	if err = d.serveVigil(); err != nil {
 		return err
@@ -256,8 +259,8 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.serve()
 	d.logListeners()
 	d.work.Go(d.observe)
-	marker := &lostlogs.Marker{Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log}
 	d.work.Go(func() { marker.Run(d.ctx) })
+	d.work.Go(func() { marker.CheckEnds(d.ctx) })
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return err
 	}
@@ -268,6 +271,18 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.phase.enter(stepServing)
 	d.logReady()
 	return nil
+}
+
+// newMarker must be called when the logs are open, and before anything is served.
+func (d *Daemon) newMarker() *lostlogs.Marker {
+	return &lostlogs.Marker{
+		Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log, Failures: d.logFailures,
+		Start: lostlogs.Start{Revision: d.view.Revision(), Time: time.Now()},
+		HasTopic: func(id uuid.UUID) bool {
+			_, ok := d.state.Snapshot().Topics.ByID(id)
+			return ok
+		},
+	}
 }
 
 // openRegistry starts the embedded etcd, or finds the external one.

@@ -105,7 +105,12 @@ func TestWorkOnALogThatKeepsFailingIsReported(t *testing.T) {
 				}
 				faulty.Store(false)
 				time.Sleep(11 * time.Minute) // the longest pause is ten
-				said := log.String()
+				var said string // only of partitions, because the check of the offsets waits for a coordinator's load too
+				for line := range strings.Lines(log.String()) {
+					if strings.Contains(line, " partition=") {
+						said += line
+					}
+				}
 				if got := failing(); strings.Contains(got, "failing") || strings.Count(said, "work keeps failing") != 1 || strings.Count(said, "succeeds again") != 1 {
 					t.Errorf("the daemon reports %q; its log:\n%s", got, said)
 				}

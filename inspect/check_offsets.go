@@ -71,7 +71,10 @@ func (c *checker) compareWithLog(g *keys.Group, p registry.Partition, offset int
 func (c *checker) checkLostLogs(topics *keys.Topics) {
 	for _, g := range c.groups {
 		if lost := g.LostPartitions(topics); lost != nil {
-			c.find(CodeLogLost, registry.KV{Key: g.Paths.LostLogs()}, keys.LostLogsText(lost)).LostLogs = lost
+			ends := g.ShorterLogs(topics)
+			f := c.find(CodeLogLost, registry.KV{Key: g.Paths.LostLogs()}, keys.LostLogsText(lost, ends))
+			f.LostLogs = lost
+			f.ShorterLogs = ends
 		}
 	}
 }

@@ -38,6 +38,8 @@ type Finding struct {
 	Command string             `json:"command,omitempty"`
 	// LostLogs has the partitions of a CodeLogLost, by topic. The command line adds the Command that resets them.
 	LostLogs map[string][]int32 `json:"lost_logs,omitempty"`
+	// ShorterLogs has the offset from which the records are lost, for those of LostLogs whose logs have kept earlier records.
+	ShorterLogs map[string]map[int32]int64 `json:"shorter_logs,omitempty"`
 
 	suspicion bool             // to be confirmed by a second look
 	early     bool             // it has not lasted long enough: it may be confirmed later, but confirms nothing

@@ -22,6 +22,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/internal/observe/watch"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
@@ -508,4 +509,190 @@ func TestClosedLogHasNoLeaderAtAnyDaemon(t *testing.T) {
 	if now := keys(t, c.st, state)[state]; now.ModRevision != before.ModRevision {
 		t.Errorf("the partition's state has become %s", now.Value)
 	}
+}
+
+// keepCopy copies the log of partition 0 of topic t, while the daemon is stopped. putBack puts the copy in the log's place.
+func keepCopy(t *testing.T, cfg broker.Config) (putBack func()) {
+	t.Helper()
+	dir, saved := filepath.Join(cfg.DataDir, "logs", "t-0"), filepath.Join(t.TempDir(), "copy")
+	must(t, os.CopyFS(saved, os.DirFS(dir)))
+	return func() {
+		must(t, os.RemoveAll(dir))
+		must(t, os.CopyFS(dir, os.DirFS(saved)))
+	}
+}
+
+// adviceIs waits until the status advises exactly these commands.
+func adviceIs(t *testing.T, st registry.Store, want ...string) {
+	t.Helper()
+	wait.For(t, func() string {
+		status := watch.Ask(t.Context(), st, "", "").Status
+		if status == nil {
+			return "no daemon observes"
+		}
+		var got []string
+		for _, r := range status.Troubles {
+			if r.Kind == groups.TroubleLogLost {
+				got = append(got, advice.Commands{}.For(r))
+			}
+		}
+		if slices.Sort(got); !slices.Equal(got, want) {
+			return fmt.Sprintf("the status advises %q, want %q", got, want)
+		}
+		return ""
+	})
+}
+
+// awaitCheck waits until a daemon has compared the offsets with its logs. Its last step deletes
+// the note of a former topic, which noteFormerTopic writes before the start.
+func awaitCheck(t *testing.T, st registry.Store) {
+	t.Helper()
+	wait.Until(t, "the offsets are checked", func() bool { return len(keys(t, st, formerTopicNote)) == 0 })
+}
+
+const formerTopicNote = "/cluster/kept/g/5f8a0c86-7a6e-4a3b-9a57-0d3a4f6c1b11/0"
+
+// restartAndCheck restarts a daemon. meanwhile may be nil.
+func restartAndCheck(t *testing.T, d *broker.Daemon, cfg broker.Config, meanwhile func()) (*broker.Daemon, registry.Store) {
+	t.Helper()
+	put(t, openStore(t, d), formerTopicNote, "1")
+	must(t, d.Close())
+	if meanwhile != nil {
+		meanwhile()
+	}
+	d = daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	awaitCheck(t, st)
+	return d, st
+}
+
+func importOffset(t *testing.T, d *broker.Daemon, st registry.Store, in transfer.Import, group string, offset int64) {
+	t.Helper()
+	in.Lines = []transfer.Line{{Group: group, Topic: "t", Offset: offset}}
+	_, err := transfer.Stores{Registry: st, Topic: groupClient(t, d)}.Import(t.Context(), in)
+	must(t, err)
+}
+
+func TestShorterLogMarksTheGroupsThatHaveReadBeyondIt(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "t", 1, 1)
+	appendRecords(t, d, "t", 2)
+	var putBack func()
+	d, st := restartAndCheck(t, d, cfg, func() { putBack = keepCopy(t, cfg) })
+	appendRecords(t, d, "t", 2)
+	put(t, st, "/consumers/in-registry/offsets/t/1-0", "4")
+	put(t, st, "/consumers/at-end/offsets/t/1-0", "2")
+	commitOffset(t, d, "in-topic", "t", 3)
+	commitOffset(t, d, "behind", "t", 1)
+	for _, into := range []transfer.Which{{Registry: true}, {Topic: true}} {
+		importOffset(t, d, st, transfer.Import{Into: into, OutOfRange: transfer.UseAsGiven}, "imported", 9)
+	}
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "reset", Aim: transfer.ToOffset(9), OutOfRange: transfer.UseAsGiven}))
+	d, st = restartAndCheck(t, d, cfg, nil)
+	wantMarked(t, st)
+
+	d, st = restartAndCheck(t, d, cfg, putBack)
+	wantMarked(t, st, "in-registry", "in-topic")
+	doctorNames(t, st, "in-registry", "in-topic")
+	adviceIs(t, st, "muster offsets reset in-registry --topic t:0 --to-offset 2 --execute", "muster offsets reset in-topic --topic t:0 --to-offset 2 --execute")
+
+	// A mark that is gone stays so, although the old offset lingers, as it may in a store that the group does not use.
+	_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/consumers/in-registry/lost_logs/t/1-0")}})
+	must(t, err)
+	appendRecords(t, d, "t", 1)
+	d, st = restartAndCheck(t, d, cfg, nil)
+	adviceIs(t, st, "muster offsets reset in-topic --topic t:0 --to-offset 2 --execute")
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "in-topic", Aim: transfer.ToOffset(2)}))
+	wantMarked(t, st)
+
+	// The same copy loses the same offsets again.
+	commitOffset(t, d, "in-topic", "t", 3)
+	_, st = restartAndCheck(t, d, cfg, putBack)
+	wantMarked(t, st, "in-topic")
+}
+
+func TestShorterLogIsServedWhileACoordinatorIsDown(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	c.createOffsetsTopic(3, registry.StoreDisk)
+	create(t, c.st, "t", 1, 1)
+	appendRecords(t, c.live[1], "t", 1)
+	c.stop(1)
+	putBack := keepCopy(t, c.cfg[1])
+	c.start(1)
+	appendRecords(t, c.live[1], "t", 2)
+	groupAt := func(id int32, name string) string {
+		for coordinated(t, c.live[1], name) != id {
+			name += "g"
+		}
+		return name
+	}
+	down, up, later := groupAt(2, "down"), groupAt(3, "up"), groupAt(2, "later")
+	commitOffset(t, c.live[1], down, "t", 3)
+	commitOffset(t, c.live[1], up, "t", 3)
+	put(t, c.st, formerTopicNote, "1")
+	c.stop(1)
+	c.stop(2)
+	putBack()
+
+	c.start(1)
+	appendRecords(t, c.live[1], "t", 5)
+	put(t, c.st, "/consumers/newcomer/offsets/t/1-0", "6")
+	wait.Until(t, "the group of a live coordinator is marked", func() bool { return slices.Equal(markedGroups(t, c.st), []string{up}) })
+	c.start(2)
+	commitOffset(t, c.live[1], later, "t", 6)
+	wait.Until(t, "the other group is marked", func() bool { return slices.Contains(markedGroups(t, c.st), down) })
+	wantMarked(t, c.st, down, up)
+}
+
+func TestOffsetFromBeforeALossBringsItsMarkBack(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	st := openStore(t, d)
+	create(t, st, "t", 1, 1)
+	appendRecords(t, d, "t", 5)
+	put(t, st, "/consumers/in-registry/offsets/t/1-0", "4")
+	commitOffset(t, d, "in-topic", "t", 4)
+	put(t, st, "/consumers/reset-before/offsets/t/1-0", "3")
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "reset-before"}))
+	must(t, d.Close())
+	loseLogs(t, cfg)
+	d = daemontest.Start(t, cfg)
+	st = openStore(t, d)
+	appendRecords(t, d, "t", 8)
+	undo := func(group string) {
+		t.Helper()
+		c := groupClient(t, d)
+		stores := transfer.Stores{Registry: st, Topic: c}
+		plan, _, err := stores.PlanUndo(t.Context(), group, c)
+		must(t, err)
+		must(t, stores.Execute(t.Context(), plan, transfer.Execution{Now: time.Now(), Wait: patience}))
+	}
+	for _, group := range []string{"in-registry", "in-topic"} {
+		must(t, resetOffsets(t, d, st, transfer.Reset{Group: group}))
+	}
+	wantMarked(t, st)
+
+	for group, store := range map[string]transfer.Which{"in-registry": {Registry: true}, "in-topic": {Topic: true}} {
+		undo(group)
+		wantMarked(t, st, group)
+		undo(group) // back to the log's start
+		wantMarked(t, st)
+		for _, exported := range []int64{4, 2} { // just before the loss, or earlier
+			importOffset(t, d, st, transfer.Import{Into: store}, group, exported)
+			wantMarked(t, st, group)
+			must(t, resetOffsets(t, d, st, transfer.Reset{Group: group}))
+		}
+		// These offsets are of the new log.
+		importOffset(t, d, st, transfer.Import{Into: store}, group, 7)
+		importOffset(t, d, st, transfer.Import{Into: store, Backwards: true}, group, 3)
+		must(t, resetOffsets(t, d, st, transfer.Reset{Group: group}))
+		undo(group)
+		wantMarked(t, st)
+	}
+	undo("reset-before")
+	wantMarked(t, st, "reset-before")
 }

@@ -120,7 +120,7 @@ func (t *Table) need(c Client, op Operation, r Resource) error {
 func (t *Table) Root() registry.Root { return t.root }
 
 // Packages keys and cutover, which are above this one, have a key for each group below these paths.
-const committersPath, wantedPath = "/cluster/committers/", "/cluster/cutover/wanted/"
+const committersPath, keptPath, wantedPath = "/cluster/committers/", "/cluster/kept/", "/cluster/cutover/wanted/"
 
 // Each daemon holds a value several times, so a profile's values have limits. They leave room for the largest
 // record of each kind that Muster's own members and tools write.
@@ -176,6 +176,9 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 	if group, ok := t.groupBelow(committersPath, op.Key); ok && put && c.OwnsLease(op.Lease) {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
 	}
+	if group, ok := t.groupBelow(keptPath, op.Key); ok && put && op.Lease == 0 {
+		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, maxValueBytes(registry.KindOffset)))
+	}
 	if group, ok := t.groupBelow(wantedPath, op.Key); ok && !op.Prefix && op.Lease == 0 {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
 	}
@@ -196,10 +199,7 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		if !put {
 			right = Delete
 		}
-	case registry.KindLostLog: // whoever may reset an offset may clear its mark
-		if put {
-			return ErrNeedsSuper
-		}
+	case registry.KindLostLog: // whoever may reset an offset may clear its mark, and bring it back by an undo
 	case registry.KindTarget, registry.KindHistory, registry.KindSince, registry.KindSuperseded, registry.KindReset, registry.KindLastReset:
 	default:
 		return ErrNeedsSuper

@@ -18,7 +18,12 @@ func TestWhoeverMayResetAnOffsetMayClearItsMark(t *testing.T) {
 		{registry.Delete("/consumers/g/lost_logs/t/1-0"), true},
 		{registry.Delete("/consumers/g/lost_logs/other/1-0"), false},
 		{registry.Delete("/consumers/other/lost_logs/t/1-0"), false},
-		{registry.Put("/consumers/g/lost_logs/t/1-0", []byte("{}"), 0), false},
+		{registry.Put("/consumers/g/lost_logs/t/1-0", []byte("{}"), 0), true},
+		{registry.Put("/consumers/g/lost_logs/other/1-0", []byte("{}"), 0), false},
+		{registry.Put("/consumers/other/lost_logs/t/1-0", []byte("{}"), 0), false},
+		{registry.Put("/cluster/kept/g/id/0", []byte("5"), 0), true},
+		{registry.Put("/cluster/kept/other/id/0", []byte("5"), 0), false},
+		{registry.Put("/cluster/losses/id/0", []byte("{}"), 0), false},
 	} {
 		if err := table.CheckWrite(Client{Principal: "User:a", Profile: true}, c.op); (err == nil) != c.allowed {
 			t.Errorf("%+v: %v", c.op, err)

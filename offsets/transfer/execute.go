@@ -67,6 +67,9 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 	if err := e.keep(ctx); err != nil {
 		return err
 	}
+	if err := e.noteKept(ctx); err != nil {
+		return err
+	}
 	plan.Executed = true
 	err := e.distribute(ctx, todo)
 	if err == nil {
@@ -85,6 +88,9 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 
 // clearLostLogs keeps the mark of a partition if a store that the group reads still has the old offset.
 func (e *execution) clearLostLogs(ctx context.Context) error {
+	if e.plan.undoes {
+		return e.reviseMarks(ctx)
+	}
 	uses, isReset := e.plan.uses, map[registry.Partition]bool{}
 	for _, r := range e.plan.Todo() {
 		leftInRegistry := uses.Registry && !r.Registry.Write

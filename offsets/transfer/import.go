@@ -58,6 +58,7 @@ type Import struct {
 	Hidden map[string]bool
 
 	inKafka bool // the daemons run with --kafka
+	losses  map[keys.LogID]keys.Losses
 }
 
 // Action is what became of a line.
@@ -113,6 +114,7 @@ type entry struct {
 	offset   int64
 	metadata string
 	before   held // revision 0 for none
+	kept     bool // it may exceed the log's end on purpose
 }
 
 // Import writes lines. All of them are checked before the first is written: if one is
@@ -127,6 +129,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		return nil, err
 	}
 	if in.inKafka, err = s.inKafka(ctx); err != nil {
+		return nil, err
+	}
+	if in.losses, err = s.readLosses(ctx); err != nil {
 		return nil, err
 	}
 	if in.Logs == nil {
@@ -246,7 +251,7 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 	topic := ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, inRegistry, in.inKafka, map[string]bool{}}
 	for _, t := range []target{inRegistry, topic} {
 		if len(into[t.name()]) > 0 {
-			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created, copied: topic.copied})
+			jobs = append(jobs, &job{Import: in, stores: s, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created, copied: topic.copied})
 		}
 	}
 	return jobs, nil
@@ -323,6 +328,7 @@ func runJobs(ctx context.Context, in Import, jobs []*job) ([]Imported, error) {
 // job is the writing of lines into one target.
 type job struct {
 	Import
+	stores Stores // zero for a Kafka
 	target target
 	lines  []Line
 	// exists finds a line's partition, or tells why it is not there.
@@ -446,7 +452,8 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 		if checked && r.Offset <= end {
 			r.Skips = max(r.Offset-max(start, before.offset, before.inKey), 0)
 		}
-		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before})
+		kept := j.choice() == UseAsGiven && (!checked || r.Offset > end)
+		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before, kept: kept})
 	}
 	j.result = append(j.result, r)
 	return nil
@@ -458,7 +465,7 @@ const writeBatch = registry.MaxNested
 func (j *job) run(ctx context.Context, done *int) error {
 	for _, group := range slices.Sorted(maps.Keys(j.entries)) {
 		for part := range slices.Chunk(j.entries[group], writeBatch) {
-			if err := j.target.write(ctx, group, part); err != nil {
+			if err := j.write(ctx, group, part); err != nil {
 				return fmt.Errorf("after %s were written: %w", safetext.Count(*done, "line"), err)
 			}
 			*done += len(part)

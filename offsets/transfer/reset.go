@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -275,6 +276,10 @@ type Plan struct {
 	undoes   bool             // the last reset
 	// lostLogs are the group's marks. An undo has none, because it may bring back an offset of a lost log.
 	lostLogs []keys.Key[keys.LostLog]
+	// Only an undo has losses, and undoneAt, the time of the reset that it undoes in milliseconds.
+	losses   map[keys.LogID]keys.Losses
+	undoneAt int64
+	topics   map[string]registry.TopicRecord
 
 	zooKeeper bool // a row is refused because a ZooKeeper member owns it
 	facts     authority.Facts
@@ -295,7 +300,7 @@ func (p *Plan) commitsTo(r *PlanRow) Which {
 
 func (g *groupOffsets) plan(store Which) *Plan {
 	return &Plan{Group: g.group, Store: store.String(), Members: len(g.members), Rows: []PlanRow{},
-		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt, facts: g.facts, permitted: g.permitted}
+		paths: g.paths, topics: g.topics, uses: g.uses(), storages: g.storages, movedAt: g.movedAt, facts: g.facts, permitted: g.permitted}
 }
 
 // Refused tells how many rows are.
@@ -650,6 +655,10 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 	known := askLogs(ctx, logs, g.withLogs(chosen))
 	plan := g.plan(Which{len(inRegistry) > 0, len(inTopic) > 0})
 	plan.undoes = true
+	plan.undoneAt, _ = strconv.ParseInt(g.last.Time, 10, 64) // without a time, the reset counts as older than any loss
+	if plan.losses, err = s.readLosses(ctx); err != nil {
+		return nil, nil, err
+	}
 	for _, p := range chosen {
 		row := g.planRow(p, known)
 		if why := remade[p.Topic]; why != "" {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -193,35 +192,6 @@ func (c *committer) commit(list []*delivery) map[*delivery]error {
 	}
 	c.clearLostLogs(list)
 	return failures
-}
-
-// clearLostLogs clears the group's marks of the partitions in which the consumer has gone back to the
-// first record. It waits until the committed offset has followed, because the next owner starts there.
-func (c *committer) clearLostLogs(list []*delivery) {
-	var safe map[registry.Partition]*delivery
-	for _, o := range list {
-		if !o.rewound.Load() || !o.Alive() || o.committed.Offset == offsets.None || o.committed.Offset > o.next.Load() {
-			continue
-		}
-		if safe == nil {
-			safe = map[registry.Partition]*delivery{}
-		}
-		safe[o.Partition] = o
-	}
-	if safe == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(c.d.sessionContext(), callLimit)
-	defer cancel()
-	err := keys.ClearLostLogs(ctx, c.d.store, c.d.c.cfg.Root, c.d.c.cfg.Group, func(p registry.Partition) bool { return safe[p] != nil })
-	if err != nil && c.d.sessionContext().Err() == nil {
-		c.d.log.Warn("the consumer has gone back, but its group is still reported for a lost log", "error", err)
-	}
-	if err == nil || isDenial(err) {
-		for _, o := range safe {
-			o.rewound.Store(false)
-		}
-	}
 }
 
 // attempt sends the commits once and records the outcomes. Only the committer's goroutine

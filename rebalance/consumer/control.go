@@ -87,6 +87,7 @@ func (d *driver) seek(o *delivery, offset int64) error {
 	}
 	o.floor = number
 	o.moveTo(offset)
+	o.noteMove(offset, false)
 	return nil
 }
 

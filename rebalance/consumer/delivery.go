@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/batchexec"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -33,16 +34,17 @@ type delivery struct {
 	progress
 	activity
 
-	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
-	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
-	denial     atomic.Pointer[error]      // set while the last commit lacks a right
-	losses     atomic.Int64               // how often the broker has lost records
-	rewound    atomic.Bool                // it has gone back to offset 0 by itself; see clearLostLogs
-	awaited    atomic.Int64               // the end that WaitEnd has learned last, or None
-	logEnd     atomic.Int64               // for the lag; None while it is unknown
-	consumed   prometheus.Counter         // nil without Config.Metrics
-	lateError  sync.Once                  // logs the first error after the partition was lost
-	warnedFull time.Time                  // when the worker last warned of too many held records
+	overdraft  chan struct{}                // of the stream; held while a batch exceeds the budget
+	unreadable atomic.Pointer[BatchError]   // set while the worker is stopped at it
+	denial     atomic.Pointer[error]        // set while the last commit lacks a right
+	losses     atomic.Int64                 // how often the broker has lost records
+	mark       atomic.Pointer[keys.LostLog] // of the partition, as read at the start
+	movedTo    atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
+	awaited    atomic.Int64                 // the end that WaitEnd has learned last, or None
+	logEnd     atomic.Int64                 // for the lag; None while it is unknown
+	consumed   prometheus.Counter           // nil without Config.Metrics
+	lateError  sync.Once                    // logs the first error after the partition was lost
+	warnedFull time.Time                    // when the worker last warned of too many held records
 
 	// The committer owns the next four fields. ordered is the value that next had at the
 	// application's last Commit, or None if there was a later automatic commit or none at
@@ -63,6 +65,7 @@ func newDelivery(d *driver, own *membership.Ownership, turn chan struct{}, forme
 	o := &delivery{Ownership: own, d: d, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, turn: turn, queue: newQueue(&d.buffered),
 		committed: offsets.Position{Offset: offsets.None}, ordered: offsets.None, bounds: map[int64]logOffset{}}
 	o.progress.init()
+	o.movedTo.Store(offsets.None)
 	o.awaited.Store(offsets.None)
 	o.logEnd.Store(offsets.None)
 	if c := d.counters.Load(); c != nil {
@@ -142,13 +145,14 @@ func (d *driver) deliverAll(o *delivery) {
 	o.committed = at.committed // before next is set: the committer looks at next first
 	o.mu.Lock()
 	o.moveTo(at.from)
-	o.rewound.Store(at.outside && at.from == 0)
+	o.noteMove(at.from, at.outside)
 	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
 	if at.outside && !d.replaceCommit(o, nil, at.from) {
 		return
 	}
 	d.resets.begun(o)
+	d.warnOfMark(o, at.from)
 	d.log.Info("partition assigned", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "stream", o.Stream, "offset", at.from, "token", o.Token)
 	if !o.callAssigned(at.from) {
 		return
@@ -312,7 +316,7 @@ func (o *delivery) restart(b queued) {
 	defer o.mu.Unlock()
 	if b.number >= o.floor {
 		o.moveTo(b.offset)
-		o.rewound.Store(b.offset == 0)
+		o.noteMove(b.offset, true)
 	}
 }
 

@@ -219,7 +219,7 @@ func (f *fetcher) goBack(was source, loss *kgo.ErrDataLoss) {
 		offset := min(loss.ResetTo, o.next.Load())
 		o.floor = max(o.floor, f.add(o, offset))
 		o.moveTo(offset)
-		o.rewound.Store(offset == 0)
+		o.noteMove(offset, true)
 		f.d.work.Go(func() { f.d.replaceCommit(o, &extent{0, loss.ResetTo}, offset) })
 	}
 }

@@ -77,17 +77,6 @@ func (r *resets) forgetRevisions() {
 	clear(r.obeyed)
 }
 
-// read loads the current requests, so that a new owner delivers nothing from the old offset
-// first.
-func (r *resets) read(ctx context.Context) error {
-	kvs, revision, err := registry.List(ctx, r.d.store, r.d.c.group.Resets(), 0)
-	if err != nil {
-		return fmt.Errorf("read requests to reset offsets: %w", err)
-	}
-	r.learn(kvs, revision)
-	return nil
-}
-
 // of returns the request for a partition.
 func (r *resets) of(p registry.Partition) (reset, bool) {
 	r.mu.Lock()

@@ -63,7 +63,7 @@ func (d *driver) fetchCommitted(list []*delivery, own offsets.Storage) (fetchedO
 	defer cancel()
 	found, err := d.storage.inOne[own].Fetch(ctx, claims)
 	if err == nil {
-		err = d.resets.read(ctx)
+		err = d.readNotes(ctx, waiting)
 	}
 	if err != nil {
 		if session.Err() == nil {

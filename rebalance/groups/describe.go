@@ -77,6 +77,7 @@ type Description struct {
 	faults        placementFaults
 	keyFaults     []keyFault
 	lostLogs      map[string][]int32
+	shorterLogs   map[string]map[int32]int64
 	resetAt       time.Time // of the last reset by one of Muster's tools
 }
 

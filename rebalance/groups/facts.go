@@ -32,6 +32,8 @@ type Facts struct {
 	Records *groupapi.ShareCounts `json:"records,omitempty"`
 	// LostLogs has the partitions in which the group's offset is from a log that was lost, by topic.
 	LostLogs map[string][]int32 `json:"lost_logs,omitempty"`
+	// ShorterLogs has the offset from which the records are lost, for those of LostLogs whose logs have kept earlier records.
+	ShorterLogs map[string]map[int32]int64 `json:"shorter_logs,omitempty"`
 
 	Progress
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -57,7 +59,7 @@ type Facts struct {
 // Facts returns the facts that one look can tell. An Observer knows the rest.
 func (d *Description) Facts() *Facts {
 	f := &Facts{Group: d.Group, Kind: d.Kind, State: d.State, Members: len(d.Members), Topics: []TopicLag{}, LastMove: d.LastMove,
-		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, LostLogs: d.lostLogs, Description: d}
+		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, LostLogs: d.lostLogs, ShorterLogs: d.shorterLogs, Description: d}
 	setAside := 0
 	for i := range d.Partitions {
 		r := &d.Partitions[i]

@@ -181,6 +181,7 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	out := l.Description
 	out.missing = l.Missing
 	out.lostLogs = l.keys.LostPartitions(topics)
+	out.shorterLogs = l.keys.ShorterLogs(topics)
 	if l.kind == groupkind.Share { // offsets of another group of that name do not count
 		at = positions{shares: at.shares, topicErr: at.topicErr}
 	} else {

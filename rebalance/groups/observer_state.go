@@ -492,7 +492,8 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 
 // sameAs compares two descriptions of one layout.
 func (d *Description) sameAs(o *Description) bool {
-	if !reflect.DeepEqual(d.Cutover, o.Cutover) || !slices.Equal(d.keyFaults, o.keyFaults) || !reflect.DeepEqual(d.lostLogs, o.lostLogs) {
+	sameMarks := reflect.DeepEqual(d.lostLogs, o.lostLogs) && reflect.DeepEqual(d.shorterLogs, o.shorterLogs)
+	if !reflect.DeepEqual(d.Cutover, o.Cutover) || !slices.Equal(d.keyFaults, o.keyFaults) || !sameMarks {
 		return false
 	}
 	if d.kafkaTrouble != o.kafkaTrouble || !reflect.DeepEqual(d.InKafka, o.InKafka) || !slices.Equal(d.Waiting, o.Waiting) {

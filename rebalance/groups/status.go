@@ -55,6 +55,8 @@ type Report struct {
 	// Overtaken has the partitions of a TroubleRecordsLost or a TroubleLogLost whose remaining records a
 	// reset saves, by topic.
 	Overtaken map[string][]int32 `json:"overtaken,omitempty"`
+	// ShorterLogs has the offset from which the records are lost, for those of Overtaken whose logs have kept earlier records.
+	ShorterLogs map[string]map[int32]int64 `json:"shorter_logs,omitempty"`
 }
 
 // Kinds of Trouble that the cluster can have, the gravest first.
@@ -110,6 +112,7 @@ func (f *Facts) Reports() (list []Report) {
 		}
 		if t.Kind == TroubleLogLost {
 			r.Overtaken = f.LostLogs
+			r.ShorterLogs = f.ShorterLogs
 		}
 		list = append(list, r)
 	}

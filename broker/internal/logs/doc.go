@@ -45,7 +45,8 @@
 // leader epochs, and committed offsets without one, cannot detect the loss.
 //
 // A missing log is replaced only after package lostlogs has marked the groups that have offsets in
-// it. Until then, it is like a log that fails to open.
+// it. Until then, it is like a log that fails to open. That package also marks the groups that have
+// read beyond the end of a log that is there.
 //
 // The daemon serves the new epoch at once and writes it to the registry in the background. Other
 // daemons show it after that write.

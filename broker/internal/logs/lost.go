@@ -67,6 +67,33 @@ func (m *Manager) awaitsNewLog(id ID) bool {
 	return e.Err == errLost && m.marked[id] == e.TopicID
 }
 
+// A Found is a log that existed before the daemon started.
+type Found struct {
+	ID
+	TopicID uuid.UUID
+	End     int64 // when it was opened
+}
+
+// noteFound must be called before requests find the log.
+func (m *Manager) noteFound(e *Entry, end int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.found = append(m.found, Found{e.ID, e.TopicID, end})
+	pause.Signal(m.newFound)
+}
+
+// NewFound receives a value when TakeFound has a new entry.
+func (m *Manager) NewFound() <-chan struct{} { return m.newFound }
+
+// TakeFound returns the logs that were found since the last call. It may be called from any goroutine.
+func (m *Manager) TakeFound() []Found {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	found := m.found
+	m.found = nil
+	return found
+}
+
 // A restore of the registry may bring back a topic whose logs the daemon has removed on purpose. An
 // empty file in removed/ tells such a log from a lost one. Without the file the groups are marked,
 // which is the harmless error, so nothing here is synced or retried.

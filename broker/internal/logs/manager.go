@@ -116,6 +116,7 @@ type Manager struct {
 	expected map[ID]bool // see Expect
 	newEpoch chan struct{}
 	newLoss  chan struct{}
+	newFound chan struct{}
 
 	open        logCount
 	limitWarned time.Time
@@ -132,6 +133,7 @@ type Manager struct {
 	known     logCount         // of entries
 	reported  []ID             // disk errors that have no probe yet
 	marked    map[ID]uuid.UUID // the topic ids of the lost logs that may be replaced
+	found     []Found          // until TakeFound
 }
 
 // New returns a Manager without logs. It does not touch the disk.
@@ -141,6 +143,7 @@ func New(o Options) *Manager {
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
 	m.marked, m.newLoss = map[ID]uuid.UUID{}, make(chan struct{}, 1)
+	m.newFound = make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
 	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk

@@ -116,6 +116,9 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
+	if m.mustExist(e) {
+		m.noteFound(e, p.End())
+	}
 	m.dirs.forgetRemoval(e.TopicID, e.Partition)
 	if e.Err != nil {
 		log.Info("partition that could not be opened is served again")

@@ -1,6 +1,8 @@
 // Package lostlogs marks the groups that have offsets in logs which are missing from this daemon's
 // disk; see keys.LostLog. Package logs keeps those partitions closed meanwhile, so that nobody can
 // have an offset of the new log yet. No offset is changed, because the disk may only be unmounted.
+//
+// It also marks the groups that have read beyond the end of a log that is shorter than it was; see shorter.go.
 package lostlogs
 
 import (
@@ -13,7 +15,10 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -41,6 +46,10 @@ type Marker struct {
 	Root   registry.Root
 	Dialer groupapi.Dialer
 	Logger *slog.Logger
+
+	Start    Start
+	HasTopic func(uuid.UUID) bool
+	Failures *lasting.Tracker
 }
 
 // Run marks groups until ctx ends. It asks this daemon's coordinator like any other, so the daemon must serve.
@@ -79,11 +88,25 @@ func (m *Marker) Await(ctx context.Context) {
 
 // A lostLog is a partition as the registry has it, with the offsets that were found in it.
 type lostLog struct {
-	entry     *logs.Entry
+	entry     *logs.Entry // nil if the log is only shorter
 	partition registry.Partition
 	topic     registry.Cond // holds while the topic is the same
-	topicID   string
-	offsets   map[string]int64 // by group; 0 stands for unknown
+	topicID   uuid.UUID
+	topicText string           // its id, as the topic's record spells it
+	end       int64            // of what is left of the log
+	offsets   map[string]int64 // the largest of each group; 0 stands for unknown
+	all       []int64          // of all groups in both stores
+}
+
+func newLostLog(topic registry.KV, rec registry.TopicRecord, p registry.Partition) *lostLog {
+	return &lostLog{partition: p, topic: registry.CreatedAt(topic.Key, topic.CreateRevision), topicID: rec.ID(), topicText: rec.TopicID, offsets: map[string]int64{}}
+}
+
+func (l *lostLog) id() keys.LogID { return keys.LogID{Topic: l.topicID, Number: l.partition.Number} }
+
+func (l *lostLog) add(group string, offset int64) {
+	l.offsets[group] = max(l.offsets[group], offset)
+	l.all = append(l.all, offset)
 }
 
 // losses has the lost logs of one attempt.
@@ -92,7 +115,7 @@ type losses map[groupapi.Partition]*lostLog
 // add notes an offset if its log is lost. An offset of 0 skips nothing.
 func (l losses) add(group string, p groupapi.Partition, offset int64) {
 	if log := l[p]; log != nil && offset > 0 {
-		log.offsets[group] = max(log.offsets[group], offset)
+		log.add(group, offset)
 	}
 }
 
@@ -117,8 +140,13 @@ func (m *Marker) mark(ctx context.Context, entries []*logs.Entry) error {
 	}
 	var marked []*logs.Entry
 	for _, p := range slices.SortedFunc(maps.Keys(lost), groupapi.ComparePartitions) {
-		if err := m.writeMarks(ctx, lost[p]); err != nil {
+		groups, err := m.writeMarks(ctx, lost[p])
+		if err != nil {
 			return fmt.Errorf("mark the groups of %s: %w", safetext.Partition(p.Topic, p.Number), err)
+		}
+		if groups > 0 {
+			m.Logger.Warn("groups have offsets in a log that is missing, and may skip new records; see muster status",
+				"topic", p.Topic, "partition", p.Number, "groups", groups)
 		}
 		marked = append(marked, lost[p].entry)
 	}
@@ -149,13 +177,9 @@ func (m *Marker) locate(ctx context.Context, entries []*logs.Entry) (_ losses, f
 		before := len(lost)
 		for _, p := range rec.List(topic) {
 			if e := byTopic[topic][p.Number]; e != nil && e.TopicID == rec.ID() {
-				lost[groupapi.Partition{Topic: topic, Number: p.Number}] = &lostLog{
-					entry:     e,
-					partition: p,
-					topic:     registry.CreatedAt(kv.Key, kv.CreateRevision),
-					topicID:   rec.TopicID,
-					offsets:   map[string]int64{},
-				}
+				log := newLostLog(*kv, rec, p)
+				log.entry = e
+				lost[groupapi.Partition{Topic: topic, Number: p.Number}] = log
 			}
 		}
 		if len(lost)-before < len(byTopic[topic]) {
@@ -172,8 +196,19 @@ func (m *Marker) get(ctx context.Context, key string) (*registry.KV, error) {
 	return kv, err
 }
 
-// searchRegistry reads each page at its own revision, so that a compaction cannot make it start again.
 func (m *Marker) searchRegistry(ctx context.Context, lost losses) error {
+	return m.eachOffsetKey(ctx, func(at registry.Location, kv registry.KV) {
+		p := groupapi.Partition{Topic: at.Topic, Number: at.Partition.Number}
+		if offset, err := registry.ParseOffset(kv); err != nil {
+			lost.addUnknown(at.Group, p)
+		} else {
+			lost.add(at.Group, p, offset)
+		}
+	})
+}
+
+// eachOffsetKey reads each page at its own revision, so that a compaction cannot make it start again.
+func (m *Marker) eachOffsetKey(ctx context.Context, visit func(registry.Location, registry.KV)) error {
 	for req := (registry.RangeRequest{Key: m.Root.Groups(), Prefix: true, Limit: keysPerCall}); ; {
 		limited, cancel := context.WithTimeout(ctx, callLimit)
 		res, err := m.Store.Range(limited, req)
@@ -183,15 +218,8 @@ func (m *Marker) searchRegistry(ctx context.Context, lost losses) error {
 		}
 		for _, kv := range res.KVs {
 			req.After = kv.Key
-			at := m.Root.Locate(kv.Key)
-			if at.Kind != registry.KindOffset || at.Problem != nil || registry.IsEmptyOffset(kv) {
-				continue
-			}
-			p := groupapi.Partition{Topic: at.Topic, Number: at.Partition.Number}
-			if offset, err := registry.ParseOffset(kv); err != nil {
-				lost.addUnknown(at.Group, p)
-			} else {
-				lost.add(at.Group, p, offset)
+			if at := m.Root.Locate(kv.Key); at.Kind == registry.KindOffset && at.Problem == nil && !registry.IsEmptyOffset(kv) {
+				visit(at, kv)
 			}
 		}
 		if !res.More {
@@ -200,22 +228,29 @@ func (m *Marker) searchRegistry(ctx context.Context, lost losses) error {
 	}
 }
 
+// connect returns a client of the coordinators. It is nil after an error, and if nothing was ever committed to them.
+func (m *Marker) connect(ctx context.Context) (*groupapi.Client, error) {
+	if kv, err := m.get(ctx, m.Root.Topic(private.OffsetsTopic)); err != nil || kv == nil { // a question would create the topic
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	brokers, _, err := registry.LiveBrokers(ctx, m.Store, m.Root)
+	if err != nil {
+		return nil, err
+	}
+	return kafkagroup.Connect(m.Dialer, brokers)
+}
+
 // searchCoordinators fails unless all coordinators answer.
 func (m *Marker) searchCoordinators(ctx context.Context, lost losses) error {
-	if kv, err := m.get(ctx, m.Root.Topic(private.OffsetsTopic)); err != nil || kv == nil { // a question would create the topic
-		return err
-	}
-	limited, cancel := context.WithTimeout(ctx, callLimit)
-	defer cancel()
-	brokers, _, err := registry.LiveBrokers(limited, m.Store, m.Root)
-	if err != nil {
-		return err
-	}
-	client, err := kafkagroup.Connect(m.Dialer, brokers)
-	if err != nil {
+	client, err := m.connect(ctx)
+	if client == nil {
 		return err
 	}
 	defer client.Close()
+	limited, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
 	groups, err := client.Groups(limited)
 	if err != nil {
 		return err
@@ -263,19 +298,43 @@ func searchGroups(ctx context.Context, client *groupapi.Client, groups []groupap
 	return nil
 }
 
-func (m *Marker) writeMarks(ctx context.Context, log *lostLog) error {
-	logger, now := m.Logger.With("topic", log.partition.Topic, "partition", log.partition.Number), strconv.FormatInt(time.Now().UnixMilli(), 10)
+// loss returns the loss of a log that has the given end at this start.
+func (m *Marker) loss(end int64) keys.Loss {
+	return keys.Loss{End: end, Revision: m.Start.Revision, Time: m.Start.Time.UnixMilli()}
+}
+
+func (m *Marker) readLosses(ctx context.Context, log keys.LogID) (keys.Losses, error) {
+	kv, err := m.get(ctx, keys.LossesKey(m.Root, log))
+	if kv == nil {
+		return keys.Losses{}, err
+	}
+	return keys.ParseLosses(*kv), nil
+}
+
+// writeMarks returns how many groups it has marked. It writes the loss last, because a later start
+// marks nobody for a loss that is known.
+func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ error) {
 	var puts []registry.Op
 	for _, group := range slices.Sorted(maps.Keys(log.offsets)) {
-		if registry.ValidateGroupName(group) != nil { // Kafka allows names that no key can have
-			logger.Warn("a group has an offset in a log that is missing, and its name cannot be marked; reset it", "group", fmt.Sprintf("%.256q", group))
-			continue
-		}
-		value, err := registry.Encode(keys.LostLog{Version: 1, TopicID: log.topicID, Offset: log.offsets[group], Time: now})
+		put, err := m.markOf(ctx, group, log)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		puts = append(puts, registry.Put(m.Root.Group(group).LostLog(log.partition), value, 0))
+		puts = append(puts, put...)
+	}
+	groups = len(puts)
+	if len(log.all) > 0 {
+		known, err := m.readLosses(ctx, log.id())
+		if err != nil {
+			return 0, err
+		}
+		loss := m.loss(log.end)
+		loss.Offsets = log.all
+		value, err := registry.Encode(known.With(loss))
+		if err != nil {
+			return 0, err
+		}
+		puts = append(puts, registry.Put(keys.LossesKey(m.Root, log.id()), value, 0))
 	}
 	for rest := puts; len(rest) > 0; {
 		n := fitting(rest)
@@ -283,17 +342,39 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) error {
 		res, err := m.Store.Txn(limited, registry.Txn{If: []registry.Cond{log.topic}, Then: rest[:n]})
 		cancel()
 		if err != nil {
-			return err
+			return 0, err
 		}
 		if !res.Succeeded {
-			return errTopicChanged
+			return 0, errTopicChanged
 		}
 		rest = rest[n:]
 	}
-	if len(puts) > 0 {
-		logger.Warn("groups have offsets in a log that is missing, and may skip new records; see muster status", "groups", len(puts))
+	return groups, nil
+}
+
+// markOf returns the write of a group's mark, if it can have one. An earlier mark's end stays if it is smaller,
+// because the group has not read the records from there either.
+func (m *Marker) markOf(ctx context.Context, group string, log *lostLog) ([]registry.Op, error) {
+	if registry.ValidateGroupName(group) != nil { // Kafka allows names that no key can have
+		m.Logger.Warn("a group has an offset in a log that is lost, and its name cannot be marked; reset it",
+			"topic", log.partition.Topic, "partition", log.partition.Number, "group", fmt.Sprintf("%.256q", group))
+		return nil, nil
 	}
-	return nil
+	key := m.Root.Group(group).LostLog(log.partition)
+	mark := keys.LostLog{Version: 1, TopicID: log.topicText, Offset: log.offsets[group], End: log.end, Time: strconv.FormatInt(time.Now().UnixMilli(), 10)}
+	if log.end > 0 {
+		kv, err := m.get(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if kv != nil {
+			if earlier, _ := keys.ParseLostLog(*kv); earlier.IsOf(mark.TopicID) {
+				mark.End = min(mark.End, earlier.End)
+			}
+		}
+	}
+	value, err := registry.Encode(mark)
+	return []registry.Op{registry.Put(key, value, 0)}, err
 }
 
 // fitting returns how many of the first puts fit into a transaction. A group's name may be very long.

@@ -3,7 +3,7 @@
 // the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
 //
 // Only a Committer, OpenViewWithSessions, the Read functions, ListForeign, DeleteForeign,
-// ClearLostLogs and DeleteLostLogs do I/O.
+// ClearLostLogs, ClearLostLogsAt and DeleteLostLogs do I/O.
 package keys
 
 import (
@@ -113,7 +113,7 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 	case at.Kind == registry.KindSuperseded:
 		g.Superseded = append(g.Superseded, parseKey(at, kv, registry.ParseSuperseded, &err))
 	case at.Kind == registry.KindLostLog:
-		g.LostLogs = append(g.LostLogs, parseKey(at, kv, parseLostLog, &err))
+		g.LostLogs = append(g.LostLogs, parseKey(at, kv, ParseLostLog, &err))
 	case at.Kind == registry.KindMigration:
 		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
 	case at.Kind == registry.KindLastReset:

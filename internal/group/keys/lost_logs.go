@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
@@ -13,7 +14,8 @@ import (
 
 // New records reuse the offsets of a lost log. Once the new log has grown past a group's offset,
 // nothing else shows that the group skips them. So the daemon marks the group before it begins the
-// new log, and only a decision about the offset clears the mark.
+// new log, and only a decision about the offset clears the mark. A log that is only shorter
+// than it was marks the groups that have read beyond its end.
 
 // LostLog is the value of a mark.
 type LostLog struct {
@@ -21,11 +23,15 @@ type LostLog struct {
 	TopicID string `json:"topic_id"`
 	// Offset is the group's largest offset at the time, or 0 if that is unknown. An operator needs it
 	// if the disk returns after the group has committed another.
-	Offset int64  `json:"offset,string,omitempty"`
-	Time   string `json:"timestamp"`
+	Offset int64 `json:"offset,string,omitempty"`
+	// End is where the log ended when the loss was found, and so where the group must go on. Releases
+	// before 0.8 advise the log's start instead, which skips nothing either.
+	End  int64  `json:"end,string,omitempty"`
+	Time string `json:"timestamp"`
 }
 
-func parseLostLog(kv registry.KV) (rec LostLog, err error) {
+// ParseLostLog parses a mark. An unreadable one counts as that of a log which is lost as a whole.
+func ParseLostLog(kv registry.KV) (rec LostLog, err error) {
 	if err := json.Unmarshal(kv.Value, &rec); err != nil {
 		return LostLog{}, fmt.Errorf("key %s: %w: %w", kv.Key, registry.ErrRecord, err)
 	}
@@ -37,9 +43,7 @@ func parseLostLog(kv registry.KV) (rec LostLog, err error) {
 func (g *Group) LostPartitions(topics *Topics) (lost map[string][]int32) {
 	for _, k := range g.LostLogs {
 		p := k.Partition
-		_, hasLog := topics.Logs[p.Topic][p.Number]
-		ofFormerTopic := k.Record.TopicID != "" && k.Record.TopicID != topics.ID(p.Topic)
-		if !hasLog || ofFormerTopic {
+		if !counts(k, topics) {
 			continue
 		}
 		if lost == nil {
@@ -52,24 +56,84 @@ func (g *Group) LostPartitions(topics *Topics) (lost map[string][]int32) {
 	return lost
 }
 
-// LostLogsText describes a result of LostPartitions.
-func LostLogsText(lost map[string][]int32) string {
-	var names []string
-	for _, topic := range slices.Sorted(maps.Keys(lost)) {
-		for _, number := range lost[topic] {
-			names = append(names, safetext.Partition(topic, number))
+func counts(k Key[LostLog], topics *Topics) bool {
+	_, hasLog := topics.Logs[k.Partition.Topic][k.Partition.Number]
+	return hasLog && k.Record.IsOf(topics.ID(k.Partition.Topic))
+}
+
+// IsOf reports whether the mark is of the topic with that id, and not of a former one.
+func (l LostLog) IsOf(topicID string) bool { return l.TopicID == "" || l.TopicID == topicID }
+
+// ShorterLogs returns the ends of those of LostPartitions whose logs have kept some records, or nil.
+func (g *Group) ShorterLogs(topics *Topics) (ends map[string]map[int32]int64) {
+	for _, k := range g.LostLogs {
+		if p := k.Partition; counts(k, topics) && k.Record.End > 0 {
+			if ends == nil {
+				ends = map[string]map[int32]int64{}
+			}
+			if ends[p.Topic] == nil {
+				ends[p.Topic] = map[int32]int64{}
+			}
+			ends[p.Topic][p.Number] = k.Record.End
 		}
 	}
-	return "the log of " + safetext.List(names, 5) + " was lost, and the group's offset has not been reset since"
+	return ends
+}
+
+// LostLogsText describes the results of LostPartitions and ShorterLogs.
+func LostLogsText(lost map[string][]int32, ends map[string]map[int32]int64) string {
+	var missing, shorter, clauses []string
+	for _, topic := range slices.Sorted(maps.Keys(lost)) {
+		for _, number := range lost[topic] {
+			if name, end := safetext.Partition(topic, number), ends[topic][number]; end > 0 {
+				shorter = append(shorter, fmt.Sprintf("%s from offset %d", name, end))
+			} else {
+				missing = append(missing, name)
+			}
+		}
+	}
+	if len(missing) > 0 {
+		clauses = append(clauses, "the log of "+safetext.List(missing, 5)+" was lost")
+	}
+	if len(shorter) > 0 {
+		clauses = append(clauses, "the records of "+safetext.List(shorter, 5)+" were lost")
+	}
+	return strings.Join(clauses, ", ") + ", and the group's offset has not been reset since"
+}
+
+// ResetFlag returns the flag of muster offsets reset that moves a group to the End of a mark.
+func ResetFlag(end int64) string {
+	if end == 0 {
+		return "--to-earliest"
+	}
+	return fmt.Sprint("--to-offset ", end)
 }
 
 // ClearLostLogs deletes a group's marks of the chosen partitions. It writes nothing if there are none.
 func ClearLostLogs(ctx context.Context, st registry.Store, root registry.Root, group string, chosen func(registry.Partition) bool) error {
+	marks, err := readLostLogs(ctx, st, root, group)
+	if err != nil {
+		return err
+	}
+	return DeleteLostLogs(ctx, st, marks, chosen)
+}
+
+// ClearLostLogsAt is ClearLostLogs for the partitions in which the group goes on at the given offset, if it skips nothing there.
+func ClearLostLogsAt(ctx context.Context, st registry.Store, root registry.Root, group string, offsets map[registry.Partition]int64) error {
+	marks, err := readLostLogs(ctx, st, root, group)
+	if err != nil {
+		return err
+	}
+	marks = slices.DeleteFunc(marks, func(k Key[LostLog]) bool { return offsets[k.Partition] > k.Record.End })
+	return DeleteLostLogs(ctx, st, marks, func(p registry.Partition) bool { _, moved := offsets[p]; return moved })
+}
+
+func readLostLogs(ctx context.Context, st registry.Store, root registry.Root, group string) ([]Key[LostLog], error) {
 	kvs, _, err := registry.List(ctx, st, root.Group(group).LostLogs(), 0)
 	if err != nil {
-		return fmt.Errorf("look for marks of lost logs: %w", err)
+		return nil, fmt.Errorf("look for marks of lost logs: %w", err)
 	}
-	return DeleteLostLogs(ctx, st, Parse(root, group, kvs).LostLogs, chosen)
+	return Parse(root, group, kvs).LostLogs, nil
 }
 
 // DeleteLostLogs is like ClearLostLogs for marks that have been read. It spares those that a later

@@ -74,7 +74,7 @@ func (c Commands) On(words, argument string) string {
 func (c Commands) For(r groups.Report) string {
 	switch {
 	case len(r.Overtaken) > 0 && r.Group != nil:
-		return c.ResetToEarliest(*r.Group, r.Overtaken)
+		return c.ResetAfterLoss(*r.Group, r.Overtaken, r.ShorterLogs)
 	case r.Record != nil:
 		return c.ShareRecord(*r.Record)
 	case r.Stall != nil && !CulpritUnknown(r.Trouble):

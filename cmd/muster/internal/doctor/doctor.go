@@ -51,7 +51,7 @@ func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []ins
 		if f := &report.Findings[i]; f.Record != nil {
 			f.Command = profile.Commands(c).ShareRecord(*f.Record)
 		} else if f.LostLogs != nil {
-			f.Command = profile.Commands(c).ResetToEarliest(*f.Group, f.LostLogs)
+			f.Command = profile.Commands(c).ResetAfterLoss(*f.Group, f.LostLogs, f.ShorterLogs)
 		}
 	}
 	if err == nil && c.Bool("fix") {

@@ -89,7 +89,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		}
 	}
 	for _, r := range f.Reports() {
-		if command := commands.ResetToEarliest(f.Group, r.Overtaken); len(r.Overtaken) > 0 && command != "" {
+		if command := commands.ResetAfterLoss(f.Group, r.Overtaken, r.ShorterLogs); len(r.Overtaken) > 0 && command != "" {
 			output.Say(w, "to read the remaining records: %s", command)
 		}
 	}
