@@ -184,14 +184,19 @@ func (d selfCheck) Report() checkup.Report {
 	if err := d.alarms.Err(); err != nil {
 		r.Alarm = err.Error()
 	}
+	var failing []string
 	if d.kafka != nil {
 		if c := d.checkKafka(); !c.OK {
 			r.Kafka = c.Reason
 		} else {
 			r.Delays = d.kafkaDelays()
-			r.Failing = firstCauses(d.kafka.Failures())
+			failing = d.kafka.Failures()
 		}
 	}
+	for _, f := range d.logFailures.Lasting(time.Now()) {
+		failing = append(failing, f.String())
+	}
+	r.Failing = firstCauses(failing)
 	if c := d.checkDisk(); c.Reason == "" {
 		r.Logs = d.logs.Failures()
 	} else if c.OK {

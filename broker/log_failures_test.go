@@ -3,7 +3,6 @@ package broker
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
 	"runtime/debug"
@@ -94,7 +93,7 @@ func TestWorkOnALogThatKeepsFailingIsReported(t *testing.T) {
 				}
 				faulty.Store(true)
 				d, _ = start()
-				failing := func() string { return fmt.Sprint(d.logFailures.Lasting(time.Now())) }
+				failing := func() string { return selfCheck{d}.Report().Failing }
 
 				time.Sleep(6 * time.Minute) // retention is checked every five
 				for range 30 {
@@ -105,13 +104,13 @@ func TestWorkOnALogThatKeepsFailingIsReported(t *testing.T) {
 				}
 				faulty.Store(false)
 				time.Sleep(11 * time.Minute) // the longest pause is ten
-				var said string // only of partitions, because the check of the offsets waits for a coordinator's load too
+				var said string              // only of partitions, because the check of the offsets waits for a coordinator's load too
 				for line := range strings.Lines(log.String()) {
 					if strings.Contains(line, " partition=") {
 						said += line
 					}
 				}
-				if got := failing(); strings.Contains(got, "failing") || strings.Count(said, "work keeps failing") != 1 || strings.Count(said, "succeeds again") != 1 {
+				if got := failing(); got != "" || strings.Count(said, "work keeps failing") != 1 || strings.Count(said, "succeeds again") != 1 {
 					t.Errorf("the daemon reports %q; its log:\n%s", got, said)
 				}
 			})

@@ -131,7 +131,7 @@ var ofCluster = []Row{
 		Kind:     "work_failing",
 		Code:     "work-failing",
 		Severity: Error,
-		Means:    "with --kafka, a daemon has had no success with the named partition, topic or group for 30 s, or Kafka lacks a version of a request that the daemon needs",
+		Means:    "a daemon has had no success with the named partition, topic or group for 30 s, or Kafka lacks a version of a request that the daemon needs",
 		Do:       "remove the named cause; the daemon keeps trying, and the problem ends with a success, or 2 minutes after the last attempt",
 		See:      "brokers describe BROKER",
 	},
