@@ -324,7 +324,7 @@ func TestCopiedDataDirectory(t *testing.T) {
 	other := cfg
 	other.DataDir = filepath.Join(t.TempDir(), "copy")
 	must(t, os.CopyFS(other.DataDir, os.DirFS(cfg.DataDir)))
-	if got := startError(t, other); !strings.Contains(got, "is taken by "+d.Address()) {
+	if got := startError(t, other); !strings.Contains(got, "is taken by "+d.Address()) || !strings.Contains(got, "if that daemon has ended, wait") {
 		t.Error(got)
 	}
 	if after := keys(t, st, "/brokers/ids/7")["/brokers/ids/7"]; after.ModRevision != before.ModRevision {

@@ -31,13 +31,13 @@ func (c *Client) CheckUnused(ctx context.Context, group string) error {
 		return fmt.Errorf(`group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run "muster offsets release %s" on that cluster`,
 			group, ErrInUse, g.HeldBy, safetext.ShellWord(group))
 	case g.Members > 0:
-		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
+		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s; %s", group, ErrInUse, g.Members, g.State, client.StopAdvice)
 	case g.State != StateEmpty && g.State != StateDead:
 		return fmt.Errorf("group %s: %w: its state is %s", group, ErrInUse, g.State)
 	}
 	switch h, err := c.AwaitHold(ctx, group); {
 	case h.Taken():
-		return fmt.Errorf("group %s: %w in Kafka: %s; stop them first", group, ErrInUse, h.Clients())
+		return fmt.Errorf("group %s: %w in Kafka: %s; %s", group, ErrInUse, h.Clients(), client.StopAdvice)
 	case err != nil && !errors.Is(err, ErrNoKafka):
 		return fmt.Errorf("group %s: %w", group, err)
 	}

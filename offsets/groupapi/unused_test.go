@@ -34,7 +34,7 @@ func TestCheckUnusedAtKafka(t *testing.T) {
 		member []kgo.Opt
 		want   string
 	}{
-		"classic":       {nil, "its coordinator has 1"},
+		"classic":       {nil, "its coordinator has 1, state Stable; stop them first, or wait"},
 		"consumer":      {[]kgo.Opt{kgo.ServerSideBalancer()}, "its coordinator has 1"},
 		"similar-names": {[]kgo.Opt{kgo.InstanceID("muster-c1"), kgo.ClientID("muster-app")}, "its coordinator has 1"},
 		"held":          {[]kgo.Opt{kgo.InstanceID("muster-c1"), kgo.ClientID("muster-2")}, held + "held"},

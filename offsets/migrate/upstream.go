@@ -7,6 +7,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -49,7 +50,7 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 	case hidden != "" && (!toTopic || f.Phase() != registry.StorageTopic):
 		refuse("%s", hidden)
 	case f.hold.Taken() && len(f.writes(step.To, force)) > 0 && f.users().Allows(step.op()):
-		refuse("the group has clients at Kafka, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
+		refuse("the group has clients at Kafka, so its offsets cannot be changed: %s; %s", f.hold.Clients(), client.StopAdvice)
 	}
 	return list
 }

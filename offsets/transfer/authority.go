@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -30,7 +31,7 @@ func permit(f authority.Facts, op authority.Op, ignored ...authority.Cause) ([]r
 	err := fmt.Errorf("%w: %w", ErrRefused, objection)
 	switch objection.Cause {
 	case authority.ByProtocol:
-		err = fmt.Errorf("%w; stop them first", registry.ErrGroupProtocol)
+		err = fmt.Errorf("%w; %s", registry.ErrGroupProtocol, client.StopAdvice)
 	case authority.ByMembers:
 		err = fmt.Errorf("%w, who would overwrite it: %s in group %s; stop them first", ErrLive, safetext.List(f.Members, 3), f.Group)
 	case authority.ByReaders:

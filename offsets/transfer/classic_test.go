@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/muster-io/muster/offsets/transfer"
@@ -46,7 +47,7 @@ func TestClassicMemberJoinsDuringAChange(t *testing.T) {
 			w.commit("g", partition(1, 0), "10")
 			w.logs = logs{"orders/0": {0, 100}, "orders/1": {}, "orders/2": {}}
 			w.Registry = &joinBefore{w.st, w, c.txn, key}
-			if err := c.change(w); !errors.Is(err, registry.ErrGroupProtocol) || w.orders("g") != "10 none none" {
+			if err := c.change(w); !errors.Is(err, registry.ErrGroupProtocol) || !strings.Contains(err.Error(), "or wait") || w.orders("g") != "10 none none" {
 				t.Errorf("%s, %s: offsets %s, error %v", name, key, w.orders("g"), err)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -30,7 +31,7 @@ func (s Stores) loadShare(ctx context.Context, brokers *groupapi.Client, group s
 	case !c.Share && (c.State != groupapi.StateDead || !other.empty()):
 		return nil, fmt.Errorf("%w: group %s exists, and is not a share group", ErrRefused, group)
 	case len(c.Members) > 0:
-		return nil, fmt.Errorf("cannot change the offsets of share group %s: %w; stop them first", group, groupapi.ErrInUse)
+		return nil, fmt.Errorf("cannot change the offsets of share group %s: %w; %s", group, groupapi.ErrInUse, client.StopAdvice)
 	}
 	g := s.newGroupOffsets(group)
 	g.topics, g.bad, g.share = other.topics, other.bad, true

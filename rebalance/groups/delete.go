@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -142,7 +143,7 @@ func (e kafkaInUse) Error() string {
 	for _, m := range e.members {
 		names = append(names, m.ID+" on "+m.Host)
 	}
-	return "group has members: " + safetext.Escape(kafkagroup.Names(names)) + "; stop them first"
+	return "group has members: " + safetext.Escape(kafkagroup.Names(names)) + "; " + client.StopAdvice
 }
 
 func (kafkaInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }

@@ -282,7 +282,8 @@ func (r *Registration) heldError(held *registry.HeldError) error {
 	if _, rec, err := r.opts.Root.ParseBroker(held.KV); err == nil {
 		where = rec.Address()
 	}
-	return fmt.Errorf("broker id %d is taken by %s, whose lease has %.0f s left: choose another --broker-id, or stop that daemon",
+	return fmt.Errorf("broker id %d is taken by %s, whose lease has %.0f s left: if that daemon has ended, wait so long and start again; "+
+		"otherwise choose another --broker-id, or stop that daemon",
 		r.opts.BrokerID, where, held.Left.Seconds())
 }
 

@@ -21,6 +21,10 @@ import "time"
 // versions use topic IDs, which cannot be resolved once a topic is deleted.
 const Version = 9
 
+// StopAdvice ends the refusal of a change for which a group must have no Kafka clients. An operator
+// who has just killed them has nothing left to stop.
+const StopAdvice = "stop them first, or wait if they have stopped: a client that has not left stays a member until its session times out, usually after 45 s"
+
 const (
 	// RetryLimit bounds the wait for a broker that is down or silent.
 	RetryLimit = 15 * time.Second
