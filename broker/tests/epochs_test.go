@@ -87,6 +87,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		readUntil(t, readers[topic], "b")
 		commitOffset(t, d, topic, topic, 2)
 	}
+	put(t, openStore(t, d), formerTopicNote, "1")
 	must(t, d.Close())
 	for topic, c := range cases {
 		dir := filepath.Join(cfg.DataDir, "logs", topic+"-0")
@@ -120,7 +121,8 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		}
 		awaitEpoch(t, st, topic, c.epoch)
 	}
-	wantMarked(t, st, "emptied", "removed")
+	awaitCheck(t, st)
+	wantMarked(t, st, "emptied", "power-lost", "removed", "shortened", "torn")
 }
 
 func TestFailedSyncBeginsALeaderEpoch(t *testing.T) {

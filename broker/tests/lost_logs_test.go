@@ -544,7 +544,7 @@ func adviceIs(t *testing.T, st registry.Store, want ...string) {
 }
 
 // awaitCheck waits until a daemon has compared the offsets with its logs. Its last step deletes
-// the note of a former topic, which noteFormerTopic writes before the start.
+// the note of a former topic, which the test must have written before the start.
 func awaitCheck(t *testing.T, st registry.Store) {
 	t.Helper()
 	wait.Until(t, "the offsets are checked", func() bool { return len(keys(t, st, formerTopicNote)) == 0 })
