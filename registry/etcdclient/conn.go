@@ -22,10 +22,8 @@ type conn struct {
 	distance    distance
 	reached     context.Context // ends when the member's host has first taken the connection
 	reach       context.CancelFunc
-	secrets     *tls.Config     // nil without TLS files
-	identified  context.Context // ends when checkMember has passed
-	identify    context.CancelFunc
-	member      atomic.Uint64 // the id that checkMember has seen
+	secrets     *tls.Config   // nil without TLS files
+	isMember    atomic.Bool   // checkMember has passed
 	greeted     atomic.Int64  // the revision that checkMember has seen
 	raftTerm    atomic.Uint64 // in the answer to the latest question
 	renewals    pendingRenewals

@@ -276,7 +276,12 @@ func (m *conns) run(f *failover) {
 		in.late, in.reached, in.greeted, in.renewed = e.late, e.reached, e.greeted, e.renewed
 		now := time.Since(m.began)
 		m.inform(now, f)
+		cluster := f.cluster
 		act := f.step(now, in)
+		if f.cluster != cluster {
+			m.log.Warn("etcd has another cluster id than before; unless it was rebuilt, its address also leads to another etcd",
+				"endpoint", f.current, "before", strconv.FormatUint(cluster, 16), "now", strconv.FormatUint(f.cluster, 16))
+		}
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
 			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "etcd_member", strconv.FormatUint(f.member, 16), "reason", m.doubt())
@@ -359,7 +364,7 @@ func (m *conns) dialTarget(target string) (*conn, error) {
 		return m.dial(ctx, endpoint, nil)
 	}
 	current, _, _ := m.now()
-	return m.dial(ctx, endpoint, current.login.fork())
+	return m.dial(ctx, endpoint, current.login) // all members accept its token
 }
 
 // noteFinding takes what an examination of a target has found.
@@ -393,11 +398,13 @@ func (m *conns) ask(target string, c *conn, identify bool) {
 	if m.renews.Load() && m.watches.Load() == 0 {
 		first = examineMemberAfter
 	}
+	var greeted func(uint64)
 	if current, _, _ := m.now(); c != current {
 		defer context.AfterFunc(c.reached, func() { m.tell(connEvent{reached: target}) })()
-		defer context.AfterFunc(c.identified, func() { m.tell(connEvent{greeted: greeting{target, c.member.Load()}}) })()
+		// A spare is greeted each time, because its member may have begun a defragmentation since.
+		greeted = func(member uint64) { m.tell(connEvent{greeted: greeting{target, member}}) }
 	}
-	a, err := c.askAndExamine(ctx, first, func(found error) { m.noteFinding(target, c, found) })
+	a, err := c.askAndExamine(ctx, first, func(found error) { m.noteFinding(target, c, found) }, greeted)
 	if err != nil {
 		a = failedAnswer(target, err)
 	} else {

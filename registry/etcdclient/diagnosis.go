@@ -66,7 +66,8 @@ func greetedLate(err error) bool {
 }
 
 // askAndExamine is ask. If the answer takes longer than first, it passes the results of examine to found.
-func (c *conn) askAndExamine(ctx context.Context, first time.Duration, found func(error)) (*answer, error) {
+// Unless greeted is nil, it first greets the member, and passes its id on.
+func (c *conn) askAndExamine(ctx context.Context, first time.Duration, found func(error), greeted func(member uint64)) (*answer, error) {
 	var examining sync.WaitGroup
 	defer examining.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -88,6 +89,13 @@ func (c *conn) askAndExamine(ctx context.Context, first time.Duration, found fun
 			}
 		}
 	})
+	if greeted != nil {
+		member, err := c.greet(ctx)
+		if err != nil {
+			return nil, err
+		}
+		greeted(member)
+	}
 	return c.ask(ctx)
 }
 

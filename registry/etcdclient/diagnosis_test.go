@@ -89,3 +89,12 @@ func TestPortThatSaysNothingIsSlow(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestBalancerWithoutAMemberIsNamed(t *testing.T) {
+	t.Parallel()
+	way := relay.Start(t, relay.Options{To: deadEndpoint()})
+	wait.Until(t, "Open names the balancer", func() bool {
+		_, err := Open(t.Context(), Options{Endpoints: []string{way.Endpoint}, DialTimeout: time.Second})
+		return errors.Is(err, registry.ErrUnreachable) && strings.Contains(err.Error(), "load balancer")
+	})
+}

@@ -192,10 +192,14 @@ func (f *failover) lateAfter() time.Duration { return f.allowedSilence() / 2 }
 // doubtAfter is the age of a question that puts the member in use in doubt. The question of a quiet
 // Store follows a late renewal, which has already used some of the session's time.
 func (f *failover) doubtAfter() time.Duration {
+	longest := longestSilence
 	if f.quiet {
-		return min(f.allowedSilence(), askEvery+longestSilence-f.lateAfter())
+		longest = askEvery + longestSilence - f.lateAfter()
 	}
-	return f.allowedSilence()
+	if f.shared {
+		longest -= redialTime
+	}
+	return min(f.allowedSilence(), longest)
 }
 
 // doubtAt returns when an unanswered question puts the member in use in doubt.
@@ -310,6 +314,9 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		inUse := target == f.current || target == act.use
 		if inUse && f.term != in.answer.term && in.answer.err == "" {
 			f.term, act.elected = in.answer.term, true
+			if f.quiet { // this answer has not waited for a late renewal, which is now sent again
+				f.next[f.current] = min(f.next[f.current], now+prompt)
+			}
 		}
 		if _, redial := addressOf(target); redial && !inUse && !slices.Contains(f.redials.open, target) {
 			act.drop = target
@@ -407,7 +414,7 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		f.noteFailure(now, took, a)
 		return ""
 	}
-	if a.term == f.term { // an election says nothing of the pace
+	if a.term == f.term && !redial { // an election says nothing of the pace, and neither does a balancer's detour
 		f.notePace(now, took)
 	}
 	if a.endpoint == f.current && f.stale {
@@ -424,6 +431,11 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	// An answer that was held up, or that follows a failure or the silence of a third member, may only mark
 	// the end of a stall of the whole cluster. The current one then has until a second answer.
 	afterStall := took > prompt || f.fails[a.endpoint] != "" || len(f.passed) > 0 || len(f.asked) > 1
+	if redial {
+		// Other questions are always pending beside a redial. One that has led to the doubted member
+		// waits instead, because that member may answer questions and no renewals.
+		afterStall = took > prompt || a.member == f.member
+	}
 	if !f.failed && !f.passed[a.endpoint] && afterStall {
 		f.passed[a.endpoint] = true
 		delete(f.fails, a.endpoint)

@@ -18,8 +18,13 @@ const (
 	// quickRedials fit into the time that a session of 6 s has left when a doubt begins. If a third of the
 	// connections lead to the lost member, all of them do so once in 6,561 doubts.
 	quickRedials = 8
-	// A Store without a session has no deadline to meet.
-	quickRedialsWithoutSession = 1
+	// fewQuickRedials applies to a Store that has no session to save, or that reaches an advertised address.
+	fewQuickRedials = 1
+	// redialPause precedes the first redial, which a spare or an advertised address may make needless, and
+	// follows one that was in vain. One without a greeting gets greetingPause, which doubles after four.
+	redialPause, greetingPause = 50 * time.Millisecond, 100 * time.Millisecond
+	// redialTime is how much earlier a patient Store begins a doubt that may need them.
+	redialTime = 500 * time.Millisecond
 	// After the quick redials, the pause doubles up to maxRedialPause.
 	maxRedialPause = 10 * time.Second
 	// usualVoters is assumed if etcd does not name its members.
@@ -78,18 +83,17 @@ func (f *failover) nextRedial() (at time.Duration, needed bool) {
 		return 0, false
 	}
 	quick := quickRedials
-	if f.sessionless {
-		quick = quickRedialsWithoutSession
-	}
-	if r.tried >= quick {
-		return r.last + min(silence<<min(r.tried-quick, 10), maxRedialPause), true
+	if f.sessionless || len(f.reached) > 0 {
+		quick = fewQuickRedials
 	}
 	latest := f.redialName()
-	if r.tried > 0 && slices.Contains(r.open, latest) && r.greeted[latest] == 0 {
-		return r.last + f.lateAfter(), true // its member is slow, or stands still
+	switch {
+	case r.tried >= quick:
+		return r.last + min(silence<<min(r.tried-quick, 10), maxRedialPause), true
+	case r.tried > 0 && slices.Contains(r.open, latest) && r.greeted[latest] == 0: // its member is slow, or stands still
+		return r.last + greetingPause<<(r.tried/4), true
 	}
-	// The first pause lets the advertised addresses and the spares make a redial needless.
-	return r.last + f.lateAfter()/4, true
+	return r.last + redialPause, true
 }
 
 // redialName returns the name of the latest redial.

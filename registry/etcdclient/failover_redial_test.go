@@ -230,3 +230,39 @@ func TestStoreWithoutASessionLeavesAMemberThatCannotServe(t *testing.T) {
 		}
 	}
 }
+
+// Slow answers, as in an earlier election, make a Store more patient. The watchdog of muster run leaves
+// it 3.1 s.
+func TestRedialsAreInTimeAfterSlowAnswers(t *testing.T) {
+	for state, picks := range map[simState][]uint64{unable: {1, 1, 1, 1, 1, 1, 1, 2}, silent: {1, 1, 1, 1, 1, 3}} {
+		b := newBalanced(3, inOrder(picks...))
+		b.run(t, failoverInput{renewed: 3 * time.Second}, time.Second)
+		b.states[1] = state
+		b.run(t, failoverInput{late: true}, 3100*time.Millisecond-b.f.lateAfter())
+		if b.behind[balancer] == 1 {
+			t.Errorf("state %d: still uses the lost member after %d redials", state, b.dials)
+		}
+	}
+}
+
+// A member that serves no renewals answers a question on a connection that has none.
+func TestRedialsPreferAnotherMemberToTheDoubtedOne(t *testing.T) {
+	b := newBalanced(3, inOrder(1, 2))
+	b.run(t, failoverInput{}, time.Second)
+	b.states[1] = silent
+	b.run(t, failoverInput{late: true}, silence-time.Millisecond)
+	b.states[1] = serving
+	if b.run(t, failoverInput{}, time.Second); b.behind[balancer] != 2 {
+		t.Errorf("uses member %d", b.behind[balancer])
+	}
+}
+
+// The member's own host has taken the connection, so it is only slow to greet.
+func TestRedialsAreFewWhileAnAdvertisedAddressIsReached(t *testing.T) {
+	b := newBalanced(3, inOrder(1))
+	b.states[1] = silent
+	b.run(t, failoverInput{late: true}, askEvery+silence+hop)
+	if b.run(t, failoverInput{reached: "http://inner-2"}, 2*time.Second); b.dials > 2 {
+		t.Errorf("%d redials", b.dials)
+	}
+}

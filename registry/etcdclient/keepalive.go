@@ -24,7 +24,7 @@ func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.Ke
 	bound, cancel := bind(ctx, c.ctx)
 	context.AfterFunc(bound, cancel) // ends with the stream's own context, or with the connection
 	k := &keepAliver{conns: s.conns, conn: c, bound: bound, ctx: ctx, cancel: cancel, id: int64(id)}
-	defer k.expectAnswer()() // a login may hang
+	defer k.expectAnswer()(false) // a login may hang
 	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
 	var err error
 	if k.stream, err = c.leases.LeaseKeepAlive(clientv3.WithRequireLeader(bound), grpc.WaitForReady(true)); err != nil {
@@ -98,9 +98,9 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 	// A follower waits 7 s for a renewal that it has passed to a frozen leader, even if there is a new
 	// leader by then. The end of the stream makes the session renew again.
 	stop := context.AfterFunc(k.conns.untilElection(), k.cancel)
-	began, answered := time.Now(), k.expectAnswer()
+	began, end := time.Now(), k.expectAnswer()
 	res, err := k.recvConfirmed()
-	answered()
+	end(err == nil)
 	stop()
 	if err != nil {
 		return 0, k.fail(err)
@@ -112,15 +112,15 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 }
 
 // expectAnswer has the member questioned if it is late, and doubted if it stays so.
-func (k *keepAliver) expectAnswer() (answered func()) {
+func (k *keepAliver) expectAnswer() (end func(answered bool)) {
 	stop := k.conns.expectAnswer(renewalLateness)
 	if renewals.MayBeExpired(k.ctx) {
-		return func() { stop() }
+		return func(bool) { stop() }
 	}
-	k.conn.renewals.begin()
-	return func() {
+	endPending := k.conn.renewals.begin()
+	return func(answered bool) {
 		stop()
-		k.conn.renewals.end()
+		endPending(answered)
 	}
 }
 
@@ -134,27 +134,32 @@ func (k *keepAliver) fail(err error) error {
 	return convert(err)
 }
 
-// pendingRenewals lets a question wait for the renewals on its connection. The end of any one is enough,
-// since it shows that the member serves renewals, or leads to another question.
+// pendingRenewals lets a question wait for the renewals on its connection. An answer to any one is enough,
+// since it shows that the member serves renewals.
 type pendingRenewals struct {
 	mu    sync.Mutex
-	ended chan struct{} // nil unless a renewal has begun since the last one ended
+	count int           // of those that have begun since the last answer
+	ended chan struct{} // nil if count is 0
 }
 
-func (p *pendingRenewals) begin() {
+func (p *pendingRenewals) begin() (end func(answered bool)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ended == nil {
 		p.ended = make(chan struct{})
 	}
-}
-
-func (p *pendingRenewals) end() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.ended != nil {
-		close(p.ended)
-		p.ended = nil
+	p.count++
+	own := p.ended
+	return func(answered bool) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if own == p.ended {
+			p.count--
+		}
+		if over := answered || p.count == 0; over && p.ended != nil {
+			close(p.ended)
+			p.ended, p.count = nil, 0
+		}
 	}
 }
 

@@ -61,3 +61,26 @@ func TestOnlyAnOrdinaryViewKeepsTheStoreAsking(t *testing.T) {
 	ordinary.Close()
 	wait.Until(t, "the Store is quiet", func() bool { return st.conns.watches.Load() == 0 })
 }
+
+// A session replaces the stream of an overdue renewal. To open the new one is no answer.
+func TestQuestionWaitsUntilARenewalIsAnsweredOrNoneIsLeft(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	var p pendingRenewals
+	waits := func() bool { return p.await(ended) != nil }
+	first, opening := p.begin(), p.begin()
+	if opening(false); !waits() {
+		t.Error("a stream that has opened ends the wait")
+	}
+	second := p.begin()
+	if second(true); waits() {
+		t.Error("an answer does not end the wait")
+	}
+	third := p.begin()
+	if first(false); !waits() {
+		t.Error("a renewal from before the answer ends the wait for a later one")
+	}
+	if third(false); waits() {
+		t.Error("it waits although no renewal is left")
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -20,7 +21,11 @@ import (
 // maxLogins is how many new tokens in a row etcd may refuse to one call.
 const maxLogins = 10
 
-// login holds the token that all calls and streams to one member share. etcd's client would
+// loginPatience is how long a connection waits for the login of another one, whose member may be lost. It
+// doubles with each further attempt, because each slows the others.
+const loginPatience = 1500 * time.Millisecond
+
+// login holds the token that all calls and streams to one address share. etcd's client would
 // log in for each refused call and each new stream, and each login costs etcd a bcrypt check.
 // A nil login has no user.
 type login struct {
@@ -32,7 +37,12 @@ type login struct {
 
 // token is the outcome of one attempt to log in.
 type token struct {
-	done chan struct{} // closed when the other fields are set
+	cc       *grpc.ClientConn
+	cancel   context.CancelFunc
+	patience time.Duration
+	overdue  time.Time // from then on, another connection may make its own attempt
+
+	done chan struct{} // closed when the next fields are set
 	text string        // empty if etcd asks for no user
 	err  error
 }
@@ -64,53 +74,59 @@ func (l *login) dialOptions() []grpc.DialOption {
 func (l *login) token(ctx context.Context, cc *grpc.ClientConn, stale *token) (*token, error) {
 	for {
 		t := l.attempt(cc, stale)
+		var lookAgain <-chan time.Time
+		if !t.finished() {
+			lookAgain = time.After(retryOpen) // an attempt on another connection may be quicker
+		}
 		select {
 		case <-t.done:
+		case <-lookAgain:
+			continue
 		case <-ctx.Done():
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
-		// The attempt's own limit, or the end of another connection, is no failure of this caller.
+		// The attempt's own limit, or the failure of another connection, is no failure of this caller.
 		cut := status.Code(t.err) == codes.Canceled || status.Code(t.err) == codes.DeadlineExceeded
-		if !cut || cc.GetState() == connectivity.Shutdown {
+		elsewhere := t.err != nil && t.cc != cc && !refused(t.err)
+		if own := !cut && !elsewhere; own || cc.GetState() == connectivity.Shutdown {
 			return t, t.err
 		}
 		pause.Sleep(ctx, retryOpen)
 	}
 }
 
+// attempt returns the attempt to wait for, and starts one if there is none that promises a token.
 func (l *login) attempt(cc *grpc.ClientConn, stale *token) *token {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.latest == nil || l.latest == stale || l.latest.finished() && l.latest.err != nil {
-		l.latest = &token{done: make(chan struct{})}
-		go l.authenticate(cc, l.latest) // serves other callers too, so it ends with cc, not with the caller
+	patience := loginPatience
+	switch t := l.latest; {
+	case t == nil, t == stale, t.finished() && t.err != nil:
+	case t.finished(), t.cc == cc:
+		return t
+	case cc.GetState() != connectivity.Ready:
+		cc.Connect()
+		return t
+	case t.cc.GetState() != connectivity.Ready: // it has not been sent
+		t.cancel()
+	case time.Now().Before(t.overdue):
+		return t
+	default:
+		patience = 2 * t.patience
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
+	l.latest = &token{done: make(chan struct{}), cc: cc, cancel: cancel, patience: patience, overdue: time.Now().Add(patience)}
+	go l.authenticate(ctx, l.latest) // serves other callers too, so it ends with cc, not with the caller
 	return l.latest
 }
 
-func (l *login) authenticate(cc *grpc.ClientConn, t *token) {
+func (l *login) authenticate(ctx context.Context, t *token) {
 	defer close(t.done)
-	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
-	defer cancel()
-	res, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, grpc.WaitForReady(true))
+	defer t.cancel()
+	res, err := pb.NewAuthClient(t.cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, grpc.WaitForReady(true))
 	if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {
 		t.text, t.err = res.GetToken(), err
 	}
-}
-
-// fork returns a login for another connection to the same address. It begins with the token of l, which all
-// members accept, but never waits for an attempt of l, whose member may be lost.
-func (l *login) fork() *login {
-	if l == nil {
-		return nil
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	forked := &login{user: l.user, password: l.password}
-	if l.latest != nil && l.latest.finished() {
-		forked.latest = l.latest
-	}
-	return forked
 }
 
 // forget drops the token after the loss of a connection. If the member was restored from a

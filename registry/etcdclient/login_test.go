@@ -2,12 +2,16 @@ package etcdclient
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -18,9 +22,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/base/outwait"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/relay"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -154,7 +160,7 @@ func TestTokenEndsWithItsConnection(t *testing.T) {
 func TestLoginOutlivesAnotherConnection(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithUsers(t, false).open(t, "alice").conns.use(t.Context())
-	cut := &token{done: make(chan struct{}), err: status.Error(codes.Canceled, "grpc: the client connection is closing")}
+	cut := &token{cc: c.client.ActiveConnection(), done: make(chan struct{}), err: status.Error(codes.Canceled, "grpc: the client connection is closing")}
 	l := &login{user: "alice", password: "alice", latest: cut}
 	ctx := waitNoticed{within(t, longEnough), sync.OnceFunc(func() { close(cut.done) })}
 	if got, err := l.token(ctx, c.client.ActiveConnection(), nil); err != nil || got.text == "" {
@@ -192,5 +198,44 @@ func TestWaitingCommandOutlastsLoginsWithoutAQuorum(t *testing.T) {
 			t.Fatalf("after %v: %v, with %d logins", failure, err, logins.Load())
 		}
 		st.Close()
+	}
+}
+
+// A login costs etcd so much that a second one would only slow the first.
+func TestRedialsShareOneLogin(t *testing.T) {
+	t.Parallel()
+	var logins, delay atomic.Int64
+	members := etcdtest.StartCluster(t, 3, func(c *embed.Config) {
+		c.BcryptCost, c.ElectionMs = 4, 5000
+		c.AdvertiseClientUrls = []url.URL{{Scheme: "http", Host: strings.TrimPrefix(deadEndpoint(), "http://")}}
+		c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(
+			func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+				if _, ok := req.(*pb.AuthenticateRequest); ok {
+					logins.Add(1)
+					pause.Sleep(ctx, time.Duration(delay.Load()))
+				}
+				return handle(ctx, req)
+			})}
+	})
+	admin, ctx := openAt(t, members[0]), within(t, longEnough)
+	_, err1 := admin.Client().UserAdd(ctx, "root", "root")
+	_, err2 := admin.Client().UserGrantRole(ctx, "root", "root")
+	_, err3 := admin.Client().AuthEnable(ctx)
+	way := relay.Start(t, relay.Options{To: members[0], Others: members[1:]})
+	st, err4 := Open(ctx, Options{Endpoints: []string{way.Endpoint}, User: "root", Password: "root"})
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		t.Fatal(err)
+	}
+	defer st.Close()
+
+	logins.Store(0)
+	delay.Store(int64(1300 * time.Millisecond))
+	way.Cut()
+	wait.Until(t, "the Store has logged in again", func() bool {
+		_, err := st.Range(ctx, registry.RangeRequest{Key: "/a"})
+		return err == nil && logins.Load() > 0 && st.conns.doubt() == ""
+	})
+	if n := logins.Load(); n > 3 { // a standstill makes a login look lost
+		t.Errorf("%d logins", n)
 	}
 }

@@ -175,7 +175,6 @@ func (o *Options) prepare(endpoint string, secrets *tls.Config, l *login) (*conn
 	}
 	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], login: l, secrets: secrets}
 	c.reached, c.reach = context.WithCancel(context.Background())
-	c.identified, c.identify = context.WithCancel(context.Background())
 	dialOptions, pingTimeout := c.networkOptions(o.DialTimeout)
 	c.ctx, c.leave = context.WithCancel(context.Background())
 	client, err := clientv3.New(clientv3.Config{

@@ -167,9 +167,9 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 		send(r)
 	}
 	for ; len(batch) > 0; batch = batch[1:] { // etcd answers in order
-		c.renewals.begin()
+		end := c.renewals.begin()
 		res, err := s.client.Recv()
-		c.renewals.end()
+		end(err == nil)
 		if err != nil {
 			return batch, cmp.Or(ctx.Err(), err)
 		}

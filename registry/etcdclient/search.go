@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -151,6 +152,9 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		if strings.Contains(final.Error(), "connection refused") {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
+		if hungUp.MatchString(final.Error()) {
+			final = fmt.Errorf("%w (the connection was taken and closed, as by a load balancer that has no healthy member: check etcd's members)", final)
+		}
 		final = matching{final, cause}
 	}
 	if answers && final != nil {
@@ -158,6 +162,9 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 	}
 	return found.conn, found.answer, final
 }
+
+// hungUp matches the ways in which gRPC reports a connection that is closed before the server's first bytes.
+var hungUp = regexp.MustCompile(`(?m)(: EOF|broken pipe|connection reset by peer)(;|$)`)
 
 // adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
 // only the default address. On a node of a cluster it would found another, empty one.
@@ -386,7 +393,7 @@ func askFirst(ctx context.Context, c *conn, patience time.Duration, stalled func
 		if found == errNoQuorum {
 			stalled()
 		}
-	})
+	}, nil)
 	if err == nil {
 		return c, a, nil
 	}
