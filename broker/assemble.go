@@ -147,7 +147,7 @@ func (d *Daemon) assembleCoordinator() {
 	d.transactions = txncoord.New(txncoord.Options{
 		BrokerID: cfg.ID, Dialer: d.Dialer(), Host: d.host, Shards: d.coordinator, Cluster: d.state, Memory: transactions.Memory,
 		ProducerID: d.producerIDs.ProducerID, MarkDirectory: d.dir.SetUsesTransactions, VerifyCluster: d.registration.VerifyCluster,
-		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
 	})
 	d.coordinator.SetRouter(d.offsets)
 	d.roster.OnOffsetKey = d.offsets.SawOffsetKey

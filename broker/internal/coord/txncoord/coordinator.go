@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/peers"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -56,6 +57,8 @@ type Options struct {
 	Root    registry.Root
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
+	// Failures gets the markers that keep failing.
+	Failures *lasting.Tracker
 }
 
 // Coordinator implements api.Transactions.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 )
@@ -112,6 +113,11 @@ func (d *delivery) sendUntilDone(ctx context.Context, list []txn.Partition) {
 // report tells the machine the result of an attempt, and returns the partitions that have failed.
 func (d *delivery) report(sent []txn.Partition, errs []error) (failed []txn.Partition) {
 	for i, p := range sent {
+		if subject := lasting.Partition("writing transaction markers to", p.Topic, p.Number); errs[i] == errDaemonDown {
+			d.c.opts.Failures.Forget(subject) // that is a problem of its own
+		} else {
+			d.c.opts.Failures.Note(subject, errs[i], time.Now())
+		}
 		if errs[i] == nil {
 			continue
 		}
@@ -165,6 +171,8 @@ func splitByLeader(topics api.TopicSet, list []txn.Partition) (leader int32, led
 	return leader, led, others
 }
 
+var errDaemonDown = errors.New("its daemon is not running")
+
 // sendMarker tries once, and returns nil for each partition that needs the marker no longer.
 func (c *Coordinator) sendMarker(ctx context.Context, live []api.Broker, leader int32, m partition.Marker, list []txn.Partition) []error {
 	switch leader {
@@ -178,7 +186,7 @@ func (c *Coordinator) sendMarker(ctx context.Context, live []api.Broker, leader 
 			return c.writeMarkerAt(ctx, b, m, list)
 		}
 	}
-	return slices.Repeat([]error{errors.New("its daemon is not running")}, len(list))
+	return slices.Repeat([]error{errDaemonDown}, len(list))
 }
 
 // confirmDeleted returns nil for each partition that the registry does not have. This daemon's
