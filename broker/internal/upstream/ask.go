@@ -54,7 +54,11 @@ func (c *Client) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, erro
 // returns the response or error of each. It repeats a part that has failed or gone to the wrong
 // broker, so the request must bear that.
 func (c *Client) AskSharded(ctx context.Context, req kmsg.Request) []kgo.ResponseShard {
-	return c.askShards(ctx, c.split(ctx, req), 1)
+	shards := c.askShards(ctx, c.split(ctx, req), 1)
+	for _, shard := range shards {
+		c.cluster.noteLookup(ctx, shard)
+	}
+	return shards
 }
 
 func (c *Client) askShards(ctx context.Context, shards []shard, attempt int) []kgo.ResponseShard {

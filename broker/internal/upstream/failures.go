@@ -2,12 +2,15 @@ package upstream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/lasting"
@@ -90,4 +93,52 @@ func (c *Cluster) noteVersions(address string, served []kmsg.ApiVersionsResponse
 		delete(c.lacking, address)
 		c.opts.Logger.Info("a broker of Kafka now has the request versions that the daemon needs", "address", address)
 	}
+}
+
+// noteLookup notes the outcome of a request for offsets. Clients repeat those, and no consumer starts without them.
+func (c *Cluster) noteLookup(ctx context.Context, shard kgo.ResponseShard) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return
+	}
+	note := func(s lasting.Subject, err error) { c.NoteAttempt(s, failureOfKafka(err)) }
+	ofLog := func(topic string, number int32) lasting.Subject {
+		return lasting.Partition("looking up offsets in", topic, number)
+	}
+	ofGroup := func(name string) lasting.Subject { return lasting.Group("fetching the offsets of", name) }
+	answer := any(shard.Resp)
+	if shard.Err != nil {
+		answer = shard.Req
+	}
+	switch a := answer.(type) {
+	case *kmsg.ListOffsetsRequest:
+		for _, t := range a.Topics {
+			for _, p := range t.Partitions {
+				note(ofLog(t.Topic, p.Partition), shard.Err)
+			}
+		}
+	case *kmsg.ListOffsetsResponse:
+		for _, t := range a.Topics {
+			for _, p := range t.Partitions {
+				note(ofLog(t.Topic, p.Partition), kerr.ErrorForCode(p.ErrorCode))
+			}
+		}
+	case *kmsg.OffsetFetchRequest:
+		for _, g := range a.Groups {
+			note(ofGroup(g.Group), shard.Err)
+		}
+	case *kmsg.OffsetFetchResponse:
+		for _, g := range a.Groups {
+			note(ofGroup(g.Group), kerr.ErrorForCode(g.ErrorCode))
+		}
+	}
+}
+
+// failureOfKafka returns nil if err is Kafka's right answer to a request, such as one for an unknown topic.
+// It does so for a missing leader too, which is a problem of its own.
+func failureOfKafka(err error) error {
+	code, answered := errors.AsType[*kerr.Error](err)
+	if answered && !slices.Contains([]*kerr.Error{kerr.UnknownServerError, kerr.KafkaStorageError, kerr.RequestTimedOut, kerr.CoordinatorLoadInProgress}, code) {
+		return nil
+	}
+	return err
 }

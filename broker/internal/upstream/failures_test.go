@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -382,5 +383,45 @@ func TestHealthyKafkaHasNoFailures(t *testing.T) {
 				r.wantHealthy()
 			})
 		})
+	}
+}
+
+// The daemon does not repeat these for long, but its clients do, and they get only an error code.
+func TestRelayedLookupsThatKeepFailingAreReported(t *testing.T) {
+	ends := kmsg.NewPtrListOffsetsRequest()
+	ends.ReplicaID = -1
+	ends.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "orders", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}}}}
+	commits := kmsg.NewPtrOffsetFetchRequest()
+	commits.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}
+	for want, req := range map[string]kmsg.Request{"looking up offsets in partition 0 of topic orders": ends, "fetching the offsets of group g": commits} {
+		for cause, reported := range map[*kerr.Error]bool{nil: true, kerr.UnknownServerError: true, kerr.TopicAuthorizationFailed: false} {
+			t.Run(fmt.Sprint(want, "/", cause), func(t *testing.T) {
+				withTraffic(t, func(r *trafficRig) {
+					var mended atomic.Bool
+					mend := func() { mended.Store(true) }
+					if cause != nil {
+						mend = r.fail(kmsg.Key(req.Key()), cause)
+					} else {
+						r.kafka.ControlKey(req.Key(), func(kmsg.Request) (kmsg.Response, error, bool) {
+							r.kafka.KeepControl()
+							return nil, errors.New("hang up"), !mended.Load()
+						})
+					}
+					c := r.NewClient()
+					defer c.Close()
+					for end := time.Now().Add(2 * lasting.Limit); time.Now().Before(end); time.Sleep(time.Second) {
+						c.AskSharded(r.Context(), req)
+					}
+					if got := r.Failures(); (len(got) == 1 && strings.HasPrefix(got[0], want+" keeps failing")) != reported {
+						r.Errorf("the failures are %q", got)
+					}
+					mend()
+					c.AskSharded(r.Context(), req)
+					if got := r.Failures(); len(got) > 0 {
+						r.Errorf("after the mend, the failures are %q", got)
+					}
+				})
+			})
+		}
 	}
 }
