@@ -34,17 +34,18 @@ type delivery struct {
 	progress
 	activity
 
-	overdraft  chan struct{}                // of the stream; held while a batch exceeds the budget
-	unreadable atomic.Pointer[BatchError]   // set while the worker is stopped at it
-	denial     atomic.Pointer[error]        // set while the last commit lacks a right
-	losses     atomic.Int64                 // how often the broker has lost records
-	mark       atomic.Pointer[keys.LostLog] // of the partition, as read at the start
-	movedTo    atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
-	awaited    atomic.Int64                 // the end that WaitEnd has learned last, or None
-	logEnd     atomic.Int64                 // for the lag; None while it is unknown
-	consumed   prometheus.Counter           // nil without Config.Metrics
-	lateError  sync.Once                    // logs the first error after the partition was lost
-	warnedFull time.Time                    // when the worker last warned of too many held records
+	overdraft   chan struct{}                // of the stream; held while a batch exceeds the budget
+	unreadable  atomic.Pointer[BatchError]   // set while the worker is stopped at it
+	denial      atomic.Pointer[error]        // set while the last commit lacks a right
+	losses      atomic.Int64                 // how often the broker has lost records
+	mark        atomic.Pointer[keys.LostLog] // of the partition, or nil
+	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
+	awaited     atomic.Int64                 // the end that WaitEnd has learned last, or None
+	logEnd      atomic.Int64                 // for the lag; None while it is unknown
+	consumed    prometheus.Counter           // nil without Config.Metrics
+	lateError   sync.Once                    // logs the first error after the partition was lost
+	startFailed bool                         // an attempt to find the start has failed
+	warnedFull  time.Time                    // when the worker last warned of too many held records
 
 	// The committer owns the next four fields. ordered is the value that next had at the
 	// application's last Commit, or None if there was a later automatic commit or none at

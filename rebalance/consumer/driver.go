@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/vigil"
@@ -26,6 +27,7 @@ import (
 type driver struct {
 	c        *Consumer
 	log      *slog.Logger
+	failures *lasting.Tracker    // of the starts
 	warnings *reporting.Warnings // those that come for each partition
 	store    registry.Store
 	storage  *storage // where offsets are kept
@@ -82,6 +84,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
+	d.failures = lasting.NewTracker(d.log)
 	d.failing = retry.NewBoard()
 	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)

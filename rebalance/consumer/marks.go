@@ -3,6 +3,8 @@ package consumer
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -12,7 +14,7 @@ import (
 )
 
 // A daemon marks the groups that have an offset in a log which was lost; see keys.LostLog. The consumer warns
-// of a mark at the partition's start. It neither stops nor moves, because the log's disk may only be unmounted.
+// of a mark at the partition's start, or when it appears. It neither stops nor moves, because the log's disk may only be unmounted.
 
 // readNotes reads the group's requests for resets, so that a new owner delivers nothing from the old
 // offset first. In the same request it reads the marks of the deliveries.
@@ -25,17 +27,37 @@ func (d *driver) readNotes(ctx context.Context, list []*delivery) error {
 		return fmt.Errorf("read requests to reset offsets: %w", err)
 	}
 	d.resets.learn(res.Items[0].KVs, res.Revision)
-	marks := map[string]registry.KV{}
-	for _, kv := range res.Items[1].KVs {
-		marks[kv.Key] = kv
-	}
 	for _, o := range list {
-		o.mark.Store(nil)
-		if kv, marked := marks[d.c.group.LostLog(o.Partition)]; marked {
-			if mark, _ := keys.ParseLostLog(kv); mark.IsOf(d.topicID(o.Partition.Topic)) {
-				o.mark.Store(&mark)
-			}
+		o.mark.Store(d.findMark(res.Items[1].KVs, o.Partition))
+	}
+	return nil
+}
+
+// learnMarks warns of the marks that are new to the deliveries, as after a daemon's restart with an older log.
+func (d *driver) learnMarks(marks []registry.KV) {
+	if len(marks) == 0 {
+		return
+	}
+	for _, o := range d.table.all() {
+		mark := d.findMark(marks, o.Partition)
+		if mark == nil {
+			continue
 		}
+		known := o.mark.Swap(mark)
+		if isNew := known == nil || *known != *mark; isNew && o.begun() {
+			d.warnOfMark(o, o.next.Load())
+		}
+	}
+}
+
+// findMark returns a partition's mark from a sorted list, or nil.
+func (d *driver) findMark(marks []registry.KV, p registry.Partition) *keys.LostLog {
+	i, marked := slices.BinarySearchFunc(marks, d.c.group.LostLog(p), func(kv registry.KV, key string) int { return strings.Compare(kv.Key, key) })
+	if !marked {
+		return nil
+	}
+	if mark, _ := keys.ParseLostLog(marks[i]); mark.IsOf(d.topicID(p.Topic)) {
+		return &mark
 	}
 	return nil
 }
@@ -46,7 +68,7 @@ func (d *driver) topicID(topic string) string {
 	return rec.TopicID
 }
 
-// warnOfMark warns if a delivery starts at an offset that skips the records which have replaced lost ones.
+// warnOfMark warns if a delivery goes on from an offset that skips the records which have replaced lost ones.
 func (d *driver) warnOfMark(o *delivery, from int64) {
 	mark, p := o.mark.Load(), o.Partition
 	if mark == nil || from <= mark.End {

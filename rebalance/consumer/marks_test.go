@@ -63,3 +63,19 @@ func TestConsumerWarnsOfAMarkAndClearsItByGoingBack(t *testing.T) {
 		})
 	}
 }
+
+// A consumer keeps running through the restart at which a daemon finds a shorter log.
+func TestRunningConsumerWarnsOfANewMark(t *testing.T) {
+	t.Parallel()
+	topic, group := fmt.Sprint("marked", names.Add(1)), fmt.Sprint("marked", names.Add(1))
+	p := createTopic(t, topic, 1)[0]
+	produce(t, topic, 1, 0, 5)
+	var log locked.Buffer
+	r := start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest, Logger: slog.New(slog.NewTextHandler(&log, nil))},
+		func(context.Context, *consumer.Record) error { return nil })
+	defer r.stop(t)
+	wait.Until(t, "the consumer is at the end", func() bool { return committed(t, group, p) == "5" })
+	_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Group(group).LostLog(p), []byte(`{"end":"2"}`), 0)}})
+	must(t, err)
+	wait.Until(t, "the consumer warns", func() bool { return log.HasLine("WARN", "may skip new records", "--to-offset 2") })
+}

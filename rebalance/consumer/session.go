@@ -62,6 +62,7 @@ func (d *driver) SessionLost() {
 const (
 	viewMigration = iota
 	viewResets
+	viewMarks
 )
 
 // loadRequests reads the group's migration record and reset requests, and follows them from then on.
@@ -82,7 +83,7 @@ func (d *driver) loadRequests(ctx context.Context) error {
 }
 
 func (d *driver) openRequests(ctx context.Context) error {
-	prefixes := []string{viewMigration: d.c.group.Migration(), viewResets: d.c.group.Resets()}
+	prefixes := []string{viewMigration: d.c.group.Migration(), viewResets: d.c.group.Resets(), viewMarks: d.c.group.LostLogs()}
 	options := registry.ViewOptions{Stall: d.c.cfg.SessionTimeout, Quiet: true, Logger: d.log}
 	v, err := registry.OpenView(ctx, d.store, prefixes, options, d.learnRequests)
 	if err != nil {
@@ -102,4 +103,5 @@ func (d *driver) learnRequests(s registry.Snapshot, _ []registry.Event) {
 	}
 	d.storage.learn(record, s.Revision)
 	d.resets.learn(s.Under(viewResets), s.Revision)
+	d.learnMarks(s.Under(viewMarks))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
@@ -104,6 +105,19 @@ func (d *driver) notePending(o *delivery, err error) {
 	}
 }
 
+// noteStart notes whether a broker has told where a partition starts. It warns of the first failure, and
+// leaves the others to package lasting.
+func (d *driver) noteStart(o *delivery, warning string, err error) {
+	if d.sessionContext().Err() != nil {
+		return
+	}
+	if err != nil && !o.startFailed {
+		o.startFailed = true
+		d.warnings.Waiting(warning, "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
+	}
+	d.failures.Note(lasting.Partition("starting", o.Partition.Topic, o.Partition.Number), err, time.Now())
+}
+
 // startAt is where a delivery begins, and what is committed for it.
 type startAt struct {
 	from      int64
@@ -124,10 +138,9 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 	d.askStableEnds(list, positions)
 	for i, o := range list {
 		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
-		if err := cmp.Or(first.err, last.err, o.bounds[boundStable].err); err != nil {
-			if d.sessionContext().Err() == nil {
-				d.warnings.Waiting("cannot compare the offset with the log, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
-			}
+		err := cmp.Or(first.err, last.err, o.bounds[boundStable].err)
+		d.noteStart(o, "cannot compare the offset with the log, trying again", err)
+		if err != nil {
 			again = append(again, o)
 			continue
 		}
@@ -271,10 +284,8 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 	var ready []*delivery
 	var epochs []int32
 	for i, o := range list {
+		d.noteStart(o, "cannot find where to start, trying again", resolved[i].err)
 		if resolved[i].err != nil {
-			if d.sessionContext().Err() == nil {
-				d.warnings.Waiting("cannot find where to start, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", resolved[i].err)
-			}
 			again = append(again, o)
 			continue
 		}
