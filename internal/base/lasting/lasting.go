@@ -147,7 +147,7 @@ func (t *Tracker) Fail(s Subject, cause error, now time.Time) (pause time.Durati
 	r.pause = min(max(2*r.pause, MinPause), MaxPause)
 	if !r.reported && now.Sub(r.Since) >= Limit {
 		r.reported = true
-		t.log.Warn("work keeps failing, and is tried again", append(s.attrs(), "for", now.Sub(r.Since).Round(time.Second), "error", cause)...)
+		t.log.Warn("work keeps failing", append(s.attrs(), "for", now.Sub(r.Since).Round(time.Second), "error", cause)...)
 	}
 	return r.pause
 }
@@ -184,7 +184,7 @@ func (t *Tracker) drop(r *row, message string) {
 	delete(t.rows, r.Subject)
 	t.size.Add(-1)
 	if r.reported {
-		t.log.Info(message, append(r.Subject.attrs(), "error", r.Cause)...)
+		t.log.Info(message, append(r.Subject.attrs(), "last_error", r.Cause)...)
 	}
 }
 

@@ -83,7 +83,7 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 	switch {
 	case h.Taken() && len(r.FromRegistry) > 0:
 		return ReadTwice, "upstream clients are using the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)
-	case h.Wanted() && !r.hasMembers:
+	case h.Wanted() && !r.hasMembers && h.Problem == "": // a problem may have stopped the members
 		return Kept, WantedText(h) + "; it is kept for a client that has committed without membership: stop that client, and run muster offsets release"
 	case h.Wanted() && len(r.FromKafka) == 0 && len(r.FromRegistry) > 0:
 		return Kept, WantedText(h) + "; its members here keep their offsets in the registry: run muster offsets migrate, and then stop them"

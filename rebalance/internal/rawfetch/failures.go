@@ -31,7 +31,7 @@ type outcomes struct {
 
 // A fetchSession has the partitions that a broker is asked for. After the first fetch, requests and
 // responses name only those that have changed.
-type fetchSession map[partitionRef]*position
+type fetchSession map[partitionRef]*fetchPoint
 
 // A partitionRef has either a topic's name or its id, depending on the version of Fetch.
 type partitionRef struct {
@@ -40,7 +40,7 @@ type partitionRef struct {
 	number int32
 }
 
-type position struct {
+type fetchPoint struct {
 	offset   int64 // of the next fetch
 	maxBytes int32 // likewise
 	end      int64 // of what the client may read
@@ -140,7 +140,7 @@ func (o *outcomes) noteRequest(broker string, req *kmsg.FetchRequest) {
 		for _, p := range t.Partitions {
 			ref := partitionRef{t.Topic, t.TopicID, p.Partition}
 			if session[ref] == nil {
-				session[ref] = &position{}
+				session[ref] = &fetchPoint{}
 			}
 			session[ref].offset = p.FetchOffset
 			session[ref].maxBytes = p.PartitionMaxBytes
