@@ -39,7 +39,7 @@ type quorumRead struct {
 	err  error
 }
 
-// quorumReads makes one read at a time.
+// quorumReads has the read that the renewals which arrive now will share.
 type quorumReads struct {
 	wanted chan struct{}
 
@@ -66,19 +66,24 @@ func (q *quorumReads) take() *quorumRead {
 	return r
 }
 
-// serveReads makes the reads that renewals want, until the server closes.
+// serveReads makes the reads that renewals want, until the server closes. A read does not wait for the one
+// before. etcd queues reads by itself, and a second queue would double the wait of a busy cluster.
 func (s *Server) serveReads() {
+	var reading sync.WaitGroup
+	defer reading.Wait()
 	for {
 		select {
 		case <-s.reads.wanted:
 		case <-s.ctx.Done():
 			return
 		}
-		r, next := s.reads.take(), time.Now().Add(readPace)
-		r.term, r.err = s.readQuorum(s.ctx)
-		close(r.done)
+		r := s.reads.take()
+		reading.Go(func() { // etcd ends a read within its timeout for requests
+			defer close(r.done)
+			r.term, r.err = s.readQuorum(s.ctx)
+		})
 		if !s.Alone() {
-			pause.Sleep(s.ctx, time.Until(next))
+			pause.Sleep(s.ctx, readPace)
 		}
 	}
 }

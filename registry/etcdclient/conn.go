@@ -94,12 +94,16 @@ func (c *conn) ask(ctx context.Context) (*answer, error) {
 		return nil, err
 	}
 	c.awaitConnected(ctx) // gRPC serves calls a moment before it reports that it is ready
+	began := time.Now()
 	a, err := c.readQuorum(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// After an election the renewal may be waiting for the former leader, until this answer ends it.
-	if former := c.raftTerm.Swap(a.term); former != a.term {
+	elected := c.raftTerm.Swap(a.term) != a.term
+	// A slow cluster explains a late renewal. The others would seem quicker, since they have none to answer.
+	slow := time.Since(began) > prompt
+	if elected || slow {
 		return a, nil
 	}
 	return a, c.renewals.await(ctx)
