@@ -80,7 +80,9 @@ func (s *SentLines) Stage() *Stage {
 			}
 			return slices.SortedFunc(maps.Keys(set), groupapi.ComparePartitions)
 		},
-		Otherwise: func() string { return "the brokers, which answer but do not acknowledge the records; see their logs, and muster status" },
+		Otherwise: func() string {
+			return "the brokers, which answer but do not acknowledge the records; see their logs, and muster status"
+		},
 	}
 }
 
