@@ -132,7 +132,7 @@ var ofCluster = []Row{
 		Code:     "work-failing",
 		Severity: Error,
 		Means:    "a daemon has had no success with the named partition, topic or group for 30 s, or Kafka lacks a version of a request that the daemon needs",
-		Do:       "remove the named cause; the daemon keeps trying, and the problem ends with a success, or 2 minutes after the last attempt",
+		Do:       "remove the named cause; the daemon keeps trying, and the problem ends with a success, or up to 2 minutes after the last attempt",
 		See:      "brokers describe BROKER",
 	},
 	{

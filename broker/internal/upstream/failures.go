@@ -100,7 +100,7 @@ func (c *Cluster) noteLookup(ctx context.Context, shard kgo.ResponseShard) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
-	note := func(s lasting.Subject, err error) { c.NoteAttempt(s, failureOfKafka(err)) }
+	note := func(s lasting.Subject, err error) { c.NoteAttempt(s.Relayed(), failureOfKafka(err)) }
 	ofLog := func(topic string, number int32) lasting.Subject {
 		return lasting.Partition("looking up offsets in", topic, number)
 	}

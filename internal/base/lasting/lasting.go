@@ -24,6 +24,8 @@ const (
 	// Gap is the time without an attempt after which a failure is over. Most work is done for a
 	// client, and a client that has left waits for nothing. A loop's pause and attempt must be shorter.
 	Gap = 2 * time.Minute
+	// RelayedGap replaces Gap for a request that only its sender repeats. Many senders never do.
+	RelayedGap = 45 * time.Second
 	// The pause after a failure doubles between these bounds.
 	MinPause, MaxPause = 50 * time.Millisecond, time.Second
 	// maxSubjects bounds the failures that one Tracker follows. Clients choose the names.
@@ -41,6 +43,7 @@ type Subject struct {
 	topic     string
 	partition int32 // one more than its number
 	offset    int64 // one more than it
+	relayed   bool
 }
 
 // Partition returns the subject for work on a partition. The work is a gerund, such as "reading".
@@ -52,6 +55,19 @@ func Partition(work, topic string, number int32) Subject {
 func (s Subject) At(offset int64) Subject {
 	s.offset = offset + 1
 	return s
+}
+
+// Relayed marks a subject whose failure ends after RelayedGap.
+func (s Subject) Relayed() Subject {
+	s.relayed = true
+	return s
+}
+
+func (s Subject) gap() time.Duration {
+	if s.relayed {
+		return RelayedGap
+	}
+	return Gap
 }
 
 // Topic returns the subject for work on a topic.
@@ -191,7 +207,7 @@ func (t *Tracker) drop(r *row, message string) {
 func (t *Tracker) dropAbandoned(now time.Time) {
 	t.swept = now
 	for _, r := range t.rows {
-		if now.Sub(r.last) >= Gap {
+		if now.Sub(r.last) >= r.Subject.gap() {
 			t.drop(r, abandoned)
 		}
 	}
