@@ -64,6 +64,7 @@
 //	lag.go         how soon slow groups have a problem
 //	lag_cost.go    the daemon's CPU time and memory with 1,000 groups that lag
 //	paired.go      two daemons in turns, for small differences
+//	warm.go        how long a JVM runs a load before it is measured
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
@@ -76,6 +77,12 @@
 //	go test -C deploy/tests -run '^$' -bench Cut -benchtime 3x -timeout 30m
 //	go test -tags=integration ./cmd/muster/tests -run '^$' -bench 'WatchOfHistory|WorkerCommits' -benchtime 5x
 //	go test -C conformance -run '^$' -bench 'Page$|PageAtScale|Observer$' -benchtime 5x -timeout 30m -binary FILE
+//
+// # Warm peers
+//
+// A JVM is slow until it has compiled the code of a load. So before a rate or a latency is compared,
+// ZooKeeper or Kafka runs that load until its rate stops rising; warm.go has the rule. The rates of each
+// warm-up go to stderr. A rate that still rises after 10 minutes fails the section.
 //
 // # A large company
 //
@@ -116,9 +123,9 @@
 //
 // # The ZooKeeper port
 //
-//   - Each server is a single node that syncs before it answers. ZooKeeper has a heap of 1 GB and
-//     two runs to warm up. Each connection is a group's member, and writes or reads the offset of
-//     its own partition, one request at a time.
+//   - Each server is a single node that syncs before it answers. ZooKeeper has a heap of 1 GB.
+//     Each connection is a group's member, and writes or reads the offset of its own partition, one
+//     request at a time.
 //   - setData costs etcd four comparisons (session, owner key, node, metadata) and two puts (node,
 //     metadata). etcd applies them on one goroutine, and its transaction for 16 requests takes
 //     about as long as ZooKeeper's whole round. Registry commits need one put, and reach 0.97 of

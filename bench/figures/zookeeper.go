@@ -41,6 +41,31 @@ func (k *keeper) record(name, unit string, target, value float64) {
 	}
 }
 
+// warmKeepers gives a load to ZooKeeper until it is warm, and once to each daemon. turn gets a
+// name that no other turn at that server has, and returns the rate.
+func (b *bench) warmKeepers(ctx context.Context, servers []*keeper, load string, turn func(k *keeper, name string) (float64, error)) error {
+	for _, k := range servers {
+		next := func(int) (float64, error) { return turn(k, fmt.Sprint("warm", processNumber.Add(1))) }
+		if k.kafka == "" {
+			if err := b.warmUp(ctx, k.label+load, next); err != nil {
+				return err
+			}
+		} else if _, err := next(0); err != nil {
+			return fmt.Errorf("warm up %s%s: %w", k.label, load, err)
+		}
+	}
+	return nil
+}
+
+// warmRequests is warmKeepers for setData or getData.
+func (b *bench) warmRequests(ctx context.Context, servers []*keeper, name string, op int32, connections int) error {
+	return b.warmKeepers(ctx, servers, name, func(k *keeper, prefix string) (float64, error) {
+		l := load{address: k.address, zookeeper: op, topic: commitTopic, connections: connections, of: commitOf, prefix: prefix}
+		r, err := l.run(warmSample, 0)
+		return r.rate(), err
+	})
+}
+
 // measureZooKeeper measures the ZooKeeper port and ZooKeeper 3.8 in turns. Each part gets new
 // servers, so that the memory of the idle sessions is theirs alone.
 func (b *bench) measureZooKeeper(ctx context.Context) error {
@@ -111,7 +136,6 @@ func (b *bench) startWire(ctx context.Context, dir string) (*daemon, string, err
 
 // measureRequests writes and reads offsets as their owners.
 func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
-	const warmRuns = 2 // for the JVM's compiler
 	for i, kind := range []struct {
 		name        string
 		op          int32
@@ -120,7 +144,10 @@ func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
 		{"setData, 16 connections", zkSetData, 16}, {"setData, 1 connection", zkSetData, 1},
 		{"getData, 16 connections", zkGetData, 16}, {"getData, 1 connection", zkGetData, 1},
 	} {
-		for run := -warmRuns; run < b.runs; run++ {
+		if err := b.warmRequests(ctx, servers, kind.name, kind.op, kind.connections); err != nil {
+			return err
+		}
+		for run := range b.runs {
 			var rates []float64
 			for _, s := range servers {
 				l := load{address: s.address, zookeeper: kind.op, topic: commitTopic, connections: kind.connections, of: commitOf,
@@ -129,16 +156,13 @@ func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
 				if err != nil {
 					return fmt.Errorf("%s%s: %w", s.label, kind.name, err)
 				}
-				if rates = append(rates, r.rate()); run >= 0 {
-					s.record(kind.name, "requests/s", 0, r.rate())
-					s.record("… "+kind.name+", p99", "ms", 0, ms(r.p99))
-					s.record("… "+kind.name+", CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
-				}
+				rates = append(rates, r.rate())
+				s.record(kind.name, "requests/s", 0, r.rate())
+				s.record("… "+kind.name+", p99", "ms", 0, ms(r.p99))
+				s.record("… "+kind.name+", CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
 			}
-			if run >= 0 {
-				b.figure("zookeeper", kind.name+", of ZooKeeper's", "times").atLeast(1).add(rates[0] / rates[1])
-			}
-			if run >= 0 && i == 0 { // the cheapest write to etcd bounds setData
+			b.figure("zookeeper", kind.name+", of ZooKeeper's", "times").atLeast(1).add(rates[0] / rates[1])
+			if i == 0 { // the cheapest write to etcd bounds setData
 				l := load{address: servers[0].kafka, topic: commitTopic, connections: kind.connections, groups: kind.connections, partitions: 1, of: commitOf, prefix: "plain"}
 				r, _, err := b.commit(ctx, &l, servers[0].process)
 				if err != nil {
@@ -164,7 +188,10 @@ func (b *bench) compareWrites(ctx context.Context, servers []*keeper) error {
 	}
 	defer d.Kill()
 	servers = append(servers, &keeper{d.process, b, "baseline: ", address, d.kafka})
-	for run := -3; run < b.runs; run++ { // the first ones are for the JVM's compiler
+	if err := b.warmRequests(ctx, servers, "writes", zkSetData, 16); err != nil {
+		return err
+	}
+	for run := range b.runs {
 		var rates []float64
 		for _, s := range servers {
 			l := load{address: s.address, zookeeper: zkSetData, topic: commitTopic, connections: 16, of: commitOf, prefix: fmt.Sprint("writes", run)}
@@ -173,15 +200,11 @@ func (b *bench) compareWrites(ctx context.Context, servers []*keeper) error {
 				return fmt.Errorf("%ssetData: %w", s.label, err)
 			}
 			rates = append(rates, r.rate())
-			if run >= 0 {
-				s.record("writes", "requests/s", 0, r.rate())
-				s.record("… writes, CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
-			}
+			s.record("writes", "requests/s", 0, r.rate())
+			s.record("… writes, CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
 		}
-		if run >= 0 {
-			b.figure("zookeeper", "writes, of ZooKeeper's", "times").atLeast(0.7).add(rates[0] / rates[1])
-			b.figure("zookeeper", "baseline: writes, of ZooKeeper's", "times").add(rates[2] / rates[1])
-		}
+		b.figure("zookeeper", "writes, of ZooKeeper's", "times").atLeast(0.7).add(rates[0] / rates[1])
+		b.figure("zookeeper", "baseline: writes, of ZooKeeper's", "times").add(rates[2] / rates[1])
 	}
 	return nil
 }
@@ -240,15 +263,20 @@ func (z zkSession) closeInTurn(slots chan struct{}) {
 // measureWatches takes the time from sending a setData until the last of many sessions has
 // read its event.
 func (b *bench) measureWatches(ctx context.Context, servers []*keeper) error {
-	for run := -2; run < 2*b.runs; run++ {
+	err := b.warmKeepers(ctx, servers, "watches", func(k *keeper, name string) (float64, error) {
+		took, err := k.notifyAll(ctx, "/"+name)
+		return watchers / took.Seconds(), err
+	})
+	if err != nil {
+		return err
+	}
+	for run := range 2 * b.runs {
 		for _, s := range servers {
 			took, err := s.notifyAll(ctx, fmt.Sprintf("/watched-%d", run))
 			if err != nil {
 				return fmt.Errorf("%swatches: %w", s.label, err)
 			}
-			if run >= 0 {
-				s.record("a change reaches 1,000 watches", "ms", targetWatches, ms(took))
-			}
+			s.record("a change reaches 1,000 watches", "ms", targetWatches, ms(took))
 		}
 	}
 	return nil
