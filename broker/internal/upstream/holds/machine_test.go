@@ -194,6 +194,31 @@ func TestRefusalIsKeptBetweenTheAttemptsOfAClient(t *testing.T) {
 	}
 }
 
+// A consumer that is no member has no name, and Kafka may let the daemon look at a group that it must not join.
+func TestRefusalIsKeptBetweenTheCommitsOfAnOutsider(t *testing.T) {
+	w, d := calmWorld(t)
+	for tick := range 300 {
+		if tick < 200 && tick%20 == 0 {
+			d.submit(&Request{Kind: Commit, Offsets: []Offset{{Partition: t0}}, done: make(chan struct{})}, w.now)
+		}
+		for a := d.next(w.now); d.busy; a = d.next(w.now) {
+			var res result
+			if a.step == join {
+				res.err = kerr.GroupAuthorizationFailed
+			}
+			d.finish(a, res, w.now)
+		}
+		if err := d.trouble(w.now); tick < 200 && err != kerr.GroupAuthorizationFailed {
+			t.Fatalf("after %d ticks the trouble is %v", tick, err)
+		}
+		w.now = w.now.Add(tickInterval)
+	}
+	w.settle(memberGrace)
+	if err := d.trouble(w.now); err != nil {
+		t.Errorf("after the last commit the trouble is still %v", err)
+	}
+}
+
 // The holder dies, and the last member leaves before another daemon has taken over.
 func TestSuccessorReleasesADesertedHold(t *testing.T) {
 	w, former := awaitedWorld(t)

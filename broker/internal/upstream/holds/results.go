@@ -118,8 +118,10 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	}
 	// A look or a heartbeat may succeed while the join or the read between them keeps failing.
 	working := m.held() && m.offsets != nil && m.genState != stale
-	idle := m.member == "" && m.local != kafkaMembers && len(m.queue) == 0 && len(m.waiting) == 0
-	if a.step != look && a.step != heartbeat || working || idle || m.taken {
+	mayRetry := len(m.waiting) > 0 || now.Sub(m.used) < retryWithin
+	idle := m.member == "" && m.local != kafkaMembers && len(m.queue) == 0 && !mayRetry
+	progressed := a.step != look && a.step != heartbeat
+	if progressed || working || idle || m.taken {
 		m.endProblem()
 		m.pause = 0
 	}
