@@ -119,7 +119,15 @@ var userKinds = map[string]func(*scene) user{
 			m.generation = resp.MemberEpoch
 			return resp.ErrorCode == 0
 		})
-		return s.kafkaMember(9, m, func() { s.heartbeat(m.id, -1) })
+		u := s.kafkaMember(9, m, func() { s.heartbeat(m.id, -1) })
+		next := u.next
+		u.next = func() int64 {
+			if s.runs && !s.visited { // on a slow machine, the operations outlast its session
+				s.must(kerr.ErrorForCode(s.heartbeat(m.id, m.generation).ErrorCode))
+			}
+			return next()
+		}
+		return u
 	},
 	"at-kafka": func(s *scene) user {
 		m, err := s.joinKafka()
