@@ -48,7 +48,7 @@ func (s *connectedStore) ChecksLeases(ctx context.Context, keys int) bool {
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
-	d.logFailures = lasting.NewTracker(d.log)
+	d.failures = lasting.NewTracker(d.log)
 	d.assembleGuard()
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
 	d.dialer.Dial = d.dial
@@ -69,14 +69,14 @@ func (d *Daemon) assemble() {
 	d.assembleBackups()
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,
-		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log,
+		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
 		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
 		SetClosed: d.registration.SetClosed, VerifyCluster: d.registration.VerifyStrays, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
-		Failures: d.logFailures,
+		Failures: d.failures,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
@@ -90,7 +90,7 @@ func (d *Daemon) assemble() {
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
 		Coordinator: d.coordinator, Leaders: d.leaders, Shares: d.shares, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
-		Failures: d.logFailures,
+		Failures: d.failures,
 	})
 	d.assembleKafka()
 	d.assembleZooKeeper()
@@ -105,7 +105,7 @@ func (d *Daemon) assembleShares() {
 		Memory:      share.Memory{Used: &d.groupMemory, Limit: cfg.GroupMaxMemoryBytes},
 		MaxSessions: int(cfg.GroupShareMaxShareSessions), DeadLetterPrefix: cfg.DeadLetterTopicPrefix,
 		CheckSession: d.registration.CheckSession, MarkDirectory: d.dir.SetUsesShareGroups,
-		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 }
 
@@ -137,7 +137,7 @@ func (d *Daemon) assembleCoordinator() {
 		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, DisconnectGrace: d.groupSettings.DisconnectGrace,
 		MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
-		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
+		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil,
@@ -147,7 +147,7 @@ func (d *Daemon) assembleCoordinator() {
 	d.transactions = txncoord.New(txncoord.Options{
 		BrokerID: cfg.ID, Dialer: d.Dialer(), Host: d.host, Shards: d.coordinator, Cluster: d.state, Memory: transactions.Memory,
 		ProducerID: d.producerIDs.ProducerID, MarkDirectory: d.dir.SetUsesTransactions, VerifyCluster: d.registration.VerifyCluster,
-		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.coordinator.SetRouter(d.offsets)
 	d.roster.OnOffsetKey = d.offsets.SawOffsetKey

@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/fault"
@@ -87,8 +88,12 @@ type estate struct {
 
 // registryFaults make some of the daemons' requests to the registry fail.
 type registryFaults struct {
-	readsOfCopies   fault.Switch
-	writesOfOffsets fault.Switch // only the conditional writes of the copier
+	readsOfCopies    fault.Switch
+	writesOfOffsets  fault.Switch // only the conditional writes of the copier
+	writesOfReports  fault.Switch
+	listsOfDaemons   fault.Switch
+	readsOfClusterID fault.Switch
+	revocations      fault.Switch
 }
 
 // A rest is a time that has passed in one instant, for Kafka's offsets alone.
@@ -346,8 +351,12 @@ func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnRes
 	writesOffset := func(op registry.Op) bool {
 		return op.Txn != nil && len(op.Txn.Then) == 1 && registry.Root("").Locate(op.Txn.Then[0].Key).Kind == registry.KindOffset
 	}
+	writesReport := func(op registry.Op) bool { return op.Kind == registry.OpPut && op.Key == cutover.In("").Report("shop") }
+	listsDaemons := func(op registry.Op) bool { return op.Kind == registry.OpGet && op.Key == daemons.Prefix("") }
 	switch {
 	case d.power.Err() != nil,
+		slices.ContainsFunc(t.Then, writesReport) && d.faults.writesOfReports.Fire(),
+		slices.ContainsFunc(t.Then, listsDaemons) && d.faults.listsOfDaemons.Fire(),
 		slices.ContainsFunc(t.Then, readsCopies) && d.faults.readsOfCopies.Fire(),
 		len(t.If) == 0 && slices.ContainsFunc(t.Then, writesOffset) && d.faults.writesOfOffsets.Fire():
 		return registry.TxnResult{}, errInjected
@@ -359,6 +368,9 @@ func (d *estateDaemon) Range(ctx context.Context, r registry.RangeRequest) (regi
 	if isCopiesKey(r.Key) && d.faults.readsOfCopies.Fire() {
 		return registry.RangeResult{}, errInjected
 	}
+	if r.Key == registry.Root("").ClusterID() && d.faults.readsOfClusterID.Fire() {
+		return registry.RangeResult{}, errInjected
+	}
 	return d.Store.Range(ctx, r)
 }
 
@@ -368,7 +380,7 @@ func isCopiesKey(key string) bool {
 }
 
 func (d *estateDaemon) Revoke(ctx context.Context, id registry.LeaseID) error {
-	if d.power.Err() != nil {
+	if d.power.Err() != nil || d.faults.revocations.Fire() {
 		return errInjected
 	}
 	return d.Store.Revoke(ctx, id)

@@ -95,7 +95,7 @@ type Daemon struct {
 	backups       *backups.Keeper
 	registration  *registration.Registration
 	logs          *logs.Manager
-	logFailures   *lasting.Tracker // of the work on logs, on disk and in etcd
+	failures      *lasting.Tracker // of the work on the disk and in etcd; the upstream cluster has its own
 	state         *cluster.State
 	groupSettings *groupsettings.Table
 	host          *host.Host // of the offsets topic
@@ -276,7 +276,7 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 // newMarker must be called when the logs are open, and before anything is served.
 func (d *Daemon) newMarker() *lostlogs.Marker {
 	return &lostlogs.Marker{
-		Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log, Failures: d.logFailures,
+		Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log, Failures: d.failures,
 		Start: lostlogs.Start{Revision: d.view.Revision(), Time: time.Now()},
 		HasTopic: func(id uuid.UUID) bool {
 			_, ok := d.state.Snapshot().Topics.ByID(id)

@@ -193,7 +193,7 @@ func (d selfCheck) Report() checkup.Report {
 			failing = d.kafka.Failures()
 		}
 	}
-	for _, f := range d.logFailures.Lasting(time.Now()) {
+	for _, f := range d.failures.Lasting(time.Now()) {
 		failing = append(failing, f.String())
 	}
 	r.Failing = firstCauses(failing)

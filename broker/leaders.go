@@ -15,7 +15,7 @@ func (d *Daemon) assembleLeaders() {
 		BrokerID: cfg.ID, Topic: d.host.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
 		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: d.Dialer().DialContext,
 		Died: d.replaceEtcdLeader, Unfit: d.cutFromKafka(), MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import,
-		Piggyback: etcdlog.Piggyback(d.offsets.Piggyback).And(d.zk.piggyback), Metrics: d.metrics, Logger: d.log, Failures: d.logFailures,
+		Piggyback: etcdlog.Piggyback(d.offsets.Piggyback).And(d.zk.piggyback), Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.host.SetLeaders(d.leaders)
 	d.state.SetOtherStore(d.leaders.Partition)

@@ -29,7 +29,6 @@ func (r *Reconciler) expectLogs(initial []registry.Event) {
 // publishEpochs writes the leader epochs that logs have begun to the registry, where the
 // other daemons read them, until ctx ends.
 func (r *Reconciler) publishEpochs(ctx context.Context) {
-	var warned time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -39,10 +38,6 @@ func (r *Reconciler) publishEpochs(ctx context.Context) {
 		for ahead := r.logs.Ahead(); len(ahead) > 0; ahead = r.logs.Ahead() {
 			err := r.raiseEpochs(ctx, ahead)
 			r.opts.Failures.Note(lasting.Work("writing new leader epochs to the registry"), err, time.Now())
-			if err != nil && ctx.Err() == nil && time.Since(warned) > silenceWarnInterval {
-				warned = time.Now()
-				r.opts.Logger.Warn("new leader epochs cannot be written to the registry, trying again", "error", err)
-			}
 			if !pause.Sleep(ctx, epochRetry) {
 				return
 			}

@@ -58,7 +58,7 @@ type Options struct {
 	Release func(ctx context.Context, group string) error
 	// Session returns the daemon's newest session.
 	Session func() *registry.Session
-	// NoteAttempt gets the outcomes of the work that belongs to no group; see upstream.Cluster.NoteAttempt.
+	// NoteAttempt gets the outcomes of the work that no group's report shows; see upstream.Cluster.NoteAttempt.
 	NoteAttempt func(lasting.Subject, error)
 
 	Store registry.Store

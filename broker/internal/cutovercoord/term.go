@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -261,8 +262,10 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 	} else if g.failing.IsZero() {
 		g.failing = time.Now()
 	}
-	if errReport := u.report(err); err != nil || errReport != nil {
-		g.retry = min(max(2*g.retry, minRetry), maxRetry)
+	errReport := u.report(err)
+	t.noteAttempt(u.ctx, lasting.Group("writing the cut-over's report on", g.name), errReport)
+	if err != nil || errReport != nil {
+		g.retry = pause.Backoff{Min: minRetry, Max: maxRetry}.After(g.retry)
 		g.wakeAfter(t, g.retry)
 		return true
 	}

@@ -269,11 +269,10 @@ func (d *directories) sweepLoop(ctx context.Context) {
 	}
 }
 
-// sweep removes the logs of deleted topics and expired strays. It reports whether the former are gone.
+// sweep removes the logs of deleted topics and expired strays. It reports whether all those are gone.
 func (d *directories) sweep(ctx context.Context, now time.Time) bool {
-	if err := d.removeStrays(ctx, now); err != nil {
-		d.log.Error("stray logs cannot be removed, trying again later", "error", err)
-	}
+	errStrays := d.removeStrays(ctx, now)
+	d.failures.Note(lasting.Work("removing stray logs"), errStrays, now)
 	d.trimRemovals(keptRemovals)
 	names, failure := readNames(d.deleting())
 	for _, name := range names {
@@ -283,7 +282,7 @@ func (d *directories) sweep(ctx context.Context, now time.Time) bool {
 		failure = cmp.Or(failure, os.RemoveAll(filepath.Join(d.deleting(), name)))
 	}
 	d.failures.Note(lasting.Work("removing the logs of deleted topics"), failure, now)
-	return failure == nil
+	return failure == nil && errStrays == nil
 }
 
 // removeStrays expires strays, unless the registry has lost its keys.
@@ -292,7 +291,9 @@ func (d *directories) removeStrays(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	if err := d.verifyCluster(ctx); err != nil {
-		return err
+		// After a restore this lasts for weeks, and nothing is wrong. The next regular sweep asks again.
+		d.log.Error("stray logs cannot be removed, trying again later", "error", err)
+		return nil
 	}
 	return d.expireStrays(now)
 }

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/lasting"
 )
 
 // Of what was put aside only that is removed later which did not come back, and nothing
@@ -90,5 +93,29 @@ func TestStraysOfAWipedRegistryStay(t *testing.T) {
 		if err != nil || (len(names) == 1) != (trust != nil) {
 			t.Errorf("with a registry that is trusted or not (%v) %d are left, error %v", trust, len(names), err)
 		}
+	}
+}
+
+func TestStraysThatCannotBeRemovedAreReported(t *testing.T) {
+	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), func(context.Context) error { return nil })
+	if err := storage.EnsureIdentity(storage.OS{}, d.partition("t", 0), storage.TopicID(uuid.New())); err != nil {
+		t.Fatal(err)
+	}
+	// A file takes the place of the directory to which strays move.
+	if err := errors.Join(d.setAside("t", 0, Vanished), os.WriteFile(d.deleting(), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	now := time.Now().Add(strayRetention + time.Minute)
+	d.sweep(t.Context(), now)
+	now = now.Add(lasting.Limit)
+	d.sweep(t.Context(), now)
+	if got := fmt.Sprint(d.failures.Lasting(now)); !strings.Contains(got, "removing stray logs keeps failing") {
+		t.Errorf("the report is %s", got)
+	}
+	if err := os.Remove(d.deleting()); err != nil {
+		t.Fatal(err)
+	}
+	if done := d.sweep(t.Context(), now); !done || len(d.failures.Lasting(now)) > 0 {
+		t.Errorf("after the mend, the sweep returns %t, and the report is %v", done, d.failures.Lasting(now))
 	}
 }

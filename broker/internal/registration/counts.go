@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/monitor"
@@ -63,12 +64,11 @@ func (r *Registration) Run(ctx context.Context) {
 		case <-r.kick:
 		case <-retry.C:
 		}
-		if err := r.writeClosed(ctx, r.announced().Session()); err != nil && ctx.Err() == nil {
-			r.opts.Logger.Warn("cannot tell the other daemons which logs are closed, trying again", "error", err)
-			retry.Reset(countsRetry)
-		}
-		if err := r.writeCounts(ctx, r.announced().Session()); err != nil && ctx.Err() == nil {
-			r.opts.Logger.Warn("cannot write the counts of partitions, trying again", "error", err)
+		errClosed := r.writeClosed(ctx, r.announced().Session())
+		r.opts.Failures.Note(lasting.Work("telling the other daemons which logs are closed"), errClosed, time.Now())
+		errCounts := r.writeCounts(ctx, r.announced().Session())
+		r.opts.Failures.Note(lasting.Work("writing the counts of partitions"), errCounts, time.Now())
+		if errClosed != nil || errCounts != nil {
 			retry.Reset(countsRetry)
 		}
 	}

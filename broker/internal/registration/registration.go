@@ -3,6 +3,7 @@
 package registration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/base/buildinfo"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/placement"
@@ -52,6 +54,8 @@ type Options struct {
 	Fail           func(error) // gets ErrRestored; needed only with SetView
 	Metrics        prometheus.Registerer
 	Logger         *slog.Logger
+	// Failures, if set, gets the work that keeps failing.
+	Failures *lasting.Tracker
 }
 
 // Registration is a daemon's presence in the registry. Call Identify, JoinWithKafka or
@@ -79,6 +83,7 @@ type Registration struct {
 
 // New returns a Registration. It does not contact the registry.
 func New(o Options) *Registration {
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	r := &Registration{opts: o, counts: map[string]count{}, dirty: map[string]bool{}, closed: map[closedLog]bool{}, kick: make(chan struct{}, 1),
 		attempts: metric.CountersBy(o.Metrics, "registrations_total", "Attempts of the daemon to register itself, by outcome.",
 			"outcome", "registered", "held", "failed"),

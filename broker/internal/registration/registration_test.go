@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -204,4 +208,34 @@ func TestCountsAreWrittenInShortTransactionsForALimitedRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	st.WantShort(t, 1000)
+}
+
+func TestWritesThatKeepFailingAreReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := memory.New()
+		r := newRegistration(t, st)
+		if err := errors.Join(r.Identify(t.Context()), r.Register(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		refusal := fault.On(t)
+		st.SetHooks(memory.Hooks{Before: func(_ context.Context, op string) error {
+			if op == "txn" && refusal.Fire() {
+				return errors.New("injected")
+			}
+			return nil
+		}})
+		go r.Run(t.Context())
+		r.SetCount("t", 1, 1)
+		r.SetClosed(uuid.UUID{1}, 0, true)
+		time.Sleep(2 * lasting.Limit)
+		got := fmt.Sprint(r.opts.Failures.Lasting(time.Now()))
+		if !strings.Contains(got, "which logs are closed keeps failing") || !strings.Contains(got, "counts of partitions keeps failing") {
+			t.Errorf("the report is %s", got)
+		}
+		refusal.Off()
+		time.Sleep(2 * countsRetry)
+		if left := r.opts.Failures.Lasting(time.Now()); len(left) > 0 {
+			t.Errorf("after the mend, the report is %v", left)
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -37,16 +38,34 @@ func (b upstreamBackend) run(ctx context.Context) {
 	stopped, covered := map[string]bool{}, map[string]time.Time{}
 	for b.awaitSurvey(ctx) {
 		s, err := b.survey(ctx)
+		b.opts.Failures.Note(lasting.Work("searching for the members of groups"), err, time.Now())
 		if err != nil {
 			continue
 		}
-		before := stopped
-		stopped = map[string]bool{}
-		for _, name := range b.holds.Surveyed(s) {
-			stopped[name] = before[name] || b.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
-		}
+		stopped = b.stopLostGroups(ctx, b.holds.Surveyed(s), stopped)
 		covered = b.coverUnreadTopics(s, covered)
 	}
+}
+
+// stopLostGroups stops the owners in groups that lack their hold. It does so once for each loss, because
+// a member may claim, and then wait. It takes and returns whether that has succeeded for each group.
+func (b upstreamBackend) stopLostGroups(ctx context.Context, lost []string, before map[string]bool) map[string]bool {
+	stopping := func(name string) lasting.Subject { return lasting.Group("stopping the members of", name) }
+	stopped := map[string]bool{}
+	for _, name := range lost {
+		var err error
+		if !before[name] {
+			err = b.stopOwners(ctx, name)
+			b.opts.Failures.Note(stopping(name), err, time.Now())
+		}
+		stopped[name] = err == nil
+	}
+	for name := range before {
+		if _, stillLost := stopped[name]; !stillLost {
+			b.opts.Failures.Forget(stopping(name))
+		}
+	}
+	return stopped
 }
 
 // awaitSurvey returns when a survey is due, or early when a group that a client of Kafka waits for has
@@ -94,7 +113,7 @@ func (b upstreamBackend) stopOwners(ctx context.Context, name string) error {
 			continue
 		}
 		if err := b.opts.Store.Revoke(ctx, kv.Lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
-			return err
+			return fmt.Errorf("end the session of an owner: %w", err)
 		}
 		ended[kv.Lease] = true
 		b.opts.Logger.Warn("session of a member ended, because its group is not held in Kafka", "group", name, "owner", fmt.Sprintf("%.256s", kv.Value))

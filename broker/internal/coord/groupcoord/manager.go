@@ -160,6 +160,7 @@ const (
 // in the end.
 func New(o Options) *Manager {
 	o.GroupMemory = cmp.Or(o.GroupMemory, new(atomic.Int64))
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	m := &Manager{opts: o, host: o.Host, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics, o.Commits),
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -193,7 +194,7 @@ func New(o Options) *Manager {
 
 // listener feeds the metrics, and reports a partition whose log cannot be read.
 func (m *Manager) listener() coordinator.Listener {
-	failures := cmp.Or(m.opts.Failures, lasting.NewTracker(m.opts.Logger))
+	failures := m.opts.Failures
 	loading := func(number int32) lasting.Subject { return lasting.Partition("loading", private.OffsetsTopic, number) }
 	l := m.metrics.listener()
 	count := l.Loaded

@@ -53,12 +53,7 @@ func (x *exchange) openSources(ctx context.Context) []source {
 		}
 		for i := range some {
 			if src := &some[i]; src.err == nil {
-				select {
-				case <-src.window.loaded:
-					src.err = context.Cause(src.window.ctx)
-				case <-ctx.Done():
-					src.err = ctx.Err()
-				}
+				src.err = src.window.awaitLoad(ctx)
 			}
 		}
 	}

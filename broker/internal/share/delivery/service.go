@@ -95,11 +95,11 @@ type Service struct {
 
 // New returns a Service. The caller must call Run, and Close it before the logs.
 func New(o Options) *Service {
+	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	s := &Service{opts: o, peers: peers.Client{Dialer: o.Dialer, Timeout: attemptTimeout}, warnings: rate.NewLimiter(0.1, 20),
 		sessions: sessions{memory: o.Memory, limit: o.MaxSessions, open: map[sessionKey]*session{}},
 		creating: make(chan struct{}, 1), copiers: make(chan struct{}, maxCopiers), sweepDue: make(chan struct{}, 1),
 		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
-	failures := cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	loading := func(number int32) lasting.Subject {
 		return lasting.Partition("loading", private.ShareStateTopic, number)
 	}
@@ -110,8 +110,8 @@ func New(o Options) *Service {
 			return coordinator.Result{}
 		},
 		Listener: coordinator.Listener{
-			Loaded: func(e coordinator.Loaded) { failures.Succeed(loading(e.Partition)) },
-			Unread: func(e coordinator.Failed) { failures.Fail(loading(e.Partition), e.Err, time.Now()) },
+			Loaded: func(e coordinator.Loaded) { o.Failures.Succeed(loading(e.Partition)) },
+			Unread: func(e coordinator.Failed) { o.Failures.Fail(loading(e.Partition), e.Err, time.Now()) },
 		},
 		// A window must learn the outcome of each write, however long the disk takes.
 		CommitTimeout: 365 * 24 * time.Hour,

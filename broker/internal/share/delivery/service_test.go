@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/fault"
 )
 
 // Most tests of this package run on whole daemons; see share_sim_test.go in package broker.
@@ -38,22 +40,30 @@ func (c *oneTopic) Snapshot() api.Snapshot {
 	return api.Snapshot{Topics: api.TopicSet{}.Change(topics, nil)}
 }
 
+// startWithState runs a Service in which group "g" has a state for topic "jobs".
+func startWithState(t *testing.T, fs storage.FS) (*Service, *oneTopic) {
+	log, _, err := partition.OpenLocal(partition.LocalOptions{Dir: "/log", FS: fs, TopicID: storage.TopicID{1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster, memory := &oneTopic{log: log}, share.Memory{Used: new(atomic.Int64), Limit: 1 << 20}
+	s := New(Options{Cluster: cluster, Memory: memory, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+	t.Cleanup(func() {
+		s.Close()
+		log.Close()
+	})
+	go s.Run(t.Context())
+	s.Follow(map[int32]partition.Partition{0: log})
+	if err := s.Initialize(t.Context(), "g", 1, []share.Start{{Partition: share.Partition{Topic: uuid.UUID{1}}}})[0]; err != nil {
+		t.Fatal(err)
+	}
+	return s, cluster
+}
+
 // A virtual day takes whole daemons too long.
 func TestShareStateOfMissingTopicLastsADay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		log, _, err := partition.OpenLocal(partition.LocalOptions{Dir: "/log", FS: storage.NewMemFS(), TopicID: storage.TopicID{1}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer log.Close()
-		cluster, memory := &oneTopic{log: log}, share.Memory{Used: new(atomic.Int64), Limit: 1 << 20}
-		s := New(Options{Cluster: cluster, Memory: memory, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
-		defer s.Close()
-		go s.Run(t.Context())
-		s.Follow(map[int32]partition.Partition{0: log})
-		if err := s.Initialize(t.Context(), "g", 1, []share.Start{{Partition: share.Partition{Topic: uuid.UUID{1}}}})[0]; err != nil {
-			t.Fatal(err)
-		}
+		s, cluster := startWithState(t, storage.NewMemFS())
 		for i, step := range []struct {
 			missing bool
 			hours   time.Duration
@@ -61,9 +71,34 @@ func TestShareStateOfMissingTopicLastsADay(t *testing.T) {
 		}{{true, 23, true}, {false, 2, true}, {true, 23, true}, {true, 2, false}} {
 			cluster.missing.Store(step.missing)
 			time.Sleep(step.hours * time.Hour)
-			if used := memory.Used.Load(); (used != 0) != step.kept {
+			if used := s.opts.Memory.Used.Load(); (used != 0) != step.kept {
 				t.Fatalf("after step %d the state has %d bytes", i, used)
 			}
+		}
+	})
+}
+
+func TestShareSweepThatKeepsFailingIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var full fault.Switch
+		fs := &storage.FaultFS{FS: storage.NewMemFS(), Before: func(op storage.Op, _ string) error {
+			if op == storage.OpWrite && full.Fire() {
+				return syscall.ENOSPC
+			}
+			return nil
+		}}
+		s, cluster := startWithState(t, fs)
+		full.On(t)
+		cluster.missing.Store(true)
+		s.PurgeTopic(uuid.UUID{1})
+		time.Sleep(4 * sweepInterval)
+		if got := fmt.Sprint(s.opts.Failures.Lasting(time.Now())); !strings.Contains(got, "state of deleted topics keeps failing") {
+			t.Errorf("the report is %s", got)
+		}
+		full.Off()
+		time.Sleep(2 * sweepInterval)
+		if left, used := s.opts.Failures.Lasting(time.Now()), s.opts.Memory.Used.Load(); len(left) > 0 || used > 0 {
+			t.Errorf("after the mend, the report is %v, and the state has %d bytes", left, used)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 const (
@@ -66,11 +69,9 @@ func (s *Service) sweep(ctx context.Context, before map[uuid.UUID]time.Time) map
 	})
 	s.mu.Unlock()
 	if scanned(ctx) != nil {
-		return before
+		return before // the daemon has no state, or has not loaded it; a load reports its own failure
 	}
-	for _, key := range uncopied {
-		_, _ = s.openWindow(key) // after an error the next sweep tries again
-	}
+	s.resumeCopies(ctx, uncopied)
 	now, due := time.Now(), map[uuid.UUID]time.Time{}
 	for _, key := range orphans {
 		due[key.Topic] = cmp.Or(before[key.Topic], now.Add(missingGrace))
@@ -79,9 +80,28 @@ func (s *Service) sweep(ctx context.Context, before map[uuid.UUID]time.Time) map
 		}
 	}
 	orphans = slices.DeleteFunc(orphans, func(key share.Key) bool { return now.Before(due[key.Topic]) })
-	s.each(ctx, len(orphans), false, func(i int) pending { return s.deleteState(orphans[i]) }) // failures stay due
+	errs := s.each(ctx, len(orphans), false, func(i int) pending { return s.deleteState(orphans[i]) }) // failures stay due
+	s.opts.Failures.Note(lasting.Work("removing the share groups' state of deleted topics"), cmp.Or(errs...), time.Now())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.deleted, func(id uuid.UUID, _ bool) bool { return deleted[id] })
 	return due
+}
+
+// resumeCopies opens the windows that have dead letters to copy. After a failure the next sweep tries again.
+func (s *Service) resumeCopies(ctx context.Context, keys []share.Key) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	var failure error
+	for _, key := range keys {
+		w, err := s.openWindow(key)
+		if err == nil {
+			err = w.awaitLoad(ctx)
+		}
+		if err != nil && failure == nil {
+			topic, _ := s.topic(key.Topic)
+			failure = fmt.Errorf("group %s, %s: %w", key.Group, safetext.Partition(topic.Name, key.Number), err)
+		}
+	}
+	s.opts.Failures.Note(lasting.Work("resuming the copy of dead letters"), failure, time.Now())
 }

@@ -71,6 +71,16 @@ func (s *Service) openWindow(key share.Key) (*window, error) {
 	return w, nil
 }
 
+// awaitLoad returns nil when the window has loaded its state, or else the cause of its end.
+func (w *window) awaitLoad(ctx context.Context) error {
+	select {
+	case <-w.loaded:
+		return context.Cause(w.ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // dropWindow ends a window, which starts no write afterwards. It needs s.mu.
 func (s *Service) dropWindow(w *window, cause error) {
 	if s.windows[w.key] == w {

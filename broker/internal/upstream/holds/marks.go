@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -28,8 +29,8 @@ func (h *Holds) ChooseMarks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
 	defer cancel()
 	earlier, err := h.opts.WithoutEncodedMarks(ctx)
+	h.opts.Kafka.NoteAttempt(lasting.Work("checking whether all daemons read encoded marks"), err)
 	if err != nil {
-		h.opts.Logger.Debug("cannot tell whether all daemons read encoded marks, trying again", "error", err)
 		return
 	}
 	if len(earlier) > 0 {
