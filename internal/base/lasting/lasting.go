@@ -16,8 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (
@@ -145,7 +143,7 @@ func NewTracker(log *slog.Logger) *Tracker { return &Tracker{log: log, rows: map
 
 // Fail notes a failed attempt. It returns the pause before the next one, for a loop that has no
 // pauses of its own.
-func (t *Tracker) Fail(s Subject, cause error, now time.Time) time.Duration {
+func (t *Tracker) Fail(s Subject, cause error, now time.Time) (pause time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now.Sub(t.swept) >= time.Second {
@@ -162,7 +160,7 @@ func (t *Tracker) Fail(s Subject, cause error, now time.Time) time.Duration {
 	}
 	r.Cause = cause
 	r.last = now
-	r.pause = pause.Backoff{Min: MinPause, Max: MaxPause}.After(r.pause)
+	r.pause = min(max(2*r.pause, MinPause), MaxPause)
 	if !r.reported && now.Sub(r.Since) >= Limit {
 		r.reported = true
 		t.log.Warn("work keeps failing", append(s.attrs(), "for", now.Sub(r.Since).Round(time.Second), "error", cause)...)
