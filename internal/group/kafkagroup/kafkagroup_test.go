@@ -3,6 +3,7 @@ package kafkagroup_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -123,5 +124,16 @@ func TestReadersHaveTheTopicsOfADrainedMember(t *testing.T) {
 	hold := groupapi.Hold{Held: true, Others: make([]groupapi.KafkaMember, 1), Topics: []string{"t", "u", "v"}}
 	if got := kafkagroup.ReadersOf(g, answer{}).Unread(hold); fmt.Sprint(got) != "[v]" {
 		t.Errorf("unread: %v", got)
+	}
+}
+
+// The daemon stops the members of a group that Kafka refuses it, and a release would then hand their records to the waiting client.
+func TestNoReleaseIsAdvisedWhileAHoldHasAProblem(t *testing.T) {
+	hold := groupapi.Hold{Held: true, Others: []groupapi.KafkaMember{{ClientID: "new"}}}
+	for problem, advised := range map[string]bool{"": true, "commit to the upstream group: refused": false} {
+		hold.Problem = problem
+		if _, why := (kafkagroup.Readers{}).Conflict(hold); strings.Contains(why, "offsets release") != advised {
+			t.Errorf("with the problem %q, the conflict is %q", problem, why)
+		}
 	}
 }
