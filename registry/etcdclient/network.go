@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,7 +24,7 @@ import (
 // would only cost that process another handshake.
 const (
 	connectTimeout = 5 * time.Second  // for TCP's handshake
-	pickTimeout    = time.Second      // for that with one of several addresses, after which all are tried
+	pickTimeout    = time.Second      // for that with an address of a name that has further ones
 	ackTimeout     = 3 * time.Second  // for TCP's acknowledgement of sent data
 	greetTimeout   = 30 * time.Second // for the handshakes of TLS and HTTP/2
 	// A connection that is silent for keepAliveTime is pinged. gRPC allows no shorter time; sessions
@@ -83,26 +82,45 @@ func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // dialAny connects to a random address of a host's name. The dialer itself would always take the first, so
-// each new connection would lead to the same member.
+// each new connection would lead to the same member. If all addresses fail, the error is that of the first.
 func dialAny(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
-	host, port, _ := net.SplitHostPort(address) // the last dial reports what is wrong
-	looking, cancel := context.WithTimeout(ctx, connectTimeout)
-	ips, _ := dialer.Resolver.LookupNetIP(looking, "ip", host)
-	cancel()
-	if len(ips) == 1 {
-		return dialer.DialContext(ctx, "tcp", net.JoinHostPort(ips[0].Unmap().String(), port))
+	host, port, _ := net.SplitHostPort(address)
+	if _, err := netip.ParseAddr(host); err == nil || host == "" { // the dialer reports a malformed address
+		return dialer.DialContext(ctx, "tcp", address)
 	}
-	// The resolver puts the family first that is more likely to work.
-	preferred := slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Unmap().Is4() != ips[0].Unmap().Is4() })
-	if len(preferred) > 1 {
+	looking, cancel := context.WithTimeout(ctx, connectTimeout)
+	ips, err := dialer.Resolver.LookupIPAddr(looking, host)
+	cancel()
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	var first error
+	for i, ip := range shuffleByFamily(ips) {
 		hasty := dialer
-		hasty.Timeout = pickTimeout
-		picked := preferred[rand.N(len(preferred))].Unmap()
-		if socket, err := hasty.DialContext(ctx, "tcp", net.JoinHostPort(picked.String(), port)); err == nil {
+		if i < len(ips)-1 {
+			hasty.Timeout = pickTimeout
+		}
+		socket, err := hasty.DialContext(ctx, "tcp", net.JoinHostPort(ip.String(), port))
+		if err == nil {
 			return socket, nil
 		}
+		first = cmp.Or(first, err)
 	}
-	return dialer.DialContext(ctx, "tcp", address)
+	return nil, first
+}
+
+// shuffleByFamily returns the addresses in random order, but begins with the family that the resolver has put
+// first, because that is more likely to work.
+func shuffleByFamily(ips []net.IPAddr) []net.IPAddr {
+	var preferred, others []net.IPAddr
+	for _, i := range rand.Perm(len(ips)) {
+		if (ips[i].IP.To4() == nil) == (ips[0].IP.To4() == nil) {
+			preferred = append(preferred, ips[i])
+		} else {
+			others = append(others, ips[i])
+		}
+	}
+	return append(preferred, others...)
 }
 
 // longestRoundTrip is about that to the other side of the earth.
