@@ -23,6 +23,8 @@ type knownRoles struct {
 	at     time.Time
 	names  []string // nil if etcd checks no permissions for the user
 	warned bool
+	// failing is set from a failure to read the roles, which is logged, until the next success.
+	failing bool
 }
 
 var _ leasecost.Meter = (*Store)(nil)
@@ -48,8 +50,13 @@ func (s *Store) ChecksLeases(ctx context.Context, keys int) bool {
 	defer known.mu.Unlock()
 	switch {
 	case err != nil:
+		if !known.failing && ctx.Err() == nil {
+			known.failing = true
+			s.options.Logger.Warn("cannot read the roles of the etcd user; writing in short transactions until that succeeds", "user", user, "error", err)
+		}
 		return true // short transactions do no harm
 	case outdated:
+		known.failing = false
 		known.names = names
 		known.at = time.Now()
 	}

@@ -52,6 +52,21 @@ func TestOnlyALimitedRoleHasItsLeasesChecked(t *testing.T) {
 	}
 }
 
+func TestFailureToReadTheRolesIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	var log locked.Buffer
+	st := openWithUser(t, etcdtest.StartWithRole(t), "root", &log)
+	st.callLimit = 0
+	for range 2 {
+		if !st.ChecksLeases(t.Context(), 1) {
+			t.Error("unknown roles count as root")
+		}
+	}
+	if strings.Count(log.String(), "cannot read the roles") != 1 || !log.HasLine("WARN", "user=root", "error=") {
+		t.Errorf("want one warning:\n%s", log.String())
+	}
+}
+
 // BenchmarkClaimsWithARole measures one member's claim of many partitions, and the longest
 // time for which another program's write waits meanwhile.
 func BenchmarkClaimsWithARole(b *testing.B) {
