@@ -7,7 +7,8 @@
 // The consumer gets the batches with [Shelf.Redeem], splits them with [Cut], and opens a batch when
 // it has memory for it.
 //
-// The same connections let [Links] choose how long each fetch waits, and report the failures that last.
+// The same connections let [Links] choose how long each fetch waits, and report the failures that last. They
+// also pass one socket on among each other, so that a consumer mostly has one for each broker.
 package rawfetch
 
 import (
@@ -26,6 +27,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
@@ -55,21 +57,43 @@ func Options(d client.Dialer, shelf *Shelf, links *Links, committed bool) []kgo.
 	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
 }
 
+// A socket is a connection to a broker. It may serve several of the client's connections in turn; see spare.go.
+type socket struct {
+	net.Conn
+	open     context.Context // ends when the socket is closed
+	end      context.CancelFunc
+	versions versionsAnswer
+}
+
+// newSocket returns a socket that closes when present ends.
+func newSocket(present context.Context, nc net.Conn) *socket {
+	s := &socket{Conn: nc}
+	s.open, s.end = context.WithCancel(present)
+	context.AfterFunc(s.open, func() { nc.Close() })
+	return s
+}
+
+func (s *socket) Close() error {
+	defer s.end()
+	return s.Conn.Close()
+}
+
 // conn rewrites Fetch requests and responses. franz-go writes each request with one call, and closes a
 // connection after any error.
 type conn struct {
-	net.Conn
-	requests  sync.Map // correlation ID -> requestKind, of unanswered requests
+	*socket
 	committed bool
 
 	links       *Links
-	unbind      func() bool // detaches the connection from its broker's registration
 	fetches     atomic.Bool // the client uses the connection for its fetches
 	interrupted atomic.Bool // links has closed the connection to end a long fetch
 
-	mu    sync.Mutex
-	sent  time.Time     // of the latest fetch
-	pause time.Duration // from then to the next one
+	mu       sync.Mutex
+	requests map[int32]requestKind // the unanswered ones, by correlation ID
+	retired  bool                  // the socket is no longer this connection's
+	expiry   *time.Timer           // closes an idle spare; nil before the first lookup is answered
+	sent     time.Time             // of the latest fetch
+	pause    time.Duration         // from then to the next one
 
 	shelf  *Shelf
 	broker string // its address
@@ -87,31 +111,63 @@ func (c *conn) Write(request []byte) (int, error) {
 	}
 	r := kbin.Reader{Src: request}
 	_, key, version, id := r.Int32(), kmsg.Key(r.Int16()), r.Int16(), r.Int32()
-	c.requests.Store(id, requestKind{key, version})
+	kind := requestKind{key, version}
+	if key == kmsg.ApiVersions {
+		// The client sends nothing else until it has read this response.
+		if c.unread = c.versions.repeat(kind, id); c.unread != nil {
+			return len(request), nil
+		}
+	}
+	if !c.beginRequest(id, kind) {
+		return 0, errInterrupted
+	}
 	if key == kmsg.Fetch {
 		c.fetches.Store(true)
-		c.awaitPause()
+		if !c.awaitPause() {
+			return 0, errInterrupted
+		}
 		request = c.rewriteFetch(request, r, version)
 	}
 	return c.Conn.Write(request)
 }
 
-// awaitPause returns when the next fetch may be sent.
-func (c *conn) awaitPause() {
+// beginRequest reports whether c still has its socket, which it then keeps until the response.
+func (c *conn) beginRequest(id int32, kind requestKind) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.requests == nil {
+		c.requests = map[int32]requestKind{}
+	}
+	c.requests[id] = kind
+	return !c.retired
+}
+
+func (c *conn) endRequest(id int32) requestKind {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer delete(c.requests, id)
+	return c.requests[id]
+}
+
+// awaitPause returns when the next fetch may be sent. It returns false if the socket closes first.
+func (c *conn) awaitPause() bool {
 	c.mu.Lock()
 	left := c.pause - time.Since(c.sent)
 	c.mu.Unlock()
-	time.Sleep(left)
+	if left > 0 && !pause.Sleep(c.open, left) {
+		return false
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sent = time.Now()
+	return true
 }
 
 // setPause keeps the pause short, because the broker's other partitions wait for it too.
-func (c *conn) setPause(pause time.Duration) {
+func (c *conn) setPause(wanted time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.pause = min(pause, shortWait)
+	c.pause = min(wanted, shortWait)
 }
 
 func (c *conn) fetchSent() time.Time {
@@ -121,16 +177,37 @@ func (c *conn) fetchSent() time.Time {
 }
 
 func (c *conn) Close() error {
-	c.unbind()
-	return c.Conn.Close()
+	c.mu.Lock()
+	owns := !c.retired
+	c.retired = true
+	if c.expiry != nil {
+		c.expiry.Stop()
+	}
+	c.mu.Unlock()
+	if !owns {
+		return nil
+	}
+	return c.socket.Close()
 }
 
+func (c *conn) SetDeadline(t time.Time) error { return c.setDeadline(net.Conn.SetDeadline, t) }
+
 func (c *conn) SetReadDeadline(t time.Time) error {
-	return c.Conn.SetReadDeadline(c.links.limitDeadline(c.broker, t))
+	return c.setDeadline(net.Conn.SetReadDeadline, c.links.limitDeadline(c.broker, t))
 }
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	return c.Conn.SetWriteDeadline(c.links.limitDeadline(c.broker, t))
+	return c.setDeadline(net.Conn.SetWriteDeadline, c.links.limitDeadline(c.broker, t))
+}
+
+// setDeadline leaves a socket alone that another connection has taken, because the client clears a deadline after the response.
+func (c *conn) setDeadline(set func(net.Conn, time.Time) error, t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retired {
+		return nil
+	}
+	return set(c.Conn, t)
 }
 
 // The versions of Fetch that change the fields up to the isolation level.
@@ -195,8 +272,13 @@ func (c *conn) readResponse() ([]byte, error) {
 		return nil, err
 	}
 	r := kbin.Reader{Src: frame[4:]}
-	stored, _ := c.requests.LoadAndDelete(r.Int32())
-	kind, _ := stored.(requestKind)
+	kind := c.endRequest(r.Int32())
+	if kind.key == kmsg.ApiVersions {
+		c.versions.keep(kind.version, frame)
+	}
+	if leavesSpare(kind.key) {
+		c.links.offerSpare(c) // before noteResponse ends a fetch, whose successor can then use the socket
+	}
 	if kind.key == kmsg.Metadata {
 		// The client reports a response that cannot be decoded.
 		if res := (kmsg.MetadataResponse{Version: kind.version}); readBody(&res, &r) == nil {

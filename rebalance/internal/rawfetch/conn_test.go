@@ -36,7 +36,7 @@ func TestEveryVersionOfFetchReadsCommitted(t *testing.T) {
 	for req.Version = range req.MaxVersion() + 1 {
 		var sent recorder
 		req.IsolationLevel = 0
-		_, _ = (&conn{Conn: &sent, committed: true, links: NewLinks(slog.New(slog.DiscardHandler))}).Write(format.AppendRequest(nil, req, 7))
+		_, _ = (&conn{socket: &socket{Conn: &sent, open: t.Context()}, committed: true, links: NewLinks(slog.New(slog.DiscardHandler))}).Write(format.AppendRequest(nil, req, 7))
 		req.IsolationLevel = 1
 		if want := format.AppendRequest(nil, req, 7); !bytes.Equal(sent.written, want) {
 			t.Errorf("version %d: sent %x, want %x", req.Version, sent.written, want)
@@ -105,7 +105,7 @@ func TestDamagedBatchDoesNotPassForAborted(t *testing.T) {
 
 func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
 	var broker recorder
-	c := &conn{Conn: &broker, shelf: NewShelf(), links: NewLinks(slog.New(slog.DiscardHandler))}
+	c := &conn{socket: &socket{Conn: &broker, open: t.Context()}, shelf: NewShelf(), links: NewLinks(slog.New(slog.DiscardHandler))}
 	sent := [][]byte{slices.Concat(batchOf(0, 0, 0), batchOf(1, 0, 0)), nil, batchOf(5, 0, 0)}
 	for version := range new(kmsg.FetchResponse).MaxVersion() + 1 {
 		res := kmsg.FetchResponse{Version: version, Topics: make([]kmsg.FetchResponseTopic, 1)}
@@ -119,7 +119,7 @@ func TestEveryVersionOfFetchGetsEnvelopes(t *testing.T) {
 		frame := res.AppendTo(make([]byte, header))
 		binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 		broker.answers.Write(frame)
-		c.requests.Store(int32(0), requestKind{kmsg.Fetch, version})
+		c.beginRequest(0, requestKind{kmsg.Fetch, version})
 		frame, _ = io.ReadAll(c)
 		if err := res.ReadFrom(frame[header:]); err != nil || int(binary.BigEndian.Uint32(frame)) != len(frame)-4 {
 			t.Fatalf("version %d: error %v in %x", version, err, frame)

@@ -60,6 +60,7 @@ type link struct {
 	shortSent   int   // the short fetches since the last record or hurry
 	shortWanted int   // how many precede a long one
 	waiting     *conn // has a long fetch under way, or is nil
+	spare       *conn // was the last to have a lookup answered, or is nil
 }
 
 // NewLinks returns Links that know no broker. They log the failures that last.
@@ -232,13 +233,18 @@ func (l *Links) limitDeadline(broker string, deadline time.Time) time.Time {
 	return deadline
 }
 
-// dial opens a connection that ends when its broker departs.
+// dial returns a connection that ends when its broker departs.
 func (l *Links) dial(ctx context.Context, d client.Dialer, network, address string) (*conn, error) {
 	if resumed := l.suspension(); resumed != nil {
 		select {
 		case <-resumed:
 		case <-ctx.Done():
 			return nil, ctx.Err()
+		}
+	}
+	if !d.UsesSASL() { // the client would log in again, which a broker refuses
+		if c := l.takeSpare(address); c != nil {
+			return c, nil
 		}
 	}
 	l.mu.Lock()
@@ -258,5 +264,5 @@ func (l *Links) dial(ctx context.Context, d client.Dialer, network, address stri
 		}
 		return nil, err
 	}
-	return &conn{Conn: nc, links: l, broker: address, unbind: context.AfterFunc(present, func() { nc.Close() })}, nil
+	return &conn{socket: newSocket(present, nc), links: l, broker: address}, nil
 }

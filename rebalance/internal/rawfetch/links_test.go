@@ -21,7 +21,7 @@ func TestEveryVersionOfFetchWaitsLongOnlyAfterShortOnes(t *testing.T) {
 	req, format := kmsg.NewPtrFetchRequest(), kmsg.NewRequestFormatter(kmsg.FormatterClientID("shop"))
 	for req.Version = range req.MaxVersion() + 1 {
 		var sent recorder
-		c := &conn{Conn: &sent, links: NewLinks(slog.New(slog.DiscardHandler))}
+		c := &conn{socket: &socket{Conn: &sent, open: t.Context()}, links: NewLinks(slog.New(slog.DiscardHandler))}
 		for i, wait := range []int32{100, 100, 100, 5000, 5000} {
 			req.MaxWaitMillis = 5000
 			_, _ = c.Write(format.AppendRequest(nil, req, 7))
