@@ -76,6 +76,7 @@ func (b *bench) measureFleets(ctx context.Context) (err error) {
 			cores:      b.fleets.cores,
 			ofFloor: map[string]float64{
 				"worker, start: " + untilAllWork:   6,
+				"consumer, start: " + untilAllWork: 12,
 				"worker, return: " + untilAllWork:  6,
 				"worker, idle: " + requestsOfOne:   1.7,
 				"consumer, idle: " + requestsOfOne: 6,
@@ -219,7 +220,7 @@ func (b *bench) addFleetFigures(plan fleetPlan, who string, results map[string][
 		f := b.figure("scale", plan.name(name), r.unit)
 		f.add(r.value)
 		judged := who != "floor" && !strings.HasSuffix(who, baselineLabel)
-		if judged && (r.unit == "sessions" || r.unit == "members") {
+		if judged && (r.unit == "sessions" || r.unit == "members" || r.name == refusedConnections) {
 			f.target(0)
 		}
 		if theirs, ok := sameOf(who + baselineLabel); ok && r.scenario == "leader" && r.unit == "sessions" {

@@ -4,15 +4,18 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -182,11 +185,59 @@ func (s *site) usage() (cpu time.Duration, mib float64, err error) {
 	return cpu, mib, err
 }
 
+// followConnections looks at the Kafka ports twice a second, until peak is called. That returns the most
+// connections that one daemon has had. It asks the kernel, because the metrics would take a throttled daemon's time.
+func (s *site) followConnections(ctx context.Context) (peak func() (int, error)) {
+	ctx, cancel := context.WithCancel(ctx)
+	var loop sync.WaitGroup
+	var most int
+	var err error
+	loop.Go(func() {
+		for last := false; !last && err == nil; {
+			last = sleep(ctx, 500*time.Millisecond) != nil
+			var open map[string]int
+			open, err = countEstablished()
+			for _, d := range s.daemons {
+				most = max(most, open[kernelAddress(d.kafka)])
+			}
+		}
+	})
+	return func() (int, error) {
+		cancel()
+		loop.Wait()
+		return most, err
+	}
+}
+
+// countEstablished returns the number of TCP connections over IPv4, by the kernelAddress of their local end.
+func countEstablished() (map[string]int, error) {
+	const local, state, established = 1, 3, "01"
+	table, err := os.ReadFile("/proc/net/tcp")
+	if err != nil {
+		return nil, fmt.Errorf("count connections: %w", err)
+	}
+	open := map[string]int{}
+	for line := range strings.Lines(string(table)) {
+		if fields := strings.Fields(line); len(fields) > state && fields[state] == established {
+			open[fields[local]]++
+		}
+	}
+	return open, nil
+}
+
+// kernelAddress spells an IPv4 address and a port as /proc/net/tcp does.
+func kernelAddress(address string) string {
+	a := netip.MustParseAddrPort(address)
+	return fmt.Sprintf("%08X:%04X", binary.NativeEndian.Uint32(a.Addr().AsSlice()), a.Port())
+}
+
 // siteMetrics is what the daemons have counted since their start.
 type siteMetrics struct {
 	kafka  map[string]int // Kafka requests, by name
 	lost   []int          // each daemon's own lost sessions
 	leader int            // the daemon that leads etcd, or -1
+
+	accepted, refused int // connections at the Kafka ports
 }
 
 func (s *site) readMetrics(ctx context.Context) (siteMetrics, error) {
@@ -208,6 +259,10 @@ func (s *site) readMetrics(ctx context.Context) (siteMetrics, error) {
 				m.kafka["Kafka "+strings.Split(line, `"`)[1]] += int(value)
 			case strings.HasPrefix(line, "muster_sessions_lost_total"):
 				m.lost[i] += int(value)
+			case strings.HasPrefix(line, "muster_wire_connections_accepted_total"):
+				m.accepted += int(value)
+			case strings.HasPrefix(line, "muster_wire_connections_refused_total"):
+				m.refused += int(value)
 			case line == "etcd_server_is_leader 1\n":
 				m.leader = i
 			}

@@ -25,6 +25,8 @@ const (
 	// These figures are also given as multiples of the floor.
 	untilAllWork  = "until all work"
 	requestsOfOne = "a member's requests"
+
+	refusedConnections = "refused Kafka connections"
 )
 
 // A population is a number of members, each in a group of its own.
@@ -235,6 +237,11 @@ func (t *trial) measureRush(ctx context.Context, before census, begin func() err
 	cpuBefore, _, err := t.site.usage()
 	endThrottle := t.site.throttle(ctx, t.cores)
 	defer endThrottle()
+	peak := func() (int, error) { return 0, nil }
+	if t.kind == "consumer" {
+		peak = t.site.followConnections(ctx)
+		defer peak()
+	}
 	began := time.Now()
 	if err := errors.Join(err, begin()); err != nil {
 		return err
@@ -258,11 +265,17 @@ func (t *trial) measureRush(ctx context.Context, before census, begin func() err
 	// Reading the metrics would take a throttled daemon's time from its members.
 	endThrottle()
 	after, err1 := t.takeCensus(ctx)
-	if err := errors.Join(err, err1); err != nil {
+	most, err2 := peak()
+	if err := errors.Join(err, err1, err2); err != nil {
 		return err
 	}
 	after.fleet.Requests = requests
 	t.noteRequests(before, after, "requests", 1, "LeaseKeepAlive", "Kafka Fetch")
+	if t.kind == "consumer" {
+		t.note("a member's new Kafka connections", "connections", float64(after.accepted-before.accepted)/float64(t.members))
+		t.note("most Kafka connections at a daemon", "connections", float64(most))
+		t.note(refusedConnections, "connections", float64(after.refused-before.refused))
+	}
 	t.noteLosses(before, after)
 	return nil
 }
