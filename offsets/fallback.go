@@ -41,6 +41,7 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 		return other.Fetch(ctx, claims)
 	}
 	list, err = t.fetch(ctx, claims, true)
+	t.hangUp(ctx) // the reader commits elsewhere, so the connection would only count against the daemon's limit
 	if err == nil {
 		err = t.supersede(ctx, partitions, list)
 	}
@@ -72,13 +73,19 @@ func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, 
 
 // otherStore returns the store that is not own, or nil if it cannot have a valid offset.
 func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
-	kv, _, err := registry.GetKey(ctx, t.o.Store, t.group.Migration())
+	reads := []registry.Op{registry.Get(t.group.Migration())}
+	if own == InRegistry {
+		for _, key := range client.OffsetsTopicKeys(t.o.Root) {
+			reads = append(reads, registry.Get(key))
+		}
+	}
+	res, err := t.o.Store.Txn(ctx, registry.Txn{Then: reads})
 	if err != nil {
 		return nil, err
 	}
 	facts := position.Facts{Own: string(own)}
-	if kv != nil {
-		if rec, err := registry.ParseMigration(*kv); err == nil {
+	if kvs := res.Items[0].KVs; len(kvs) > 0 {
+		if rec, err := registry.ParseMigration(kvs[0]); err == nil {
 			facts.Phase = rec.Phase
 		}
 	}
@@ -88,8 +95,8 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 	if own == InTopic {
 		return t.since, nil
 	}
-	if exists, err := client.HasOffsetsTopic(ctx, t.o.Store, t.o.Root); !exists {
-		return nil, err
+	if !slices.ContainsFunc(res.Items[1:], func(item registry.TxnItem) bool { return len(item.KVs) > 0 }) {
+		return nil, nil
 	}
 	return t, nil
 }

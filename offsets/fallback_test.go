@@ -43,6 +43,11 @@ func TestResumeFromTheTopic(t *testing.T) {
 			t.Error("a daemon was asked before __consumer_offsets existed, or about a topic without a log")
 		}
 		expect(p, 7)
+		dials := c.Dials()
+		expect(p, 7)
+		if c.Dials() == dials {
+			t.Error("a reader that commits to the registry has kept its connection to the coordinator")
+		}
 		c.Script(fetchKey, offsetstest.Codes(3)...)
 		if got, err := m.Resume(ctx, offsets.Claim{Partition: p}); err == nil {
 			t.Errorf("got %v after an error code", got)

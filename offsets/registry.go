@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -67,22 +68,16 @@ func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 			return nil, fmt.Errorf("fetch offsets of %s: %w", safetext.Count(len(part), "partition"), err)
 		}
 		for _, item := range res.Items {
-			f := Fetched{Position: Position{Offset: None}}
-			if len(item.KVs) > 0 {
-				f.Position, f.Err = parsePosition(item.KVs[0])
-			}
-			list = append(list, f)
+			pos, err := parsePosition(item.KVs...)
+			list = append(list, Fetched{Position: pos, Err: err})
 		}
 	}
 	return list, nil
 }
 
-func parsePosition(kv registry.KV) (Position, error) {
-	if registry.IsEmptyOffset(kv) {
-		return Position{Offset: None}, nil
-	}
-	offset, err := registry.ParseOffset(kv)
-	return Position{Offset: offset, Revision: kv.ModRevision}, err
+func parsePosition(kvs ...registry.KV) (Position, error) {
+	offset, revision, err := position.InKey(kvs)
+	return Position{Offset: offset, Revision: revision}, err
 }
 
 // A Commit is a request to store one partition's offset.

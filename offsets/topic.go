@@ -101,6 +101,16 @@ func (t *Topic) Close() error {
 	return nil
 }
 
+// hangUp closes the connection to the coordinator, unless ctx ends first. The next request opens another.
+func (t *Topic) hangUp(ctx context.Context) {
+	select {
+	case t.lock <- struct{}{}:
+		t.channel.Disconnect()
+		<-t.lock
+	case <-ctx.Done():
+	}
+}
+
 // withLock calls f with t.lock held and a context that Close cancels.
 func withLock[T any](ctx context.Context, t *Topic, f func(context.Context) (T, error)) (v T, err error) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -16,23 +16,6 @@ import (
 // A daemon marks the groups that have an offset in a log which was lost; see keys.LostLog. The consumer warns
 // of a mark at the partition's start, or when it appears. It neither stops nor moves, because the log's disk may only be unmounted.
 
-// readNotes reads the group's requests for resets, so that a new owner delivers nothing from the old
-// offset first. In the same request it reads the marks of the deliveries.
-func (d *driver) readNotes(ctx context.Context, list []*delivery) error {
-	res, err := d.store.Txn(ctx, registry.Txn{Then: []registry.Op{
-		{Kind: registry.OpGet, Key: d.c.group.Resets(), Prefix: true},
-		{Kind: registry.OpGet, Key: d.c.group.LostLogs(), Prefix: true},
-	}})
-	if err != nil {
-		return fmt.Errorf("read requests to reset offsets: %w", err)
-	}
-	d.resets.learn(res.Items[0].KVs, res.Revision)
-	for _, o := range list {
-		o.mark.Store(d.findMark(res.Items[1].KVs, o.Partition))
-	}
-	return nil
-}
-
 // learnMarks warns of the marks that are new to the deliveries, as after a daemon's restart with an older log.
 func (d *driver) learnMarks(marks []registry.KV) {
 	if len(marks) == 0 {

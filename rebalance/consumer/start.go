@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -415,6 +416,9 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 	}
 	for _, t := range byTopic {
 		req.Topics = append(req.Topics, *t)
+	}
+	if err := d.fetch.findLeaders(ctx, maps.Keys(byTopic)); err != nil {
+		return fail(fmt.Errorf("%w: %w", errNoAnswer, client.ExplainDenial(d.fetch.dialer, err)))
 	}
 	fail(errNoAnswer)
 	for _, shard := range brokers.RequestSharded(ctx, req) {

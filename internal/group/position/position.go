@@ -11,6 +11,16 @@ import (
 // None stands for the offset of a store that has none.
 const None = -1
 
+// InKey returns the registry's offset and the revision of its write, given the result of reading an offset
+// key. A missing or empty key has the offset None and the revision 0.
+func InKey(kvs []registry.KV) (offset, revision int64, err error) {
+	if len(kvs) == 0 || registry.IsEmptyOffset(kvs[0]) {
+		return None, 0, nil
+	}
+	offset, err = registry.ParseOffset(kvs[0])
+	return offset, kvs[0].ModRevision, err
+}
+
 // A Reader is a set of those who ask for an offset.
 type Reader uint16
 

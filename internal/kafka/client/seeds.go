@@ -28,7 +28,7 @@ func SeedsOf(brokers map[int32]registry.BrokerRecord) (seeds []string) {
 // the offsets topic, so a caller that only reads checks this first. A Kafka behind the daemons
 // has offsets even before that topic exists.
 func HasOffsetsTopic(ctx context.Context, st registry.Store, root registry.Root) (bool, error) {
-	for _, key := range []string{root.Topic(OffsetsTopic), root.Kafka()} {
+	for _, key := range OffsetsTopicKeys(root) {
 		kv, _, err := registry.GetKey(ctx, st, key)
 		if err != nil {
 			return false, fmt.Errorf("look for topic %s: %w", OffsetsTopic, err)
@@ -38,4 +38,9 @@ func HasOffsetsTopic(ctx context.Context, st registry.Store, root registry.Root)
 		}
 	}
 	return false, nil
+}
+
+// OffsetsTopicKeys returns the keys of which one must exist for HasOffsetsTopic.
+func OffsetsTopicKeys(root registry.Root) []string {
+	return []string{root.Topic(OffsetsTopic), root.Kafka()}
 }
