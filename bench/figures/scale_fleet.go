@@ -55,6 +55,7 @@ type fleetPlan struct {
 	members, bystanders int
 	cores               float64            // as in -cores
 	ofFloor             map[string]float64 // the targets for multiples of the floor, by kind and figure
+	targets             map[string]float64 // those for the figures themselves
 }
 
 func listOr(list []string, otherwise ...string) []string {
@@ -89,13 +90,17 @@ func (b *bench) measureFleets(ctx context.Context) (err error) {
 // measureSmallFleets shows what a start and a return take if etcd is not crowded.
 func (b *bench) measureSmallFleets(ctx context.Context) (err error) {
 	for _, cluster := range listOr(b.fleets.clusters, "one") {
-		err = errors.Join(err, b.runPlan(ctx, fleetPlan{
+		plan := fleetPlan{
 			cluster:   cluster,
 			kinds:     []string{"floor", "worker", "consumer"},
 			scenarios: []string{"start", "return"},
 			members:   40,
 			ofFloor:   map[string]float64{"worker, start: " + requestsOfOne: 5, "worker, return: " + requestsOfOne: 5},
-		}))
+		}
+		if cluster == "one" { // a consumer asks each daemon about its own partitions
+			plan.targets = map[string]float64{"consumer, start: " + requestsOfOne: 42}
+		}
+		err = errors.Join(err, b.runPlan(ctx, plan))
 	}
 	return err
 }
@@ -219,6 +224,9 @@ func (b *bench) addFleetFigures(plan fleetPlan, who string, results map[string][
 		name := who + ", " + r.scenario + ": " + r.name
 		f := b.figure("scale", plan.name(name), r.unit)
 		f.add(r.value)
+		if most, ok := plan.targets[name]; ok {
+			f.target(most)
+		}
 		judged := who != "floor" && !strings.HasSuffix(who, baselineLabel)
 		if judged && (r.unit == "sessions" || r.unit == "members" || r.name == refusedConnections) {
 			f.target(0)
