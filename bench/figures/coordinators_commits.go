@@ -37,15 +37,15 @@ func (b *bench) measureClusterCommits(ctx context.Context) error {
 				defer broker.kill()
 				kafka.processes = append(kafka.processes, broker.server)
 			}
-			if err := kafka.warm(ctx, 3*warmTime(true)); err != nil {
-				return fmt.Errorf("warm up Kafka: %w", err)
+			if err := b.warmTrio(ctx, kafka); err != nil {
+				return err
 			}
 			if err := checkReplicas(ctx, kafka.seed); err != nil {
 				return err
 			}
 			trios = append(trios, kafka)
 		}
-		if err := own.warm(ctx, warmTime(false)); err != nil {
+		if err := b.warmTrio(ctx, own); err != nil {
 			return err
 		}
 		return b.commitInTurns(trios)
@@ -73,8 +73,8 @@ func (b *bench) commitInTurns(trios []*trio) error {
 	return nil
 }
 
-// warm connects each group with its coordinator, and commits for a time.
-func (t *trio) warm(ctx context.Context, long time.Duration) error {
+// warmTrio connects each group with its coordinator, and warms the servers up.
+func (b *bench) warmTrio(ctx context.Context, t *trio) error {
 	if _, err := ask(t.seed, 3, 0, append([]byte{0, 0, 0, 1}, text(commitTopic)...)); err != nil { // Kafka creates the topic
 		return err
 	}
@@ -91,8 +91,10 @@ func (t *trio) warm(ctx context.Context, long time.Duration) error {
 		t.load.members = append(t.load.members, members...)
 		t.load.addresses = append(t.load.addresses, slices.Repeat([]string{address}, len(members))...)
 	}
-	_, err = t.load.run(long, 0)
-	return err
+	return b.warmServer(ctx, t.processes[0], t.name+": commits", func(int) (float64, error) {
+		r, err := t.load.run(b.commits, 0)
+		return r.rate(), err
+	})
 }
 
 // cpu is the time that all three have used.

@@ -60,14 +60,19 @@ func (b *bench) measureSurvey(ctx context.Context) error {
 		for i := range ways {
 			way := &ways[i]
 			f := b.figure("cutover", fmt.Sprintf("status %s, %d groups", way.name, size), "s")
-			for run := range 1 + b.runs { // the first is for the JVM's compiler
-				took, err := b.timeSurvey(ctx, way.argv, size, run > 0)
+			err := b.warmUp(ctx, "Kafka 3.9 and ZooKeeper 3.8: "+f.Name, func(int) (float64, error) {
+				took, err := b.timeSurvey(ctx, way.argv, size, false)
+				return float64(size) / took.Seconds(), err
+			})
+			if err != nil {
+				return err
+			}
+			for range b.runs {
+				took, err := b.timeSurvey(ctx, way.argv, size, true)
 				if err != nil {
 					return err
 				}
-				if run > 0 {
-					f.addTime(took)
-				}
+				f.addTime(took)
 			}
 			if way.small == 0 {
 				way.small = f.Median

@@ -92,7 +92,8 @@ func (g *staticGroup) start(ctx context.Context, i int) (_ *staticMember, err er
 	return m, nil
 }
 
-func (g *staticGroup) settle(ctx context.Context) error {
+// settle waits until each member has its share, and no assignment has changed for the time quiet.
+func (g *staticGroup) settle(ctx context.Context, quiet time.Duration) error {
 	return until(ctx, 10*time.Millisecond, 2*time.Minute, "share the partitions", func() (bool, error) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -101,7 +102,7 @@ func (g *staticGroup) settle(ctx context.Context) error {
 				return false, nil
 			}
 		}
-		return time.Since(g.last) >= calm, nil
+		return time.Since(g.last) >= quiet, nil
 	})
 }
 
@@ -111,7 +112,14 @@ func (g *staticGroup) measure(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := g.settle(ctx); err != nil {
+	if err := g.settle(ctx, calm); err != nil {
+		return err
+	}
+	err = g.b.warmUp(ctx, "Kafka 4.4: restarts", func(n int) (float64, error) {
+		gap, err := g.restart(ctx, n%len(g.members), false, 0)
+		return 1 / gap.Seconds(), err
+	})
+	if err != nil {
 		return err
 	}
 	for _, successorFirst := range []bool{false, true} {
@@ -120,7 +128,7 @@ func (g *staticGroup) measure(ctx context.Context) (err error) {
 		g.claims = 0
 		g.mu.Unlock()
 		for i := range g.members {
-			gap, err := g.restart(ctx, i, successorFirst)
+			gap, err := g.restart(ctx, i, successorFirst, calm)
 			if err != nil {
 				return err
 			}
@@ -136,7 +144,7 @@ func (g *staticGroup) measure(ctx context.Context) (err error) {
 
 // restart replaces a member, and returns the time from the end of its ownership to the start of its
 // successor's. That time is negative if they overlap.
-func (g *staticGroup) restart(ctx context.Context, i int, successorFirst bool) (gap time.Duration, err error) {
+func (g *staticGroup) restart(ctx context.Context, i int, successorFirst bool, quiet time.Duration) (gap time.Duration, err error) {
 	old := g.members[i]
 	if !successorFirst {
 		old.close()
@@ -148,7 +156,7 @@ func (g *staticGroup) restart(ctx context.Context, i int, successorFirst bool) (
 		old.close()
 	}
 	if err == nil {
-		err = g.settle(ctx)
+		err = g.settle(ctx, quiet)
 	}
 	if err != nil {
 		return 0, err

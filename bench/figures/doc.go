@@ -82,7 +82,12 @@
 //
 // A JVM is slow until it has compiled the code of a load. So before a rate or a latency is compared,
 // ZooKeeper or Kafka runs that load until its rate stops rising; warm.go has the rule. The rates of each
-// warm-up go to stderr. A rate that still rises after 10 minutes fails the section.
+// warm-up go to stderr. A rate that still rises after 10 minutes fails the section. A daemon gets
+// one turn of the load that is not counted.
+//
+// Some waits are set by a timer, and their load is too slow to warm a JVM up. For the joins of real clients,
+// Kafka's coordinator warms up with commits. Nothing warms up for a wait that a session timeout sets, nor for
+// the replacement of console consumers, each of which is a new JVM as it is in a real deploy.
 //
 // # A large company
 //
@@ -118,8 +123,7 @@
 // # Commits
 //
 // The client shares the processors, so it is one thread that sends prepared frames. Each connection
-// has one commit in flight, and any error fails the run. All servers stay up and take turns. Each
-// Kafka first warms up for 30 s.
+// has one commit in flight, and any error fails the run. All servers stay up and take turns.
 //
 // # The ZooKeeper port
 //
@@ -142,8 +146,7 @@
 //   - The servers take turns. The driver sends raw requests, and checks error codes, generations,
 //     assignments and, after the restarts, every offset. Muster runs with its defaults and embedded
 //     etcd. Kafka has a heap of 1 GB and does not sync. For the 100,000 groups it has no initial
-//     rebalance delay, because it serves one request of a connection at a time. Kafka's commits are
-//     still speeding up during the runs; compare only the two rates of one server.
+//     rebalance delay, because it serves one request of a connection at a time.
 //   - Records. Every 10 ms, the driver writes a record to each partition of the members that have
 //     yet to read from one. They see a busy topic, and the rest of the group is idle. The topic is
 //     not synced. On a quiet topic, franz-go may read an added partition only after its waiting
@@ -176,7 +179,7 @@
 //   - franz-go commits for 16 more groups in the same runs, each with its own client and a pause of
 //     20 ms. It has default settings, so its backoff starts at 250 ms and doubles.
 //
-// Kafka keeps three replicas, syncs nothing, and first warms up for 90 s.
+// Kafka keeps three replicas and syncs nothing.
 //
 // # Produce and fetch
 //
@@ -192,6 +195,8 @@
 //   - CPU is the time of the whole process for 10^9 bytes of values. A client that takes more than
 //     the server limits the throughput, as with records of 100 B; then the CPU time says more. In
 //     the prepared rows the client reuses batches of 100 kB and does not decode what it fetches.
+//   - Latency. The client produces 100 MB/s for -synced. A record's time counts from the moment at
+//     which it was due, so a server that holds the client up cannot hide that.
 //   - Memory is VmRSS after a run. Kafka has its default heap of 1 GB.
 //
 // With -baseline, two standard errors are up to 0.1, so one load cannot show a loss of 2 %. The row of

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -79,25 +80,30 @@ func (b *bench) dualInFrontOfKafka(ctx context.Context) error {
 	if err := c.newRouter().awaitCoordinators(ctx); err != nil {
 		return err
 	}
-	const warmRuns = 6 // for the JVM's compiler
-	for run := -warmRuns; run < b.runs; run++ {
-		for i, k := range dualKinds {
-			if k.load.zookeeper == 0 {
-				continue
-			}
+	kinds := slices.DeleteFunc(slices.Clone(dualKinds), func(k dualKind) bool { return k.load.zookeeper == 0 })
+	commit := func(k dualKind) (loaded, error) {
+		l, err := c.dualLoad(ctx, k, fmt.Sprint("run-", processNumber.Add(1)))
+		if err != nil {
+			return loaded{}, fmt.Errorf("prepare the groups: %w", err)
+		}
+		return l.run(max(b.commits, 2*time.Second), 0) // a group's first dual commit waits for its hold
+	}
+	err = b.warmUp(ctx, "Kafka 4.4: dual commits", func(int) (float64, error) {
+		r, err := commit(kinds[1])
+		return 1 / r.p50.Seconds(), err
+	})
+	if err != nil {
+		return err
+	}
+	for range b.runs {
+		for _, k := range kinds {
 			name := "with --kafka: " + k.name
-			l, err := c.dualLoad(ctx, k, fmt.Sprintf("run-%d-kind-%d", run, i))
-			if err != nil {
-				return fmt.Errorf("prepare %s: %w", name, err)
-			}
-			r, err := l.run(max(b.commits, 2*time.Second), 0) // a group's first dual commit waits for its hold
+			r, err := commit(k)
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
-			if run >= 0 {
-				b.figure("dual", name+", p50", "ms").add(ms(r.p50))
-				b.figure("dual", "… "+name+", p99", "ms").add(ms(r.p99))
-			}
+			b.figure("dual", name+", p50", "ms").add(ms(r.p50))
+			b.figure("dual", "… "+name+", p99", "ms").add(ms(r.p99))
 		}
 	}
 	return nil

@@ -145,6 +145,20 @@ func inTurns(runs int, servers []*coordinator, f func(run int, s *coordinator) e
 	return nil
 }
 
+// warmedTurns is inTurns after each server has warmed up with the same load. f returns its rate,
+// and records its figures only if counted is set.
+func (b *bench) warmedTurns(ctx context.Context, load string, runs int, servers []*coordinator, f func(counted bool, s *coordinator) (float64, error)) error {
+	for _, s := range servers {
+		if err := b.warmServer(ctx, s.process, s.label+load, func(int) (float64, error) { return f(false, s) }); err != nil {
+			return err
+		}
+	}
+	return inTurns(runs, servers, func(_ int, s *coordinator) error {
+		_, err := f(true, s)
+		return err
+	})
+}
+
 func (c *coordinator) commitLoad(prefix string, groups int) *load {
 	return &load{address: c.address, version: 2, topic: commitTopic, connections: groups, groups: groups, partitions: 1, of: commitOf, prefix: prefix}
 }
@@ -214,30 +228,33 @@ func (t team) rebalance(ctx context.Context, partitions int) (time.Duration, err
 
 // measureJoin has one member of 101 leave and a new one join, again and again.
 func (b *bench) measureJoin(ctx context.Context, servers []*coordinator) error {
-	const size, partitions, warmUp = 100, 1000, 20
+	const size, partitions = 100, 1000
 	teams := map[*coordinator]team{}
-	return inTurns(warmUp+4*b.runs, servers, func(run int, s *coordinator) (err error) {
-		if run == 0 {
-			teams[s], _, err = s.form(ctx, size+1, partitions, func(int) string { return "join" })
-			return err
+	return b.warmedTurns(ctx, "joins", 4*b.runs, servers, func(counted bool, s *coordinator) (_ float64, err error) {
+		t, formed := teams[s]
+		if !formed {
+			if t, _, err = s.form(ctx, size+1, partitions, func(int) string { return "join" }); err != nil {
+				return 0, err
+			}
+			teams[s] = t
 		}
-		t := teams[s]
 		leave := &kmsg.LeaveGroupRequest{Version: 5, Group: "join", Members: []kmsg.LeaveGroupRequestMember{{MemberID: t.members[size].id}}}
 		if _, err := exchange[*kmsg.LeaveGroupResponse](t.links[size], leave); err != nil {
-			return err
+			return 0, err
 		}
 		if _, err := (team{t.links, t.members[:size]}).rebalance(ctx, partitions); err != nil {
-			return err
+			return 0, err
 		}
 		t.members[size] = &member{group: "join", generation: t.members[0].generation}
 		took, err := t.rebalance(ctx, partitions)
-		if err == nil && run >= warmUp {
+		if err == nil && counted {
 			s.record("one member joins 100", "ms", 50, ms(took))
 		}
-		return err
+		return 1 / took.Seconds(), err
 	})
 }
 
+// measureColdGroup follows measureJoin, which has warmed up the same requests.
 func (b *bench) measureColdGroup(ctx context.Context, servers []*coordinator) error {
 	const size, partitions = 1000, 5000
 	return inTurns(b.runs, servers, func(run int, s *coordinator) error {
@@ -256,12 +273,12 @@ func (b *bench) measureColdGroup(ctx context.Context, servers []*coordinator) er
 func (b *bench) measureMemberCommits(ctx context.Context, servers []*coordinator) error {
 	const groups, turns = 16, 20 // short turns even out the machine's changing speed
 	teams := map[*coordinator]team{}
-	return inTurns(1+b.runs, servers, func(run int, s *coordinator) (err error) {
+	return b.warmedTurns(ctx, "commits of members", b.runs, servers, func(counted bool, s *coordinator) (_ float64, err error) {
 		// The prefixes have one hash, so both loads use the same partitions.
 		loads := []*load{s.commitLoad("Aa", groups), s.commitLoad("BB", groups)}
-		if run == 0 {
+		if _, formed := teams[s]; !formed {
 			if teams[s], _, err = s.form(ctx, groups, commitOf, loads[0].group); err != nil {
-				return err
+				return 0, err
 			}
 		}
 		loads[0].members = teams[s].members
@@ -269,15 +286,15 @@ func (b *bench) measureMemberCommits(ctx context.Context, servers []*coordinator
 		for turn := range 2 * turns {
 			r, err := loads[turn%2].run(b.commits/turns, 0)
 			if err != nil {
-				return err
+				return 0, err
 			}
 			rates[turn%2] += r.rate() / turns
 		}
-		if run > 0 { // the first warms up
+		if counted {
 			s.record("commits of members", "commits/s", 0, rates[0])
 			s.record("commits without members", "commits/s", 0, rates[1])
 			s.record("… without members : of members", "times", 1.05, rates[1]/rates[0])
 		}
-		return nil
+		return rates[0] + rates[1], nil
 	})
 }

@@ -35,7 +35,7 @@ var (
 
 func (b *bench) measureConsumerGroups(ctx context.Context) error {
 	return b.withCoordinators(ctx, "consumer-groups", consumerVariants, func(ctx context.Context, servers []*coordinator) error {
-		if err := createReadTopic(ctx, servers); err != nil {
+		if err := b.prepareReaders(ctx, servers); err != nil {
 			return err
 		}
 		if err := b.measureStandingGroups(ctx, servers); err != nil {
@@ -49,10 +49,18 @@ func (b *bench) measureConsumerGroups(ctx context.Context) error {
 	})
 }
 
-func createReadTopic(ctx context.Context, servers []*coordinator) error {
+// prepareReaders creates the topic, and warms the coordinators up with commits. The readers' own requests
+// come at the pace of heartbeats, which is too slow for that.
+func (b *bench) prepareReaders(ctx context.Context, servers []*coordinator) error {
 	return inTurns(1, servers, func(_ int, s *coordinator) error {
 		// Neither server syncs the records, which are not what is measured.
-		return (&store{name: s.Name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
+		if err := (&store{name: s.Name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever); err != nil {
+			return err
+		}
+		return b.warmServer(ctx, s.process, s.label+"commits", func(int) (float64, error) {
+			r, err := s.commitLoad("warm", 16).run(b.commits, 0)
+			return r.rate(), err
+		})
 	})
 }
 

@@ -14,7 +14,6 @@ import (
 const (
 	groupsPerLink   = 100
 	offsetsPerGroup = 10
-	warmUpBeats     = 5 // of each member, while Java compiles and Muster writes the history
 )
 
 // crowd is many groups of one member each.
@@ -80,10 +79,14 @@ func (c *crowd) join(ctx context.Context) (err error) {
 		return err
 	}
 	c.record(fmt.Sprintf("%d groups join, %d at a time on a connection", len(all), c.b.joins), "s", 0, time.Since(began).Seconds())
-	for range warmUpBeats {
-		if err := c.heartbeat(beats[0]); err != nil {
-			return err
-		}
+	// A daemon needs this too, because it writes the history of the joins meanwhile.
+	err = c.b.warmUp(ctx, c.label+"heartbeats", func(int) (float64, error) {
+		began := time.Now()
+		err := c.heartbeat(beats[1])
+		return float64(len(all)) / time.Since(began).Seconds(), err
+	})
+	if err != nil {
+		return err
 	}
 	return c.recordMemory("… peak memory", "VmHWM", 0)
 }

@@ -24,7 +24,7 @@ func joinsOf(client string) func(*bench, context.Context) error {
 			return err
 		}
 		return b.withCoordinators(ctx, "joins-"+client, nil, func(ctx context.Context, servers []*coordinator) error {
-			if err := createReadTopic(ctx, servers); err != nil {
+			if err := b.prepareReaders(ctx, servers); err != nil {
 				return err
 			}
 			for _, protocol := range []string{"consumer", "eager", "cooperative"} {

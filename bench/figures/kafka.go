@@ -58,6 +58,9 @@ func java(jars string, options []string, class string, args ...string) []string 
 	return append(append(argv, "-cp", jars, class), args...)
 }
 
+// isJVM reports whether the command line of the process is from java.
+func (p *process) isJVM() bool { return p.Cmd.Args[0] == "java" }
+
 // serve starts a class that goes on, and waits until it answers.
 func (p *peer) serve(ctx context.Context, b *bench, name string, argv []string, answers func() bool) error {
 	proc, err := b.start(spec{name: name, args: argv})

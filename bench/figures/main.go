@@ -119,7 +119,7 @@ func parseFlags() (o options, err error) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, baseline, zookeeper, cutover, scale and lag")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, baseline, zookeeper, cutover, scale and lag")
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
@@ -138,7 +138,7 @@ func parseFlags() (o options, err error) {
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
-	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
+	flag.StringVar(&o.transfers, "transfers", "", "in commits, produce, fetch and behind, measure only the rows whose names match this `REGEXP`, such as '1 KB, 100 partitions.*page cache' or '1 connection, at (muster|Kafka 4.4)'")
 	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections agents, dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")

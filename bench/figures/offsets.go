@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
+	"slices"
 	"time"
 )
 
@@ -51,14 +51,6 @@ const (
 	targetTopic    = 1.2 // Kafka 4.4 without fsync
 )
 
-// warmTime is how long a process takes commits before they are counted. A JVM compiles meanwhile.
-func warmTime(jvm bool) time.Duration {
-	if jvm {
-		return 30 * time.Second
-	}
-	return time.Second
-}
-
 // server is what commits go to.
 type server struct {
 	name     string
@@ -66,6 +58,14 @@ type server struct {
 	version  int16 // of commits to the topic
 	registry bool  // version 0 is served
 	process  *process
+}
+
+// takes reports whether the server can answer a kind of commits.
+func (s server) takes(kind commitKind) bool {
+	if kind.registry {
+		return s.registry
+	}
+	return kind.partitions == 1 || s.name != floorName
 }
 
 // measureCommits commits to the daemon and, if that is wanted, to the real Kafka. The
@@ -97,21 +97,21 @@ func (b *bench) measureCommits(ctx context.Context) error {
 		servers = append(servers, server{"Kafka 0.8.2.2", peers[0].address, 1, true, peers[0].server},
 			server{"Kafka 4.4, fsync", peers[1].address, 2, false, peers[1].server}, server{"Kafka 4.4", peers[2].address, 2, false, peers[2].server})
 	}
-	for _, s := range servers {
-		l := load{address: s.address, version: s.version, topic: commitTopic, connections: 16, groups: 16, partitions: 1, of: commitOf, prefix: "group"}
-		for began := time.Now(); time.Since(began) < warmTime(strings.HasPrefix(s.name, "Kafka")); {
-			if _, _, err := b.commit(ctx, &l, s.process); err != nil {
-				return fmt.Errorf("%s: %w", s.name, err)
+	for _, kind := range commitKinds {
+		asked := slices.DeleteFunc(slices.Clone(servers), func(s server) bool { return !s.takes(kind) || !b.wanted(kind.name+", at "+s.name) })
+		for _, s := range asked {
+			err := b.warmServer(ctx, s.process, s.name+": "+kind.name, func(int) (float64, error) {
+				l := kind.load(s.address, s.version)
+				r, _, err := b.commit(ctx, &l, s.process)
+				return r.rate(), err
+			})
+			if err != nil {
+				return err
 			}
 		}
-	}
-	for _, kind := range commitKinds {
 		for range b.runs {
 			rates := map[string]float64{}
-			for _, s := range servers {
-				if kind.registry && !s.registry || kind.partitions > 1 && s.name == floorName {
-					continue
-				}
+			for _, s := range asked {
 				l := kind.load(s.address, s.version)
 				r, cpu, err := b.commit(ctx, &l, s.process)
 				if err != nil {
@@ -119,22 +119,33 @@ func (b *bench) measureCommits(ctx context.Context) error {
 				}
 				b.addCommits("commits", s.name, kind.name, kind.partitions, kind.target, r, cpu)
 				rates[s.name] = r.rate()
-				if own := rates["muster"]; kind.registry && s.process != d.process {
-					f := b.figure("commits", kind.name+", of "+s.name, "times")
-					if f.add(own / r.rate()); kind.groups > 1 {
-						f.atLeast(targetRegistry)
-					}
-				} else if s.name == "Kafka 4.4" {
-					f := b.figure("commits", kind.name+", of "+s.name, "times")
-					if f.add(own / r.rate()); kind.groups > 1 && kind.partitions == 1 {
-						f.atLeast(targetTopic)
-						b.figure("commits", floorName+": "+kind.name+", of "+s.name, "times").add(rates[floorName] / r.rate())
-					}
-				}
 			}
+			b.addCommitRatios(kind, asked, rates)
 		}
 	}
 	return d.stop(ctx)
+}
+
+// addCommitRatios compares Muster's rate in one round with that of each Kafka.
+func (b *bench) addCommitRatios(kind commitKind, asked []server, rates map[string]float64) {
+	own, measured := rates["muster"]
+	for _, s := range asked {
+		if !measured || !s.process.isJVM() {
+			continue
+		}
+		f := b.figure("commits", kind.name+", of "+s.name, "times")
+		f.add(own / rates[s.name])
+		switch {
+		case kind.groups == 1 || kind.partitions > 1:
+		case kind.registry:
+			f.atLeast(targetRegistry)
+		case s.name == "Kafka 4.4":
+			f.atLeast(targetTopic)
+			if floor, ok := rates[floorName]; ok {
+				b.figure("commits", floorName+": "+kind.name+", of "+s.name, "times").add(floor / rates[s.name])
+			}
+		}
+	}
 }
 
 func (b *bench) addCommits(section, server, kind string, partitions int, target float64, r loaded, cpu time.Duration) {

@@ -80,10 +80,6 @@ func (b *bench) measureTLS(ctx context.Context) error {
 				return fmt.Errorf("%s has %s, and Muster %s", s.name, s.tls.agreed, ours)
 			}
 		}
-		// Java uses the processor's AES only in code that it has compiled fully, so Kafka warms up twice.
-		if err := b.warmStores(ctx, stores[1:]); err != nil {
-			return fmt.Errorf("warm up: %w", err)
-		}
 		for _, partitions := range []int{1, 100} {
 			t := transfer{size: 1000, partitions: partitions}
 			if err := b.transferEqually(ctx, stores, t); err != nil {
@@ -96,12 +92,17 @@ func (b *bench) measureTLS(ctx context.Context) error {
 
 // transferEqually produces with acks=all and equal durability, and fetches.
 func (b *bench) transferEqually(ctx context.Context, stores []*store, t transfer) error {
-	for _, p := range slices.Repeat([]pairing{bothSynced, bothCached}, b.runs) {
+	for _, p := range []pairing{bothSynced, bothCached} {
 		if !b.wanted(t.String() + ", " + p.name) {
 			continue
 		}
-		if err := b.produceBoth(ctx, stores, t, p, map[produced]transferred{}); err != nil {
+		if err := b.warmProduce(ctx, stores, t, p); err != nil {
 			return err
+		}
+		for range b.runs {
+			if err := b.produceBoth(ctx, stores, t, p, map[produced]transferred{}); err != nil {
+				return err
+			}
 		}
 	}
 	return b.fetchWanted(ctx, stores, t)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -44,11 +45,8 @@ func (b *bench) measureShare(ctx context.Context) error {
 		defer k.kill()
 		stores = append(stores, &store{name: "Kafka 4.4", address: k.address, server: k.server})
 	}
-	for i, s := range stores {
-		b.progress("share: fill and warm up %s …", s.name)
-		if err := b.warmShare(ctx, s, time.Duration(i)*min(time.Minute, 60*b.runLength())); err != nil {
-			return fmt.Errorf("%s: %w", s.name, err)
-		}
+	if err := b.warmShare(ctx, stores); err != nil {
+		return err
 	}
 	for run := range b.runs {
 		b.progress("share: run %d …", run+1)
@@ -61,21 +59,30 @@ func (b *bench) measureShare(ctx context.Context) error {
 	return d.stop(ctx)
 }
 
-// warmShare fills the topics, has the server create its internal ones, and lets a JVM compile.
-func (b *bench) warmShare(ctx context.Context, s *store, long time.Duration) error {
-	for _, partitions := range []int{1, 16} {
-		if err := fillShareTopic(ctx, s, partitions); err != nil {
-			return err
+// warmShare fills the topics, has the servers create their internal ones, and warms them up.
+func (b *bench) warmShare(ctx context.Context, stores []*store) error {
+	for _, s := range stores {
+		if err := errors.Join(fillShareTopic(ctx, s, 1), fillShareTopic(ctx, s, 16)); err != nil {
+			return fmt.Errorf("fill %s: %w", s.name, err)
+		}
+		if _, err := (shareLoad{partitions: 1, measure: (*shareGroup).firstRecord}).run(ctx, s); err != nil {
+			return fmt.Errorf("read the first record of %s: %w", s.name, err)
 		}
 	}
 	syscall.Sync() // or Muster's syncs would wait for Kafka's dirty pages
-	loads := []shareLoad{{partitions: 1, measure: (*shareGroup).firstRecord}, {partitions: 1, measure: (*shareGroup).acknowledge}, b.drainLoad(1, 1), b.drainLoad(16, 16)}
-	for i, began := 0, time.Now(); i < len(loads) || time.Since(began) < long; i++ {
-		if _, err := loads[i%len(loads)].run(ctx, s); err != nil {
+	for _, l := range []shareLoad{b.drainLoad(16, 16), b.drainLoad(1, 1)} {
+		err := b.warmStores(ctx, stores, l.name, func(s *store) (float64, error) {
+			r, err := l.run(ctx, s)
+			return r[0], err
+		})
+		if err != nil {
 			return err
 		}
 	}
-	return nil
+	return b.warmStores(ctx, stores, "acknowledgements and commits", func(s *store) (float64, error) {
+		r, err := shareLoad{partitions: 1, measure: (*shareGroup).acknowledge}.run(ctx, s)
+		return 1000 / (r[0] + r[1]), err
+	})
 }
 
 // A shareLoad measures one or two values with a group of its own.

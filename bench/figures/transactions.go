@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,7 +50,7 @@ func (b *bench) measureTransactions(ctx context.Context) error {
 		return err
 	}
 	defer muster.server.Kill()
-	if err := warmTransactions(ctx, muster, b.runLength()); err != nil {
+	if err := muster.create(ctx, txnTopic, txnPartitions, flushDefault); err != nil {
 		return err
 	}
 	var rivals []txnRival
@@ -63,14 +64,17 @@ func (b *bench) measureTransactions(ctx context.Context) error {
 		}
 		defer k.kill()
 		rivals[i].store = &store{name: "Kafka " + k.name, address: k.address, server: k.server}
-		b.progress("transactions: warm up %s …", rivals[i].name)
-		if err := warmTransactions(ctx, rivals[i].store, min(80*b.runLength(), 80*time.Second)); err != nil {
+		if err := rivals[i].create(ctx, txnTopic, txnPartitions, flushDefault); err != nil {
 			return err
 		}
 	}
+	loads := []txnLoad{{standIn, 1, false}, {standIn, 1, true}, {standIn, txnPartitions, false}, {standIn, txnPartitions, true}}
+	if err := b.warmTransactions(ctx, loads, muster, rivals); err != nil {
+		return err
+	}
 	for run := range b.runs {
 		b.progress("transactions: run %d …", run+1)
-		for _, l := range []txnLoad{{standIn, 1, false}, {standIn, 1, true}, {standIn, txnPartitions, false}, {standIn, txnPartitions, true}} {
+		for _, l := range loads {
 			if err := b.compareTransactions(ctx, l, muster, rivals); err != nil {
 				return err
 			}
@@ -86,15 +90,21 @@ func (b *bench) measureTransactions(ctx context.Context) error {
 	return muster.server.stop(ctx)
 }
 
-// warmTransactions creates the topic, and lets a JVM compile the paths of both protocols.
-func warmTransactions(ctx context.Context, s *store, long time.Duration) error {
-	if err := s.create(ctx, txnTopic, txnPartitions, flushDefault); err != nil {
-		return err
+// warmTransactions warms each server up with each load in both protocols.
+func (b *bench) warmTransactions(ctx context.Context, loads []txnLoad, muster *store, rivals []txnRival) error {
+	stores := []*store{muster}
+	for _, r := range rivals {
+		stores = append(stores, r.store)
 	}
-	for i := range 8 {
-		l := txnLoad{[]txnProtocol{firstProtocol, secondProtocol}[i%2], txnPartitions, i%4 < 2}
-		if _, err := l.measure(ctx, s, long/8); err != nil {
-			return err
+	for _, l := range slices.Backward(loads) { // the most producers first, who warm a JVM up soonest
+		for _, l.protocol = range []txnProtocol{firstProtocol, secondProtocol} {
+			err := b.warmStores(ctx, stores, l.String(), func(s *store) (float64, error) {
+				r, err := l.measure(ctx, s, b.runLength())
+				return r.rate, err
+			})
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil

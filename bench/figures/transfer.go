@@ -21,6 +21,9 @@ const (
 	targetTransferCPU = 0.7
 )
 
+// targetLatency is the most that a producer's 99th percentile should be, as a multiple of Kafka's.
+const targetLatency = 2
+
 // When records are synced, as flush.messages says it.
 const (
 	flushDefault = "" // before acks=all is answered; with Kafka, whenever the kernel likes
@@ -72,9 +75,18 @@ type pairing struct {
 // syncs reports whether Muster does.
 func (p pairing) syncs() bool { return p.muster == flushDefault }
 
+// flushAt returns the flush.messages of one server.
+func (p pairing) flushAt(s *store) string {
+	if s.server.isJVM() {
+		return p.kafka
+	}
+	return p.muster
+}
+
 var (
-	bothSynced = pairing{"acks=all, fsync : fsync", "all", flushDefault, flushEach}
-	bothCached = pairing{"acks=all, page cache : page cache", "all", flushNever, flushDefault}
+	asByDefault = pairing{"acks=all, fsync : page cache", "all", flushDefault, flushDefault}
+	bothSynced  = pairing{"acks=all, fsync : fsync", "all", flushDefault, flushEach}
+	bothCached  = pairing{"acks=all, page cache : page cache", "all", flushNever, flushDefault}
 )
 
 var pairings = []pairing{
@@ -82,7 +94,7 @@ var pairings = []pairing{
 	{"acks=1, fsync after it : page cache", "1", flushDefault, flushDefault}, // the defaults
 	bothSynced,
 	bothCached,
-	{"acks=all, fsync : page cache", "all", flushDefault, flushDefault}, // the defaults
+	asByDefault,
 }
 
 // transfers are of all sizes and numbers of partitions.
@@ -120,25 +132,23 @@ func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, ve
 	return r, err
 }
 
-// warmStores lets each server do for a while what it will be measured with: a virtual machine
-// compiles what has run often.
-func (b *bench) warmStores(ctx context.Context, stores []*store) error {
+// warmStores warms each server up with a load. turn returns its rate.
+func (b *bench) warmStores(ctx context.Context, stores []*store, load string, turn func(*store) (float64, error)) error {
 	for _, s := range stores {
-		err := s.with(ctx, "warm", 10, flushDefault, func() error {
-			for _, t := range []transfer{{100, 10, "all", false}, {1000, 10, "1", true}, {100, 10, "1", true}} {
-				for _, verb := range []string{"produce", "fetch"} {
-					if _, err := b.move(ctx, s, "warm", t, verb, "-long", "2s"); err != nil {
-						return err
-					}
-				}
-			}
-			return nil
-		})
-		if err != nil {
+		if err := b.warmServer(ctx, s.server, s.name+": "+load, func(int) (float64, error) { return turn(s) }); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// warmProduce warms each server up with its side of a pairing.
+func (b *bench) warmProduce(ctx context.Context, stores []*store, t transfer, p pairing) error {
+	t.acks = p.acks
+	return b.warmStores(ctx, stores, t.String()+", "+p.name, func(s *store) (float64, error) {
+		r, err := b.produceOnce(ctx, s, t, p.flushAt(s), "-long", warmSample.String())
+		return r.speed(), err
+	})
 }
 
 // measureProduce writes records to both servers in turn, each run into a topic of its own.
@@ -149,7 +159,7 @@ func (b *bench) measureProduce(ctx context.Context) error {
 		for _, t := range append(transfers(false), transfers(true)...) {
 			failed = append(failed, b.produceAll(ctx, stores, t))
 		}
-		return errors.Join(failed...)
+		return errors.Join(append(failed, b.measureLatency(ctx, stores))...)
 	})
 }
 
@@ -163,9 +173,6 @@ func (b *bench) withStores(ctx context.Context, dir string, cert *certificate, f
 	}
 	for _, s := range stores {
 		defer s.server.Kill()
-	}
-	if err := b.warmStores(ctx, stores); err != nil {
-		return fmt.Errorf("warm up: %w", err)
 	}
 	if err := f(stores); err != nil {
 		return err
@@ -191,6 +198,9 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 		}
 		return err != nil
 	}
+	chosen = slices.DeleteFunc(chosen, func(p pairing) bool {
+		return try(p, func() error { return b.warmProduce(ctx, stores, t, p) })
+	})
 	for range b.runs {
 		if t.size == 1000 && !t.prepared && slices.ContainsFunc(chosen, pairing.syncs) {
 			failed = append(failed, b.measureDisk(t.partitions))
@@ -199,11 +209,6 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 		chosen = slices.DeleteFunc(chosen, func(p pairing) bool {
 			return ctx.Err() != nil || try(p, func() error { return b.produceBoth(ctx, stores, t, p, had) })
 		})
-	}
-	for _, p := range chosen {
-		if t.size == 1000 && t.partitions > 1 && !t.prepared && p.acks == "all" && p.syncs() && ctx.Err() == nil {
-			try(p, func() error { return b.measureLatency(ctx, stores, t, p) })
-		}
 	}
 	return errors.Join(failed...)
 }
@@ -225,7 +230,7 @@ func (b *bench) produceBoth(ctx context.Context, stores []*store, t transfer, p 
 	both := make([]transferred, len(stores))
 	for _, i := range rand.Perm(len(stores)) { // the second gets pages that the first has just freed, which is faster
 		s := stores[i]
-		is := produced{s, p.acks, []string{p.muster, p.kafka}[i], long}
+		is := produced{s, p.acks, p.flushAt(s), long}
 		r, ok := had[is]
 		if !ok {
 			var err error
@@ -248,28 +253,51 @@ func (b *bench) produceOnce(ctx context.Context, s *store, t transfer, flush str
 	return r, err
 }
 
-// measureLatency sends both half of what the slower can take.
-func (b *bench) measureLatency(ctx context.Context, stores []*store, t transfer, p pairing) error {
-	name := t.String() + ", " + p.name
-	m := b.comparison("produce", name).measure(recordsMeasure, nil)
-	rate := m.Muster.Median
-	if len(stores) > 1 {
-		rate = min(rate, m.Kafka.Median)
+// measureLatency produces 100 MB/s to each server with its defaults, and to the build of -baseline.
+func (b *bench) measureLatency(ctx context.Context, stores []*store) error {
+	t := transfer{size: 1000, partitions: 100, acks: asByDefault.acks}
+	name := t.String() + ", acks=all, at 100 MB/s"
+	if !b.wanted(name) {
+		return nil
 	}
-	t.acks, rate = p.acks, rate*1000/2
-	c := b.comparison("latency at half load", name)
-	for range b.runs {
-		var both []transferred
-		for i, s := range stores {
-			r, err := b.produceOnce(ctx, s, t, []string{p.muster, p.kafka}[i], "-rate", strconv.Itoa(int(rate)))
-			if err != nil {
-				return fmt.Errorf("latency: %w", err)
-			}
-			both = append(both, r)
+	compared := len(stores)
+	if b.baseline != "" {
+		builds, err := b.builds()
+		if err != nil {
+			return err
 		}
-		c.addBoth(recordsMeasure, nil, both, transferred.thousands)
-		c.addBoth("p50, ms", nil, both, func(r transferred) float64 { return r.P50 })
-		c.addBoth("p99, ms", &judged{}, both, func(r transferred) float64 { return r.P99 })
+		earlier, err := builds[0].startStore(ctx, buildNames[0], "latency-baseline")
+		if err != nil {
+			return err
+		}
+		defer earlier.server.Kill()
+		stores = append(slices.Clone(stores), earlier)
+	}
+	turn := func(s *store, long time.Duration) (transferred, error) {
+		return b.produceOnce(ctx, s, t, flushDefault, "-rate", "100000", "-long", long.String())
+	}
+	err := b.warmStores(ctx, stores, name, func(s *store) (float64, error) {
+		r, err := turn(s, warmSample)
+		return r.speed(), err
+	})
+	if err != nil {
+		return err
+	}
+	c := b.comparison("latency", name)
+	for range b.runs {
+		all := make([]transferred, len(stores))
+		for _, i := range rand.Perm(len(stores)) {
+			if all[i], err = turn(stores[i], b.synced); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+		c.addBoth(recordsMeasure, nil, all[:compared], transferred.thousands)
+		c.addBoth("p50, ms", nil, all[:compared], func(r transferred) float64 { return r.P50 })
+		c.addBoth("p99, ms", atMost(targetLatency), all[:compared], func(r transferred) float64 { return r.P99 })
+		for _, earlier := range all[compared:] {
+			b.figure("baseline", name+", p99, baseline", "ms").add(earlier.P99)
+			b.figure("baseline", name+", p99, of the baseline's", "times").target(1).add(all[0].P99 / earlier.P99)
+		}
 	}
 	return nil
 }
@@ -308,6 +336,15 @@ func (b *bench) fetchWanted(ctx context.Context, stores []*store, t transfer) er
 // fetchAll reads the same topics with each client.
 func (b *bench) fetchAll(ctx context.Context, stores []*store, clients []transfer) error {
 	return b.filled(ctx, stores, clients[0], func() error {
+		for _, t := range clients {
+			err := b.warmStores(ctx, stores, "fetch "+t.String(), func(s *store) (float64, error) {
+				r, err := b.move(ctx, s, "fetch", t, "fetch")
+				return r.speed(), err
+			})
+			if err != nil {
+				return err
+			}
+		}
 		for range b.runs {
 			for _, t := range clients {
 				var both []transferred
@@ -339,10 +376,17 @@ func (b *bench) filled(ctx context.Context, stores []*store, t transfer, f func(
 	})
 }
 
-// recordsMeasure is a name that is looked up, too.
 const recordsMeasure = "1000 records/s"
 
 func (r transferred) thousands() float64 { return r.Records / r.Seconds / 1000 }
+
+// speed rises as a server warms up. It is the inverse of the latency if the run has one, because such a run may have a fixed rate.
+func (r transferred) speed() float64 {
+	if r.P50 > 0 {
+		return 1000 / r.P50
+	}
+	return r.thousands()
+}
 
 func (b *bench) addTransfer(stores []*store, section, name string, both []transferred) {
 	least, most := targetThroughput, targetTransferCPU

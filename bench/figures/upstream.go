@@ -62,28 +62,7 @@ func (b *bench) measureBehind(ctx context.Context) error {
 	first := b.front.brokers[0]
 	b.front.muster = &store{name: "Muster", address: d.kafka, server: d.process}
 	b.front.direct = &store{name: "Kafka 4.4", address: first.address, server: first.server, logs: first.logs}
-	if err := b.warmBrokers(ctx); err != nil {
-		return fmt.Errorf("warm up: %w", err)
-	}
 	return errors.Join(b.runParts(ctx, "behind", behindParts), d.stop(ctx))
-}
-
-// warmBrokers gives the JVMs a minute of small and large requests, so that they compile before the
-// runs. The daemon's requests take other paths in a broker than a client's, so both send some.
-func (b *bench) warmBrokers(ctx context.Context) error {
-	return b.front.with(ctx, behindPartitions, 3, func(topic string) error {
-		for began := time.Now(); time.Since(began) < time.Minute; {
-			_, throughErr := b.produceOneByOne(ctx, b.front.muster.address, "0.10", topic, behindPartitions)
-			_, directErr := b.produceOneByOne(ctx, b.front.direct.address, "", topic, behindPartitions)
-			if err := errors.Join(throughErr, directErr); err != nil {
-				return err
-			}
-		}
-		t := transfer{size: 1000, partitions: behindPartitions}
-		_, produceErr := b.move(ctx, b.front.direct, topic, t, "produce")
-		_, fetchErr := b.move(ctx, b.front.direct, topic, t, "fetch")
-		return errors.Join(produceErr, fetchErr)
-	})
 }
 
 func (b *bench) startFront(ctx context.Context, dir string) (*daemon, error) {
@@ -120,22 +99,33 @@ func (k *front) kafkaCPU() (sum time.Duration, err error) {
 	return sum, err
 }
 
-// inTurn runs a client through the daemon and directly, -runs times, and passes on each pair of
-// results. A first pair is dropped as a warm-up. The order alternates, because the JVMs still get
-// faster. Clients of Kafka itself cannot be legacy.
-func (b *bench) inTurn(legacy string, run func(s *store, legacy string) (transferred, error), add func(both []transferred)) error {
+// inTurn warms the brokers up with a client, and then runs it through the daemon and directly, -runs
+// times. It passes on each pair of results. Clients of Kafka itself cannot be legacy.
+func (b *bench) inTurn(ctx context.Context, name, legacy string, run func(s *store, legacy string) (transferred, error), add func(both []transferred)) error {
 	stores, releases := []*store{b.front.muster, b.front.direct}, []string{legacy, ""}
-	for i := range b.runs + 1 {
-		both := make([]transferred, 2)
+	round := func(i int) (both []transferred, err error) {
+		both = make([]transferred, 2)
 		for _, side := range []int{i % 2, 1 - i%2} {
-			var err error
 			if both[side], err = run(stores[side], releases[side]); err != nil {
-				return err
+				break
 			}
 		}
-		if i > 0 {
-			add(both)
+		return both, err
+	}
+	// The daemon's requests take other paths in a broker than a client's, so both warm it up.
+	err := b.warmUp(ctx, "Kafka 4.4: "+name, func(i int) (float64, error) {
+		both, err := round(i)
+		return both[0].speed() + both[1].speed(), err
+	})
+	if err != nil {
+		return err
+	}
+	for i := range b.runs {
+		both, err := round(i)
+		if err != nil {
+			return err
 		}
+		add(both)
 	}
 	return nil
 }
@@ -172,7 +162,7 @@ func (b *bench) behindWrite(ctx context.Context) (failed error) {
 			if !b.wanted(name) {
 				continue
 			}
-			failed = errors.Join(failed, b.inTurn(legacy, func(s *store, legacy string) (r transferred, err error) {
+			failed = errors.Join(failed, b.inTurn(ctx, name, legacy, func(s *store, legacy string) (r transferred, err error) {
 				err = b.front.with(ctx, t.partitions, replicas, func(topic string) (err error) {
 					r, err = b.move(ctx, s, topic, t, "produce", "-legacy", legacy)
 					return err
@@ -204,7 +194,7 @@ func (b *bench) behindRead(ctx context.Context) error {
 			target float64
 		}{{"", 0.8}, {"0.10", 0.5}, {"0.8", 0.5}} {
 			if name := "fetch, " + clientName(c.legacy); b.wanted(name) {
-				failed = errors.Join(failed, b.inTurn(c.legacy, func(s *store, legacy string) (transferred, error) {
+				failed = errors.Join(failed, b.inTurn(ctx, name, c.legacy, func(s *store, legacy string) (transferred, error) {
 					return b.move(ctx, s, topic, t, "fetch", "-legacy", legacy)
 				}, b.addSpeed(name, c.target, c.legacy == "")))
 			}

@@ -74,7 +74,7 @@ func (b *bench) behindWait(ctx context.Context) (failed error) {
 			continue
 		}
 		failed = errors.Join(failed, b.front.with(ctx, behindPartitions, c.replicas, func(topic string) error {
-			return b.inTurn("0.10", func(s *store, legacy string) (transferred, error) {
+			return b.inTurn(ctx, name, "0.10", func(s *store, legacy string) (transferred, error) {
 				return b.produceOneByOne(ctx, s.address, legacy, topic, c.producers)
 			}, func(both []transferred) {
 				latency, rate := atMost(c.target), new(judged)
@@ -120,7 +120,7 @@ const tailReaders, tailRate = 50, 200
 // behindTail measures readers at the end of a partition to which a direct producer writes. Kafka's
 // processor time includes that of the writes.
 func (b *bench) behindTail(ctx context.Context) error {
-	return b.inTurn("0.10", func(s *store, legacy string) (r transferred, err error) {
+	return b.inTurn(ctx, "readers at the end", "0.10", func(s *store, legacy string) (r transferred, err error) {
 		err = b.front.with(ctx, 1, 1, func(topic string) (err error) {
 			r, err = b.readAtEnd(ctx, s.address, legacy, topic)
 			return err

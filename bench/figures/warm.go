@@ -46,6 +46,17 @@ func (b *bench) warmUp(ctx context.Context, name string, turn func(n int) (rate 
 	return nil
 }
 
+// warmServer is warmUp for a server that runs in a JVM. Any other server has nothing to compile, and gets one turn.
+func (b *bench) warmServer(ctx context.Context, server *process, name string, turn func(n int) (rate float64, err error)) error {
+	if server.isJVM() {
+		return b.warmUp(ctx, name, turn)
+	}
+	if _, err := turn(0); err != nil {
+		return fmt.Errorf("warm up %s: %w", name, err)
+	}
+	return nil
+}
+
 // stoppedRising reports whether the latest rates show no gain over the best rate before them. The latest
 // are the last third, so a JVM that has risen for longer must also stay level for longer.
 func stoppedRising(rates []float64) bool {
