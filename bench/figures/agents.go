@@ -53,6 +53,8 @@ type crash struct {
 	target  float64 // for its time over that of the first; 0 for the first
 	command func(t *takeovers, member string) (spec, error)
 	kill    func(t *takeovers, member string) error
+	// unnoticed is set if the others wait for the end of the member's lease.
+	unnoticed bool
 }
 
 // compareCrashes kills members beside a daemon and beside an agent in turns, on three daemons.
@@ -95,27 +97,14 @@ func (s *site) compareCrashes(ctx context.Context, cluster string) error {
 	}
 	defer removeCgroups(cgroups)
 	crashes := listCrashes(a.socket, cgroups, memberLogin)
-	var groups []*takeovers
-	for i, c := range crashes {
-		t := &takeovers{b: b, d: d, group: fmt.Sprint("crash-", i), command: c.command, running: map[string]*process{}}
-		t.owners = newOwners("/consumers/" + t.group + "/")
-		w, err := b.start(spec{name: "watch", lines: t.owners.line,
-			args: slices.Concat([]string{"etcdctl", "--endpoints", d.etcd, "watch", "--rev", "1", "--prefix", t.owners.prefix}, etcdctlLogin)})
-		if err != nil {
-			return err
-		}
-		defer w.Kill()
-		defer t.kill()
-		groups = append(groups, t)
+	times, err := d.crashInTurns(ctx, "crash", crashes, b.stops, etcdctlLogin)
+	if err != nil {
+		return err
 	}
 	medians := make([]*figure, len(crashes))
-	for run := range b.stops {
-		for i, c := range crashes {
-			took, err := groups[i].crash(ctx, c, members[run%len(members)])
-			if err != nil {
-				return fmt.Errorf("%s: %w", c.name, err)
-			}
-			medians[i] = b.figure("agents", cluster+", "+c.name, "s")
+	for i, c := range crashes {
+		medians[i] = b.figure("agents", cluster+", "+c.name, "s")
+		for _, took := range times[i] {
 			medians[i].addTime(took)
 		}
 	}
@@ -125,26 +114,59 @@ func (s *site) compareCrashes(ctx context.Context, cluster string) error {
 	return nil
 }
 
-func listCrashes(socket, cgroups string, login []string) []crash {
-	beside := []string{"MUSTER_LOCAL_SOCKET=" + socket}
-	consume := func(env []string) func(*takeovers, string) (spec, error) {
-		return func(t *takeovers, member string) (spec, error) {
-			return spec{name: "consumer", env: env, args: append(t.d.client("consume", "--group", t.group, "--topic", takeoverTopic, "--id", member), login...)}, nil
+// crashInTurns gives each kind of crash a group, and returns the times of its take-overs.
+func (d *daemon) crashInTurns(ctx context.Context, prefix string, crashes []crash, runs int, etcdctlLogin []string) ([][]time.Duration, error) {
+	times := make([][]time.Duration, len(crashes))
+	var groups []*takeovers
+	for i, c := range crashes {
+		t := &takeovers{b: d.b, d: d, group: fmt.Sprint(prefix, "-", i), command: c.command, running: map[string]*process{}}
+		w, err := t.watchOwners(etcdctlLogin...)
+		if err != nil {
+			return times, err
+		}
+		defer w.Kill()
+		defer t.kill()
+		groups = append(groups, t)
+	}
+	for run := range runs {
+		for i, c := range crashes {
+			took, err := groups[i].crash(ctx, c, members[run%len(members)])
+			if err != nil {
+				return times, fmt.Errorf("%s: %w", c.name, err)
+			}
+			times[i] = append(times[i], took)
 		}
 	}
+	return times, nil
+}
+
+// consumeWith returns the command of a consumer with default settings. Without a socket, it finds that of its daemon.
+func consumeWith(socket string, login []string) func(*takeovers, string) (spec, error) {
+	return func(t *takeovers, member string) (spec, error) {
+		s := spec{name: "consumer", args: append(t.d.client("consume", "--group", t.group, "--topic", takeoverTopic, "--id", member), login...)}
+		if socket != "" {
+			s.env = []string{"MUSTER_LOCAL_SOCKET=" + socket}
+		}
+		return s, nil
+	}
+}
+
+func killProcess(t *takeovers, member string) error { return t.running[member].Signal(syscall.SIGKILL) }
+
+func listCrashes(socket, cgroups string, login []string) []crash {
+	beside := []string{"MUSTER_LOCAL_SOCKET=" + socket}
 	run := func(t *takeovers, member string, wrapper ...string) spec {
 		return spec{name: "run", env: beside,
 			args: slices.Concat(wrapper, t.d.client("run", "--group", t.group, "--topic", takeoverTopic, "--id", member), login, []string{"--", "sleep", "1000"})}
 	}
-	killProcess := func(t *takeovers, member string) error { return t.running[member].Signal(syscall.SIGKILL) }
 	return []crash{
-		{"Go member beside a daemon", 0, consume(nil), killProcess},
-		{"Go member beside an agent", targetBesideAgent, consume(beside), killProcess},
-		{"muster run as a first process", targetRunAgent,
-			func(t *takeovers, member string) (spec, error) {
+		{name: "Go member beside a daemon", command: consumeWith("", login), kill: killProcess},
+		{name: "Go member beside an agent", target: targetBesideAgent, command: consumeWith(socket, login), kill: killProcess},
+		{name: "muster run as a first process", target: targetRunAgent,
+			command: func(t *takeovers, member string) (spec, error) {
 				return run(t, member, "unshare", "--pid", "--fork", "--mount-proc", "--kill-child"), nil
 			},
-			func(t *takeovers, member string) error {
+			kill: func(t *takeovers, member string) error {
 				pid := t.running[member].Pid()
 				first, err := strconv.Atoi(strings.TrimSpace(readText(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))))
 				if err != nil {
@@ -152,14 +174,14 @@ func listCrashes(socket, cgroups string, login []string) []crash {
 				}
 				return syscall.Kill(first, syscall.SIGKILL)
 			}},
-		{"muster run with its control group killed", targetRunAgent,
-			func(t *takeovers, member string) (spec, error) {
+		{name: "muster run with its control group killed", target: targetRunAgent,
+			command: func(t *takeovers, member string) (spec, error) {
 				// The kernel may kill what starts in a group that was killed before, so each member gets a new one.
 				dir := filepath.Join(cgroups, member)
 				_ = os.Remove(dir) // Mkdir reports a group that stays
 				return run(t, member, "sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir), os.Mkdir(dir, 0o755)
 			},
-			func(_ *takeovers, member string) error {
+			kill: func(_ *takeovers, member string) error {
 				return os.WriteFile(filepath.Join(cgroups, member, "cgroup.kill"), []byte("1"), 0)
 			}},
 	}
@@ -167,7 +189,7 @@ func listCrashes(socket, cgroups string, login []string) []crash {
 
 // crash kills a member, and returns the time until the others own all partitions.
 func (t *takeovers) crash(ctx context.Context, c crash, victim string) (time.Duration, error) {
-	if err := errors.Join(t.complete(ctx), sleep(ctx, calm)); err != nil {
+	if err := errors.Join(t.complete(ctx), awaitKill(ctx, c.unnoticed)); err != nil {
 		return 0, err
 	}
 	t.owners.begin(victim)

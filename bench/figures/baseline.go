@@ -83,6 +83,7 @@ func (b *bench) compareTakeovers(ctx context.Context) error {
 	if err := errors.Join(err, errEarlier); err != nil {
 		return err
 	}
+	b.figures = append(b.figures, this.figures...)
 	for _, f := range this.figures {
 		b.figure("baseline", f.Name+", of the baseline's time", "times").add(f.Median / earlier.figure(f.Section, f.Name, f.Unit).Median)
 	}

@@ -8,6 +8,7 @@
 //	start.go       start to ready; memory
 //	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
+//	takeover_peers.go  the same after kill -9, beside Kafka 0.8.2.2 and 4.4
 //	agents.go      the same after crashes beside an agent and beside a daemon, in turns
 //	agents_idle.go the memory and the requests of idle agents
 //	deploys.go     rolling restarts, a partition that keeps failing, and lookups of owners
@@ -109,8 +110,13 @@
 // the last owner key of an even split. With range, the loss of the first or last consumer also
 // moves two partitions between the survivors. A daemon on the same host notices a kill and ends the
 // session. Otherwise the lease has to expire; it was renewed up to a third of its length earlier,
-// and the runs are spread over that time. The command also prints the times of Kafka 0.8.2.2's
-// consumers in the same setup. They are constants from another two-core machine.
+// and each kill comes at a random moment of that time. With -baseline, the part events runs both builds in
+// turns, and prints the ratio of each median.
+//
+// The part peers kills one of three members that share 12 partitions, each kind with its default settings.
+// The kills that a daemon or an agent notices come first, in turns. All other groups only wait for a
+// session timeout, and run side by side. The owners of Kafka 0.8.2.2 are polled every 20 ms. franz-go has no
+// owner keys, so its time ends when each partition has been read by its new owner. Its two survivors share a process.
 //
 // # Deploys
 //
@@ -131,14 +137,13 @@
 //     Each connection is a group's member, and writes or reads the offset of its own partition, one
 //     request at a time.
 //   - setData costs etcd four comparisons (session, owner key, node, metadata) and two puts (node,
-//     metadata). etcd applies them on one goroutine, and its transaction for 16 requests takes
-//     about as long as ZooKeeper's whole round. Registry commits need one put, and reach 0.97 of
-//     ZooKeeper's rate.
+//     metadata). etcd applies them on one goroutine. Registry commits need only one put, so their
+//     rate bounds that of setData.
 //   - Watches. The time runs from sending setData until the last of 1,000 sessions has read its
 //     event.
 //   - Idle sessions ping every 2 s, as the old consumer does. The figure is the whole daemon, read
 //     during 30 s.
-//   - The kill hits one of three ConsoleConsumers with default settings, which share 100
+//   - The kill hits one of three ConsoleConsumers with default settings, which share 12
 //     partitions. ZooKeeper has a broker of 0.8.2.2.
 //
 // # Groups

@@ -105,7 +105,11 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 		}
 		times := make([][]time.Duration, len(all))
 		err := together(len(all), func(i int) (err error) {
-			times[i], err = all[i].server.timeCrashes(ctx, all[i].program, fmt.Sprint("crash-", i), all[i].protocol)
+			kills := b.runs
+			if all[i].server.label == kafkaLabel { // each takes a whole session
+				kills = 1
+			}
+			times[i], err = all[i].server.timeCrashes(ctx, all[i].program, fmt.Sprint("crash-", i), all[i].protocol, kills)
 			return err
 		})
 		for i, c := range all {
@@ -117,7 +121,7 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 	})
 }
 
-func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, protocol string) (times []time.Duration, err error) {
+func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, protocol string, kills int) (times []time.Duration, err error) {
 	const survivors, partitions = 2, 12
 	if err := (&store{name: c.Name, address: c.address}).create(ctx, group, partitions, flushNever); err != nil {
 		return nil, err
@@ -130,7 +134,7 @@ func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, 
 	if err := h.spawn(ctx, survivors); err != nil {
 		return nil, err
 	}
-	for run := 0; run == 0 || run < c.b.runs && c.label != kafkaLabel; run++ {
+	for range kills {
 		if err := h.spawn(ctx, 1); err != nil {
 			return nil, err
 		}

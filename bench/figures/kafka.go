@@ -85,7 +85,8 @@ func (b *bench) java082(ctx context.Context) (func(class string, args ...string)
 	if err != nil {
 		return nil, err
 	}
-	log, err := b.writeLines("log4j.properties", rig.Log4j("WARN", "%p %m%n")...)
+	// Another JVM may be reading the file of an earlier call.
+	log, err := b.writeLines(fmt.Sprintf("log4j-%d.properties", processNumber.Add(1)), rig.Log4j("WARN", "%p %m%n")...)
 	return func(class string, args ...string) []string {
 		return java(jars, []string{"-Dlog4j.configuration=file:" + log}, class, args...)
 	}, err

@@ -115,7 +115,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(agentParts, dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
+	for _, p := range slices.Concat(takeoverParts, agentParts, dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -124,8 +124,8 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
 	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, compact, zookeeper, replacement (3 at most), produce, fetch, consumer, exec, checkpoints, baseline, transactions, share, behind, cutover and security")
-	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents")
-	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
+	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents, and the noticed ones of the part peers")
+	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2 and of franz-go")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection; idle groups in coordinators")
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
@@ -134,12 +134,12 @@ func parseFlags() (o options, err error) {
 	flag.DurationVar(&o.failing, "failing", 5*time.Minute, "how long one partition keeps failing in section deploys")
 	flag.DurationVar(&o.slow, "slow", 5*time.Minute, "how long the groups of the part slow run")
 	flag.DurationVar(&o.lagging, "lagging", 216*time.Second, "how long the groups of the part lagging run; the first third is not counted")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in deploys, commits, dual, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in takeover, deploys, commits, dual, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "in commits, produce, fetch and behind, measure only the rows whose names match this `REGEXP`, such as '1 KB, 100 partitions.*page cache' or '1 connection, at (muster|Kafka 4.4)'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections agents, dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections takeover, agents, dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	o.fleets.defineFlags()

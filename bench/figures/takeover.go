@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,12 +23,6 @@ const (
 	lease        = 6 * time.Second
 	targetKilled = 6.0 + 0.7
 
-	// What the real 0.8.2.2 took for the same: medians on a machine with two cores,
-	// brokers and ZooKeeper on it.
-	kafkaStopped = 0.044
-	kafkaJoined  = 0.11
-	kafkaKilled  = 6.1
-
 	takeoverTopic = "orders"
 
 	settleLimit = 30 * time.Second
@@ -40,9 +35,18 @@ const (
 // partitions move from one survivor to the other, too.
 var members = []string{"a", "b", "c"}
 
-// measureTakeover ends one of three consumers again and again, and takes the time
-// until the other two hold all partitions, each its share; and has it come back.
+var takeoverParts = []part{
+	{"events", (*bench).measureEvents},
+	{"peers", (*bench).comparePeers},
+}
+
 func (b *bench) measureTakeover(ctx context.Context) error {
+	return b.runParts(ctx, "takeover", takeoverParts)
+}
+
+// measureEvents ends one of three consumers again and again, and takes the time
+// until the other two hold all partitions, each its share; and has it come back.
+func (b *bench) measureEvents(ctx context.Context) error {
 	if b.baseline != "" {
 		return b.compareTakeovers(ctx)
 	}
@@ -86,10 +90,7 @@ func (d *daemon) measureGroup(ctx context.Context, strategy string, noticed bool
 		t.group += "-unnoticed"
 	}
 	d.b.progress("takeover: group %s …", t.group)
-	t.owners = newOwners("/consumers/" + t.group + "/")
-	w, err := d.b.start(spec{name: "watch", lines: t.owners.line,
-		// From the first revision on, so that nothing is missed while it connects.
-		args: []string{"etcdctl", "--endpoints", d.etcd, "watch", "--rev", "1", "--prefix", t.owners.prefix}})
+	w, err := t.watchOwners()
 	if err != nil {
 		return err
 	}
@@ -181,6 +182,23 @@ type takeovers struct {
 	command  func(t *takeovers, member string) (spec, error) // nil for a consumer of the strategy
 }
 
+// watchOwners starts the process that keeps t.owners up to date.
+func (t *takeovers) watchOwners(login ...string) (*process, error) {
+	t.owners = newOwners("/consumers/" + t.group + "/")
+	return t.b.start(spec{name: "watch", lines: t.owners.line,
+		// From the first revision on, so that nothing is missed while it connects.
+		args: append([]string{"etcdctl", "--endpoints", t.d.etcd, "watch", "--rev", "1", "--prefix", t.owners.prefix}, login...)})
+}
+
+// awaitKill lets a group come to rest. If the others will wait for the victim's session, it also picks a random moment
+// between two renewals. Fixed pauses fall into step with the renewals, and then each kill leaves the same rest of the session.
+func awaitKill(ctx context.Context, unnoticed bool) error {
+	if unnoticed {
+		return sleep(ctx, calm+rand.N(lease/3))
+	}
+	return sleep(ctx, calm)
+}
+
 func (t *takeovers) kill() {
 	for _, c := range t.running {
 		c.Kill()
@@ -238,7 +256,7 @@ func (t *takeovers) join(ctx context.Context, name string) error {
 		return fmt.Errorf("the watch has not shown the registration of %s", name)
 	}
 	figure := func(name string) *figure { return t.b.figure("takeover", t.strategy+", join: "+name, "s") }
-	figure("from its registration until all is shared").target(targetJoined).kafka(kafkaJoined).addTime(m.lastPut.Sub(m.registered))
+	figure("from its registration until all is shared").target(targetJoined).addTime(m.lastPut.Sub(m.registered))
 	figure("… first partition owned anew").addTime(m.firstPut.Sub(m.registered))
 	figure("from the start of the process until all is shared").addTime(m.lastPut.Sub(t.running[name].Started))
 	return nil
@@ -267,13 +285,7 @@ func (t *takeovers) once(ctx context.Context, how syscall.Signal, run int) error
 	if t.b.yield != nil {
 		t.b.yield()
 	}
-	// A lease is renewed every third of its time. The runs are spread over that, so
-	// that what is left of the lease at the kill is neither always long nor short.
-	spread := lease / 3 * time.Duration(run) / time.Duration(t.b.kills)
-	if how == syscall.SIGTERM || t.noticed {
-		spread = 0
-	}
-	if err := sleep(ctx, calm+spread); err != nil {
+	if err := awaitKill(ctx, !t.noticed); err != nil {
 		return err
 	}
 	victim := members[run%len(members)]
@@ -313,14 +325,14 @@ func (t *takeovers) figure(how syscall.Signal, name string) *figure {
 // report enters the whole and its parts, all counted from the signal.
 func (t *takeovers) report(how syscall.Signal, at time.Time) {
 	m := t.owners.moments()
-	target, kafka := targetStopped, kafkaStopped
+	target := targetStopped
 	if how == syscall.SIGKILL {
-		target, kafka = targetKilled, kafkaKilled
+		target = targetKilled
 		if t.noticed {
 			target = targetNoticed
 		}
 	}
-	t.figure(how, "all partitions owned again").target(target).kafka(kafka).addTime(m.lastPut.Sub(at))
+	t.figure(how, "all partitions owned again").target(target).addTime(m.lastPut.Sub(at))
 	if how == syscall.SIGKILL && !t.noticed {
 		t.figure(how, "lease").addTime(lease)
 	}

@@ -13,29 +13,35 @@ const (
 	targetOldKill = lease + 3*time.Second
 )
 
-// measureOldTakeover kills one of three consumers of Kafka 0.8.2.2 again and again, and takes
-// the time until the others own all partitions. ZooKeeper gets a broker of that version.
 func (b *bench) measureOldTakeover(ctx context.Context, servers []*keeper) error {
 	for _, s := range servers {
-		if err := s.killOldConsumers(ctx); err != nil {
+		times, err := s.killOldConsumers(ctx)
+		if err != nil {
 			return fmt.Errorf("%stakeover: %w", s.label, err)
+		}
+		for _, took := range times {
+			s.record("kill -9 of a 0.8.2.2 consumer: all partitions owned again", "s", targetOldKill.Seconds(), took.Seconds())
 		}
 	}
 	return nil
 }
 
-func (k *keeper) killOldConsumers(ctx context.Context) error {
+// killOldConsumers kills one of three consumers of Kafka 0.8.2.2 again and again, and returns the
+// times until the others own all partitions. ZooKeeper gets a broker of that version.
+func (k *keeper) killOldConsumers(ctx context.Context) (times []time.Duration, err error) {
 	b, broker := k.b, k.kafka
 	if broker == "" {
-		p, err := b.startKafka082(ctx, commitOf, k.address)
+		p, err := b.startKafka082(ctx, partitions, k.address)
 		if err != nil {
-			return err
+			return times, err
 		}
 		defer p.kill()
 		broker = p.address
+	} else if err := (&store{name: k.Name, address: broker}).create(ctx, takeoverTopic, partitions, flushDefault); err != nil {
+		return times, err
 	}
-	if err := (&load{address: broker, topic: commitTopic, connections: 1, groups: 1, partitions: 1, of: commitOf, prefix: "warm"}).warm(ctx); err != nil {
-		return err
+	if err := (&load{address: broker, topic: takeoverTopic, connections: 1, groups: 1, partitions: 1, of: partitions, prefix: "warm"}).warm(ctx); err != nil {
+		return times, err
 	}
 	running := map[string]*process{}
 	defer func() {
@@ -50,26 +56,25 @@ func (k *keeper) killOldConsumers(ctx context.Context) error {
 			}
 			p, err := k.startOldConsumer(ctx, name)
 			if err != nil {
-				return err
+				return times, err
 			}
 			running[name] = p
 			if err := k.awaitShares(ctx, running); err != nil {
-				return err
+				return times, err
 			}
 		}
-		// The kills are spread over the time between two pings.
-		if err := sleep(ctx, calm+lease/3*time.Duration(run)/time.Duration(b.kills)); err != nil {
-			return err
+		if err := awaitKill(ctx, true); err != nil {
+			return times, err
 		}
 		victim, at := members[run%len(members)], time.Now()
 		running[victim].Kill()
 		delete(running, victim)
 		if err := k.awaitShares(ctx, running); err != nil {
-			return err
+			return times, err
 		}
-		k.record("kill -9 of a 0.8.2.2 consumer: all partitions owned again", "s", targetOldKill.Seconds(), time.Since(at).Seconds())
+		times = append(times, time.Since(at))
 	}
-	return nil
+	return times, nil
 }
 
 // startOldConsumer starts Kafka's ConsoleConsumer with its default settings.
@@ -78,12 +83,12 @@ func (k *keeper) startOldConsumer(ctx context.Context, name string) (*process, e
 	if err != nil {
 		return nil, err
 	}
-	conf, err := k.b.writeLines("old-"+name+".properties", "group.id="+oldGroup, "consumer.id="+name)
+	conf, err := k.b.writeLines(fmt.Sprintf("old-%d.properties", processNumber.Add(1)), "group.id="+oldGroup, "consumer.id="+name)
 	if err != nil {
 		return nil, err
 	}
 	return k.b.start(spec{name: "old-" + name,
-		args: command("kafka.tools.ConsoleConsumer", "--zookeeper", k.address, "--topic", commitTopic, "--consumer.config", conf)})
+		args: command("kafka.tools.ConsoleConsumer", "--zookeeper", k.address, "--topic", takeoverTopic, "--consumer.config", conf)})
 }
 
 // awaitShares waits until the running consumers, and only they, own all partitions.
@@ -104,8 +109,8 @@ func (k *keeper) awaitShares(ctx context.Context, running map[string]*process) e
 			}
 		}
 		seen := map[string]bool{}
-		for n := range commitOf {
-			owner, err := z.get(fmt.Sprintf("/consumers/%s/owners/%s/%d", oldGroup, commitTopic, n), false)
+		for n := range partitions {
+			owner, err := z.get(fmt.Sprintf("/consumers/%s/owners/%s/%d", oldGroup, takeoverTopic, n), false)
 			if err != nil && !errors.Is(err, zkNoNode) {
 				return false, err
 			}
