@@ -10,11 +10,12 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 
 // Direct is a Store whose transactions go to the server of this process without a
-// connection between, which takes half the time. It turns to no other member. Such a call
+// connection between, which takes half the time. Such a call turns to no other member. It
 // has no user, so a server with authentication gets it through the connection.
 type Direct struct {
 	*Store
@@ -27,8 +28,11 @@ func (s *Server) Direct(st *Store) *Direct {
 	return &Direct{Store: st, server: s, kv: adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server))}
 }
 
-// Txn implements registry.Store. It fails with ErrUnknown when etcd gets a new leader, because
-// a transaction that went to the old one would hang until etcd's own timeout.
+// forwardGrace lets a former leader pass on the transactions that reached it during the election.
+const forwardGrace = 20 * time.Millisecond
+
+// Txn implements registry.Store. It fails with ErrUnknown if a new leader of etcd lacks the transaction,
+// which would hang until etcd's own timeout. While the server has no leader, it uses the connection.
 func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if d.server.etcd.Server.AuthStore().IsAuthEnabled() {
 		return d.Store.Txn(ctx, t)
@@ -37,11 +41,17 @@ func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 		return d.TxnVia(ctx, d.kv, t)
 	}
 	elected := d.server.etcd.Server.LeaderChangedNotify()
+	if d.server.etcd.Server.Leader() == 0 { // this member may be cut off
+		return d.Store.Txn(ctx, t)
+	}
 	term, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
 		select {
 		case <-elected:
+			// After a quorum read, this member has answered all that the new leader has kept.
+			_, _ = d.server.readQuorum(term) // after a failure the outcome is unknown too
+			pause.Sleep(term, forwardGrace)
 			cancel(ErrUnknown)
 		case <-term.Done():
 		}
