@@ -166,38 +166,11 @@ func (d *Daemon) connectZooKeeper(client *etcd.Store) {
 		}
 		return
 	}
-	d.zk.store.Store = d.server.Filtered(directWhileAlone{d.store, d.direct, d.server}, zookeeper.Keep(d.cfg.Root))
+	d.zk.store.Store = d.server.Filtered(shortcut{d.store, d.direct, client, d.server}, zookeeper.Keep(d.cfg.Root))
 	d.zk.renew = func(ctx context.Context, id registry.LeaseID) error { return d.server.Renew(ctx, client, id) }
 	if d.server.Alone() {
 		d.work.Go(d.holdZooKeeperSessions)
 	}
-}
-
-// directWhileAlone uses direct transactions only while etcd has one member. In a cluster,
-// a direct transaction that went to a lost leader hangs until etcd's own timeout.
-type directWhileAlone struct {
-	registry.Store
-	direct registry.Store // may be nil
-	server *etcd.Server
-}
-
-func (s directWhileAlone) shortest() registry.Store {
-	if s.direct != nil && s.server.Alone() {
-		return s.direct
-	}
-	return s.Store
-}
-
-func (s directWhileAlone) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	return s.shortest().Txn(ctx, t)
-}
-
-func (s directWhileAlone) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
-	return s.shortest().Grant(ctx, ttl)
-}
-
-func (s directWhileAlone) Revoke(ctx context.Context, id registry.LeaseID) error {
-	return s.shortest().Revoke(ctx, id)
 }
 
 // holdInterval is short compared with the shortest session timeout, 4 s.

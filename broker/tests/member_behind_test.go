@@ -62,7 +62,7 @@ func (l *peerLinks) add(t *testing.T, listen string) {
 	l.urls = append(l.urls, server.URL)
 }
 
-func startBehindLinks(t *testing.T) (*peerLinks, []*broker.Daemon) {
+func startBehindLinks(t *testing.T, options ...func(*broker.Config)) (*peerLinks, []*broker.Daemon) {
 	links := &peerLinks{}
 	links.mend()
 	var configs []broker.Config
@@ -70,6 +70,9 @@ func startBehindLinks(t *testing.T) (*peerLinks, []*broker.Daemon) {
 	for i := range 3 {
 		cfg := config(t)
 		cfg.ID, cfg.EtcdName = int32(i+1), fmt.Sprint("member-", i)
+		for _, option := range options {
+			option(&cfg)
+		}
 		links.add(t, cfg.EtcdListenPeer)
 		configs, members = append(configs, cfg), append(members, cfg.EtcdName+"="+links.urls[i])
 	}
