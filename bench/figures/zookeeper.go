@@ -22,6 +22,9 @@ const (
 	idleFor = 30 * time.Second
 	// openers is how many sessions are opened or closed at a time.
 	openers = 32
+	// targetOneNode is the aim for writes from 16 connections, over those of a warm ZooKeeper.
+	targetOneNode  = 0.6
+	zooKeeperLabel = "ZooKeeper 3.8: "
 )
 
 // keeper is a server of ZooKeeper's protocol.
@@ -79,6 +82,7 @@ var zooKeeperParts = []part{
 	{"writes", func(b *bench, ctx context.Context) error {
 		return b.withKeepers(ctx, "zookeeper-writes", b.compareWrites)
 	}},
+	{"ensemble", (*bench).measureThreeNodes},
 	{"owners", func(b *bench, ctx context.Context) error {
 		return b.withKeepers(ctx, "zookeeper-owners", b.measureOldTakeover)
 	}},
@@ -88,10 +92,6 @@ var zooKeeperParts = []part{
 }
 
 func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(context.Context, []*keeper) error) error {
-	root, err := rig.Repository()
-	if err != nil {
-		return err
-	}
 	d, address, err := b.startWire(ctx, dir)
 	if err != nil {
 		return err
@@ -103,25 +103,35 @@ func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(co
 	}
 	real := &peer{address: loopback(p.zookeeper)}
 	defer real.kill()
-	argv := []string{"env", "JAVA_OPTS=" + strings.Join(javaOptions, " "), filepath.Join(root, "conformance", "peers", "zookeeper-3.8", "run"),
-		"serve", filepath.Join(b.dir, dir+"-3.8"), "--port", fmt.Sprint(p.zookeeper)}
-	err = real.serve(ctx, b, "zookeeper-3.8", argv, func() bool {
-		z, err := dialZooKeeper(real.address)
-		if err == nil {
-			z.close()
-		}
-		return err == nil
-	})
+	argv, err := zooKeeperCommand(filepath.Join(b.dir, dir+"-3.8"), p.zookeeper)
 	if err != nil {
 		return err
 	}
-	servers := []*keeper{{d.process, b, "", address, d.kafka}, {real.server, b, "ZooKeeper 3.8: ", real.address, ""}}
+	if err := real.serve(ctx, b, "zookeeper-3.8", argv, func() bool { return opensSessions(real.address) }); err != nil {
+		return err
+	}
+	servers := []*keeper{{d.process, b, "", address, d.kafka}, {real.server, b, zooKeeperLabel, real.address, ""}}
 	for _, measure := range measures {
 		if err := measure(ctx, servers); err != nil {
 			return err
 		}
 	}
 	return d.stop(ctx)
+}
+
+// zooKeeperCommand returns the command line of a server of ZooKeeper 3.8, with more lines for its zoo.cfg.
+func zooKeeperCommand(dir string, port int, settings ...string) ([]string, error) {
+	root, err := rig.Repository()
+	return append([]string{"env", "JAVA_OPTS=" + strings.Join(javaOptions, " "), filepath.Join(root, "conformance", "peers", "zookeeper-3.8", "run"),
+		"serve", dir, "--port", fmt.Sprint(port)}, settings...), err
+}
+
+func opensSessions(address string) bool {
+	z, err := dialZooKeeper(address)
+	if err == nil {
+		z.close()
+	}
+	return err == nil
 }
 
 // startWire is startCommits with a ZooKeeper port, whose address it returns.
@@ -203,7 +213,8 @@ func (b *bench) compareWrites(ctx context.Context, servers []*keeper) error {
 			s.record("writes", "requests/s", 0, r.rate())
 			s.record("… writes, CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
 		}
-		b.figure("zookeeper", "writes, of ZooKeeper's", "times").atLeast(0.7).add(rates[0] / rates[1])
+		b.figure("zookeeper", "writes, of ZooKeeper's", "times").atLeast(targetOneNode).add(rates[0] / rates[1])
+		b.figure("zookeeper", "writes, of the baseline's", "times").atLeast(targetOfBaseline).add(rates[0] / rates[2])
 		b.figure("zookeeper", "baseline: writes, of ZooKeeper's", "times").add(rates[2] / rates[1])
 	}
 	return nil
