@@ -12,15 +12,18 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-// A shortcut is the daemon's store for the ZooKeeper port. It makes calls within the process where
-// that changes nothing but their speed. The port cannot repeat a write whose outcome is unknown, so it
-// must not try a member that the connection would have avoided.
+// A shortcut is a store that makes calls within the process where that changes nothing but their speed.
+// The ZooKeeper port cannot repeat a write whose outcome is unknown, so a shortcut must not try a member
+// that the connection would have avoided.
 type shortcut struct {
 	registry.Store                // through client
-	direct         registry.Store // nil if etcd asks for a user
+	direct         registry.Store // nil if etcd is external, or asks for a user
 	client         *etcd.Store
 	server         *etcd.Server
 }
+
+// shortcut may be called once the daemon has connected to etcd.
+func (d *Daemon) shortcut() shortcut { return shortcut{d.store, d.direct, d.client, d.server} }
 
 // doubtSign is how long Store.Client must take to show that it has waited. It waits only while
 // the member in use is in doubt.

@@ -166,7 +166,7 @@ func (d *Daemon) connectZooKeeper(client *etcd.Store) {
 		}
 		return
 	}
-	d.zk.store.Store = d.server.Filtered(shortcut{d.store, d.direct, client, d.server}, zookeeper.Keep(d.cfg.Root))
+	d.zk.store.Store = d.server.Filtered(d.shortcut(), zookeeper.Keep(d.cfg.Root))
 	d.zk.renew = func(ctx context.Context, id registry.LeaseID) error { return d.server.Renew(ctx, client, id) }
 	if d.server.Alone() {
 		d.work.Go(d.holdZooKeeperSessions)
