@@ -24,6 +24,9 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// standalone is the mode of a daemon that is not one of several members of etcd.
+const standalone = "standalone"
+
 // Options configure a Server. Only Store is required.
 type Options struct {
 	BrokerID int32
@@ -51,7 +54,7 @@ type Options struct {
 	MaxTreeBytes func() int64
 	// MaxOtherBytes, if not zero, lowers the share of the nodes that do not belong to groups.
 	MaxOtherBytes int64
-	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
+	// Mode returns "leader", "follower" or, by default, "standalone". The four-letter words show it.
 	Mode func() string
 	// CreateTopic, if set, lets clients create topics. It returns when the registry has the topic.
 	CreateTopic func(context.Context, NewTopic) error
@@ -101,7 +104,7 @@ func New(o Options) *Server {
 		o.MaxTreeBytes = func() int64 { return defaultMaxTreeBytes }
 	}
 	if o.Mode == nil {
-		o.Mode = func() string { return "standalone" }
+		o.Mode = func() string { return standalone }
 	}
 	s := &Server{opts: o, limits: limitsFor(o.Memory), ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
 	s.metrics = newMetrics(s)
