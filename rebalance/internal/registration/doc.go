@@ -26,7 +26,7 @@
 //
 // Before its first write, a member times one read, and waits in proportion to the delay. After a lost
 // session it also ends its watches until then. Once etcd is prompt again, a worker joins within 10 s,
-// and a consumer within 30 s; after minutes of reads that took seconds, within a minute. An etcd that
+// and a consumer within 20 s; after minutes of reads that took seconds, within a minute. An etcd that
 // stays slow admits the member in the end: after 3 minutes, if each read takes a second. While a group
 // of 16 or more members grows fast, new members join in batches, at most 8 s apart. pace.go has the timers.
 //

@@ -91,3 +91,27 @@ func TestOnlyAnEtcdThatStaysVerySlowIsAskedMoreSeldom(t *testing.T) {
 		}
 	}
 }
+
+func TestConsumerNeedsAPrompterEtcdThanAWorker(t *testing.T) {
+	for consumer, want := range map[bool]State{false: OpeningView, true: AwaitingTurn} {
+		d := newDriver(t, Config{Consumer: consumer})
+		d.answer(150*time.Millisecond, Answer{})
+		if d.State() != want {
+			t.Errorf("consumer %t: the member is %s, want %s", consumer, d.State(), want)
+		}
+	}
+}
+
+func TestLastConsumersOfACrowdReadAgainSoon(t *testing.T) {
+	for _, c := range []struct{ delay, waited, reach time.Duration }{
+		{250 * time.Millisecond, 30 * time.Second, 4 * time.Second},
+		{5 * time.Second, 30 * time.Second, 20 * time.Second},
+	} {
+		for g := range 100 {
+			cfg := Config{Group: fmt.Sprint("g", g), Consumer: true}
+			if wait := cfg.untilTurn(time.Unix(1e9, 0), c.delay, c.waited); wait > c.reach {
+				t.Fatalf("after %s, a read of %s is repeated after %s, want at most %s", c.waited, c.delay, wait, c.reach)
+			}
+		}
+	}
+}
