@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/internal/lag"
 )
 
 // Facts is the summary of a group that the command line, the metrics and the page share.
@@ -200,7 +201,7 @@ type Progress struct {
 	Loss *Loss `json:"loss,omitempty"`
 
 	byJob        bool // the last commit came from a client without membership
-	silence      silence
+	silence      lag.Silence
 	fallingSince time.Time // zero unless falling behind is a problem
 	troughsRise  bool      // of some partition
 	losing       string    // the partitions that are overtaken again and again, but not now

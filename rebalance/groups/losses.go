@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/rebalance/internal/lag"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -111,7 +112,7 @@ type margin struct {
 	resetAt  time.Time // when the Observer learned of a reset that names the partition
 	purgedAt time.Time // when the start last moved to a committed offset, as it does under Kafka Streams
 	purges   int       // how often it has done so lately
-	strides  [usualOf]stride
+	strides  [lag.UsualOf]stride
 	moves    int // how many strides there have been
 
 	lagging   bool
@@ -127,7 +128,7 @@ func (m *margin) trails() bool { return m.lagging && m.moves > 0 && m.offset < m
 
 // usualStride returns the medians of the recent strides. There must be one.
 func (m *margin) usualStride() stride {
-	n := min(m.moves, usualOf)
+	n := min(m.moves, lag.UsualOf)
 	var offsets, seconds []float32
 	for _, s := range m.strides[:n] {
 		offsets, seconds = append(offsets, s.offsets), append(seconds, s.seconds)
@@ -145,7 +146,7 @@ func (m *margin) reaches(now time.Time, offset int64) bool {
 	const slack = 1.5
 	waited := float32(now.Sub(m.movedAt).Seconds())
 	reach := func(s stride) float32 { return s.offsets * max(waited/s.seconds, 1) }
-	return float32(offset-m.readTo-1) <= slack*max(reach(m.usualStride()), reach(m.strides[(m.moves-1)%usualOf]))
+	return float32(offset-m.readTo-1) <= slack*max(reach(m.usualStride()), reach(m.strides[(m.moves-1)%lag.UsualOf]))
 }
 
 // stillCommits reports whether a consumer that runs has committed at its usual pace until now.
@@ -154,7 +155,7 @@ func (m *margin) stillCommits(now time.Time, runs bool) bool {
 		return false
 	}
 	usual := time.Duration(float64(m.usualStride().seconds) * float64(time.Second))
-	return now.Sub(m.movedAt) <= min(max(3*usual, stillAfter), longestPatience)
+	return now.Sub(m.movedAt) <= min(max(3*usual, lag.StillAfter), lag.LongestPatience)
 }
 
 // readsOn reports whether the consumer is probably ahead of a start that has passed its last commit. A consumer
@@ -164,10 +165,10 @@ func (m *margin) readsOn(now time.Time, r *Row, start int64) bool {
 	if !runs || !m.wasAhead || !m.reaches(now, start) {
 		return false
 	}
-	patience := stillAfter
+	patience := lag.StillAfter
 	if m.wasAtEnd {
 		usual := time.Duration(float64(m.usualStride().seconds) * float64(time.Second))
-		patience = min(max(2*usual, stillAfter), longestPatience)
+		patience = min(max(2*usual, lag.StillAfter), lag.LongestPatience)
 	}
 	return now.Sub(m.movedAt) <= patience
 }
@@ -185,7 +186,7 @@ func (m *margin) step(now time.Time, r *Row, start int64, fresh bool) (jumped bo
 		if fresh && startMoved {
 			jumped = m.leaps(now, offset, start) || jumped
 		}
-		m.strides[m.moves%usualOf] = stride{float32(offset - m.offset), float32(max(now.Sub(m.movedAt), urgentPoll).Seconds())}
+		m.strides[m.moves%lag.UsualOf] = stride{float32(offset - m.offset), float32(max(now.Sub(m.movedAt), urgentPoll).Seconds())}
 		m.moves++
 	}
 	if startMoved && (start == offset || start == m.offset) {
@@ -437,7 +438,7 @@ func (s *observerState) planLosses(p *poll) {
 	all := p.unmoved != nil || !p.all
 	for i := range p.groups {
 		for partition, m := range s.groups[p.groups[i].name].losses.margins {
-			runs := m.trails() && p.began.Sub(m.movedAt) <= longestPatience
+			runs := m.trails() && p.began.Sub(m.movedAt) <= lag.LongestPatience
 			if runs || all && m.lagging {
 				p.lagging[partition] = true
 			}
@@ -477,8 +478,7 @@ func (g *observed) unread(f *Facts) func(*Row) bool {
 		if len(lastRead) > 0 {
 			return !lastRead[r.Topic]
 		}
-		p := g.progress.partitions[r.partition()]
-		return r.Unsubscribed || p != nil && p.unread
+		return r.Unsubscribed || g.progress.judge.GivenUp(r.partition())
 	}
 }
 

@@ -141,7 +141,7 @@ func (s *observerState) setOutage(now time.Time, o outage) {
 func (s *observerState) interrupt() {
 	for _, g := range s.groups {
 		if g.facts != nil {
-			g.progress.interrupt()
+			g.progress.judge.Interrupt()
 			g.troubles.interrupt(g.facts.Troubles)
 		}
 	}
@@ -161,7 +161,7 @@ func (s *observerState) setCluster(m *daemons.Map) {
 		if len(deleted) == 0 || g.facts == nil {
 			continue
 		}
-		g.progress.forgetTopics(deleted)
+		g.progress.judge.ForgetTopics(deleted)
 		g.losses.forgetTopics(deleted)
 		if g.facts.Description.hasRows(deleted) {
 			s.changed[name] = g
@@ -306,7 +306,7 @@ func (s *observerState) planStarts(now time.Time, p *poll) {
 	}
 	s.startsAsked, p.unmoved = now, map[registry.Partition]bool{}
 	for _, g := range s.groups {
-		g.progress.addUnmoved(p.unmoved)
+		g.progress.judge.AddUnmoved(p.unmoved)
 	}
 }
 
@@ -473,10 +473,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	if d.Share == nil { // there, a member's arrival interrupts nobody
 		f.restless = restlessness(now, g.layout.moves, d.Members)
 	}
-	if polled {
-		g.progress.step(now, f, g.last.inTopic)
-	}
-	f.Progress = g.progress.report(f)
+	g.progress.update(now, f, polled, g.last.inTopic)
 	s.judgeLosses(now, g, f, polled)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
 	f.ignored = s.ignore != nil && s.ignore.MatchString(g.name)

@@ -95,8 +95,7 @@ func (g *flows) poll() {
 		d.Partitions = append(d.Partitions, r)
 	}
 	g.facts = d.Facts()
-	g.progress.step(g.now(), g.facts, nil)
-	g.facts.Progress = g.progress.report(g.facts)
+	g.progress.update(g.now(), g.facts, true, nil)
 	g.facts.Troubles = g.troubles.step(g.now(), g.facts, g.symptoms)
 }
 
@@ -108,7 +107,7 @@ func (g *flows) expect(t *testing.T, seconds int, want string) {
 		got += " " + string(trouble.Kind)
 	}
 	if got != want {
-		t.Fatalf("second %d, lag %d: %q, want %q", g.second, g.progress.lag, got, want)
+		t.Fatalf("second %d, lag %v: %q, want %q", g.second, f.Topics, got, want)
 	}
 }
 
@@ -471,11 +470,12 @@ func TestTheTopicTellsTheTimeOfACommit(t *testing.T) {
 	now, at := time.Unix(1e9, 0), time.Unix(1e9-500, 0)
 	f := (&Description{Partitions: []Row{{Topic: "t", Offset: new(int64(7)), Lag: new(int64(1))}}}).Facts()
 	var inTopic, inRegistry progress
-	inTopic.step(now, f, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &at}})
-	inTopic.step(now, f, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &now}}) // the same offset again
-	inRegistry.step(now, f, nil)
-	if a, b := inTopic.report(f), inRegistry.report(f); !a.LastCommit.Equal(at) || b.LastCommit != nil || !b.Observed.Equal(now) {
-		t.Errorf("%+v, %+v", a, b)
+	a, b := *f, *f
+	inTopic.update(now, &a, true, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &at}})
+	inTopic.update(now, &a, true, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &now}}) // the same offset again
+	inRegistry.update(now, &b, true, nil)
+	if !a.LastCommit.Equal(at) || b.LastCommit != nil || !b.Observed.Equal(now) {
+		t.Errorf("%+v, %+v", a.Progress, b.Progress)
 	}
 }
 

@@ -95,15 +95,6 @@ func (r *Row) setShareEnd() {
 	}
 }
 
-// reached returns a number that changes with each commit. In a share group, each finished record
-// counts as one. Offset must be known.
-func (r *Row) reached() int64 {
-	if r.Share != nil {
-		return *r.Offset + r.Share.Finished
-	}
-	return *r.Offset
-}
-
 func (s *ShareRow) lastLetter() groupapi.DeadLetter { return s.DeadLetters[len(s.DeadLetters)-1] }
 
 // ShareTrouble returns the gravest trouble that one look can tell of a share group's partition, or nil.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/problem"
+	"github.com/muster-io/muster/rebalance/internal/lag"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -183,6 +184,20 @@ func (o *Observation) Status() Status {
 	return s
 }
 
+// A doubt is a reason why a group may or may not be well.
+type doubt int
+
+const (
+	noDoubt doubt = iota
+	doubtNeverCommitted
+	doubtNoCommitYet
+	doubtLeftEarly
+	doubtDroppedTopic
+	doubtExpired
+	doubtCollapsed
+	doubtIgnored
+)
+
 func (f *Facts) doubt() doubt {
 	switch {
 	case f.ignored:
@@ -193,10 +208,16 @@ func (f *Facts) doubt() doubt {
 		return doubtCollapsed
 	case f.NeverCommitted > 0:
 		return doubtNeverCommitted
-	case f.silence.doubt == noDoubt && f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > f.lagSetAside() && !f.LagPartial:
+	case f.silence.Doubt == lag.LeftEarly:
+		return doubtLeftEarly
+	case f.silence.Doubt == lag.DroppedTopic:
+		return doubtDroppedTopic
+	case f.silence.Doubt == lag.Expired:
+		return doubtExpired
+	case f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > f.lagSetAside() && !f.LagPartial:
 		return doubtNoCommitYet
 	}
-	return f.silence.doubt
+	return noDoubt
 }
 
 // lagSetAside returns the part of the lag that is in paused and reserved partitions.
@@ -215,7 +236,7 @@ func (f *Facts) lagSetAside() (lag int64) {
 func (d doubt) text(groups string) string {
 	switch d {
 	case doubtNoCommitYet:
-		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, longestPatience.Seconds())
+		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, lag.LongestPatience.Seconds())
 	case doubtLeftEarly:
 		return "the members of " + groups + " left without a commit while records arrived; they may have crashed"
 	case doubtCollapsed:

@@ -10,10 +10,11 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/internal/lag"
 )
 
 // waitShownAfter is how old a transaction must be for a Row to show it. Healthy ones come and go
-// all the time. It becomes a Trouble at the age of stallAfter.
+// all the time. It becomes a Trouble at the age of lag.StallAfter.
 const waitShownAfter = 5 * time.Second
 
 // A TransactionWait is the open transaction for which a partition of a group waits.
@@ -25,7 +26,7 @@ type TransactionWait struct {
 }
 
 // Overdue reports whether the wait has lasted long enough to be a Trouble. w may be nil.
-func (w *TransactionWait) Overdue() bool { return w != nil && w.Age >= stallAfter }
+func (w *TransactionWait) Overdue() bool { return w != nil && w.Age >= lag.StallAfter }
 
 // sameWait ignores the age, which always differs.
 func sameWait(a, b *TransactionWait) bool {
@@ -63,7 +64,7 @@ func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[strin
 	for group, list := range pending {
 		maps.DeleteFunc(list, func(p groupapi.Partition, t *groupapi.OpenTransaction) bool {
 			at := found[group][p].At
-			return at != nil && at.After(t.Since) && t.Since.Add(t.Age).Sub(*at) < stallAfter
+			return at != nil && at.After(t.Since) && t.Since.Add(t.Age).Sub(*at) < lag.StallAfter
 		})
 	}
 	return found, pending, err

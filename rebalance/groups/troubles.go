@@ -13,13 +13,11 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/problem"
+	"github.com/muster-io/muster/rebalance/internal/lag"
 )
 
 // abandonedAfter is how long a group without members may count as waiting for them.
-const abandonedAfter = 24 * time.Hour
-
-// noMembersAfter is how long a group may be without members, as during a restart.
-var noMembersAfter = TroubleNoMembers.row().Delay
+const abandonedAfter = lag.AbandonedAfter
 
 // A detector finds one kind of Trouble in the facts of a group. All else about that kind is in its
 // row in package problem. It gets an Observer's Description, which lacks the fields of which their
@@ -220,7 +218,7 @@ func (f *Facts) latestStalls() []Stall {
 	if len(f.Stalls) > 0 {
 		return f.Stalls
 	}
-	return f.silence.stalls
+	return stallsOf(f.silence.Stalls)
 }
 
 func findStalled(f *Facts) (what, why string) {
@@ -330,8 +328,8 @@ func findNoMembers(f *Facts) (what, why string) {
 	if f.Description.AtKafka() {
 		what = "has lag, and its clients at Kafka do not commit"
 	}
-	if f.State == StateEmpty && len(f.silence.deserted) > 0 {
-		return what, stallsText(f.silence.deserted)
+	if f.State == StateEmpty && len(f.silence.Deserted) > 0 {
+		return what, stallsText(stallsOf(f.silence.Deserted))
 	}
 	// Clients that choose their own partitions commit without being members.
 	if f.State != StateEmpty || f.Trend != TrendStandingStill || *f.Lag == 0 || f.byJob && f.longestWait() != nil {

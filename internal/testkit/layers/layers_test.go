@@ -43,7 +43,7 @@ var layers = []layer{
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
 	{from: `broker/.*`, to: `broker/internal/cutovercoord`, direct: true, example: coord + "offsetroute broker/internal/cutovercoord"},
 	// A program that uses the library chooses whether it links etcd.
-	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
+	{from: `registry|offsets|rebalance|rebalance/(consumer|membership|internal/lag)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
 	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
 	{from: `(registry|offsets|rebalance|inspect|vigil)(/.*)?`, example: "internal/kafka/client internal/login",
 		to: `internal/login|github\.com/jcmturner/.*|.*/sasl/(kerberos|oauth)|golang\.org/x/oauth2.*|.*/go-pkcs12|.*/keystore-go/.*`},
@@ -56,7 +56,7 @@ var layers = []layer{
 	// These have tests of their own, which link quickly without the daemon and etcd.
 	{from: cli + `(cmdline|member|output|process|records|terminal)`, to: `broker|registry/etcd`, example: cli + "output " + cli + "connect"},
 	// State machines do no I/O.
-	{from: `rebalance|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
+	{from: `rebalance|rebalance/internal/lag|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
 }
 

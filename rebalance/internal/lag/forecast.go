@@ -1,4 +1,4 @@
-package groups
+package lag
 
 import "time"
 
@@ -51,25 +51,25 @@ func (t *troughs) secondsLeft() float32 {
 	return 0
 }
 
-// caughtUpAt returns when the last partition will have no lag, or nil if one has a backlog that does not shrink.
-func (g *progress) caughtUpAt() *time.Time {
+// caughtUpAt returns when the last partition will have no lag, or zero if one has a backlog that does not shrink.
+func (j *Judge) caughtUpAt() time.Time {
 	var last time.Time
-	for _, p := range g.partitions {
+	for _, p := range j.partitions {
 		if p.troughs == nil || !p.counts {
 			continue
 		}
 		left := p.troughs.secondsLeft()
-		isBehind := p.delay() > stillAfter || p.overdue(g.at)
+		isBehind := p.delay() > StillAfter || p.overdue(j.at)
 		staysBehind := left == 0 && isBehind
 		if staysBehind || left > float32(longestForecast.Seconds()) {
-			return nil
+			return time.Time{}
 		}
 		if at := p.troughs.lastCommit.Add(time.Duration(left) * time.Second); at.After(last) {
 			last = at
 		}
 	}
-	if !last.After(g.at) {
-		return nil
+	if !last.After(j.at) {
+		return time.Time{}
 	}
-	return &last
+	return last
 }

@@ -1,4 +1,4 @@
-package groups
+package lag
 
 import "time"
 
@@ -18,7 +18,7 @@ const (
 func periodSeconds() [lookBacks]float32 { return [...]float32{60, 150, 300, 600} }
 
 // A period ends with a commit, and knows only the lag that its commits have left. The numbers are small,
-// because an Observer has twenty periods for each partition with lag.
+// because a Judge has twenty periods for each partition with lag.
 type period struct{ least, most, consumed, seconds float32 }
 
 // A lookBack has the latest periods of one length.
@@ -28,15 +28,15 @@ type lookBack struct {
 	open   period    // zero before its first commit
 }
 
-// troughs judges the commits of one partition, from the moment at which it had lag. It is a state machine.
+// troughs judges the commits of one partition, from the moment at which it had lag.
 type troughs struct {
 	looks      [lookBacks]lookBack
 	lastCommit time.Time
 	age        time.Duration // of the oldest record that the last commit has left unread
 	fall       fall
 
-	since time.Time // when the lag began to rise; zero unless the partition is falling behind
-	judge int       // the shortest look back that has seen it rise, and that decides when it has stopped
+	since    time.Time // when the lag began to rise; zero unless the partition is falling behind
+	deciding int       // the shortest look back that has seen it rise, and that decides when it has stopped
 }
 
 // A commitSeen is what a poll has found after a commit.
@@ -64,7 +64,7 @@ func (t *troughs) commit(c commitSeen) {
 	t.lastCommit = c.at
 	t.age = c.age
 	t.fall.add(float32(c.lag), gap)
-	if t.rising() && t.looks[t.judge].hasLevelled(float32(c.lag)) {
+	if t.rising() && t.looks[t.deciding].hasLevelled(float32(c.lag)) {
 		t.looks = newTroughs(c.at, c.lag).looks // the longer looks back would raise the alarm again
 		t.since = time.Time{}
 		return
@@ -74,12 +74,14 @@ func (t *troughs) commit(c commitSeen) {
 		if !l.add(c, gap, periodSeconds()[i]) || !l.hasRisen(c.blur) {
 			continue
 		}
+		risesSlowly := t.spans(i, c.age) && l.exceedsDrift()
+		matters := l.isSteep() || risesSlowly
 		switch {
 		case t.rising():
-			t.judge = min(t.judge, i)
-		case c.age >= oldAfter && (l.isSteep() || t.spans(i, c.age) && l.exceedsDrift()):
+			t.deciding = min(t.deciding, i)
+		case matters && c.age >= oldAfter:
 			t.since = c.at.Add(-time.Duration(l.sum().seconds) * time.Second)
-			t.judge = i
+			t.deciding = i
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package groups
+package lag
 
 import "time"
 
@@ -6,9 +6,27 @@ const (
 	// assumedInterval is how seldom a member may commit until it has shown a shorter interval.
 	// Consumers of Kafka 0.8 commit once a minute.
 	assumedInterval = time.Minute
-	// longestPatience is how long a commit may take at that interval.
-	longestPatience = assumedInterval * 3 / 2
+	// LongestPatience is how long a commit may take at that interval.
+	LongestPatience = assumedInterval * 3 / 2
+	// noMember stands for the clients that commit without membership.
+	noMember = ""
 )
+
+// patience returns how long the partition may wait for its owner's commit.
+func (p *pace) patience(c *cadence) time.Duration {
+	if p.stated > 0 {
+		return max(2*p.usual(), p.stated)
+	}
+	return max(2*p.usual(), c.patience(p.member))
+}
+
+// statedPatience returns how long the next commit may take by the settings of the partition's owner, or 0 if they are unknown.
+func statedPatience(r *Partition) time.Duration {
+	if r.Lock > 0 {
+		return 2 * r.Lock // after one lock, another member gets its turn
+	}
+	return r.Interval * 3 / 2
+}
 
 // cadence knows how often each member commits, since the group's last move or reset. A member
 // also commits when it gives up partitions, so earlier commits prove nothing.
@@ -17,22 +35,20 @@ type cadence struct {
 	resetAt time.Time // of the last reset
 	// explained is the last time of a member or a reset, either of which may have changed offsets.
 	explained time.Time
-	commits   map[string][3]time.Time // the latest first, by member; "" for clients without membership
+	commits   map[string][3]time.Time // the latest first, by member
 }
 
-func (c *cadence) follow(now time.Time, f *Facts) {
-	var move GroupMove
-	if f.LastMove != nil {
-		move = *f.LastMove
+func (c *cadence) follow(now time.Time, s *Sample) {
+	if s.MoveRevision != c.move || !s.ResetAt.Equal(c.resetAt) {
+		c.move = s.MoveRevision
+		c.resetAt = s.ResetAt
+		c.commits = nil
 	}
-	if resetAt := f.Description.resetAt; move.Revision != c.move || !resetAt.Equal(c.resetAt) {
-		c.move, c.resetAt, c.commits = move.Revision, resetAt, nil
-	}
-	if f.Members > 0 {
+	if s.HasMembers {
 		c.explained = now
-		delete(c.commits, "")
+		delete(c.commits, noMember)
 	}
-	for _, at := range []time.Time{move.Time, c.resetAt} {
+	for _, at := range []time.Time{s.MovedAt, s.ResetAt} {
 		if at.After(c.explained) {
 			c.explained = at
 		}
@@ -56,14 +72,14 @@ func (c *cadence) patience(member string) time.Duration {
 	switch {
 	case !last[2].IsZero():
 		interval = max(interval, last[1].Sub(last[2]))
-	case member != "" || last[1].IsZero():
+	case member != noMember || last[1].IsZero():
 		interval = assumedInterval
 	}
-	return min(interval*3/2, longestPatience)
+	return min(interval*3/2, LongestPatience)
 }
 
 // hasJob reports whether clients without membership have committed twice.
-func (c *cadence) hasJob() bool { return !c.commits[""][1].IsZero() }
+func (c *cadence) hasJob() bool { return !c.commits[noMember][1].IsZero() }
 
 // byJob reports whether the last commit came from a client without membership. A single commit
 // may instead be the last of a member, or a reset, whose times are only roughly known.
