@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -154,14 +155,24 @@ func assign(s Snapshot, consumers, stickyStreams int) (*Assignment, error) {
 	if l == nil {
 		return nil, fmt.Errorf("%w: its members times the sets of topics with different subscribers are more than %d", ErrTooCostly, consumers)
 	}
-	switch strategy := Agree(s.Members); {
-	case strategy == StrategyRoundRobin:
+	agreed := strategy.Of(Agree(s.Members))
+	switch agreed.Rule {
+	case strategy.Slices:
+		return l.divideByRange(agreed), nil
+	case strategy.Turns:
 		return l.divideByTurns()
-	case strategy != StrategySticky:
-		return l.divideByRange(strategy), nil
-	case s.Target != nil && s.Target.current(l, s.Incarnations):
+	case strategy.Target:
+		return l.divideByTarget(s, stickyStreams)
+	}
+	return nil, fmt.Errorf("strategy %s has no rule", agreed.Name)
+}
+
+// divideByTarget returns the stored assignment if it still fits, and otherwise the next one.
+func (l *lineup) divideByTarget(s Snapshot, stickyStreams int) (*Assignment, error) {
+	if s.Target != nil && s.Target.current(l, s.Incarnations) {
 		return s.Target.Assignment, nil
-	case l.streams() > stickyStreams:
+	}
+	if l.streams() > stickyStreams {
 		return nil, fmt.Errorf("%w: it has no current target, and its streams times the sets of topics with different subscribers are more than %d", ErrTooCostly, stickyStreams)
 	}
 	return nextAssignment(l, s), nil

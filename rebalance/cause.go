@@ -26,7 +26,7 @@ func Changes(before, after Snapshot) []registry.HistoryCause {
 	list := slices.Concat(strategy, history.OfAll(gone, history.Gone), history.OfAll(joined, history.Joined),
 		history.OfAll(drained, history.Drained), history.OfAll(undrained, history.Undrained),
 		history.AboutAll(history.SubscriptionChanged, resubscribed), topicChanges(before, after))
-	if len(list) == 0 && before.record() != after.record() && is == StrategySticky {
+	if len(list) == 0 && before.record() != after.record() && followsTarget(after.Members) {
 		return history.About(history.TargetChanged)
 	}
 	return history.Limit(list)

@@ -7,20 +7,25 @@
 //
 // # Registration
 //
-// A member joins in the five steps of Kafka 0.8. The first four are in package membership.
+// A member joins in the five steps of Kafka 0.8. The state machine in rebalance/internal/registration orders
+// them (registration.Machine.Step), and package membership carries them out.
 //
-//  1. Create the member's key in its group, bound to its lease (Membership.register).
-//  2. Watch the group's members (Membership.run).
-//  3. Watch the brokers (Membership.run).
-//  4. Watch the topics, so that a filter finds new ones (Membership.run).
-//  5. Rebalance ([Member.Step] with [Registered]).
+//  1. Watch the group's members (membership.Membership.takeSeat).
+//  2. Watch the brokers (membership.openView).
+//  3. Watch the topics, so that a filter finds new ones (membership.openView).
+//  4. Create the member's key in its group, bound to its lease (membership.Membership.register).
+//  5. Rebalance (Member.Step, with the event [Registered]).
+//
+// Kafka creates the key first. But that key makes the other members give up partitions, which nobody reads
+// until the new member has claimed them. So a member of Muster is ready before it registers, and it does
+// not register at all if the group could not be divided with it.
 //
 // # The rebalance
 //
-// After each change, every member runs the nine steps of Kafka 0.8 for itself. Member.divide
-// starts the first seven, whose place another strategy can take.
+// After each change, every member runs the nine steps of Kafka 0.8 for itself (Member.divide). [Assign] runs
+// the first seven (lineup.divideByRange), or another row of the table in internal/group/strategy.
 //
-//  1. Take each topic that the member consumes (assignRange).
+//  1. Take each topic that the member consumes (lineup.divideByRange).
 //  2. List the topic's partitions (newLineup).
 //  3. List the group's threads that consume it (newLineup).
 //  4. Sort the partitions by broker and number (byHome).

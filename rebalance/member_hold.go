@@ -115,7 +115,7 @@ func (m *Member) sendClaim(now time.Duration) []Action {
 	m.number++
 	m.claim = &Claim{Number: m.number, Registration: *m.registration, Snapshot: m.snapshot.Revision,
 		Incarnations: m.snapshot.Incarnations, Paused: m.snapshot.PausedRecord}
-	if Agree(m.snapshot.Members) == StrategySticky && !m.off.Target {
+	if followsTarget(m.snapshot.Members) && !m.off.Target {
 		m.claim.Target = m.snapshot.Target.Record
 	}
 	m.claim.Confirm = m.inLargeGroup()

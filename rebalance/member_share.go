@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -100,7 +101,8 @@ const maxSmallGroup = 32
 // partitions between most of its members.
 func (m *Member) inLargeGroup() bool {
 	members := m.snapshot.Members
-	return (len(members) > maxSmallGroup || m.off.Small) && Agree(members) != StrategySticky
+	large := len(members) > maxSmallGroup || m.off.Small
+	return large && !followsTarget(members)
 }
 
 // onlyJoins reports whether new members are the only difference between two snapshots.
@@ -177,7 +179,7 @@ func (m *Member) divide(now time.Duration) []Action {
 		m.shared = s
 		return out
 	}
-	sticky := Agree(s.Members) == StrategySticky
+	sticky := followsTarget(s.Members)
 	m.outdated = sticky && !s.Target.Current(*s)
 	m.frozen = m.outdated
 	if m.outdated {
@@ -195,7 +197,7 @@ func (m *Member) divide(now time.Duration) []Action {
 		assignment, err = Assign(*s)
 	}
 	if err != nil && m.off.Refusal {
-		assignment, err = assignRange(*s, StrategyRangeNumeric), nil
+		assignment, err = newLineup(*s).divideByRange(strategy.Of(StrategyRangeNumeric)), nil
 	}
 	if err != nil {
 		m.frozen = true

@@ -3,6 +3,8 @@ package rebalance
 import (
 	"slices"
 	"strings"
+
+	"github.com/muster-io/muster/internal/group/strategy"
 )
 
 // Strategies that a group can agree on.
@@ -22,13 +24,12 @@ const (
 	StrategySticky = "sticky"
 )
 
-// Known reports whether strategy is one of the Strategy constants.
-func Known(strategy string) bool {
-	switch strategy {
-	case StrategyRange, StrategyRangeNumeric, StrategyRoundRobin, StrategySticky:
-		return true
-	}
-	return false
+// Known reports whether name is one of the Strategy constants.
+func Known(name string) bool { return strategy.Of(name) != strategy.Row{} }
+
+// followsTarget reports whether the members agree on a strategy whose assignment is stored.
+func followsTarget(members []MemberInfo) bool {
+	return strategy.Of(Agree(members)).Rule == strategy.Target
 }
 
 // Agree returns the group's assignment strategy. It goes through the preferences of the member

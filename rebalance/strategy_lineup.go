@@ -279,6 +279,59 @@ func sortedPlaces(texts []string) []int32 {
 	return places
 }
 
+// mostPartitions returns the size of the largest topic of a class.
+func (l *lineup) mostPartitions(c class) (n int) {
+	for _, t := range c.topics {
+		n = max(n, len(l.shares[t].Partitions))
+	}
+	return n
+}
+
+// An order has the indexes of a topic's partitions in the order in which they are assigned. Nil means by number.
+type order []int32
+
+func (o order) index(place int) int {
+	if o == nil {
+		return place
+	}
+	return int(o[place])
+}
+
+// byHome takes partitions sorted by number, and returns their indexes sorted by home broker
+// and then by number. It returns nil if list is already in that order.
+func byHome(list []registry.Partition) order {
+	compare := func(a, b registry.Partition) int { return cmp.Compare(a.Home, b.Home) }
+	if slices.IsSortedFunc(list, compare) {
+		return nil
+	}
+	place := make(order, len(list))
+	least, most := list[0].Home, list[0].Home
+	for i := range list {
+		least, most = min(least, list[i].Home), max(most, list[i].Home)
+	}
+	if span := int64(most) - int64(least) + 1; span <= int64(4*len(list)) {
+		// The ids of the partitions' brokers are close together, so use a counting sort.
+		first := make([]int32, span+1)
+		for i := range list {
+			first[list[i].Home-least+1]++
+		}
+		for home := range span {
+			first[home+1] += first[home]
+		}
+		for i := range list {
+			home := &first[list[i].Home-least]
+			place[*home] = int32(i)
+			*home++
+		}
+		return place
+	}
+	for i := range place {
+		place[i] = int32(i)
+	}
+	slices.SortStableFunc(place, func(a, b int32) int { return compare(list[a], list[b]) })
+	return place
+}
+
 // byNumber returns one topic's partitions sorted by number, or list itself if it is sorted. The
 // numbers are nearly always 0 to n-1, so it can usually put each partition at its index instead
 // of sorting.

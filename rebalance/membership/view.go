@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/placement"
+	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -97,7 +98,7 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 			return registry.Selection{}
 		}
 		rec, _ := registry.ParseConsumer(kv) // the reader reports a bad record
-		if !slices.Contains(rec.Strategy, rebalance.StrategySticky) && !slices.Contains(rec.Strategy, rebalance.StrategyRoundRobin) {
+		if !strategy.AnySpansTopics(rec.Strategy) {
 			return registry.Selection{} // the group divides each topic by itself, so only its subscribers need it
 		}
 		return topicsOf(root, rec)
@@ -116,8 +117,8 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 	return v, nil
 }
 
-// takeSeat watches the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
-// registration), and returns the group's registrations. Topics are watched even without a filter,
+// takeSeat watches the group, the brokers and the topics (steps 1 to 3 of the registration in
+// package rebalance), and returns the group's registrations. Topics are watched even without a filter,
 // because they grow, appear and disappear. The watches start before the member registers, so that
 // it sees what its registration causes.
 func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
@@ -171,7 +172,7 @@ func (m *Membership) leaveSeat(s *seat) {
 // admissible returns an error if the group could not be divided with this member in it. The
 // check comes before the registration, so that the other members release nothing in vain.
 func (m *Membership) admissible(s *seat) error {
-	if !slices.Contains(m.cfg.Strategies, rebalance.StrategyRoundRobin) {
+	if !strategy.AnyMayRefuse(m.cfg.Strategies) {
 		return nil // the group will use another strategy, and those can divide any group
 	}
 	value, err := registry.Encode(m.record(m.drainIn(s.View, s.view.Snapshot()) != nil, ""))
