@@ -308,3 +308,14 @@ func TestOldConsumerAndClassicGroup(t *testing.T) {
 	produce("third")
 	readsOnly(startKcat(), "third")
 }
+
+// Kafka 0.8 fails on a registration with a number beyond 32 bits, and 1,000 hours are one in milliseconds.
+func TestOldGroupReadsTheWaitForABatch(t *testing.T) {
+	t.Parallel()
+	g := startOldGroup(t)
+	g.addMuster("m", longestZooKeeperSession, nil, "--exec", "cat", "--batch", "1", "--batch-wait", "1000h")
+	g.settle("muster consume joins")
+	g.addOld(oldConsumer{name: "a", console: true, settings: quickRetries})
+	g.settle("an old consumer joins")
+	g.conclude()
+}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/rebalance/internal/registration"
+
 	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/vigil"
 )
@@ -57,6 +59,15 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 	c.streams = nil
 	c.batcher = &batcher{Batching: b, handler: h}
 	return c, nil
+}
+
+var _ registration.BatchingWork = (*driver)(nil)
+
+func (d *driver) BatchWait() time.Duration {
+	if d.c.batcher == nil {
+		return 0
+	}
+	return d.c.batcher.Wait
 }
 
 // batcher is what the gatherers of a consumer share.

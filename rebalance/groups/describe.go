@@ -171,6 +171,7 @@ type Row struct {
 	Position *int64 `json:"position,omitempty"`
 
 	interval   time.Duration // between its owner's commits, if that has stated it
+	batchWait  time.Duration // that its owner has stated
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
 	unheard    bool          // a keyFault keeps Offset from moving, so no record is to blame for that
 	endUnknown bool          // it has a log, whose broker did not answer

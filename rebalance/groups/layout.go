@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
@@ -104,7 +105,9 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 		r := d.rows[partition]
 		r.commitless = !l.kind.IsKafka() && r.Owner != nil && (r.Member == nil || !l.commits(*r.Member))
 		if r.Member != nil {
-			r.interval = time.Duration(min(g.Storages[*r.Member].Record.CommitMillis, abandonedAfter.Milliseconds())) * time.Millisecond
+			r.interval = statedDelay(g.Storages[*r.Member].Record.CommitMillis)
+			wait, _ := strconv.ParseInt(g.Members[*r.Member].Record.BatchWait, 10, 64) // an unreadable wait counts as none
+			r.batchWait = statedDelay(wait)
 		}
 		l.Partitions = append(l.Partitions, *r)
 		l.index[partition] = i
@@ -153,6 +156,11 @@ func (l *Layout) Owners(r Row) []string {
 		return owners
 	}
 	return []string{*r.Owner}
+}
+
+// statedDelay bounds a member's word about its delays, so that no registration hides a stall for good.
+func statedDelay(milliseconds int64) time.Duration {
+	return time.Duration(min(max(milliseconds, 0), abandonedAfter.Milliseconds())) * time.Millisecond
 }
 
 func onBroker(p registry.Partition) groupapi.Partition {

@@ -88,6 +88,7 @@ func (r *Row) sample(inTopic groupapi.Offset) lag.Partition {
 		Member:       r.holder(),
 		Commitless:   r.commitless,
 		Interval:     r.interval,
+		BatchWait:    r.batchWait,
 		Unsubscribed: r.Unsubscribed,
 		PauseOrdered: r.Paused,
 		Paused:       r.Standing == StandingPaused,

@@ -1,6 +1,9 @@
 package lag
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 const (
 	// assumedInterval is how seldom a member may commit until it has shown a shorter interval.
@@ -14,10 +17,7 @@ const (
 
 // patience returns how long the partition may wait for its owner's commit.
 func (p *pace) patience(c *cadence) time.Duration {
-	if p.stated > 0 {
-		return max(2*p.usual(), p.stated)
-	}
-	return max(2*p.usual(), c.patience(p.member))
+	return max(2*p.usual(), p.batchWait+cmp.Or(p.stated, c.patience(p.member)))
 }
 
 // statedPatience returns how long the next commit may take by the settings of the partition's owner, or 0 if they are unknown.

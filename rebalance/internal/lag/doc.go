@@ -19,7 +19,8 @@
 //     loop is found. A commit, the end of the lag, or a pause ends the stall.
 //  5. Patience (cadence.go). A stall also takes twice the partition's usual wait, and one and a half of its
 //     owner's commit interval. An owner that has not stated or shown its interval may need a minute. In a
-//     share group, two lock durations take the place of that interval.
+//     share group, two lock durations take the place of that interval. The time for which the owner says that it
+//     waits for a batch comes on top.
 //  6. Trend (trend.go). Lag grows between any two commits, so the trend compares the backlogs that the commits of
 //     the last 20 s have left. It changes when they differ by a tenth of the records that were read.
 //     A group with lag stands still after [StillAfter] without a commit, if no partition has patience left.

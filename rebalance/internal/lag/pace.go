@@ -32,8 +32,9 @@ type pace struct {
 	backlog   int64
 	backlogAt time.Time
 
-	member string
-	stated time.Duration // how long that member's next commit may take by its own word; 0 if it has given none
+	member    string
+	stated    time.Duration // how long that member's next commit may take by its own word; 0 if it has given none
+	batchWait time.Duration // that comes before that time, and before each other limit
 
 	since     time.Time       // when it began to wait, after the last commit
 	waited    time.Duration   // for how long it has waited in all, so that a crash loop counts too
@@ -84,6 +85,7 @@ func (p *pace) step(now, previous time.Time, r *Partition) (moved bool) {
 	p.paused = r.PauseOrdered && r.hasLag()
 	p.member = r.Member
 	p.stated = statedPatience(r)
+	p.batchWait = r.BatchWait
 
 	lag := p.lag(r)
 	waiting := r.Owned && isPositive(lag) && !r.Transaction
@@ -139,7 +141,7 @@ func (p *pace) judgeStall(r *Partition, c *cadence) {
 	if !p.waiting {
 		return
 	}
-	waitedTooLong := p.waited >= StallAfter && p.waited >= p.patience(c)
+	waitedTooLong := p.waited >= p.batchWait+StallAfter && p.waited >= p.patience(c)
 	if waitedTooLong || p.stall != nil {
 		p.stall = p.stallOf(r)
 	}
@@ -166,7 +168,7 @@ func (p *pace) stallOf(r *Partition) *Stall {
 // overdue reports whether the partition has had lag for so long that no commit is to be expected.
 func (p *pace) overdue(now time.Time) bool {
 	waited := now.Sub(p.backlogAt)
-	return p.counts && waited > LongestPatience && waited > 2*p.usual()
+	return p.counts && waited > p.batchWait+LongestPatience && waited > 2*p.usual()
 }
 
 // countBacklog updates the partition's backlog. It returns by how much earlier sums must change to stay

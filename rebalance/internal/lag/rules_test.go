@@ -218,6 +218,19 @@ func TestRule5PatienceFollowsTheOwner(t *testing.T) {
 	g.first(1+2*79, stalled)
 }
 
+func TestRule5AWaitForABatchIsNoStall(t *testing.T) {
+	f := owned("a", 1, 1000)
+	f.Interval, f.BatchWait = time.Second, 10*time.Minute
+	f.commitEvery = 601
+	g := newGroup(t, f)
+	g.never(3*601, func(v Verdict) bool { return stalled(v) || v.Trend == StandingStill || fallingForGood(v) })
+
+	hung := owned("a", 1, 0)
+	hung.Interval, hung.BatchWait = time.Second, 10*time.Minute
+	hung.end = 10
+	newGroup(t, hung).first(600+30, stalled)
+}
+
 func TestRule6TheTrendComparesWhatCommitsLeave(t *testing.T) {
 	f := owned("a", 100, 1000)
 	f.commitEvery = 5
@@ -236,7 +249,7 @@ func TestRule6TheTrendComparesWhatCommitsLeave(t *testing.T) {
 
 func TestRule7AMinuteOfGrowthLasts(t *testing.T) {
 	g := newGroup(t, owned("a", 100, 40))
-	g.first(4, func(v Verdict) bool { return v.Trend == FallingBehind })
+	g.first(6, func(v Verdict) bool { return v.Trend == FallingBehind }) // only then has a backlog outlasted 3 s
 	began := g.now()
 	if v := g.first(60, fallingForGood); !v.FallingSince.Equal(began) || v.TroughsRise {
 		t.Errorf("the verdict is %+v", v)

@@ -55,6 +55,7 @@ type Partition struct {
 	Member     string        // that owns it; in a share group, the one that holds the oldest record
 	Commitless bool          // that member only holds partitions, and need not commit
 	Interval   time.Duration // between its commits, if it has stated that
+	BatchWait  time.Duration // for which it may gather records before it works on them
 	Lock       time.Duration // of a share group's records
 
 	Unsubscribed bool // the group has members, and none of them reads the topic

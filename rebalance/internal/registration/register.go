@@ -232,6 +232,13 @@ func (m *Machine) withdrawAnswered(a Answer) {
 	m.beginAttempt()
 }
 
+// A BatchingWork is a member's work that may wait for more records before it begins. The registration
+// states that wait, so that no observer takes it for a stall.
+type BatchingWork interface {
+	// BatchWait returns the longest such wait, or 0.
+	BatchWait() time.Duration
+}
+
 // Record returns the registration of a member that would have rec unless it is drained. A drained
 // member subscribes to nothing, and names its former subscription, so that those offsets do not expire.
 func Record(rec registry.ConsumerRecord, drained bool) registry.ConsumerRecord {
