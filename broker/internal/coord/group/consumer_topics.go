@@ -88,6 +88,7 @@ func (s *step) setTopics(sub *subscription, names []string) {
 			s.setTopic(name, t)
 		}
 	}
+	s.stopReplacedTopics(sub)
 	for name := range old {
 		c.subscribed[name]--
 		if c.subscribed[name] == 0 {

@@ -1,7 +1,10 @@
 package group
 
 import (
+	"maps"
 	"slices"
+
+	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
@@ -37,6 +40,30 @@ func (s *step) stopTopic(t assignor.Topic) {
 	for n := range t.Partitions {
 		if mb := s.g.consumer.owners[partition{Topic: t.ID, Number: n}]; mb != nil {
 			s.stop(topicPartition{Topic: t.Name, Number: n}, mb.id, s.now)
+		}
+	}
+}
+
+// stopReplacedTopics follows the first subscription to some topics. It stops the partitions that members
+// still have of deleted topics with those names. No subscription has noticed those deletions, and from now on
+// named omits the partitions.
+func (s *step) stopReplacedTopics(sub *subscription) {
+	c := s.g.consumer
+	if c == nil {
+		return
+	}
+	replaced := map[uuid.UUID]bool{}
+	for id, name := range c.names {
+		if sub.topics[name] > 0 && c.subscribed[name] == 1 && c.topics[name].ID != id {
+			replaced[id] = true
+		}
+	}
+	if len(replaced) == 0 {
+		return
+	}
+	for _, p := range slices.SortedFunc(maps.Keys(c.owners), assignor.Compare) {
+		if replaced[p.Topic] {
+			s.stop(topicPartition{Topic: c.names[p.Topic], Number: p.Number}, c.owners[p].id, s.now)
 		}
 	}
 }

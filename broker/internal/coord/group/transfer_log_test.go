@@ -95,6 +95,11 @@ func TestPartitionsThatADowngradeAddsStart(t *testing.T) {
 	runMixedSchedule(t, 33675048589067, map[string]int{})
 }
 
+// In this schedule a topic is created again while nobody subscribes to it, but a member still has its partitions.
+func TestPartitionsOfATopicThatIsReplacedUnnoticedStop(t *testing.T) {
+	runMixedSchedule(t, 33091843607902, map[string]int{})
+}
+
 const second = "c-00002"
 
 // enter sends the join of a consumer that keeps some partitions, a second later.
