@@ -18,6 +18,22 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// One look cannot tell a trend, so daemons observe the groups: every daemon with --http, and the
+// one that has been registered longest. The commands read members, offsets and lag themselves, and
+// ask the five oldest daemons for the rest. Without one, trends and troubles are unknown.
+//
+// What a daemon has observed is in its memory. After a restart it needs up to 90 s to find a stall
+// again, and "since" starts anew. It also forgets the jobs that commit to the registry, and which
+// topics a stopped group read last.
+//
+// A daemon that has not read a group's change within 6 s is behind. It then reports that, and none
+// of that group's troubles, which may have ended.
+//
+// A daemon follows at most 5,000 groups, and takes no more once they have 50,000 partitions. With
+// --http it then prefers the groups with members, and the page counts the others. Without --http it
+// stops observing, and checks again every 10 minutes. "muster groups" shows the state and lag of
+// all groups in either case.
+
 // tooManyPause is how long an Observer with AllOrNothing rests before it counts again.
 const tooManyPause = 10 * time.Minute
 

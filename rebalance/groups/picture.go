@@ -12,6 +12,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// To check an assignment, daemons and tools expand a registry group's filters and divide its partitions, as
+// its members do. Package rebalance limits that work; see its CheckFilters and AssignWithinLimits. Members have
+// no such limit.
+
 // Picture is a group as it stood at one revision: who is in it, who owns what, and
 // who is to own it.
 type Picture struct {

@@ -13,6 +13,38 @@ import (
 	"github.com/muster-io/muster/rebalance/internal/lag"
 )
 
+// A transaction ends with a marker, which takes an offset and is no record. Lag counts up to a
+// log's last plain or committed record, and omits the markers on the way. A group at offset 11 of a
+// log that ends at 12 can therefore be caught up.
+//
+//   - A log remembers its latest 1,000 markers. Older ones count as lag.
+//   - Aborted and open records count only if a plain or committed record follows them.
+//   - Kafka's tools subtract the offsets, and so show more lag.
+//
+// A partition waits for an open transaction in these cases:
+//
+//   - The transaction has uncommitted records, and the group has read all that precedes them or has
+//     no offset. The lag may be 0.
+//   - The transaction has pending offsets of the group, so the partition's next owner cannot know
+//     where to start. It does not count while the present owner goes on committing.
+//
+// When the transaction is 5 s old, "muster groups describe" and the page name its producer. At 30 s
+// the group has the trouble "transaction", and the doctor reports "transaction-awaited". That also
+// applies to a healthy producer whose transactions take so long. The wait does not count towards a
+// stall. The daemon cannot see a member's isolation level, so a reader of uncommitted records that
+// hangs just before an open transaction also seems to wait for it.
+//
+// With --kafka, Muster has only Kafka's own requests. It fetches from a group's offset, and omits
+// the markers and aborted records that precede the next record:
+//
+//   - Later markers and open records count as lag. Pending offsets and owners without an offset are
+//     not recognized, and can show as "stalled".
+//   - A daemon fetches once an offset has stood for 7 s, and not again after it has found a record.
+//     A command fetches for offsets within 1,000 of the end. Either examines up to 200 offsets at a
+//     time, for up to 2 s.
+//   - The producer is named by its producer id, and the age counts from when the daemon first saw
+//     the wait.
+
 // waitShownAfter is how old a transaction must be for a Row to show it. Healthy ones come and go
 // all the time. It becomes a Trouble at the age of lag.StallAfter.
 const waitShownAfter = 5 * time.Second

@@ -15,7 +15,11 @@ import (
 
 // ZooKeeper members do not register how they divide partitions. The JVM consumer uses
 // range-numeric or roundrobin, which its owner keys reveal. Other clients have rules of their
-// own, so any registered owner is right. So it is if the JVM's owners fit no known rule.
+// own, so any registered owner is right. So it is if the JVM's owners fit no known rule. Such a group is
+// stable when every subscribed partition has a registered owner. If a member states no subscription, the
+// topics in which it owns a partition count.
+//
+// One change may count as several rebalances, because the group can look stable before the last member has reacted.
 
 // strategyOfClient is the strategy of a group whose rule Muster does not know.
 const strategyOfClient = "client-defined"
