@@ -315,7 +315,9 @@ func TestOldGroupReadsTheWaitForABatch(t *testing.T) {
 	g := startOldGroup(t)
 	g.addMuster("m", longestZooKeeperSession, nil, "--exec", "cat", "--batch", "1", "--batch-wait", "1000h")
 	g.settle("muster consume joins")
-	g.addOld(oldConsumer{name: "a", console: true, settings: quickRetries})
+	old := g.addOld(oldConsumer{name: "a", console: true, settings: quickRetries})
 	g.settle("an old consumer joins")
+	g.terminate(old) // first, because it would use up all its retries if it were stopped during a rebalance
+	g.settle("the old consumer leaves")
 	g.conclude()
 }
