@@ -8,6 +8,7 @@ import (
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -113,13 +114,10 @@ func (t Tree) read() *model {
 // lasting tells whether keys of the kind are to outlive whoever wrote them.
 func lasting(k registry.Kind) bool {
 	switch k {
-	case registry.KindClusterID, registry.KindTopic, registry.KindState, registry.KindTopicConfig, registry.KindGroupConfig,
-		registry.KindDeletion, registry.KindOffset, registry.KindTarget, registry.KindPaused, registry.KindHistory,
-		registry.KindMigration, registry.KindReset, registry.KindLastReset, registry.KindSince, registry.KindProtocol, registry.KindSuperseded,
-		registry.KindLostLog:
+	case registry.KindClusterID, registry.KindTopic, registry.KindState, registry.KindTopicConfig, registry.KindGroupConfig, registry.KindDeletion:
 		return true
 	}
-	return false
+	return layout.OfKind(k).Lifetime == layout.Lasting
 }
 
 func (m *model) addKey(p registry.Location, kv registry.KV) {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/muster-io/muster/internal/layout"
 )
 
 // Kind is the type of a key, as its path shows it.
@@ -137,59 +139,20 @@ func (p *Location) consumers(parts []string) {
 	p.ofGroup(parts[1:])
 }
 
-// partitionKind returns the kind of the keys in a group's directory that has one for each partition.
-func partitionKind(dir string) Kind {
-	switch dir {
-	case "owners":
-		return KindOwner
-	case "offsets":
-		return KindOffset
-	case "resets":
-		return KindReset
-	case "superseded":
-		return KindSuperseded
-	case "lost_logs":
-		return KindLostLog
-	}
-	return KindUnknown
-}
-
 func (p *Location) ofGroup(parts []string) {
-	switch {
-	case parts[0] == "ids" && len(parts) == 2:
-		p.Kind = KindMember
+	row := layout.OfPath(parts)
+	if row.Name == "" {
+		return
+	}
+	p.Kind = Kind(row.Kind)
+	switch row.Shape {
+	case layout.PerMember:
 		p.Member = p.name(parts[1])
-	case parts[0] == "storage" && len(parts) == 2:
-		p.Kind = KindStorage
-		p.Member = p.name(parts[1])
-	case len(parts) == 3 && partitionKind(parts[0]) != KindUnknown:
-		p.Kind = partitionKind(parts[0])
+	case layout.PerPartition:
 		p.Topic = p.name(parts[1])
 		home, number, err := parsePartitionName(parts[2])
 		p.fail(err)
 		p.Partition = Partition{Topic: p.Topic, Home: home, Number: number}
-	case parts[0] == "target" && len(parts) == 1:
-		p.Kind = KindTarget
-	case parts[0] == "target" && len(parts) == 2 && parts[1] == "paused":
-		p.Kind = KindPaused
-	case parts[0] == "history" && len(parts) == 2:
-		p.Kind = KindHistory
-	case parts[0] == "migration" && len(parts) == 1:
-		p.Kind = KindMigration
-	case parts[0] == "last_reset" && len(parts) == 1:
-		p.Kind = KindLastReset
-	case parts[0] == "since" && len(parts) == 1:
-		p.Kind = KindSince
-	case parts[0] == "protocol" && len(parts) == 1:
-		p.Kind = KindProtocol
-	case parts[0] == "mixed" && len(parts) == 1:
-		p.Kind = KindMixed
-	case parts[0] == "failing" && len(parts) == 2:
-		p.Kind = KindFailing
-		p.Member = p.name(parts[1])
-	case parts[0] == "joining" && len(parts) == 2:
-		p.Kind = KindJoining
-		p.Member = p.name(parts[1])
 	}
 }
 

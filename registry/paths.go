@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+
+	"github.com/muster-io/muster/internal/layout"
 )
 
 // Root is the common prefix of a registry's keys, without a trailing slash: "" for the whole
@@ -211,9 +213,7 @@ func (g GroupPaths) LastReset() string { return g.base + "/last_reset" }
 func (g GroupPaths) LostLogs() string { return g.base + "/lost_logs/" }
 
 // LostLog returns the key below [GroupPaths.LostLogs] that marks a partition.
-func (g GroupPaths) LostLog(p Partition) string { return g.topicLostLogs(p.Topic) + p.Name() }
-
-func (g GroupPaths) topicLostLogs(topic string) string { return g.LostLogs() + element(topic) + "/" }
+func (g GroupPaths) LostLog(p Partition) string { return g.partitionKey("/lost_logs/", p) }
 
 // Since returns the key that records the group's first commit to the offsets topic; see
 // [ParseSince].
@@ -222,7 +222,7 @@ func (g GroupPaths) Since() string { return g.base + "/since" }
 // ParsePartition returns the partition that an owner, offset or reset key of the group names.
 func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	p := g.locate(key)
-	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset && p.Kind != KindSuperseded && p.Kind != KindLostLog {
+	if p.Problem == nil && layout.OfKind(p.Kind).Shape != layout.PerPartition {
 		return Partition{}, fmt.Errorf("key %s names no partition of the group", key)
 	}
 	return p.Partition, p.Problem

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/layout"
 )
 
 // Restored returns the key that holds the time at which the registry was last restored from a
@@ -158,12 +160,13 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 	if kv.Key == root.Key(clusterKeyPath) { // a daemon replaces a lost key at once
 		return true
 	}
-	switch root.Locate(kv.Key).Kind {
-	case KindMember, KindStorage, KindFailing, KindOwner: // consumers register as soon as etcd answers
+	kind := root.Locate(kv.Key).Kind
+	switch row := layout.OfKind(kind); {
+	case row.Lifetime == layout.OfMember: // consumers register as soon as etcd answers
 		return kv.Lease != 0
-	case KindTarget, KindHistory:
+	case row.Early:
 		return true
-	case KindForeign:
+	case kind == KindForeign:
 		// Other programs may have keys here only if the root is "/", and only outside Muster's
 		// prefixes. A cluster under the backup's own root blocks the restore too: the user probably
 		// meant to restore there, and forgot --registry-root.

@@ -2,9 +2,12 @@ package registry
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/muster-io/muster/internal/layout"
 )
 
 // ErrInternalTopic means that a topic cannot be deleted because Kafka keeps its own state in
@@ -282,19 +285,17 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 		return false, err
 	}
 	touched := make([]bool, len(groups))
-	current, err := w.empty(ctx, guard, groups, touched, &w.Owners, func(g GroupPaths) string { return g.TopicOwners(w.Topic) })
-	if err == nil && current { // delete offset reset requests, lest they apply to a later topic of this name
-		var resets int64
-		current, err = w.empty(ctx, guard, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
-	}
-	if err == nil && current {
-		current, err = w.empty(ctx, guard, groups, touched, new(int64), func(g GroupPaths) string { return g.TopicSuperseded(w.Topic) })
-	}
-	if err == nil && current {
-		current, err = w.empty(ctx, guard, groups, touched, new(int64), func(g GroupPaths) string { return g.topicLostLogs(w.Topic) })
-	}
-	if err == nil && current && !w.OffsetsKept {
-		current, err = w.empty(ctx, guard, groups, touched, &w.Offsets, func(g GroupPaths) string { return g.TopicOffsets(w.Topic) })
+	current := true
+	for _, row := range layout.Rows() {
+		kept := Kind(row.Kind) == KindOffset && w.OffsetsKept
+		if row.Shape != layout.PerPartition || kept {
+			continue
+		}
+		total := cmp.Or(map[Kind]*int64{KindOwner: &w.Owners, KindOffset: &w.Offsets}[Kind(row.Kind)], new(int64))
+		current, err = w.empty(ctx, guard, groups, touched, total, row.Name)
+		if err != nil || !current {
+			break
+		}
 	}
 	for _, t := range touched {
 		if t {
@@ -308,14 +309,14 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 // transaction meanwhile.
 const maxDeletes = 20_000
 
-// empty deletes the keys under one prefix of each group. It reports whether guard held
+// empty deletes the topic's keys in one directory of each group. It reports whether guard held
 // throughout.
-func (w *deletion) empty(ctx context.Context, guard Cond, groups []string, touched []bool, total *int64, prefix func(GroupPaths) string) (current bool, err error) {
+func (w *deletion) empty(ctx context.Context, guard Cond, groups []string, touched []bool, total *int64, dir string) (current bool, err error) {
 	size := min(max(1, maxDeletes/max(w.Partitions, 1)), MaxNested)
 	for from := 0; from < len(groups); from += size {
 		t := Txn{If: []Cond{guard}}
 		for _, g := range groups[from:min(from+size, len(groups))] {
-			t.Then = append(t.Then, Op{Kind: OpDelete, Key: prefix(w.root.Group(g)), Prefix: true})
+			t.Then = append(t.Then, Op{Kind: OpDelete, Key: w.root.Group(g).Prefix() + dir + "/" + element(w.Topic) + "/", Prefix: true})
 		}
 		res, err := w.st.Txn(ctx, t)
 		if err != nil {

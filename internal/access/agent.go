@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,7 +28,7 @@ func (t *Table) checkAgentWrite(c Client, op registry.Op) error {
 	if op.Kind != registry.OpPut || !below || name == "" || strings.Contains(name, "/") || !c.OwnsLease(op.Lease) {
 		return errAgentWrite
 	}
-	return CheckSize(op, maxSmallBytes)
+	return CheckSize(op, layout.SmallValue)
 }
 
 // CheckAgent returns nil if c may report the deaths of a group's members, or with "" those of at least

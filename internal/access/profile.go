@@ -8,10 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -122,35 +122,13 @@ func (t *Table) Root() registry.Root { return t.root }
 // Packages keys and cutover, which are above this one, have a key for each group below these paths.
 const committersPath, keptPath, wantedPath = "/cluster/committers/", "/cluster/kept/", "/cluster/cutover/wanted/"
 
-// Each daemon holds a value several times, so a profile's values have limits. They leave room for the largest
-// record of each kind that Muster's own members and tools write.
+// Each daemon holds a value several times, so a profile's keys and values have limits. Package layout has
+// those of a group's values.
 const (
-	maxKeyBytes   = 16 << 10
-	maxSmallBytes = 4 << 10
-	// MaxEntryBytes is the limit for an entry of a group's history or of the audit.
+	maxKeyBytes = 16 << 10
+	// MaxEntryBytes is the limit for an entry of the audit.
 	MaxEntryBytes = 128 << 10
 )
-
-// maxValueBytes returns the limit for a kind of key.
-func maxValueBytes(kind registry.Kind) int {
-	switch kind {
-	case registry.KindOffset:
-		return 32
-	case registry.KindOwner:
-		return 8 << 10
-	case registry.KindFailing:
-		return 16 << 10
-	case registry.KindHistory:
-		return MaxEntryBytes
-	case registry.KindMember:
-		return 512 << 10
-	case registry.KindTarget:
-		return 1 << 20
-	case registry.KindLastReset: // a group has one, with all its offsets
-		return registry.MaxTxnBytes
-	}
-	return maxSmallBytes
-}
 
 // CheckSize returns an error if op puts a key that is too long for a profile, or more than limit bytes.
 func CheckSize(op registry.Op, limit int) error {
@@ -172,12 +150,13 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return t.checkAgentWrite(c, op)
 	}
 	at, put := t.root.Locate(op.Key), op.Kind == registry.OpPut
-	tooLarge := CheckSize(op, maxValueBytes(at.Kind))
+	row := layout.OfKind(at.Kind)
+	tooLarge := CheckSize(op, cmp.Or(row.ProfileLimit, layout.SmallValue))
 	if group, ok := t.groupBelow(committersPath, op.Key); ok && put && c.OwnsLease(op.Lease) {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
 	}
 	if group, ok := t.groupBelow(keptPath, op.Key); ok && put && op.Lease == 0 {
-		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, maxValueBytes(registry.KindOffset)))
+		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, layout.OfKind(registry.KindOffset).ProfileLimit))
 	}
 	if group, ok := t.groupBelow(wantedPath, op.Key); ok && !op.Prefix && op.Lease == 0 {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
@@ -188,21 +167,15 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 	if !put && (wholeGroup || settings) {
 		return t.need(c, Delete, Group(at.Group))
 	}
-	if op.Prefix || at.Problem != nil || !strings.HasPrefix(op.Key, prefix) {
+	if op.Prefix || at.Problem != nil || !strings.HasPrefix(op.Key, prefix) || row.ProfileLimit == 0 {
 		return ErrNeedsSuper
 	}
 	right, leaseFits := Read, op.Lease == 0
-	switch at.Kind {
-	case registry.KindMember, registry.KindOwner, registry.KindStorage, registry.KindJoining, registry.KindFailing:
+	if row.Lifetime == layout.OfMember {
 		leaseFits = !put || c.ownsSession(op.Lease)
-	case registry.KindOffset:
-		if !put {
-			right = Delete
-		}
-	case registry.KindLostLog: // whoever may reset an offset may clear its mark, and bring it back by an undo
-	case registry.KindTarget, registry.KindHistory, registry.KindSince, registry.KindSuperseded, registry.KindReset, registry.KindLastReset:
-	default:
-		return ErrNeedsSuper
+	}
+	if at.Kind == registry.KindOffset && !put {
+		right = Delete
 	}
 	switch err := t.need(c, right, Group(at.Group)); {
 	case err != nil:
@@ -213,7 +186,7 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return tooLarge
 	case put && at.Kind == registry.KindMember:
 		return t.checkSubscription(c, op)
-	case slices.Contains([]registry.Kind{registry.KindOwner, registry.KindOffset, registry.KindSuperseded, registry.KindReset, registry.KindLostLog}, at.Kind):
+	case row.Shape == layout.PerPartition:
 		return t.need(c, Read, Topic(at.Topic))
 	}
 	return nil

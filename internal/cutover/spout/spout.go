@@ -143,7 +143,8 @@ func PathAtMuster(root registry.Root, path string) string {
 	return root.Prefix() + inRoot
 }
 
-// groupDirs returns the directories that a group has at Muster.
+// groupDirs returns the directories of a group to which no spout is copied. The list must not follow package
+// layout, or a spout that an earlier release has copied would be looked for at another path.
 func groupDirs() []string {
 	return []string{"ids", "owners", "offsets", "history", "storage", "failing", "joining"}
 }

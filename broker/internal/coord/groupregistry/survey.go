@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -99,11 +100,10 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 	}
 	const end = "\xff" // escaped names are ASCII
 	paths := s.opts.Root.Group(at.Group)
-	for _, dir := range []string{paths.IDs(), paths.Offsets(), paths.Resets(), paths.Owners(), paths.Storages()} {
-		if strings.HasPrefix(key, dir) {
-			s.inUse = true
-			return dir + end
-		}
+	// A malformed key in such a directory counts too, so its kind does not tell.
+	if dir, _, isDir := strings.Cut(strings.TrimPrefix(key, paths.Prefix()), "/"); isDir && layout.OfName(dir).InUse {
+		s.inUse = true
+		return paths.Prefix() + dir + "/" + end
 	}
 	switch entries := paths.History() + entryMark; {
 	case strings.HasPrefix(key, entries):
