@@ -51,7 +51,7 @@ func (d *driver) countCommits(sent int, outcomes []offsets.Outcome) {
 const endsInterval = 5 * time.Second
 
 // followEnds keeps the lag current. Fetches do that too, but they stop when a handler hangs. A
-// partition without lag is being fetched, so it needs no request unless a fetch has failed.
+// partition that is being fetched needs no request, and so no connection for one, unless a fetch has failed.
 func (d *driver) followEnds() {
 	var failures int64
 	for pause.Sleep(d.ctx, endsInterval) {
@@ -59,7 +59,7 @@ func (d *driver) followEnds() {
 		before := failures
 		failures = d.fetch.links.Failures()
 		if failures == before {
-			list = slices.DeleteFunc(list, (*delivery).caughtUp)
+			list = slices.DeleteFunc(list, func(o *delivery) bool { return o.endFetched.Swap(false) || o.caughtUp() })
 		}
 		for i, end := range d.listOffsets(d.ctx, d.c.cfg.Isolation, list, slices.Repeat([]int64{timestampLatest}, len(list))) {
 			if end.err != nil {

@@ -172,7 +172,7 @@ func TestPartitionsOfSeveralBrokersShareTheReadsOfTheirStart(t *testing.T) {
 	}
 }
 
-func TestLagOfAnIdlePartitionNeedsNoRequest(t *testing.T) {
+func TestLagOfAFetchedPartitionNeedsNoRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dialer := &groupapi.Dialer{Dial: func(context.Context, string) (net.Conn, error) { return nil, errors.New("no broker in this test") }}
 		b := newBenchOf(t, Config{FetchDialer: dialer}, quiet, nil)
@@ -183,10 +183,15 @@ func TestLagOfAnIdlePartitionNeedsNoRequest(t *testing.T) {
 		other.logEnd.Store(7)
 		b.d.work.Go(b.d.followEnds)
 		time.Sleep(time.Minute)
+		for range 60 { // this partition has lag, but its fetches tell the end
+			other.endFetched.Store(true)
+			other.logEnd.Store(8)
+			time.Sleep(time.Second)
+		}
 		if n := b.d.fetch.links.Failures(); n != 0 {
 			t.Errorf("%d dials", n)
 		}
-		other.logEnd.Store(8) // the request for this partition fails, which puts both ends in doubt
+		// Its fetches stop. The request for its end fails, which puts both ends in doubt.
 		time.Sleep(time.Minute)
 		if idle.logEnd.Load() != offsets.None || other.logEnd.Load() != offsets.None {
 			t.Errorf("without a broker, the ends are %d and %d", idle.logEnd.Load(), other.logEnd.Load())
