@@ -333,23 +333,27 @@ func (b *bench) compareStarts(ctx context.Context) error {
 }
 
 func (b *bench) timeStarts(ctx context.Context, servers []*keeper, name, prefix string, start func(k *keeper, group string) (time.Duration, error)) error {
-	for run := -1; run < b.runs; run++ { // one for the JVM's compiler
+	err := b.warmKeepers(ctx, servers, name, func(k *keeper, group string) (float64, error) {
+		took, err := start(k, prefix+group)
+		return 1 / took.Seconds(), err
+	})
+	if err != nil {
+		return err
+	}
+	for run := range b.runs {
 		var seconds []float64
 		for _, k := range servers {
 			before, err1 := k.cpu()
-			took, err2 := start(k, fmt.Sprint(prefix, run+1))
+			took, err2 := start(k, fmt.Sprint(prefix, run))
 			after, err3 := k.cpu()
 			if err := errors.Join(err1, err2, err3, sleep(ctx, time.Second)); err != nil {
 				return fmt.Errorf("%s%s: %w", k.label, name, err)
 			}
-			if seconds = append(seconds, took.Seconds()); run >= 0 {
-				b.figure("scale", k.label+name, "s").addTime(took)
-				b.figure("scale", k.label+"… "+name+" and stops, CPU", "s").addTime(after - before)
-			}
+			seconds = append(seconds, took.Seconds())
+			b.figure("scale", k.label+name, "s").addTime(took)
+			b.figure("scale", k.label+"… "+name+" and stops, CPU", "s").addTime(after - before)
 		}
-		if run >= 0 {
-			b.figure("scale", name+", of ZooKeeper's time", "times").target(1).add(seconds[0] / seconds[1])
-		}
+		b.figure("scale", name+", of ZooKeeper's time", "times").target(1).add(seconds[0] / seconds[1])
 	}
 	return nil
 }
