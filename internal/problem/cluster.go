@@ -64,7 +64,7 @@ var ofCluster = []Row{
 		Severity: Error,
 		Delay:    10 * time.Second,
 		Means:    "a daemon renews its lease but does not answer at its registered address",
-		Do:       "check that the address (--advertise) is reachable from here and that the daemon does not hang",
+		Do:       "check that the address (--advertise) is reachable from here and that the daemon does not hang; its log says if it is at its limit of connections",
 		See:      "brokers describe BROKER",
 		ToldBy:   []string{"daemon_down"},
 		Examined: true,
