@@ -31,6 +31,7 @@
 //	cluster.go     these daemons and their etcd
 //	router.go      a client that follows a group's coordinator
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
+//	zookeeper_three.go  writes at three daemons beside an ensemble of three ZooKeepers
 //	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
 //	zookeeper_client.go  a session on a raw connection
 //	replacement.go      how long partitions go unread while consumers are replaced one by one
@@ -133,9 +134,13 @@
 //
 // # The ZooKeeper port
 //
-//   - Each server is a single node that syncs before it answers. ZooKeeper has a heap of 1 GB.
-//     Each connection is a group's member, and writes or reads the offset of its own partition, one
-//     request at a time.
+//   - Each server syncs before it answers, and is a single node except in the part ensemble. Each
+//     ZooKeeper has a heap of 1 GB. Each connection is a group's member, and writes or reads the
+//     offset of its own partition, one request at a time.
+//   - The part ensemble runs three daemons, three ZooKeepers and three daemons of -baseline in
+//     turns. The 16 connections are spread over the servers. A leader answers sooner than a follower,
+//     so a lone connection is at each server for a third of the run. The CPU time is that of all
+//     three servers, and includes the opening of the sessions.
 //   - setData costs etcd four comparisons (session, owner key, node, metadata) and two puts (node,
 //     metadata). etcd applies them on one goroutine. Registry commits need only one put, so their
 //     rate bounds that of setData.
@@ -281,6 +286,9 @@
 //     counts until 1 s after all work, and leaves out renewals and fetches, which depend only on its
 //     length. A return includes what the members send during the outage. The targets for these counts
 //     apply to the part small, where nobody waits.
+//   - Connections. For consumers, a start or a return also has the Kafka connections that the daemons
+//     have accepted and refused, which include a few of their own. The peak is that of the busiest daemon,
+//     from a look at /proc/net/tcp twice a second.
 //   - Lost sessions. A member's session counts from its registration on. The one session that an outage
 //     costs each member and each stopped daemon is not counted.
 //   - An idle fleet is not throttled. The daemons' CPU includes what they use without members. The
