@@ -44,7 +44,7 @@ func shareMutants() []daemonMutant {
 		{"memory of a table", service, "old.Close()", "", directed + "failed_syncs"},
 		{"state outlives its topic", sweep, "s.deleted[id] = true", "", directed + "recreated_topic"},
 		{"missing topic counts as deleted", sweep, "now.Add(missingGrace)", "now", directed + "leader_away"},
-		{"copies need a member", sweep, "_, _ = s.openWindow(key)", "_ = key", directed + "letters_for.*"},
+		{"copies need a member", sweep, "s.resumeCopies(ctx, uncopied)", "s.resumeCopies(ctx, nil)", directed + "letters_for.*"},
 		{"copy without consent", letters, `value != "true"`, `value == "?"`, directed + "letters_refused"},
 		{"archive before the copy's sync", letters, "log.AwaitHighWatermark(ctx, at.Next)", "log.AwaitHighWatermark(ctx, at.Base)", directed + "letter_not_durable"},
 		{"archive more than was copied", letters, "letters[:n])", "letters[:max(n, len(letters))])", directed + "letters_too_large"},
