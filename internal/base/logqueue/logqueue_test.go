@@ -219,6 +219,7 @@ func TestAPacedWriterWaitsOnceForABlockedLog(t *testing.T) {
 		began := time.Now()
 		for range 20 {
 			_, _ = q.Paced().Write(quarter("a"))
+			synctest.Wait() // or the buffer may seem full for one pause, before the first line has left it
 		}
 		if waited := time.Since(began); waited != blockedAfter || q.Dropped() != 15 || q.Unwritten() != 20 {
 			t.Errorf("waited %s, dropped %d, unwritten %d", waited, q.Dropped(), q.Unwritten())
