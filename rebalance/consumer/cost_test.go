@@ -183,13 +183,13 @@ func TestConsumerKeepsOneConnectionToEachBroker(t *testing.T) {
 			l.wantOpen(t, 1)
 			for range 2 * brokers { // the client asks each broker by its id, and then one as a seed
 				c.driver.Load().fetch.client.ForceMetadataRefresh()
-				time.Sleep(time.Second)
+				time.Sleep(300 * time.Millisecond)
 			}
 			if err := c.WaitEnd(t.Context()); err != nil {
 				t.Error(err)
 			}
 			l.wantOpen(t, 2)
-			time.Sleep(10 * time.Second)
+			time.Sleep(time.Second)
 			l.wantOpen(t, 1)
 		})
 	}

@@ -91,9 +91,11 @@ type conn struct {
 	mu       sync.Mutex
 	requests map[int32]requestKind // the unanswered ones, by correlation ID
 	retired  bool                  // the socket is no longer this connection's
-	expiry   *time.Timer           // closes an idle spare; nil before the first lookup is answered
 	sent     time.Time             // of the latest fetch
 	pause    time.Duration         // from then to the next one
+
+	spareSince time.Time   // is when the latest lookup was answered
+	expiry     *time.Timer // calls closeSurplus; nil before the first lookup is answered
 
 	shelf  *Shelf
 	broker string // its address

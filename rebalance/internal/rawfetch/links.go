@@ -59,6 +59,7 @@ type link struct {
 
 	shortSent   int   // the short fetches since the last record or hurry
 	shortWanted int   // how many precede a long one
+	fetches     *conn // has sent the latest fetch, or is nil
 	waiting     *conn // has a long fetch under way, or is nil
 	spare       *conn // was the last to have a lookup answered, or is nil
 }
@@ -185,6 +186,7 @@ func (l *Links) beginFetch(c *conn) (long bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.linkTo(c.broker)
+	b.fetches = c
 	if b.departed || b.shortSent < b.shortWanted {
 		b.shortSent++
 		return false

@@ -13,9 +13,16 @@ import (
 // start uses the three one after the other. So a connection whose lookups are answered becomes its broker's
 // spare, and the client's next dial gets its socket. If the client uses the spare again after that, the
 // write fails before its first byte, and the client repeats the request on a new connection.
+//
+// A lookup while the client fetches needs a second socket. One of the two is closed soon afterwards.
 
-// spareTime is how long a spare stays open. It outlasts the pause between a consumer's lookups of its lag.
-const spareTime = 8 * time.Second
+const (
+	// spareTime is how long a spare stays open as the only connection to its broker. It outlasts the pause
+	// between a consumer's lookups of its lag.
+	spareTime = 8 * time.Second
+	// spareGrace is how long a spare stays open beside the connection of fetches. Lookups come in series.
+	spareGrace = 500 * time.Millisecond
+)
 
 // leavesSpare reports whether a connection may be given away after the response to such a request. After a
 // step of its handshake it may not, or two connections could take the socket from each other without end.
@@ -27,13 +34,54 @@ func leavesSpare(key kmsg.Key) bool {
 func (l *Links) offerSpare(c *conn) {
 	c.mu.Lock()
 	if c.expiry == nil {
-		c.expiry = time.AfterFunc(spareTime, c.closeIfIdle)
+		c.expiry = time.AfterFunc(spareGrace, c.closeSurplus)
 	}
-	c.expiry.Reset(spareTime)
+	c.expiry.Reset(spareGrace)
+	c.spareSince = time.Now()
 	c.mu.Unlock()
 	if former := l.swapSpare(c.broker, c); former != nil && former != c {
 		former.closeIfIdle()
 	}
+}
+
+// closeSurplus leaves one connection of the two that a broker may have: c, which is its spare, and that of fetches.
+// If a slow handler holds the fetches up, the spare stays, so that each lookup of the lag does not cost a handshake.
+func (c *conn) closeSurplus() {
+	if fetches := c.links.fetchConn(c.broker); fetches != nil {
+		if fetches.isFetching() {
+			c.closeIfIdle()
+			return
+		}
+		fetches.closeIfIdle()
+	}
+	if !c.prolongSpare() {
+		c.closeIfIdle()
+	}
+}
+
+// prolongSpare schedules another call of closeSurplus, unless c has ended or has been a spare for spareTime.
+func (c *conn) prolongSpare() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retired || time.Since(c.spareSince) >= spareTime {
+		return false
+	}
+	c.expiry.Reset(spareGrace)
+	return true
+}
+
+// isFetching reports whether a fetch is under way, or was sent a moment ago.
+func (c *conn) isFetching() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	active := len(c.requests) > 0 || time.Since(c.sent) < spareGrace
+	return active && !c.retired
+}
+
+func (l *Links) fetchConn(broker string) *conn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.linkTo(broker).fetches
 }
 
 // takeSpare returns a new connection on the socket of the broker's spare, or nil.

@@ -147,3 +147,44 @@ func TestPauseBeforeAFetchEndsWithTheConnection(t *testing.T) {
 		}
 	})
 }
+
+// fetching returns a connection on which the client has sent a fetch. The fetch is unanswered unless done is set.
+func (e echoes) fetching(done bool) *conn {
+	c := e.connect()
+	c.beginRequest(1, requestKind{key: kmsg.Fetch})
+	c.awaitPause()
+	e.beginFetch(c)
+	if done {
+		c.endRequest(1)
+	}
+	return c
+}
+
+func TestBrokerKeepsOneConnectionAfterALookup(t *testing.T) {
+	isOpen := func(c *conn) bool { return c.open.Err() == nil }
+	for _, heldUp := range []bool{false, true} {
+		withEchoes(t, func(t *testing.T, e echoes) {
+			fetches, lookups := e.fetching(heldUp), e.connect()
+			e.ask(lookups, kmsg.ListOffsets, 1)
+			time.Sleep(spareGrace + time.Millisecond)
+			if isOpen(fetches) == heldUp || isOpen(lookups) != heldUp {
+				t.Errorf("fetches are held up: %t; their connection is open: %t, and that of lookups: %t", heldUp, isOpen(fetches), isOpen(lookups))
+			}
+		})
+	}
+	// With SASL, the first fetch does not get the socket of the spare.
+	withEchoes(t, func(t *testing.T, e echoes) {
+		fetches, lookups := e.connect(), e.connect()
+		e.ask(lookups, kmsg.ListOffsets, 1)
+		time.Sleep(3*spareGrace + time.Millisecond)
+		if !isOpen(lookups) {
+			t.Fatal("the only connection was closed early")
+		}
+		fetches.beginRequest(1, requestKind{key: kmsg.Fetch})
+		e.beginFetch(fetches)
+		time.Sleep(spareGrace)
+		if isOpen(lookups) {
+			t.Error("the spare has stayed open beside the connection of fetches")
+		}
+	})
+}
