@@ -33,6 +33,8 @@ const (
 	minLosingFor, maxLosingFor = 30 * time.Second, 15 * time.Minute
 	// purgesFor is how long a group counts as deleting what it has committed.
 	purgesFor = 10 * time.Minute
+	// surePurges is how many such deletions show that. Retention may meet a committed offset once by chance.
+	surePurges = 2
 	// lastReadWithin is how long the last members of a group may take to leave.
 	lastReadWithin = time.Minute
 )
@@ -101,6 +103,9 @@ type stride struct{ offsets, seconds float32 }
 type margin struct {
 	offset int64
 	start  int64 // of the log, as it was last known
+	// offsetAtStart is the offset that was known when a poll of the group last read the start. A later
+	// deletion of the committed records cannot end before it.
+	offsetAtStart int64
 	// readTo is the offset, or a later end of the log at which the partition had no lag. Only the
 	// markers of transactions and aborted records lie between the two.
 	readTo int64
@@ -111,9 +116,9 @@ type margin struct {
 	movedAt  time.Time // when the offset last moved, or had no lag
 	resetAt  time.Time // when the Observer learned of a reset that names the partition
 	purgedAt time.Time // when the start last moved to a committed offset, as it does under Kafka Streams
-	purges   int       // how often it has done so lately
 	strides  [lag.UsualOf]stride
-	moves    int // how many strides there have been
+	moves    int   // how many strides there have been
+	purges   uint8 // how often the start has lately moved to a committed offset, up to surePurges
 
 	lagging   bool
 	wasAtEnd  bool // the commit left no records that the look before it had seen
@@ -178,8 +183,13 @@ func (m *margin) readsOn(now time.Time, r *Row, start int64) bool {
 // the same poll. step reports whether the offset has moved on from records that the log has dropped.
 func (m *margin) step(now time.Time, r *Row, start int64, fresh bool) (jumped bool) {
 	offset, startMoved := *r.Offset, start > m.start
-	if m.purges > 0 && now.Sub(m.purgedAt) > purgesFor {
+	// Retention approaches the offset from behind. Its chance meetings with a commit must not add up to a habit.
+	byRetention := startMoved && start < m.offsetAtStart
+	if byRetention || now.Sub(m.purgedAt) > purgesFor {
 		m.purges = 0
+	}
+	if fresh {
+		m.offsetAtStart = m.offset
 	}
 	if offset > m.offset {
 		jumped = m.overtaken
@@ -191,7 +201,7 @@ func (m *margin) step(now time.Time, r *Row, start int64, fresh bool) (jumped bo
 	}
 	if startMoved && (start == offset || start == m.offset) {
 		m.purgedAt, m.grazed = now, true
-		m.purges++
+		m.purges = min(m.purges+1, surePurges)
 	}
 	if offset != m.offset {
 		m.offset, m.readTo, m.movedAt = offset, offset, now
@@ -223,8 +233,7 @@ func (m *margin) step(now time.Time, r *Row, start int64, fresh bool) (jumped bo
 func (m *margin) leaps(now time.Time, offset, start int64) bool {
 	passed := m.readTo+1 < start && start < offset
 	// A group that deletes what it has committed, and that reads in bursts, would seem to skip.
-	// Retention may meet a committed offset once by chance.
-	purges := m.purges > 1
+	purges := m.purges == surePurges
 	toEarliest := !m.grazed && !m.reaches(now, start)
 	toLatest := offset >= m.endAtCommit && !m.reaches(now, offset)
 	m.grazed = passed && m.reaches(now, start)
