@@ -33,7 +33,12 @@ func (t *troughs) secondsLeft() float32 {
 	// A period's least lag is that at its end only if the period before had more.
 	l := &t.looks[0]
 	oldest, last := len(l.closed)-int(l.count), len(l.closed)-1
-	fell := func(i int) bool { return i == oldest || l.closed[i].least < l.closed[i-1].least }
+	fell := func(i int) bool {
+		if i == oldest {
+			return !l.oldestRose
+		}
+		return l.closed[i].least < l.closed[i-1].least
+	}
 	first, seconds := last, float32(0)
 	for first > oldest && fell(first) && fell(first-1) {
 		seconds += l.closed[first].seconds

@@ -297,6 +297,18 @@ func TestRule10TheLastBacklogEndsTheForecast(t *testing.T) {
 	}
 }
 
+// The lag turns between the second and the third commit, so that period says nothing of the fall.
+func TestRule10ThePeriodOfTheTurnHasNoPartInTheForecast(t *testing.T) {
+	f := owned("a", 26, 10)
+	f.commitEvery = 60
+	g := newGroup(t, f)
+	g.run(138)
+	f.produce = 2
+	end := g.now().Add(276 * time.Second)
+	g.run(102)
+	g.never(170, func(v Verdict) bool { return v.CaughtUpAt.Sub(end).Abs() > time.Second })
+}
+
 func TestRule11ARecordIsAsOldAsItsFirstSample(t *testing.T) {
 	old, young := prompt(), owned("a", 0, 0)
 	g := newGroup(t, young, old)

@@ -25,7 +25,9 @@ type period struct{ least, most, consumed, seconds float32 }
 type lookBack struct {
 	closed [4]period // the latest last; the first only shows where the other three began
 	count  int8      // of closed
-	open   period    // zero before its first commit
+	// oldestRose reports that the first of closed had no less lag than the period before it, which is forgotten.
+	oldestRose bool
+	open       period // zero before its first commit
 }
 
 // troughs judges the commits of one partition, from the moment at which it had lag.
@@ -110,6 +112,7 @@ func (l *lookBack) add(c commitSeen, gap, length float32) bool {
 }
 
 func (l *lookBack) close(p period) {
+	l.oldestRose = l.isFull() && l.closed[1].least >= l.closed[0].least
 	l.closed = [...]period{l.closed[1], l.closed[2], l.closed[3], p}
 	l.count = min(l.count+1, int8(len(l.closed)))
 	l.open = period{}
