@@ -46,7 +46,7 @@ type Row struct {
 	// InUse means that the key shows a group that is in use, so that the group's other keys stay.
 	InUse bool
 	// Early means that members write this lasting key as soon as etcd answers, so that it does not keep a
-	// restore from starting. No key of a member's session does.
+	// restore from starting. No key of a member's session blocks a restore either.
 	Early bool
 }
 

@@ -241,11 +241,11 @@ type Trend string
 
 // Trends.
 const (
-	TrendCaughtUp      Trend = "caught up" // no lag
-	TrendKeepingUp     Trend = "keeping up"
-	TrendCatchingUp    Trend = "catching up"
-	TrendFallingBehind Trend = "falling behind"
-	TrendStandingStill Trend = "standing still"
+	TrendCaughtUp      = Trend(lag.CaughtUp) // no lag
+	TrendKeepingUp     = Trend(lag.KeepingUp)
+	TrendCatchingUp    = Trend(lag.CatchingUp)
+	TrendFallingBehind = Trend(lag.FallingBehind)
+	TrendStandingStill = Trend(lag.StandingStill)
 )
 
 // MarshalJSON writes null for an unknown trend.

@@ -23,8 +23,8 @@ import (
 // ask the five oldest daemons for the rest. Without one, trends and troubles are unknown.
 //
 // What a daemon has observed is in its memory. After a restart it needs up to 90 s to find a stall
-// again, and "since" starts anew. It also forgets the jobs that commit to the registry, and which
-// topics a stopped group read last.
+// again, unless the member has stated longer delays, and "since" starts anew. It also forgets the jobs
+// that commit to the registry, and which topics a stopped group read last.
 //
 // A daemon that has not read a group's change within 6 s is behind. It then reports that, and none
 // of that group's troubles, which may have ended.

@@ -23,10 +23,10 @@ type Slowest struct {
 
 // Causes of falling behind.
 const (
-	SlowPartition = "partition" // it gets more records than the others of its topic, which are read in time
-	SlowMember    = "member"    // other members read their partitions of the topic in time
-	SlowTopic     = "topic"     // the group reads its other topics in time
-	SlowGroup     = "group"
+	SlowPartition = lag.SlowPartition // it gets more records than the others of its topic, which are read in time
+	SlowMember    = lag.SlowMember    // other members read their partitions of the topic in time
+	SlowTopic     = lag.SlowTopic     // the group reads its other topics in time
+	SlowGroup     = lag.SlowGroup
 )
 
 // progress passes a group's Facts to its lag.Judge, and turns the verdicts into the public types.

@@ -1,6 +1,8 @@
 package groups_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,7 +23,12 @@ func TestWaitForABatchDelaysAStall(t *testing.T) {
 				s.register("a", rec)
 				s.move(registry.ActionClaimed, "a", "t", 0, time.Now(), "joined")
 				s.observe(nil)
-				time.Sleep(wait + 85*time.Second)
+				time.Sleep(5 * time.Second)
+				want := fmt.Sprintf("a stall takes up to %.0f s to show", wait.Seconds()+90)
+				if got := s.observer.Latest().Status().Unknown; len(got) != 1 || !strings.HasSuffix(got[0], want) {
+					t.Errorf("the status says %q, want %q", got, want)
+				}
+				time.Sleep(wait + 80*time.Second)
 				if got := s.observer.Latest().Status().Troubles; len(got) > 0 {
 					t.Fatalf("within its time, the member has %+v", got)
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/problem"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/internal/lag"
 	"github.com/muster-io/muster/registry"
 )
@@ -158,11 +159,11 @@ func (o *Observation) Status() Status {
 		return s
 	}
 	s.Groups = new(len(o.Groups) + o.Omitted)
-	doubted := map[doubt][]string{}
+	doubted := map[doubt][]*Facts{}
 	for _, f := range o.Groups {
 		s.Troubles = append(s.Troubles, f.Reports()...)
 		if d := f.doubt(); d != noDoubt {
-			doubted[d] = append(doubted[d], f.Group)
+			doubted[d] = append(doubted[d], f)
 		}
 		if f.Loss != nil {
 			s.Losses = append(s.Losses, *f.Loss)
@@ -176,7 +177,7 @@ func (o *Observation) Status() Status {
 		return cmp.Or(a.Since, &time.Time{}).Compare(*cmp.Or(b.Since, &time.Time{}))
 	})
 	for _, d := range slices.Sorted(maps.Keys(doubted)) {
-		s.Unknown = append(s.Unknown, d.text(groupNames(doubted[d])))
+		s.Unknown = append(s.Unknown, d.text(doubted[d]))
 	}
 	if o.Omitted > 0 {
 		s.Unknown = append(s.Unknown, "the daemon's limits leave "+safetext.Count(o.Omitted, "group")+" unobserved")
@@ -233,10 +234,30 @@ func (f *Facts) lagSetAside() (lag int64) {
 	return lag
 }
 
-func (d doubt) text(groups string) string {
+// longestPatience returns how long a stall of the groups may take to show. Their members may have stated long delays.
+func longestPatience(list []*Facts) time.Duration {
+	longest := lag.LongestPatience
+	for _, f := range list {
+		if f.Description == nil {
+			continue
+		}
+		for i := range f.Description.Partitions {
+			p := f.Description.Partitions[i].sample(groupapi.Offset{})
+			longest = max(longest, p.FirstPatience())
+		}
+	}
+	return longest
+}
+
+func (d doubt) text(list []*Facts) string {
+	names := make([]string, len(list))
+	for i, f := range list {
+		names[i] = f.Group
+	}
+	groups := groupNames(names)
 	switch d {
 	case doubtNoCommitYet:
-		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, lag.LongestPatience.Seconds())
+		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, longestPatience(list).Seconds())
 	case doubtLeftEarly:
 		return "the members of " + groups + " left without a commit while records arrived; they may have crashed"
 	case doubtCollapsed:

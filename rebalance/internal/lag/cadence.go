@@ -20,6 +20,11 @@ func (p *pace) patience(c *cadence) time.Duration {
 	return max(2*p.usual(), p.batchWait+cmp.Or(p.stated, c.patience(p.member)))
 }
 
+// FirstPatience returns how long the partition waits for the first commit that a Judge sees, before it stalls.
+func (r *Partition) FirstPatience() time.Duration {
+	return r.BatchWait + max(StallAfter, cmp.Or(statedPatience(r), LongestPatience))
+}
+
 // statedPatience returns how long the next commit may take by the settings of the partition's owner, or 0 if they are unknown.
 func statedPatience(r *Partition) time.Duration {
 	if r.Lock > 0 {

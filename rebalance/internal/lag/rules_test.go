@@ -231,6 +231,15 @@ func TestRule5AWaitForABatchIsNoStall(t *testing.T) {
 	newGroup(t, hung).first(600+30, stalled)
 }
 
+func TestRule5TheFirstStallIsKnownInAdvance(t *testing.T) {
+	for _, stated := range []Partition{{}, {Interval: time.Second}, {Interval: time.Hour, BatchWait: time.Minute}, {Lock: 5 * time.Minute}} {
+		f := owned("a", 0, 0)
+		f.Interval, f.BatchWait, f.Lock = stated.Interval, stated.BatchWait, stated.Lock
+		f.end = 10
+		newGroup(t, f).first(int(stated.FirstPatience().Seconds()), func(v Verdict) bool { return len(v.Stalls) > 0 })
+	}
+}
+
 func TestRule6TheTrendComparesWhatCommitsLeave(t *testing.T) {
 	f := owned("a", 100, 1000)
 	f.commitEvery = 5

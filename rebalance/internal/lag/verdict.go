@@ -30,7 +30,7 @@ type Verdict struct {
 // A Trend says how a group's lag develops. It is empty while that is unknown.
 type Trend string
 
-// The trends. Their texts are in the output of tools.
+// The trends. Package groups exports them, and their texts are in the output of tools.
 const (
 	CaughtUp      Trend = "caught up"
 	KeepingUp     Trend = "keeping up"
@@ -88,10 +88,10 @@ type Slowest struct {
 	Cause     string
 }
 
-// The causes of falling behind. Their texts are in the output of tools.
+// The causes of falling behind. Package groups exports and explains them.
 const (
-	SlowPartition = "partition" // it gets more records than the others of its topic, which are read in time
-	SlowMember    = "member"    // other members read their partitions of the topic in time
-	SlowTopic     = "topic"     // the group reads its other topics in time
+	SlowPartition = "partition"
+	SlowMember    = "member"
+	SlowTopic     = "topic"
 	SlowGroup     = "group"
 )
