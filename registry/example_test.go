@@ -9,18 +9,13 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/registrytest"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 // A process publishes its address in a key that exists as long as the process lives.
 func ExampleAnnounce() {
 	ctx := context.Background()
-	// A real program calls etcdclient.Open.
-	st, err := registrytest.Open(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer st.Close()
+	st := memory.New() // a real program calls etcdclient.Open
 
 	options := registry.AnnounceOptions{
 		Key:   "/services/mail/node-a",
@@ -57,11 +52,7 @@ func ExampleAnnounce() {
 // A View follows the processes that have announced themselves.
 func ExampleOpenView() {
 	ctx := context.Background()
-	st, err := registrytest.Open(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer st.Close()
+	st := memory.New() // a real program calls etcdclient.Open
 	a, err := registry.Announce(ctx, st, registry.AnnounceOptions{Key: "/services/mail/node-a", Value: []byte("node-a:25")})
 	if err != nil {
 		log.Fatal(err)
@@ -102,11 +93,7 @@ func ExampleOpenView() {
 // A process owns a key exclusively, and fences the writes that depend on it.
 func ExampleOwn() {
 	ctx := context.Background()
-	st, err := registrytest.Open(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer st.Close()
+	st := memory.New() // a real program calls etcdclient.Open
 	session, err := registry.OpenSession(ctx, st, registry.SessionOptions{TTL: 6 * time.Second, Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)

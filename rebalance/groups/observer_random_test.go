@@ -4,16 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
@@ -21,26 +16,13 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/memory"
 )
 
-// browse keeps every view of the page open until the test ends.
+// browse subscribes as the views of the page do, until the test ends.
 func browse(t *testing.T, o *groups.Observer) {
-	h := page.New()
-	h.Start(page.Sources{Observer: o, Store: memory.New()}) // it would dial the brokers of a registry that has any
-	queries := []string{"", "view=cluster"}
-	for _, name := range churn.Groups() {
-		queries = append(queries, "group="+url.QueryEscape(name))
-	}
-	var streams sync.WaitGroup
-	t.Cleanup(streams.Wait)
-	for _, query := range queries {
-		streams.Go(func() {
-			h.ServeHTTP(&httptest.ResponseRecorder{}, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/events?"+query, nil))
-			if t.Context().Err() == nil {
-				t.Errorf("the stream of %q has ended", query)
-			}
-		})
+	for _, name := range append(churn.Groups(), "") {
+		_, cancel := o.Subscribe(name)
+		t.Cleanup(cancel)
 	}
 }
 
@@ -71,7 +53,7 @@ func contradiction(f *groups.Facts) string {
 	return ""
 }
 
-func TestObserverAndPageUnderRandomEvents(t *testing.T) {
+func TestObserverUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	for _, seed := range soak.Seeds(t, soak.Rounds(2, 400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -89,6 +71,9 @@ func TestObserverAndPageUnderRandomEvents(t *testing.T) {
 					w.Step()
 					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w.Ends, w)
 					if err != nil {
+						t.Fatal(err)
+					}
+					if _, err := json.Marshal(o.Latest().Status()); err != nil {
 						t.Fatal(err)
 					}
 					all := slices.Clone(o.Latest().Groups)

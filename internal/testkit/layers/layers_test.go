@@ -119,3 +119,26 @@ func TestImports(t *testing.T) {
 		}
 	}
 }
+
+// A package with tests of its own is compiled again for them, and so is each package between its external tests
+// and itself. For a package that most others import, that doubles much of the build. Such a test belongs to the
+// package that it imports.
+func TestTestsOfLowPackagesImportNoDependents(t *testing.T) {
+	inputs.Files(t, root)
+	for name, allowed := range map[string][]string{
+		"registry":         {"registry/memory"}, // nearly every test needs a Store
+		"rebalance/groups": nil,
+	} {
+		list := exec.Command("go", "list", "-C", root, "-tags=integration", "-test", "-deps", "-f", "{{if .ForTest}}{{.ImportPath}}{{end}}", "./"+name)
+		out, err := list.Output()
+		if err != nil || len(out) == 0 {
+			t.Fatalf("go list has printed %q: %v", out, err)
+		}
+		allowed = append(allowed, name, name+"_test")
+		for line := range strings.Lines(strings.ReplaceAll(string(out), module, "")) {
+			if again := strings.Fields(line)[0]; !slices.Contains(allowed, again) {
+				t.Errorf("the tests of %s make Go compile %s a second time", name, again)
+			}
+		}
+	}
+}

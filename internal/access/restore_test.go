@@ -1,13 +1,13 @@
-package registry_test
+package access
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"math"
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -15,20 +15,24 @@ import (
 func TestRestoreGrantsLast(t *testing.T) {
 	const root = registry.Root("/a")
 	from, to, grants := memory.New(), memory.New(), map[string]bool{}
-	editor := access.Editor{Store: from, Table: access.NewTable(root)}
+	editor := Editor{Store: from, Table: NewTable(root)}
 	for i := range 200 {
 		name, grant := fmt.Sprint(i), i%2 == 0
-		acl := access.ACL{Principal: access.Everybody, Host: "*", Operation: access.Read, Resource: access.Topic(name), Deny: !grant}
-		if err := editor.CreateACLs(t.Context(), []access.ACL{acl}); err != nil {
+		acl := ACL{Principal: Everybody, Host: "*", Operation: Read, Resource: Topic(name), Deny: !grant}
+		if err := editor.CreateACLs(t.Context(), []ACL{acl}); err != nil {
 			t.Fatal(err)
 		}
-		if err := editor.ChangeUser(t.Context(), name, func(u *access.User, _ bool) (bool, error) { u.Super = grant; return true, nil }); err != nil {
+		if err := editor.ChangeUser(t.Context(), name, func(u *User, _ bool) (bool, error) { u.Super = grant; return true, nil }); err != nil {
 			t.Fatal(err)
 		}
-		grants[acl.Path(root)], grants[access.UsersPrefix(root)+name] = grant, grant
+		grants[acl.Path(root)], grants[UsersPrefix(root)+name] = grant, grant
 	}
-	txn(t, from, registry.Put(access.ACLsPrefix(root)+"newer", []byte(`{"version":2}`), 0))
-	if _, err := registry.Restore(t.Context(), to, root, strings.NewReader(backUp(t, from, root))); err != nil {
+	_, err := from.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(ACLsPrefix(root)+"newer", []byte(`{"version":2}`), 0)}})
+	must(t, err)
+	var backup bytes.Buffer
+	_, err = registry.Backup(t.Context(), from, root, &backup)
+	must(t, err)
+	if _, err := registry.Restore(t.Context(), to, root, &backup); err != nil {
 		t.Fatal(err)
 	}
 	kvs, _, err := registry.List(t.Context(), to, root.Prefix(), 0)
@@ -49,11 +53,13 @@ func TestRestoreGrantsLast(t *testing.T) {
 }
 
 func TestRestoreIgnoresTheKeyOfAnOlderBackup(t *testing.T) {
-	text := `{"muster_backup":1,"root":"/","keys":2}` + "\n" + `{"key":"/a"}` + "\n" + `{"key":"` + access.KeyPath("") + `","value":"old"}` + "\n"
+	text := `{"muster_backup":1,"root":"/","keys":2}` + "\n" + `{"key":"/a"}` + "\n" + `{"key":"` + KeyPath("") + `","value":"old"}` + "\n"
 	text += fmt.Sprintf(`{"end":2,"sha256":"%x"}`, sha256.Sum256([]byte(text)))
 	st := memory.New()
-	if _, err := registry.Restore(t.Context(), st, "", strings.NewReader(text)); err != nil || len(listed(t, st, "")) != 1 {
-		t.Errorf("restored %v: %v", listed(t, st, ""), err)
+	_, err := registry.Restore(t.Context(), st, "", strings.NewReader(text))
+	must(t, err)
+	if kvs, _, err := registry.List(t.Context(), st, "/", 0); err != nil || len(kvs) != 1 {
+		t.Errorf("restored %v: %v", kvs, err)
 	}
 	if _, kvs, err := registry.ReadBackup("", strings.NewReader(text)); err != nil || len(kvs) != 1 {
 		t.Errorf("read %v: %v", kvs, err)

@@ -1,4 +1,4 @@
-package registry_test
+package memory_test
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 	"github.com/muster-io/muster/registry/storetest"
 )
+
+// These tests of registry.Measured are here, because the tests of package registry must not import storetest.
 
 // measuredTwin is the twin as a measured Store, with what the contract's tests ask
 // of it besides.

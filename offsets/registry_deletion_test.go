@@ -1,10 +1,11 @@
-package registry_test
+package offsets_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,7 +31,12 @@ type groupLife struct {
 	aside   bool // within a call of the consumer
 }
 
-const raced = "orders"
+const (
+	racedRoot = registry.Root("/kc")
+	raced     = "orders"
+)
+
+var errCrash = errors.New("crash")
 
 func newGroupLife(t *testing.T, r *rand.Rand) *groupLife {
 	st := memory.New()
@@ -38,10 +44,11 @@ func newGroupLife(t *testing.T, r *rand.Rand) *groupLife {
 	if err != nil {
 		t.Fatal(err)
 	}
-	key := root.Group("g").ID("c")
+	key := racedRoot.Group("g").ID("c")
 	g := &groupLife{t: t, r: r, st: st, lease: l.ID, token: map[registry.Partition]int64{}, epoch: map[registry.Partition]int64{},
 		offsets: map[registry.Partition]int64{}, stored: map[registry.Partition]offsets.Position{}}
-	g.reg = registry.Registration{Key: key, Revision: txn(t, st, registry.Put(key, []byte("c"), l.ID))}
+	write(t, st, registry.Put(key, []byte("c"), l.ID))
+	g.reg = registry.Registration{Key: key, Revision: st.Revision()}
 	return g
 }
 
@@ -51,7 +58,7 @@ func (g *groupLife) partition() registry.Partition {
 
 // incarnation is the create-revision of the record, 0 if there is none.
 func (g *groupLife) incarnation() int64 {
-	kv, _, err := registry.GetKey(g.t.Context(), g.st, root.Topic(raced))
+	kv, _, err := registry.GetKey(g.t.Context(), g.st, racedRoot.Topic(raced))
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -62,7 +69,7 @@ func (g *groupLife) incarnation() int64 {
 }
 
 func (g *groupLife) create() {
-	_, err := registry.CreateTopic(g.t.Context(), g.st, root, registry.TopicSpec{Name: raced, Partitions: 3, ReplicationFactor: 1}, []int32{1})
+	_, err := registry.CreateTopic(g.t.Context(), g.st, racedRoot, registry.TopicSpec{Name: raced, Partitions: 3, ReplicationFactor: 1}, []int32{1})
 	switch {
 	case err == nil:
 		g.known = append(g.known, g.incarnation())
@@ -79,8 +86,8 @@ func (g *groupLife) claim() {
 	}
 	p, of := g.partition(), g.known[g.r.IntN(len(g.known))]
 	res, _, err := registry.Claim(g.t.Context(), g.st, g.lease,
-		registry.Guard{Registration: g.reg, IDs: root.Group("g").IDs(), Snapshot: g.reg.Revision},
-		[]registry.OwnerClaim{{Key: root.Group("g").Owner(p), Value: []byte("c-0"), Topic: root.Topic(raced), Incarnation: of}}, nil)
+		registry.Guard{Registration: g.reg, IDs: racedRoot.Group("g").IDs(), Snapshot: g.reg.Revision},
+		[]registry.OwnerClaim{{Key: racedRoot.Group("g").Owner(p), Value: []byte("c-0"), Topic: racedRoot.Topic(raced), Incarnation: of}}, nil)
 	if err != nil && !errors.Is(err, registry.ErrStale) {
 		g.t.Fatal(err)
 	}
@@ -101,7 +108,7 @@ func (g *groupLife) commit() {
 	if !held {
 		return
 	}
-	o := offsets.NewRegistry(g.st, root.Group("g"))
+	o := offsets.NewRegistry(g.st, racedRoot.Group("g"))
 	previous := g.stored[p].Revision
 	out, err := o.Commit(g.t.Context(), []offsets.Commit{{Partition: p, Offset: g.epoch[p], Token: token, Previous: previous}})
 	if err != nil {
@@ -157,9 +164,9 @@ func raceDeletion(t *testing.T, seed uint64) {
 		g.aside = false
 		if depth < 2 && r.IntN(4) == 0 {
 			depth++
-			_, err := registry.FinishDeletion(ctx, g.st, root, raced)
+			_, err := registry.FinishDeletion(ctx, g.st, racedRoot, raced)
 			if errors.Is(err, registry.ErrNoTopic) && r.IntN(2) == 0 {
-				_, err = registry.DeleteTopic(ctx, g.st, root, raced, registry.DeleteOptions{})
+				_, err = registry.DeleteTopic(ctx, g.st, racedRoot, raced, registry.DeleteOptions{})
 			}
 			depth--
 			if err != nil && !errors.Is(err, registry.ErrNoTopic) && !errors.Is(err, errCrash) {
@@ -179,7 +186,7 @@ func raceDeletion(t *testing.T, seed uint64) {
 			g.act()
 		}
 		crashed = false
-		_, err := registry.DeleteTopic(ctx, g.st, root, raced, registry.DeleteOptions{})
+		_, err := registry.DeleteTopic(ctx, g.st, racedRoot, raced, registry.DeleteOptions{})
 		if err != nil && !errors.Is(err, registry.ErrNoTopic) && !(crashed && errors.Is(err, errCrash)) {
 			t.Fatal(err)
 		}
@@ -188,7 +195,7 @@ func raceDeletion(t *testing.T, seed uint64) {
 	for range r.IntN(10) {
 		g.act()
 	}
-	if _, err := registry.FinishDeletion(t.Context(), g.st, root, raced); err != nil && !errors.Is(err, registry.ErrNoTopic) {
+	if _, err := registry.FinishDeletion(t.Context(), g.st, racedRoot, raced); err != nil && !errors.Is(err, registry.ErrNoTopic) {
 		t.Fatal(err)
 	}
 	for range r.IntN(10) {
@@ -201,10 +208,17 @@ type deleter struct{}
 
 func (g *groupLife) check() {
 	now := g.incarnation()
-	group := root.Group("g")
-	all := everything(g.t, g.st)
+	group := racedRoot.Group("g")
+	kvs, _, err := registry.List(g.t.Context(), g.st, "/", 0)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	all := map[string]string{}
+	for _, kv := range kvs {
+		all[kv.Key] = string(kv.Value)
+	}
 	for key, value := range all {
-		if !of(key, raced) {
+		if !strings.Contains(key+"/", "/"+raced+"/") {
 			continue
 		}
 		p, err := group.ParsePartition(key)
@@ -227,11 +241,11 @@ func (g *groupLife) check() {
 		}
 	}
 	for n := range int32(3) {
-		if _, there := all[root.PartitionState(raced, n)]; !there {
+		if _, there := all[racedRoot.PartitionState(raced, n)]; !there {
 			g.t.Errorf("state %d is gone", n)
 		}
 	}
-	if _, there := all[root.TopicConfig(raced)]; !there {
+	if _, there := all[racedRoot.TopicConfig(raced)]; !there {
 		g.t.Error("settings are gone")
 	}
 }
