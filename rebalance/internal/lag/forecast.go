@@ -10,14 +10,19 @@ const (
 	longestForecast = 30 * 24 * time.Hour
 )
 
-// A fall is the latest run of commits of which none has raised the lag.
+// A fall is the latest run of commits of which none has raised the lag. The lag may have risen for a part of
+// the time between the first two, so the pace of the fall counts from the second.
 type fall struct {
-	from, to, seconds float32
+	from, to          float32 // the lags at the second commit and at the last
+	seconds, firstGap float32 // from the first commit to the last, and to the second
 	steadyFrom        float32 // the lag with which the last steady fall before this one began
 }
 
 func (f *fall) add(lag, gap float32) {
 	if lag <= f.to {
+		if f.seconds == 0 {
+			f.from, f.firstGap = lag, gap
+		}
 		f.to = lag
 		f.seconds += gap
 		return
@@ -51,7 +56,7 @@ func (t *troughs) secondsLeft() float32 {
 	f := t.fall
 	relapsed := f.steadyFrom > 0 && f.from > f.steadyFrom
 	if f.seconds >= steadyFall && f.to < f.from && !relapsed {
-		return f.to / (f.from - f.to) * f.seconds
+		return f.to / (f.from - f.to) * (f.seconds - f.firstGap)
 	}
 	return 0
 }

@@ -308,14 +308,22 @@ func TestRule10TheLastBacklogEndsTheForecast(t *testing.T) {
 
 // The lag turns between the second and the third commit, so that period says nothing of the fall.
 func TestRule10ThePeriodOfTheTurnHasNoPartInTheForecast(t *testing.T) {
-	f := owned("a", 26, 10)
-	f.commitEvery = 60
-	g := newGroup(t, f)
-	g.run(138)
-	f.produce = 2
-	end := g.now().Add(276 * time.Second)
-	g.run(102)
-	g.never(170, func(v Verdict) bool { return v.CaughtUpAt.Sub(end).Abs() > time.Second })
+	for turn := 121; turn < 180; turn++ {
+		f := owned("a", 26, 10)
+		f.commitEvery = 60
+		g := newGroup(t, f)
+		g.run(turn)
+		f.produce = 2
+		end := g.now().Add(time.Duration(2*turn) * time.Second)
+		foretold := false
+		g.never(2*turn, func(v Verdict) bool {
+			foretold = foretold || !v.CaughtUpAt.IsZero()
+			return !v.CaughtUpAt.IsZero() && v.CaughtUpAt.Sub(end).Abs() > time.Second
+		})
+		if !foretold {
+			t.Errorf("after a turn at second %d, no end is foretold", turn)
+		}
+	}
 }
 
 func TestRule11ARecordIsAsOldAsItsFirstSample(t *testing.T) {

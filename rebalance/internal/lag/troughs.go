@@ -37,8 +37,8 @@ type troughs struct {
 	age        time.Duration // of the oldest record that the last commit has left unread
 	fall       fall
 
+	deciding int8      // the shortest look back that has seen the lag rise, and that decides when it has stopped
 	since    time.Time // when the lag began to rise; zero unless the partition is falling behind
-	deciding int       // the shortest look back that has seen it rise, and that decides when it has stopped
 }
 
 // A commitSeen is what a poll has found after a commit.
@@ -80,10 +80,10 @@ func (t *troughs) commit(c commitSeen) {
 		matters := l.isSteep() || risesSlowly
 		switch {
 		case t.rising():
-			t.deciding = min(t.deciding, i)
+			t.deciding = min(t.deciding, int8(i))
 		case matters && c.age >= oldAfter:
 			t.since = c.at.Add(-time.Duration(l.sum().seconds) * time.Second)
-			t.deciding = i
+			t.deciding = int8(i)
 		}
 	}
 }
