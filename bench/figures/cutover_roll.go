@@ -2,9 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/testkit/rig"
 )
@@ -39,6 +43,9 @@ func (b *bench) measureRolls(ctx context.Context) error {
 	}
 	defer d.Kill()
 	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
+		return err
+	}
+	if err := b.warmOldKafka(ctx, kafka, d); err != nil {
 		return err
 	}
 	return b.withReplacement(ctx, kafka.address, old, func(ctx context.Context, l *replacement) error {
@@ -79,6 +86,59 @@ func (b *bench) measureRolls(ctx context.Context) error {
 		there.kafka(within.Median).target(within.Median + 1)
 		on.kafka(within.Median).target(within.Median + classicHeartbeat.Seconds())
 		return nil
+	})
+}
+
+// warmOldKafka gives ZooKeeper and Kafka the requests of a roll, which itself sends too few to warm them up.
+// The nodes lie outside of Kafka's chroot, and each turn uses the same groups, so the servers' data hardly grows.
+func (b *bench) warmOldKafka(ctx context.Context, kafka *peer, d *daemon) error {
+	const groups = 100
+	zookeeper := &keeper{b: b, label: zooKeeperLabel, address: kafka.zookeeper}
+	if err := errors.Join(zookeeper.imitateTopics(map[string]int{sharedTopic: sharedPartitions}), d.createTopic(ctx, commitTopic, commitOf)); err != nil {
+		return err
+	}
+	err := b.warmUp(ctx, zooKeeperLabel+"starts", func(int) (rate float64, err error) {
+		err = withOldGroups(ctx, kafka.zookeeper, "warm", "static", groups, func(took time.Duration) error {
+			rate = groups / took.Seconds()
+			return nil
+		})
+		return rate, err
+	})
+	if err != nil {
+		return err
+	}
+	if err := b.warmRequests(ctx, []*keeper{zookeeper}, "writes", zkSetData, 16); err != nil {
+		return err
+	}
+	commits := (&coordinator{address: kafka.address}).commitLoad("warm", 16)
+	if err := commits.warm(ctx); err != nil {
+		return err
+	}
+	err = b.warmUp(ctx, "Kafka 3.9: commits", func(int) (float64, error) {
+		r, err := commits.run(warmSample, 0)
+		return r.rate(), err
+	})
+	if err != nil {
+		return err
+	}
+	return b.warmOldRecords(ctx, kafka.address)
+}
+
+// warmOldRecords sends single records to Kafka and fetches them, with the requests of Kafka 0.8.2.
+func (b *bench) warmOldRecords(ctx context.Context, broker string) error {
+	clients, closeAll, err := openClients(1, broker, "", kgo.MaxVersions(kversion.V0_8_2()), kgo.DisableIdempotentWrite(),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{commitTopic: {0: kgo.NewOffset().AtStart()}}))
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	return b.warmUp(ctx, "Kafka 3.9: records", func(int) (float64, error) {
+		began := time.Now()
+		if err := clients[0].ProduceSync(ctx, &kgo.Record{Topic: commitTopic, Value: []byte("warm")}).FirstErr(); err != nil {
+			return 0, err
+		}
+		err := clients[0].PollFetches(ctx).Err()
+		return 1 / time.Since(began).Seconds(), err
 	})
 }
 

@@ -88,8 +88,9 @@
 // one turn of the load that is not counted.
 //
 // Some waits are set by a timer, and their load is too slow to warm a JVM up. For the joins of real clients,
-// Kafka's coordinator warms up with commits. Nothing warms up for a wait that a session timeout sets, nor for
-// the replacement of console consumers, each of which is a new JVM as it is in a real deploy.
+// Kafka's coordinator warms up with commits. For the part roll, ZooKeeper warms up with starts and writes, and
+// Kafka with commits and single records. Each console consumer is a new JVM, as it is in a real deploy. Nothing
+// warms up for a wait that a session timeout sets, nor in the section replacement, which feeds no page.
 //
 // # A large company
 //
