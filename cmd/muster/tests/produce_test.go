@@ -12,7 +12,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/cmd/muster/internal/records"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
@@ -24,7 +23,9 @@ func TestProduceInput(t *testing.T) {
 	}
 	defer ask(t, "", "topics", "delete", topic)
 	var want, got []string
-	longest := strings.Repeat("x", records.MaxLine)
+	const limit = 1048588
+	const envelope = `{"topic":"a","partition":0,"offset":0,"timestamp":1,"key":null,"value":"v","headers":[]}`
+	longest := strings.Repeat("x", limit)
 	for _, c := range []struct {
 		flags, in string
 		records   string // key|value, separated by newlines
@@ -45,9 +46,10 @@ func TestProduceInput(t *testing.T) {
 		{"", "a\n\ufeffb\n", "|a\n|\ufeffb", 0, "line 2: a byte-order mark"},
 		{"", "\x00\xff\r\x80\n", "|\x00\xff\r\x80", 0, ""},
 		{"", "\xff\xfe\x01\x02\x03\n", "|\xff\xfe\x01\x02\x03", 0, "not UTF-16"},
+		{"", envelope, "|" + envelope, 0, "--input json"},
 		{"--raw", "\ufeffa\r\n", "|\ufeffa\r", 0, ""},
 		{"", longest + "\r\n", "|" + longest, 0, ""},
-		{"", "a\n" + longest + "x\nb\n", "|a", 1, fmt.Sprintf("line 2: longer than the limit of %d bytes (1 record acknowledged)", records.MaxLine)},
+		{"", "a\n" + longest + "x\nb\n", "|a", 1, fmt.Sprintf("line 2: longer than the limit of %d bytes, which is max.message.bytes of topic %s (1 record acknowledged)", limit, topic)},
 		{"", longest + longest, "", 1, "line 1: longer"},
 		{"", "end\n", "|end", 0, ""},
 	} {

@@ -105,8 +105,17 @@ func (a Client) AlterConfig(ctx context.Context, topic string, set map[string]st
 
 // Config returns the topic's own settings, without Kafka's defaults.
 func (a Client) Config(ctx context.Context, topic string) (map[string]string, error) {
+	return describeConfig(ctx, a, topic, func(source kmsg.ConfigSource) bool { return source == kmsg.ConfigSourceDynamicTopicConfig })
+}
+
+// Settings returns all settings of a topic, with the defaults.
+func Settings(ctx context.Context, brokers kmsg.Requestor, topic string) (map[string]string, error) {
+	return describeConfig(ctx, brokers, topic, func(kmsg.ConfigSource) bool { return true })
+}
+
+func describeConfig(ctx context.Context, brokers kmsg.Requestor, topic string, wanted func(kmsg.ConfigSource) bool) (map[string]string, error) {
 	req := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}}}
-	res, err := req.RequestWith(ctx, a)
+	res, err := req.RequestWith(ctx, brokers)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +125,7 @@ func (a Client) Config(ctx context.Context, topic string) (map[string]string, er
 	}
 	config := map[string]string{}
 	for _, s := range resource.Configs {
-		if s.Source == kmsg.ConfigSourceDynamicTopicConfig && s.Value != nil {
+		if wanted(s.Source) && s.Value != nil {
 			config[s.Name] = *s.Value
 		}
 	}

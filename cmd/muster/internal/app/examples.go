@@ -83,7 +83,11 @@ muster produce orders < orders.txt
 # Lines of the form KEY:VALUE
 muster produce orders -K : < orders.txt
 # To one partition, with a header
-echo hello | muster produce orders -p 2 -H source=test`,
+echo hello | muster produce orders -p 2 -H source=test
+# Delete a key in a compacted topic
+echo user7: | muster produce users -K : -Z
+# Replay what muster consume -o json has printed
+muster produce orders --input json < orders.jsonl`,
 
 	"muster consume": `
 # Print the last 10 records of each partition, and exit

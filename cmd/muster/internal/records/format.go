@@ -2,12 +2,9 @@
 package records
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"time"
-	"unicode/utf8"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/consumer"
@@ -112,48 +109,4 @@ func (f Format) Escaped() Format {
 		safe.Key, safe.Value = []byte(safetext.EscapeLines(string(r.Key))), []byte(safetext.EscapeLines(string(r.Value)))
 		return f.Print(b, &safe)
 	}}
-}
-
-// JSONPair is a key and a value. JSON strings cannot hold invalid UTF-8, so such bytes are
-// in base64, and the encoding field says so.
-type JSONPair struct {
-	Key           any    `json:"key"`
-	KeyEncoding   string `json:"key_encoding,omitempty"`
-	Value         any    `json:"value"`
-	ValueEncoding string `json:"value_encoding,omitempty"`
-}
-
-func newJSONPair(key, value []byte) (p JSONPair) {
-	encode := func(b []byte) (any, string) {
-		switch {
-		case b == nil:
-			return nil, ""
-		case utf8.Valid(b):
-			return string(b), ""
-		}
-		return b, "base64"
-	}
-	p.Key, p.KeyEncoding = encode(key)
-	p.Value, p.ValueEncoding = encode(value)
-	return p
-}
-
-// AppendRecordJSON appends r as a line of JSON.
-func AppendRecordJSON(b []byte, r *consumer.Record) []byte {
-	headers := make([]JSONPair, len(r.Headers))
-	for i, h := range r.Headers {
-		headers[i] = newJSONPair([]byte(h.Key), h.Value)
-	}
-	var out bytes.Buffer
-	enc := json.NewEncoder(&out)
-	enc.SetEscapeHTML(false)
-	_ = enc.Encode(struct { // these types always encode
-		Topic     string `json:"topic"`
-		Partition int32  `json:"partition"`
-		Offset    int64  `json:"offset"`
-		Timestamp int64  `json:"timestamp"`
-		JSONPair
-		Headers []JSONPair `json:"headers"`
-	}{r.Partition.Topic, r.Partition.Number, r.Offset, r.Timestamp.UnixMilli(), newJSONPair(r.Key, r.Value), headers})
-	return append(b, safetext.EscapeJSON(out.String())...)
 }

@@ -20,14 +20,16 @@ const shownLineRuns = 20
 type SentLines struct {
 	Topic string
 
-	mu      sync.Mutex
-	pending map[*kgo.Record]sentLine
-	last    int // the number of the last line
+	mu           sync.Mutex
+	pending      map[*kgo.Record]sentLine
+	last         int // the number of the last line
+	acknowledged int
 }
 
 type sentLine struct {
 	number    int
 	partition int32 // -1 until the client knows the topic
+	refused   bool  // the line is certainly not in the log
 }
 
 // NewSentLines returns a SentLines without lines.
@@ -35,11 +37,12 @@ func NewSentLines(topic string) *SentLines {
 	return &SentLines{Topic: topic, pending: map[*kgo.Record]sentLine{}}
 }
 
-// Add notes that the line with that number is sent as r.
+// Add notes that the line with that number is sent as r, perhaps again.
 func (s *SentLines) Add(r *kgo.Record, number int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pending[r], s.last = sentLine{number, -1}, number
+	s.pending[r] = sentLine{number: number, partition: -1}
+	s.last = max(s.last, number)
 }
 
 // OnProduceRecordPartitioned implements kgo.HookProduceRecordPartitioned.
@@ -47,7 +50,7 @@ func (s *SentLines) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if line, ok := s.pending[r]; ok {
-		s.pending[r] = sentLine{line.number, r.Partition}
+		s.pending[r] = sentLine{number: line.number, partition: r.Partition}
 	}
 }
 
@@ -56,6 +59,16 @@ func (s *SentLines) Acknowledge(r *kgo.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pending, r)
+	s.acknowledged++
+}
+
+// Refuse notes that r is not written.
+func (s *SentLines) Refuse(r *kgo.Record) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	line := s.pending[r]
+	line.refused = true
+	s.pending[r] = line
 }
 
 // Stage measures progress by the oldest line, so that healthy partitions cannot hide one that
@@ -90,11 +103,24 @@ func (s *SentLines) Stage() *Stage {
 func (s *SentLines) Summary(whole bool) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	text := safetext.Count(s.last-len(s.pending), "record") + " acknowledged"
-	var numbers []int
+	var doubtful, refused []int
 	for _, line := range s.pending {
-		numbers = append(numbers, line.number)
+		if line.refused {
+			refused = append(refused, line.number)
+		} else {
+			doubtful = append(doubtful, line.number)
+		}
 	}
+	text := safetext.Count(s.acknowledged, "record") + " acknowledged"
+	text += listLines("not acknowledged, but possibly written", doubtful) + listLines("not written", refused)
+	if !whole {
+		text += fmt.Sprintf("; nothing after line %d was sent", s.last)
+	}
+	return text
+}
+
+// listLines returns a part of the summary, which is empty if there are no such lines.
+func listLines(fate string, numbers []int) string {
 	slices.Sort(numbers)
 	var runs []string
 	for run := range safetext.Runs(numbers, func(a, b int) bool { return b == a+1 }) {
@@ -105,15 +131,12 @@ func (s *SentLines) Summary(whole bool) string {
 		}
 	}
 	switch {
+	case len(numbers) == 0:
+		return ""
 	case len(numbers) == 1:
-		text += "; not acknowledged, but possibly written: line " + runs[0]
+		return fmt.Sprintf("; %s: line %s", fate, runs[0])
 	case len(runs) > shownLineRuns:
-		text += fmt.Sprintf("; %d not acknowledged, but possibly written: lines %s,…,%s", len(numbers), strings.Join(runs[:shownLineRuns-1], ","), runs[len(runs)-1])
-	case len(numbers) > 1:
-		text += fmt.Sprintf("; %d not acknowledged, but possibly written: lines %s", len(numbers), strings.Join(runs, ","))
+		runs = append(runs[:shownLineRuns-1:shownLineRuns-1], "…", runs[len(runs)-1])
 	}
-	if !whole {
-		text += fmt.Sprintf("; nothing after line %d was sent", s.last)
-	}
-	return text
+	return fmt.Sprintf("; %d %s: lines %s", len(numbers), fate, strings.Join(runs, ","))
 }
