@@ -22,6 +22,27 @@ const (
 // A backlogReader is readcost with the consumer of one build.
 type backlogReader struct{ program, label string }
 
+// A backlog is a topic with 300 MB, and the ways to read it.
+type backlog struct {
+	partitions int
+	batch      int // records in each of the producer's batches; 0 for small ones
+	ways       []string
+}
+
+func (c backlog) String() string {
+	if c.batch > 0 {
+		return fmt.Sprintf("%d partitions with batches of 1 MB", c.partitions)
+	}
+	return fmt.Sprintf("%d partitions", c.partitions)
+}
+
+// backlogs omits the handler for batches where the producer's batches are large, because it keeps one for each partition.
+func backlogs() []backlog {
+	const megabyte = 4700 // records; the producer's limit is 1,000,012 bytes
+	both, singly := []string{"singly", "batches"}, []string{"singly"}
+	return []backlog{{200, 0, both}, {8, 0, both}, {240, megabyte, singly}, {1000, megabyte, singly}}
+}
+
 // measureBacklog measures consumers that have 300 MB to read.
 func (b *bench) measureBacklog(ctx context.Context) error {
 	readers, err := b.buildBacklogReaders(ctx)
@@ -37,19 +58,20 @@ func (b *bench) measureBacklog(ctx context.Context) error {
 		return err
 	}
 	defer d.Kill()
-	for _, partitions := range []int{200, 8} {
-		topic := fmt.Sprint("backlog-", partitions)
+	for _, c := range backlogs() {
+		topic := fmt.Sprint("backlog-", c.partitions)
 		command := func(r backlogReader, way string) []string {
 			return []string{r.program, "-kafka", d.kafka, "-etcd", d.etcd, "-topic", topic, "-records", "1500000", "-size", "200", "-way", way}
 		}
-		if err := d.createTopic(ctx, topic, partitions); err != nil {
+		if err := d.createTopic(ctx, topic, c.partitions); err != nil {
 			return err
 		}
-		if _, err := b.capture(ctx, readLimit, "readcost", command(readers[0], "fill")...); err != nil {
+		fill := append(command(readers[0], "fill"), "-batch", fmt.Sprint(c.batch))
+		if _, err := b.capture(ctx, readLimit, "readcost", fill...); err != nil {
 			return err
 		}
-		for _, way := range []string{"singly", "batches"} {
-			name := fmt.Sprintf("%d partitions, %s", partitions, way)
+		for _, way := range c.ways {
+			name := fmt.Sprintf("%s, %s", c, way)
 			if err := b.compareReaders(ctx, name, readers, func(r backlogReader) []string { return command(r, way) }); err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func (d *driver) deliverFetched(o *delivery, q queued) bool {
 	for b, rest := rawfetch.Cut(q.batches); b != nil && !o.superseded(q.number); b, rest = rawfetch.Cut(rest) {
 		v, err := wait, b.Verify()
 		for err == nil && v == wait {
-			if o.awaitRoom(d.c.cfg.MaxBufferedBytes, nil) == stop {
+			if o.awaitRoom(d.c.cfg.MaxBufferedBytes, q.number, nil) == stop {
 				return false
 			}
 			v, err = d.deliverBatch(o, b, q.number)
@@ -82,7 +82,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 	for records.Valid {
 		// The worker waits without the turn, so that the stream's other partitions continue.
 		if o.room(d.c.cfg.MaxBufferedBytes) != nil {
-			if v := o.awaitRoom(d.c.cfg.MaxBufferedBytes, time.After(idleBatchTime)); v != handOver {
+			if v := o.awaitRoom(d.c.cfg.MaxBufferedBytes, fetch, time.After(idleBatchTime)); v != handOver {
 				return v, nil
 			}
 		}
@@ -96,13 +96,21 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 	return handOver, nil
 }
 
-// awaitRoom returns handOver when a record may be delivered, wait at the timeout, and stop
-// when the partition is revoked or lost.
-func (o *delivery) awaitRoom(limit int, timeout <-chan time.Time) verdict {
+// awaitRoom returns handOver when a record may be delivered, wait at the timeout, skip when the
+// fetch is no longer wanted, and stop when the partition is revoked or lost.
+func (o *delivery) awaitRoom(limit int, fetch uint64, timeout <-chan time.Time) verdict {
+	if o.room(limit) == nil {
+		return handOver
+	}
+	o.setAside(true)
+	defer o.setAside(false)
 	if o.d.c.cfg.Flush != nil && o.holdsMore(limit) {
 		o.callFlush()
 	}
 	for room := o.room(limit); room != nil; room = o.room(limit) {
+		if o.dropIfPaused(fetch) {
+			return skip
+		}
 		select {
 		case <-room:
 		case <-time.After(reporting.Patience):
@@ -144,7 +152,8 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 			return nil
 		})
 	}
-	if o.superseded(fetch) {
+	parked, ok := o.abandonFetch(fetch)
+	if !ok {
 		return true
 	}
 	d.log.Error("partition stopped at an unreadable batch", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", bad,
@@ -154,7 +163,7 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 	defer o.unreadable.Store(nil)
 	retry := time.After(refetchPause)
 	for {
-		changed := o.wait(func() bool { return fetch >= o.floor })
+		changed := o.wait(func() bool { return parked >= o.floor })
 		if changed == nil {
 			return true
 		}
@@ -170,4 +179,19 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 			return false
 		}
 	}
+}
+
+// abandonFetch stops a fetch that cannot be delivered, and frees its memory for the other partitions. It returns the new
+// floor, or false if the fetch is already superseded.
+func (o *delivery) abandonFetch(fetch uint64) (parked uint64, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if fetch < o.floor {
+		return 0, false
+	}
+	o.floor = max(o.floor, o.d.fetch.park(o))
+	o.queue.dropBefore(o.floor)
+	o.queue.setInHand(0)
+	o.d.fetch.wakeIfLow(o.queue.intake)
+	return o.floor, true
 }

@@ -223,7 +223,11 @@ func TestWaitingBatchesStayCompressed(t *testing.T) {
 	if race.Enabled {
 		soak.Only(t, "decompressing 96 MiB is slow with the race detector")
 	}
-	const partitions, size = 64, 3 << 19
+	t.Run("large", func(t *testing.T) { waitCompressed(t, 64, 3<<19) })
+	t.Run("many", func(t *testing.T) { waitCompressed(t, 1000, 60<<10) })
+}
+
+func waitCompressed(t *testing.T, partitions, size int) {
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
 	z.Write(appendRecord(nil, kmsg.Record{Value: make([]byte, size)}))
@@ -246,7 +250,7 @@ func TestWaitingBatchesStayCompressed(t *testing.T) {
 		for n := range int32(partitions) {
 			b.push(b.startAt(n, 0), encodeBatch(0, 1, kgo.CodecGzip, packed.Bytes()))
 		}
-		if grown := heap() - before; grown > partitions*size*2/3 {
+		if grown := heap() - before; grown > int64(partitions*size*2/3) {
 			t.Errorf("the heap has grown by %d MiB with a budget of 4", grown>>20)
 		}
 		for range partitions {

@@ -145,9 +145,10 @@ type Config struct {
 	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int
-	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. Past
-	// it, a partition is fetched only when its last fetch is delivered, and each stream decompresses
-	// one batch at a time; with [NewBatch], each partition does. Zero means 64 MiB.
+	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. From three
+	// quarters of it, only the streams that run short of records are fetched, and each stream decompresses one
+	// batch at a time. So the partitions of a stream take turns, and their number costs no memory.
+	// With [NewBatch], each partition may exceed it by one fetch, and decompresses one batch. Zero means 64 MiB.
 	MaxTotalBytes int
 	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
 	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the

@@ -38,7 +38,8 @@ func (c *Consumer) begun(p registry.Partition) (*delivery, error) {
 }
 
 // Pause stops the delivery of the partitions after their current records, until Resume or the
-// end of the ownership. Fetched records are kept. If a partition is not assigned, Pause
+// end of the ownership. Fetched records are kept, unless those of paused partitions use up
+// Config.MaxTotalBytes; then they are fetched again. If a partition is not assigned, Pause
 // returns [ErrNotOwned], but still pauses the others.
 func (c *Consumer) Pause(partitions ...registry.Partition) error { return c.pause(partitions, true) }
 
@@ -52,7 +53,7 @@ func (c *Consumer) pause(partitions []registry.Partition, on bool) (err error) {
 			err = errOwned
 			continue
 		}
-		o.progress.pause(on)
+		o.pause(on)
 	}
 	return err
 }

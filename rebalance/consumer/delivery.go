@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,6 +43,7 @@ type delivery struct {
 	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
 	awaited     atomic.Int64                 // the end that WaitEnd has learned last, or None
 	logEnd      atomic.Int64                 // for the lag; None while it is unknown
+	servedAt    atomic.Uint64                // fetcher.served when the partition last got batches
 	endFetched  atomic.Bool                  // a fetch has set logEnd since followEnds last looked
 	consumed    prometheus.Counter           // nil without Config.Metrics
 	lateError   sync.Once                    // logs the first error after the partition was lost
@@ -166,6 +168,8 @@ func (d *driver) deliverAll(o *delivery) {
 
 // deliverQueued delivers what the fetcher brings, until the worker must end.
 func (d *driver) deliverQueued(o *delivery) {
+	o.setAside(false)
+	defer o.setAside(true)
 	for {
 		select {
 		case <-o.queue.ready:
@@ -325,13 +329,15 @@ func (o *delivery) restart(b queued) {
 // queue holds the fetched batches that await delivery. The fetcher pauses the partition when
 // the queue, or all queues together, exceed their limit.
 type queue struct {
-	ready chan struct{}
-	all   *budget
+	ready  chan struct{}
+	all    *budget
+	intake *intake // of the stream
 
 	mu     sync.Mutex
 	list   []queued
 	bytes  int
-	inHand int // the bytes of the fetch that the worker is delivering
+	inHand int  // the bytes of the fetch that the worker is delivering
+	aside  bool // bytes and inHand count in budget.aside instead of the intake
 	paused bool
 	closed bool
 }
@@ -345,7 +351,10 @@ type queued struct {
 	offset  int64
 }
 
-func newQueue(all *budget) *queue { return &queue{all: all, ready: make(chan struct{}, 1)} }
+// newQueue returns a queue that is set aside until its worker delivers.
+func newQueue(all *budget) *queue {
+	return &queue{all: all, intake: new(intake), aside: true, ready: make(chan struct{}, 1)}
+}
 
 // push appends b, and reports whether the caller must pause the partition's fetches.
 func (q *queue) push(b queued, limit int) (full bool) {
@@ -364,7 +373,47 @@ func (q *queue) push(b queued, limit int) (full bool) {
 
 func (q *queue) add(bytes int) {
 	q.bytes += bytes
+	q.charge(bytes)
+}
+
+// charge adds bytes to the counters that the queue shares with others; mu must be held.
+func (q *queue) charge(bytes int) {
 	q.all.bytes.Add(int64(bytes))
+	q.account().Add(int64(bytes))
+}
+
+func (q *queue) account() *atomic.Int64 {
+	if q.aside {
+		return &q.all.aside
+	}
+	return &q.intake.bytes
+}
+
+func (q *queue) setAside(aside bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	bytes := int64(q.bytes + q.inHand)
+	q.account().Add(-bytes)
+	q.aside = aside
+	q.account().Add(bytes)
+}
+
+// dropBefore drops the batches of the fetches that precede a number.
+func (q *queue) dropBefore(number uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.list = slices.DeleteFunc(q.list, func(b queued) bool {
+		if b.number < number {
+			q.add(-b.bytes)
+		}
+		return b.number < number
+	})
+}
+
+func (q *queue) isPaused() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.paused
 }
 
 func (q *queue) pop() (queued, bool) {
@@ -384,7 +433,7 @@ func (q *queue) pop() (queued, bool) {
 func (q *queue) setInHand(bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.all.bytes.Add(int64(bytes - q.inHand))
+	q.charge(bytes - q.inHand)
 	q.inHand = bytes
 }
 
@@ -397,7 +446,7 @@ func (q *queue) low(limit int) bool {
 
 // lowNow reports whether the queue has room; mu must be held. A worker without records may fetch
 // even if the total is over the limit, because the other partitions' handlers may be waiting for
-// its records.
+// its records. The fetcher may still ration it.
 func (q *queue) lowNow(limit int) bool {
 	if q.bytes+q.inHand == 0 {
 		return true

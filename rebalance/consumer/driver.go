@@ -60,6 +60,7 @@ type driver struct {
 	ignored    atomic.Int64                      // how many are owned and not read
 	turns      map[streamID]chan struct{}
 	overdrafts map[streamID]chan struct{}
+	intakes    map[streamID]*intake
 	workers    map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
 	starting   map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
 	reported   map[string]bool                        // bad records that were complained about
@@ -82,11 +83,12 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
 		stop: stop, table: newTable(), turns: map[streamID]chan struct{}{}, overdrafts: map[streamID]chan struct{}{},
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
+	d.intakes = map[streamID]*intake{}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
 	d.failures = lasting.NewTracker(d.log)
 	d.failing = retry.NewBoard()
-	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
+	d.buffered.limit, d.buffered.huge = c.budgetLimit(), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
@@ -257,6 +259,7 @@ func (d *driver) deliver(own *membership.Ownership) *delivery {
 	l := d.streamOf(own)
 	if d.turns[l] == nil {
 		d.turns[l], d.overdrafts[l] = make(chan struct{}, 1), make(chan struct{}, 1)
+		d.intakes[l] = new(intake)
 	}
 	former := d.workers[own.Partition]
 	if former == nil {
@@ -264,6 +267,7 @@ func (d *driver) deliver(own *membership.Ownership) *delivery {
 	}
 	o := newDelivery(d, own, d.turns[l], former)
 	o.earlier, o.overdraft = d.starting[own.Partition], d.overdrafts[l]
+	o.queue.intake = d.intakes[l]
 	o.outlet = singly{o}
 	if b := d.c.batcher; b != nil {
 		o.outlet = &gatherer{batcher: b, o: o}
@@ -352,6 +356,7 @@ func (d *driver) end(o *delivery) {
 	d.table.remove(o)
 	d.fetch.remove(o)
 	o.queue.close()
+	d.fetch.wakeIfLow(o.queue.intake)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.endRetries()

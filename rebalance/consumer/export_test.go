@@ -28,9 +28,7 @@ func (c *Consumer) Releasing(p registry.Partition) bool {
 // BufferFull reports whether the consumer has stopped fetching p, which it must own.
 func (c *Consumer) BufferFull(p registry.Partition) bool {
 	q := c.driver.Load().table.get(p).queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.paused
+	return q.isPaused() || q.intake.full.Load()
 }
 
 // BufferedBytes returns the size of the undelivered fetches of partitions that the consumer owns.

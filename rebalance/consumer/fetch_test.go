@@ -373,3 +373,18 @@ func TestDroppedBatchesAreFetchedAgain(t *testing.T) {
 		b.fetchesFrom(o, 7)
 	})
 }
+
+// The budget counts only the envelopes, so none of them may keep a response whose other parts were copied.
+func TestResponseIsNotKeptBesideItsCopies(t *testing.T) {
+	for small, wantKept := range map[int]bool{1: true, 90: false} {
+		response := make([]byte, 1000+10*small)
+		records := []*kgo.Record{{Value: response[:1000]}}
+		for part := range slices.Chunk(response[1000:], 10) {
+			records = append(records, &kgo.Record{Value: part})
+		}
+		detachSmall(kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{{Records: records}}}}}})
+		if kept := &records[0].Value[0] == &response[0]; kept != wantKept || &records[1].Value[0] == &response[1000] {
+			t.Errorf("beside %d small envelopes, the large one keeps the response: %v", small, kept)
+		}
+	}
+}

@@ -19,17 +19,29 @@ func defaultBatchBytes() int {
 	return int(min(memory/4, 1<<30))
 }
 
+// budgetLimit returns the limit of the consumer's budget. With streams, a quarter of MaxTotalBytes stays free for the
+// fetches that come after the limit is reached: those under way, and those of streams that have run short.
+func (c *Consumer) budgetLimit() int64 {
+	limit := int64(c.cfg.MaxTotalBytes)
+	if c.batcher == nil {
+		limit -= limit / 4
+	}
+	return limit
+}
+
 // budget counts the bytes of all fetched and all decompressed batches of a consumer.
 type budget struct {
-	bytes atomic.Int64
-	limit int64
-	huge  chan struct{} // held while a batch above hugeBatchBytes exceeds the limit
+	bytes  atomic.Int64
+	aside  atomic.Int64 // the part of bytes that is set aside; see ration.go
+	scarce atomic.Bool  // the fetcher rations
+	limit  int64
+	huge   chan struct{} // held while a batch above hugeBatchBytes exceeds the limit
 }
 
 func (b *budget) over() bool { return b.bytes.Load() > b.limit }
 
 // responseSize returns the most that a broker may send at once to a consumer with so many partitions.
-// Each partition may exceed the budget by one fetch, so these fetches together get a quarter of its size.
+// One fetch of each partition should fit into a quarter of the budget, so that all of them get their turns.
 // Small responses cost more time, so a consumer that keeps up may fill the first quarter with large ones.
 func (b *budget) responseSize(partitions, fetchBytes int) int {
 	const least = 4 << 10
@@ -63,7 +75,7 @@ func (r *reservation) TryReserve(size int) bool {
 			return false
 		}
 	}
-	r.bytes = n
+	r.count(n)
 	return true
 }
 
@@ -73,13 +85,23 @@ func (r *reservation) Reserve(size int) error {
 	if r.TryReserve(size) {
 		return nil
 	}
+	if size > hugeBatchBytes { // another stream may have that turn
+		r.o.setAside(true)
+		defer r.o.setAside(false)
+	}
 	if !r.o.awaitTurn(r.turnFor(size)) {
 		return ErrNotOwned
 	}
 	r.noteTurn(size)
-	r.bytes = int64(size)
-	r.all.bytes.Add(r.bytes)
+	r.all.bytes.Add(int64(size))
+	r.count(int64(size))
 	return nil
+}
+
+// count notes the bytes that the reservation has added to the budget.
+func (r *reservation) count(bytes int64) {
+	r.bytes = bytes
+	r.o.queue.intake.bytes.Add(bytes)
 }
 
 func (r *reservation) noteTurn(size int) {
@@ -96,6 +118,8 @@ func (r *reservation) turnFor(size int) chan struct{} {
 
 func (r *reservation) release() {
 	r.all.bytes.Add(-r.bytes)
+	r.o.queue.intake.bytes.Add(-r.bytes)
+	r.o.d.fetch.wakeIfLow(r.o.queue.intake)
 	if r.turn != nil {
 		r.o.holdsHuge.Store(false)
 		<-r.turn

@@ -23,6 +23,7 @@ type progress struct {
 	bytes          int     // their size
 	seeks          uint64
 	floor          uint64 // batches from a fetcher.add with a lower number are skipped
+	dropped        uint64 // floor when a pause last dropped the fetched batches
 	paused         bool   // by the application
 	held           bool   // paused by a reset request
 	failed         bool   // paused for good, so that no later record follows one that has failed
@@ -289,11 +290,10 @@ func (p *progress) hold(on bool) {
 	}
 }
 
-func (p *progress) pause(on bool) {
+func (p *progress) isPaused() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.paused = on
-	p.signal()
+	return p.paused
 }
 
 func (p *progress) fail() {

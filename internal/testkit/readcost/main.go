@@ -56,6 +56,7 @@ func run() error {
 	flag.Int64Var(&r.records, "records", 0, "how many records the topic has")
 	flag.BoolVar(&r.blocked, "blocked", false, "block the handler, print a line, and run until killed")
 	size := flag.Int("size", 100, "bytes of a value, for fill")
+	batch := flag.Int("batch", 0, "records that fill writes to one partition at once; 0 spreads them as they come")
 	way := flag.String("way", "", "fill, franz-go, batches, singly or held")
 	profile := flag.String("cpuprofile", "", "write a profile to this file")
 	flag.Parse()
@@ -76,7 +77,7 @@ func run() error {
 	var err error
 	switch *way {
 	case "fill":
-		return r.fill(ctx, *size)
+		return r.fill(ctx, *size, *batch)
 	case "franz-go":
 		err = r.readWithFranz(ctx)
 	default:
@@ -91,18 +92,39 @@ func run() error {
 	return json.NewEncoder(os.Stdout).Encode(r.cost)
 }
 
-func (r *reading) fill(ctx context.Context, size int) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(r.kafka), kgo.DefaultProduceTopic(r.topic),
-		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+func (r *reading) fill(ctx context.Context, size, batch int) error {
+	options := []kgo.Opt{kgo.SeedBrokers(r.kafka), kgo.DefaultProduceTopic(r.topic),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression())}
+	if batch > 0 {
+		options = append(options, kgo.RecordPartitioner(inRuns(batch)), kgo.ProducerLinger(time.Minute))
+	}
+	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	value, results := make([]byte, size), kgo.AbortingFirstErrPromise(client)
-	for range r.records {
+	for n := range r.records {
 		client.Produce(ctx, kgo.SliceRecord(value), results.Promise())
+		endsBatch := batch > 0 && (n+1)%int64(batch) == 0
+		if endsBatch || n+1 == r.records {
+			if err := client.Flush(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	return results.Err()
+}
+
+// inRuns gives each partition in turn so many records.
+func inRuns(records int) kgo.Partitioner {
+	return kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
+		written := -1
+		return func(_ *kgo.Record, partitions int) int {
+			written++
+			return written / records % partitions
+		}
+	})
 }
 
 func processorTime() time.Duration {

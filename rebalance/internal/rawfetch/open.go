@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"sync"
+	"sync/atomic"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/s2"
@@ -24,9 +25,9 @@ const (
 	// onePassBytes is the most that is decompressed before its size is known. A larger batch
 	// is decompressed twice: first to measure it, then to keep it.
 	onePassBytes = 2 << 20
-	// waitingBytes is the most that stays decompressed while it waits for memory, which all
-	// partitions may do at once.
-	waitingBytes = 64 << 10
+	// waitingBytes is the most that stays decompressed of all batches that wait for memory, which all
+	// partitions may do at once. The others are decompressed again.
+	waitingBytes = 4 << 20
 	// maxWindow is the largest zstd window, which is also the default limit of libzstd.
 	maxWindow = 128 << 20
 	// maxDecoders limits the batches that are decompressed at a time, and so the windows.
@@ -36,6 +37,7 @@ const (
 // Opener decompresses and validates batches. It is safe for concurrent use.
 type Opener struct {
 	limit    int
+	waiting  atomic.Int64 // the bytes that stay decompressed while they wait for memory
 	slots    chan struct{}
 	decoders sync.Pool
 }
@@ -95,10 +97,13 @@ func (o *Opener) decompressStream(ctx context.Context, codec int8, src []byte, m
 		return nil, ErrTooLarge
 	}
 	if !memory.TryReserve(int(size)) {
-		if size > waitingBytes {
-			out = nil
+		kept := int64(len(out))
+		if o.waiting.Add(kept) > waitingBytes {
+			o.waiting.Add(-kept)
+			out, kept = nil, 0
 		}
 		err = memory.Reserve(int(size))
+		o.waiting.Add(-kept)
 	}
 	if err != nil || out != nil {
 		return out, err
