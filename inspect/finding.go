@@ -32,8 +32,8 @@ type Finding struct {
 	Do        string   `json:"do"`
 	Repair    *Repair  `json:"repair"` // nil if none is safe
 	Repaired  bool     `json:"repaired"`
-	// Record is set if the finding is about a record of a share group. The command line adds the
-	// Command that prints it.
+	// Record is set if the finding is about a record of a share group, or a consumer's failing record or
+	// batch. The command line adds the Command that prints it.
 	Record  *groups.RecordName `json:"record,omitempty"`
 	Command string             `json:"command,omitempty"`
 	// LostLogs has the partitions of a CodeLogLost, by topic. The command line adds the Command that resets them.

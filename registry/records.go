@@ -265,6 +265,8 @@ type ConsumerRecord struct {
 	// BatchWait is how many milliseconds a record may wait for the rest of its batch, before the member
 	// works on it. It is a string, because Kafka 0.8 fails on a number beyond 32 bits in any field.
 	BatchWait string `json:"batch_wait_ms,omitempty"`
+	// BatchRecords is the most records that the member works on at once. It is a string for the same reason.
+	BatchRecords string `json:"batch_records,omitempty"`
 	// Reserved is the time in milliseconds at which the member stopped, if the registration only
 	// keeps its place for a successor. Nobody renews the lease of such a registration.
 	Reserved string `json:"reserved,omitempty"`

@@ -202,6 +202,12 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 	for _, s := range g.Stalls {
 		stalls[partition{s.Topic, s.Partition}] = s
 	}
+	failed := map[partition]groups.RecordName{}
+	for _, t := range g.Troubles {
+		if at := t.Record; at != nil {
+			failed[partition{at.Topic, at.Partition}] = *at
+		}
+	}
 	unread := map[partition]*groups.Unread{}
 	for i, u := range g.Unread {
 		unread[partition{u.Topic, u.Partition}] = &g.Unread[i]
@@ -230,6 +236,9 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		}
 		if s, stalled := stalls[partition{p.Topic, p.Partition}]; stalled {
 			r.Stalled, r.Command = millis(&s.Since), v.commands.Record(s)
+		}
+		if at, named := failed[partition{p.Topic, p.Partition}]; named {
+			r.Command = v.commands.ShareRecord(at)
 		}
 		if p.Share != nil {
 			v.addShare(&r, p, labels)

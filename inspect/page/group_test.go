@@ -66,3 +66,13 @@ func TestViewsTellOfLossesAndPlacements(t *testing.T) {
 		}
 	}
 }
+
+func TestRowsOfferTheWholeBatch(t *testing.T) {
+	d := &groups.Description{Partitions: []groups.Row{{Topic: "t", Failing: true}, {Topic: "t", Partition: 1}}}
+	f := d.Facts()
+	f.Troubles = []groups.Trouble{{Record: &groups.RecordName{Topic: "t", Offset: 3, Batch: &groups.Batch{Records: 7}}}}
+	f.Stalls = []groups.Stall{{Topic: "t", Partition: 1, Offset: 5, Batch: &groups.Batch{Records: 9}}}
+	rows := (&groupView{site: &site{}}).partitions(f, d, nil)
+	wantIn(t, rows[0].value.(partitionRow).Command, "--offset 3 -c 7 ")
+	wantIn(t, rows[1].value.(partitionRow).Command, "--offset 5 -c 9 ")
+}

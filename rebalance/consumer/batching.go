@@ -38,7 +38,8 @@ type Batching struct {
 // If h returns nil, the whole batch is consumed, and its offset is committed within
 // Config.CommitInterval and before a release, unless Config.ManualCommit is set. If h holds records,
 // that waits for each done.
-// An error counts as that of a [Handler], and none of the batch is consumed.
+// An error counts as that of a [Handler], and none of the batch is consumed. Messages and muster status then
+// name the whole batch. To find the record at fault, set Batching.Records to 1.
 func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Record) error) (*Consumer, error) {
 	if h == nil {
 		return nil, errors.New("a consumer of batches needs a handler")
@@ -63,11 +64,11 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 
 var _ registration.BatchingWork = (*driver)(nil)
 
-func (d *driver) BatchWait() time.Duration {
+func (d *driver) BatchLimits() (records int, wait time.Duration) {
 	if d.c.batcher == nil {
-		return 0
+		return 0, 0
 	}
-	return d.c.batcher.Wait
+	return d.c.batcher.Records, d.c.batcher.Wait
 }
 
 // batcher is what the gatherers of a consumer share.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -235,5 +236,51 @@ func TestNoBatchFollowsAHeldRecordThatHasFailed(t *testing.T) {
 		time.Sleep(time.Minute)
 		h.is(t, "[0@0+2]")
 		b.commitsAt(o, 0)
+	})
+}
+
+func TestFailuresNameTheWholeBatch(t *testing.T) {
+	const name = "batch of offsets 0 to 11 (4 records)"
+	feed := func(b *bench, h *handed) *delivery {
+		b.d.c.batcher.handler = func(ctx context.Context, list []*Record) error { return h.then(ctx, list[0]) } // it allows the gap
+		o := b.startAt(0, 0)
+		o.feed(0, 2)
+		o.feed(10, 12)
+		return o
+	}
+	refuse := func(context.Context, *Record) error { return errors.New("no") }
+	withBatches(t, Config{}, Batching{Records: 4}, func(t *testing.T, b *bench, h *handed) {
+		h.then = refuse
+		feed(b, h)
+		synctest.Wait()
+		for _, text := range []string{(*b.d.failure.Load()).Error(), fmt.Sprint(b.d.Failure())} {
+			if !strings.Contains(text, name+": no") {
+				t.Errorf("the failure is %q", text)
+			}
+		}
+	})
+	withBatches(t, Config{Retry: true}, Batching{Records: 4}, func(t *testing.T, b *bench, h *handed) {
+		h.then = func(context.Context, *Record) error { panic("no") }
+		o := feed(b, h)
+		for range 2 {
+			time.Sleep(time.Minute)
+			o.feedFor(b.d.fetch.want[o.number()].number, 0, 2)
+			o.feedFor(b.d.fetch.want[o.number()].number, 10, 12)
+		}
+		b.failsAfter(0, "at offset 0: "+name+": panic: no")
+		b.hasLogged("the handler panicked", "offset=0", "last_offset=11")
+		b.hasLogged("trying again", name)
+	})
+	withBatches(t, Config{Isolation: ReadUncommitted}, Batching{Records: 4}, func(t *testing.T, b *bench, h *handed) {
+		h.then = func(ctx context.Context, _ *Record) error {
+			<-ctx.Done()
+			return nil
+		}
+		b.d.work.Go(b.d.watchCalls)
+		o := feed(b, h)
+		synctest.Wait()
+		b.revokes[o]()
+		b.failsAfter(2*hangAfter, "at offset 0: batch of offsets 0 to 11 (4 records, read_uncommitted): the handler hangs")
+		b.hasLogged("the handler is slow", "offset=0", "last_offset=11")
 	})
 }

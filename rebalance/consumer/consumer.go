@@ -81,7 +81,7 @@ type Config struct {
 	// commits nothing from the failed record on. That record, or its batch, is delivered again after
 	// a delay that begins at 1 s and doubles up to 30 s. Held records that follow it are delivered
 	// again too. A release, a Seek or an operator's reset ends the delay at once. After three
-	// failures in a row, muster status names the partition, the offset and the error.
+	// failures in a row, muster status names the partition, the record or batch, and the error.
 	//
 	// With Retry, a handler's panic counts as an error, and its stack is logged. After a panic, the
 	// consumer also calls Listener.Assigned again, and Flush if records are held. A panic of another
@@ -239,14 +239,20 @@ type HandlerError struct {
 	Partition registry.Partition
 	Offset    int64 // of the record, or of the first one in the batch
 	Err       error
+
+	batch keys.Batch
 }
 
+// Error names the first and the last offset of a batch, because any of its records may be at fault.
 func (e *HandlerError) Error() string {
-	return fmt.Sprintf("handler failed on %s offset %d: %v", safetext.Partition(e.Partition.Topic, e.Partition.Number), e.Offset, e.Err)
+	return fmt.Sprintf("handler failed on %s offset %d: %v", safetext.Partition(e.Partition.Topic, e.Partition.Number), e.Offset, e.cause())
 }
+
+// cause returns the text of Err, after the name of the batch if there is one.
+func (e *HandlerError) cause() string { return e.batch.Before(fmt.Sprint(e.Err)) }
 
 // describe words the error for a list that already names the partition.
-func (e *HandlerError) describe() string { return keys.FailureAt(e.Offset, fmt.Sprint(e.Err)) }
+func (e *HandlerError) describe() string { return keys.FailureAt(e.Offset, e.cause()) }
 
 func (e *HandlerError) Unwrap() error { return e.Err }
 

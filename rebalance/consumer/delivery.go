@@ -276,7 +276,7 @@ func (d *driver) handle(t *ticket, r *Record) (err error) {
 	o := t.o
 	defer func() {
 		if value := recover(); value != nil {
-			err = d.c.panicked(value, calleeHandler.String(), o.Partition, t.offset)
+			err = d.c.panicked(value, calleeHandler.String(), o.Partition, t.offset, keys.Batch{})
 		}
 	}()
 	if d.c.handler != nil {
@@ -301,15 +301,15 @@ func (d *driver) finished(t *ticket, err error) bool {
 	case !o.Alive():
 		// Ignore the error: the record now belongs to another owner.
 		o.lateError.Do(func() {
-			d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
+			d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", t.failure(err).cause())
 		})
 	case d.c.cfg.Retry:
-		d.retryLater(t, &HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})
+		d.retryLater(t, t.failure(err))
 		t.end(false)
 		return true
 	default:
 		o.fail()
-		d.fail(&HandlerError{Partition: o.Partition, Offset: t.offset, Err: err})
+		d.fail(t.failure(err))
 	}
 	t.end(false)
 	return false

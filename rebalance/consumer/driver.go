@@ -136,7 +136,7 @@ func (d *driver) Failed() bool { return d.failure.Load() != nil }
 func (d *driver) Failure() []history.Cause {
 	if err := d.failure.Load(); err != nil {
 		if e, ok := errors.AsType[*HandlerError](*err); ok {
-			return history.OfFailure(e.Partition, e.Offset, e.Err)
+			return history.OfFailure(e.Partition, e.Offset, errors.New(e.cause()))
 		}
 	}
 	return nil

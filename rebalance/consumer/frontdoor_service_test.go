@@ -66,7 +66,7 @@ func TestFailedBatchIsNamedInTheErrorAndTheHistory(t *testing.T) {
 	}
 	entries, _, err := groups.History(ctx, srv.Store, "", "g", groups.HistoryFilter{})
 	must(t, err)
-	if got, want := *entries[len(entries)-1].Reason, `a left; work failed on orders:1 at offset 2; error "handler says no"`; got != want {
+	if got, want := *entries[len(entries)-1].Reason, `a left; work failed on orders:1 at offset 2; error "batch of offsets 2 to 3: handler says no"`; got != want {
 		t.Errorf("the history ends with %s, want %s", got, want)
 	}
 	if err := c.Run(ctx); err == nil || !strings.Contains(err.Error(), "create a new one") {

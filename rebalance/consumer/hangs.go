@@ -41,6 +41,7 @@ func (c callee) String() string {
 type call struct {
 	number uint64
 	offset int64
+	batch  keys.Batch
 	callee callee
 }
 
@@ -53,13 +54,17 @@ type activity struct {
 }
 
 // numberCall notes the next call; progress.mu must be held.
-func (a *activity) numberCall(c callee, offset int64) { a.call = call{a.call.number + 1, offset, c} }
+func (a *activity) numberCall(c callee, offset int64, b keys.Batch) {
+	a.call = call{a.call.number + 1, offset, b, c}
+}
 
-func (o *delivery) beginCall(c callee, offset int64) {
+// beginCall returns the batch that the call is about, if any.
+func (o *delivery) beginCall(c callee, offset int64) keys.Batch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.numberCall(c, offset)
+	o.numberCall(c, offset, o.batchAt(offset))
 	o.calling.Store(true)
+	return o.call.batch
 }
 
 func (o *delivery) endCall() { o.calling.Store(false) }
@@ -85,6 +90,14 @@ func (o *delivery) awaitTurn(turn chan struct{}) bool {
 	case <-o.Context().Done():
 	}
 	return false
+}
+
+// batchAttrs returns what the log adds to the first offset of a batch.
+func batchAttrs(b keys.Batch) []any {
+	if b == (keys.Batch{}) {
+		return nil
+	}
+	return []any{"last_offset", b.Last, "records", b.Records}
 }
 
 // callAge says how long a call has lasted. Only findHangs uses it.
@@ -122,8 +135,8 @@ func (d *driver) findHangs() map[registry.Partition]string {
 		}
 		if age.lasted >= age.logAt {
 			age.logAt += d.c.cfg.ComplaintPause
-			d.warnings.Waiting(fmt.Sprint(age.callee, keys.SlowCall),
-				"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", age.offset, "for", age.lasted)
+			where := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", age.offset, "for", age.lasted}
+			d.warnings.Waiting(fmt.Sprint(age.callee, keys.SlowCall), append(where, batchAttrs(age.batch)...)...)
 		}
 		victim := o.blocks(age.callee, wanted)
 		if victim == "" {
@@ -131,7 +144,7 @@ func (d *driver) findHangs() map[registry.Partition]string {
 			continue
 		}
 		if age.blocked >= hangAfter {
-			found[o.Partition] = keys.FailureAt(age.offset, fmt.Sprintf("%s hangs, and blocks %s", age.callee, victim))
+			found[o.Partition] = keys.FailureAt(age.offset, age.batch.Before(fmt.Sprintf("%s hangs, and blocks %s", age.callee, victim)))
 		}
 		age.blocked += hangCheck
 	}

@@ -88,7 +88,7 @@ func TestHangOfABatchBlocksOnlyItsRelease(t *testing.T) {
 		b.failsAfter(2*hangAfter, "")
 		b.revokes[o]()
 		b.d.failing.Set(part(0), "an error")
-		b.failsAfter(hangAfter+hangCheck, `["t/1","t/0"],"failure":"at offset 0: the handler hangs`)
+		b.failsAfter(hangAfter+hangCheck, `["t/1","t/0"],"failure":"at offset 0: batch of offsets 0 to 1: the handler hangs`)
 	})
 }
 

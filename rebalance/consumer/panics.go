@@ -16,7 +16,7 @@ import (
 // panicked turns a recovered panic of the application into an error, if Config.Retry is set. Otherwise it
 // panics again, and names the partition and offset, as far as the call has them. The deferred function
 // must call it, so that the stack still shows the first panic.
-func (c *Consumer) panicked(value any, name string, p registry.Partition, offset int64) error {
+func (c *Consumer) panicked(value any, name string, p registry.Partition, offset int64, b keys.Batch) error {
 	text, log := name+" panicked", c.member.Logger()
 	if p.Topic != "" {
 		text += " on " + safetext.Partition(p.Topic, p.Number)
@@ -24,10 +24,10 @@ func (c *Consumer) panicked(value any, name string, p registry.Partition, offset
 	}
 	if offset != offsets.None {
 		text += fmt.Sprint(" offset ", offset)
-		log = log.With("offset", offset)
+		log = log.With("offset", offset).With(batchAttrs(b)...)
 	}
 	if !c.cfg.Retry {
-		panic(fmt.Sprintf("%s: %v", text, value))
+		panic(text + ": " + b.Before(fmt.Sprint(value)))
 	}
 	err := fmt.Errorf("panic: %v", value)
 	log.Error(name+" panicked", "error", err, "stack", string(debug.Stack()))
@@ -36,11 +36,11 @@ func (c *Consumer) panicked(value any, name string, p registry.Partition, offset
 
 // callApplication makes a worker's call, and watches it for a hang and a panic.
 func (o *delivery) callApplication(c callee, offset int64, f func() error) (err error) {
-	o.beginCall(c, offset)
+	batch := o.beginCall(c, offset)
 	defer func() {
 		o.endCall()
 		if value := recover(); value != nil {
-			err = o.d.c.panicked(value, c.String(), o.Partition, offset)
+			err = o.d.c.panicked(value, c.String(), o.Partition, offset, batch)
 		}
 	}()
 	return f()
@@ -118,7 +118,7 @@ func (c *Consumer) catchPanics() {
 // catchPanic must be deferred.
 func (c *Consumer) catchPanic(name string, p registry.Partition, offset int64) {
 	if value := recover(); value != nil {
-		_ = c.panicked(value, name, p, offset) // it is logged
+		_ = c.panicked(value, name, p, offset, keys.Batch{}) // it is logged
 	}
 }
 

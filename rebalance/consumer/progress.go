@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -100,6 +101,32 @@ type ticket struct {
 	held         bool // the handler has called Hold; only the handler and then the worker use it
 }
 
+// batch returns the records of a ticket that has several; o.mu must be held.
+func (t *ticket) batch() keys.Batch {
+	if t.records < 2 {
+		return keys.Batch{}
+	}
+	return keys.Batch{First: t.offset, Last: t.last, Records: int(t.records), ReadUncommitted: t.o.d.c.cfg.Isolation == ReadUncommitted}
+}
+
+// failure returns the application's error for the ticket's records.
+func (t *ticket) failure(err error) *HandlerError {
+	t.o.mu.Lock()
+	defer t.o.mu.Unlock()
+	return &HandlerError{Partition: t.o.Partition, Offset: t.offset, Err: err, batch: t.batch()}
+}
+
+// batchAt returns the unfinished batch that begins at offset, or the zero Batch; mu must be held. A call is about the
+// newest ticket, and a wait for held records about the oldest.
+func (p *progress) batchAt(offset int64) keys.Batch {
+	for _, t := range []*ticket{p.newest, p.oldest} {
+		if t != nil && t.offset == offset {
+			return t.batch()
+		}
+	}
+	return keys.Batch{}
+}
+
 type verdict int
 
 const (
@@ -120,7 +147,7 @@ func (o *delivery) begin(t *ticket, offset int64, bytes, limit int, fetch uint64
 		return wait
 	}
 	o.issue(t, offset)
-	o.numberCall(calleeHandler, offset)
+	o.numberCall(calleeHandler, offset, keys.Batch{})
 	t.last, t.records, t.bytes = offset, 1, bytes
 	o.position = offset + 1
 	o.bytes += bytes

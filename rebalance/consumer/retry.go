@@ -47,9 +47,9 @@ func (d *driver) retryLater(t *ticket, failure *HandlerError) {
 		where := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", failure.Offset}
 		select {
 		case <-o.Revoked():
-			d.warnings.Happened("handler failed; the partition's next owner gets the records again", append(where, "error", failure.Err)...)
+			d.warnings.Happened("handler failed; the partition's next owner gets the records again", append(where, "error", failure.cause())...)
 		default:
-			d.warnings.Happened("handler failed, trying again", append(where, "in", delay, "error", failure.Err)...)
+			d.warnings.Happened("handler failed, trying again", append(where, "in", delay, "error", failure.cause())...)
 		}
 		if !pause.Sleep(o.Context(), delay) {
 			return

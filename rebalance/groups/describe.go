@@ -170,18 +170,19 @@ type Row struct {
 	// Position is what ZooKeeper clients get in place of Offset, if it differs. An Observer does not set it.
 	Position *int64 `json:"position,omitempty"`
 
-	interval   time.Duration // between its owner's commits, if that has stated it
-	batchWait  time.Duration // that its owner has stated
-	commitless bool          // its owner only holds partitions, like muster run, and need not commit
-	unheard    bool          // a keyFault keeps Offset from moving, so no record is to blame for that
-	endUnknown bool          // it has a log, whose broker did not answer
-	expired    bool          // its log has no records left
-	overtaken  bool          // its log starts after Offset
-	inKafka    bool
-	ahead      int64 // how far InTopic is past InRegistry, if a client of Kafka may have committed it
-	absent     bool  // the daemons do not know its topic
-	drained    bool  // its owner has read all that precedes an open transaction
-	trailing   int64 // how many offsets at the end of its log have no plain or committed record
+	interval     time.Duration // between its owner's commits, if that has stated it
+	batchWait    time.Duration // that its owner has stated
+	batchRecords int           // the most of one batch, if its owner has stated that
+	commitless   bool          // its owner only holds partitions, like muster run, and need not commit
+	unheard      bool          // a keyFault keeps Offset from moving, so no record is to blame for that
+	endUnknown   bool          // it has a log, whose broker did not answer
+	expired      bool          // its log has no records left
+	overtaken    bool          // its log starts after Offset
+	inKafka      bool
+	ahead        int64 // how far InTopic is past InRegistry, if a client of Kafka may have committed it
+	absent       bool  // the daemons do not know its topic
+	drained      bool  // its owner has read all that precedes an open transaction
+	trailing     int64 // how many offsets at the end of its log have no plain or committed record
 }
 
 // LogEnds tells where the logs of partitions end; those that it cannot tell are

@@ -96,7 +96,7 @@ func failingWork(g *keys.Group) (text string, at *RecordName) {
 
 // failingRecord returns the record at which a consumer fails or hangs, or nil.
 func failingRecord(rec registry.FailingRecord) *RecordName {
-	offset, ok := keys.FailureOffset(rec.Failure)
+	offset, batch, ok := keys.ParseFailure(rec.Failure)
 	if !ok || len(rec.Partitions) == 0 {
 		return nil
 	}
@@ -104,7 +104,49 @@ func failingRecord(rec registry.FailingRecord) *RecordName {
 	if !ok {
 		return nil
 	}
-	return &RecordName{p.Topic, p.Number, offset}
+	return &RecordName{p.Topic, p.Number, offset, batchOf(batch)}
+}
+
+// A Batch is several records of one partition that a member works on at once.
+type Batch struct {
+	// LastOffset is nil unless the member has reported that this batch fails or hangs.
+	LastOffset *int64 `json:"last_offset"`
+	// Records is their number, which gaps and transactions make less than that of the offsets. Without LastOffset,
+	// it is the most that the batch can have.
+	Records int `json:"records"`
+	// ReadUncommitted reports that the records of aborted transactions are known to count among them.
+	ReadUncommitted bool `json:"read_uncommitted,omitempty"`
+}
+
+// wholeBatch follows the reason for a trouble whose record is the first of a batch.
+const wholeBatch = "; any record of the batch may be at fault, so before you skip one, find it with batches of one record (--batch 1, or Batching.Records)"
+
+func batchOf(b keys.Batch) *Batch {
+	if b == (keys.Batch{}) {
+		return nil
+	}
+	return &Batch{LastOffset: &b.Last, Records: b.Records, ReadUncommitted: b.ReadUncommitted}
+}
+
+// addBatches adds their batches to the stalls of members that have such. The stalls are in the order of the rows.
+func (d *Description) addBatches(stalls []Stall) {
+	for i := 0; i < len(d.Partitions) && len(stalls) > 0; i++ {
+		if r, s := &d.Partitions[i], &stalls[0]; r.Topic == s.Topic && r.Partition == s.Partition {
+			s.Batch = r.batchOf(s)
+			stalls = stalls[1:]
+		}
+	}
+}
+
+// batchOf prefers what the owner reports of the batch to what it states of all its batches.
+func (r *Row) batchOf(s *Stall) *Batch {
+	if offset, batch, ok := keys.ParseFailure(r.Failure); ok && offset == s.Offset {
+		return batchOf(batch)
+	}
+	if most := min(int64(r.batchRecords), s.Lag); most > 1 {
+		return &Batch{Records: int(most)}
+	}
+	return nil
 }
 
 // failedRecord returns failingAt if its partition has a log. A worker's own error may read like a consumer's.

@@ -234,6 +234,8 @@ type Stall struct {
 	// NeverCommitted reports that the partition has no offset. Offset is then where the log
 	// ended when the Observer first saw an owner, and Lag is how much it has grown since.
 	NeverCommitted bool `json:"never_committed,omitempty"`
+	// Batch is set if the member works on several records at once, from Offset on.
+	Batch *Batch `json:"batch,omitempty"`
 }
 
 // Trend says how a group's lag develops. It is empty while that is unknown.

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -13,17 +14,25 @@ import (
 
 func TestFailingWorkNamesItsRecord(t *testing.T) {
 	for value, want := range map[string]*RecordName{
-		`["t/2","t/0"],"failure":"at offset 3: the handler hangs"`: {"t", 2, 3},
-		`["t/2"],"failure":"exit status 1"`:                        nil,
-		`["shards/0"],"failure":"at offset 3: of a file"`:          nil,
-		`[],"failure":"at offset 3: no"`:                           nil,
+		`["t/2","t/0"],"failure":"at offset 3: the handler hangs"`:                                   {"t", 2, 3, nil},
+		`["t/2"],"failure":"at offset 3: batch of offsets 3 to 9: no"`:                               {"t", 2, 3, &Batch{new(int64(9)), 7, false}},
+		`["t/2"],"failure":"at offset 3: batch of offsets 3 to 9 (2 records): no"`:                   {"t", 2, 3, &Batch{new(int64(9)), 2, false}},
+		`["t/2"],"failure":"at offset 3: batch of offsets 3 to 9 (7 records, read_uncommitted): no"`: {"t", 2, 3, &Batch{new(int64(9)), 7, true}},
+		`["t/2"],"failure":"at offset 3: batch of offsets 1 to 9: of another log"`:                   {"t", 2, 3, nil},
+		`["t/2"],"failure":"at offset 3: batch of offsets 3 to 1: nonsense"`:                         {"t", 2, 3, nil},
+		`["t/2"],"failure":"exit status 1"`:                                                          nil,
+		`["shards/0"],"failure":"at offset 3: of a file"`:                                            nil,
+		`[],"failure":"at offset 3: no"`:                                                             nil,
 	} {
 		kv := registry.KV{Key: registry.Root("").Group("g").Failing("a"), Lease: 1, Value: []byte(`{"version":1,"partitions":` + value + `}`)}
 		d := &Description{Partitions: []Row{{Topic: "shards", NoLog: true}, {Topic: "t"}, {Topic: "t", Partition: 2}}}
 		d.failing, d.failingAt = failingWork(keys.Parse("", "g", []registry.KV{kv}))
 		found := new(troubles).step(time.Unix(1e9, 0), &Facts{Description: d}, symptoms())
-		if got := found[0].Record; !equal(got, want) {
+		if got := found[0].Record; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the record is %v, want %v", value, got, want)
+		}
+		if advised, isBatch := strings.Contains(found[0].Why, "--batch 1"), want != nil && want.Batch != nil; advised != isBatch {
+			t.Errorf("%s: the reason is %q", value, found[0].Why)
 		}
 	}
 }

@@ -108,6 +108,7 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 			r.interval = statedDelay(g.Storages[*r.Member].Record.CommitMillis)
 			wait, _ := strconv.ParseInt(g.Members[*r.Member].Record.BatchWait, 10, 64) // an unreadable wait counts as none
 			r.batchWait = statedDelay(wait)
+			r.batchRecords, _ = strconv.Atoi(g.Members[*r.Member].Record.BatchRecords)
 		}
 		l.Partitions = append(l.Partitions, *r)
 		l.index[partition] = i

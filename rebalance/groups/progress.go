@@ -44,6 +44,7 @@ func (p *progress) update(now time.Time, f *Facts, polled bool, inTopic map[grou
 		p.history = withLag(p.history, now, f)
 	}
 	f.Progress = progressOf(p.judge.Verdict(&sample))
+	f.Description.addBatches(f.Stalls)
 }
 
 func sampleOf(f *Facts, inTopic map[groupapi.Partition]groupapi.Offset) lag.Sample {
@@ -144,7 +145,15 @@ func progressOf(v lag.Verdict) Progress {
 func stallsOf(found []lag.Stall) []Stall {
 	stalls := make([]Stall, len(found))
 	for i, s := range found {
-		stalls[i] = Stall(s)
+		stalls[i] = Stall{
+			Topic:          s.Topic,
+			Partition:      s.Partition,
+			Offset:         s.Offset,
+			Lag:            s.Lag,
+			Member:         s.Member,
+			Since:          s.Since,
+			NeverCommitted: s.NeverCommitted,
+		}
 	}
 	return stalls
 }

@@ -41,6 +41,8 @@ type RecordName struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
+	// Batch is set if the record is only the first of several, of which any may be at fault.
+	Batch *Batch `json:"batch,omitempty"`
 }
 
 func newShare(c groupapi.Classic) *Share {
@@ -114,7 +116,7 @@ func (r *Row) shareTrouble(kind TroubleKind) *Trouble {
 		return nil
 	}
 	about := func(offset int64, since time.Time, what, why string) *Trouble {
-		return &Trouble{kind, what, fmt.Sprintf("offset %d of %s %s", offset, safetext.Partition(r.Topic, r.Partition), why), since, &RecordName{r.Topic, r.Partition, offset}}
+		return &Trouble{kind, what, fmt.Sprintf("offset %d of %s %s", offset, safetext.Partition(r.Topic, r.Partition), why), since, &RecordName{Topic: r.Topic, Partition: r.Partition, Offset: offset}}
 	}
 	switch {
 	case kind == TroubleDeadLettersStuck && s.Problem != "":
@@ -185,7 +187,7 @@ func shareDetector(kind TroubleKind) detector {
 }
 
 // Record returns the record at which the partition stands.
-func (s Stall) Record() RecordName { return RecordName{s.Topic, s.Partition, s.Offset} }
+func (s Stall) Record() RecordName { return RecordName{s.Topic, s.Partition, s.Offset, s.Batch} }
 
 func addCounts(sum **groupapi.ShareCounts, n groupapi.ShareCounts) {
 	if *sum == nil {

@@ -203,7 +203,11 @@ func findFailingWork(f *Facts) (what, why string) {
 	if f.Description.failing == "" {
 		return "", ""
 	}
-	return "has work that keeps failing", f.Description.failing
+	why = f.Description.failing
+	if at := f.Description.failedRecord(); at != nil && at.Batch != nil {
+		why += wholeBatch
+	}
+	return "has work that keeps failing", why
 }
 
 func findRestless(f *Facts) (what, why string) {
@@ -228,7 +232,11 @@ func findStalled(f *Facts) (what, why string) {
 		return "is stalled", "no member acknowledges a record of " + partitions + "; " + lag
 	case len(f.latestStalls()) > 0: // with only Stalls, a crash loop would look healthy between its owners
 		why = stallsText(f.latestStalls())
-		if _, ambiguous := f.likeliestStall(); ambiguous {
+		likeliest, ambiguous := f.likeliestStall()
+		if likeliest.Batch != nil {
+			why += wholeBatch
+		}
+		if ambiguous {
 			why += keys.CulpritUnknown
 		}
 		return "is stalled", why

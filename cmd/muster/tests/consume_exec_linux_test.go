@@ -117,13 +117,19 @@ func TestExecFailuresHoldUpOnlyTheirPartitions(t *testing.T) {
 	for _, text := range []string{"exit status 3", "signal: killed", "left 1500000 of 1500000 bytes", "left 1 of 1500000 bytes"} {
 		m.awaitText(text)
 	}
-	if tree := mustCall(t, 0, "registry tree /consumers/g/ids"+g.at); !strings.Contains(tree, `"batch_wait_ms":"3600000"`) {
+	if tree := mustCall(t, 0, "registry tree /consumers/g/ids"+g.at); !strings.Contains(tree, `"batch_wait_ms":"3600000","batch_records":"3"`) {
 		t.Errorf("the registration does not state the wait for a batch:\n%s", tree)
 	}
 	g.eventually("status does not name the failure", func() bool {
 		_, stdout, _ := call(t, strings.Fields("status"+g.at)...)
 		return strings.Contains(stdout, "at offset 0: batch of offsets 0 to 2: exit status 3") && m.out.Contains("3")
 	})
+	for _, view := range []string{"status", "groups describe g", "doctor"} {
+		g.eventually(view+" does not show the whole batch", func() bool {
+			_, stdout, _ := call(t, strings.Fields(view+g.at)...)
+			return strings.Contains(stdout, "--partition 0 --offset 0 -c 3 -e -o json") && strings.Contains(stdout, "--batch 1")
+		})
+	}
 	mustCall(t, 0, "offsets reset g --topic t:0 --to-offset 3 --execute"+g.at)
 	m.stopWith(syscall.SIGTERM)
 	g.wantCommitted(6)

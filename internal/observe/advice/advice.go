@@ -105,15 +105,36 @@ func (c Commands) For(r groups.Report) string {
 // CulpritUnknown reports whether t is a stall for which no single record may be blamed.
 func CulpritUnknown(t groups.Trouble) bool { return strings.HasSuffix(t.Why, keys.CulpritUnknown) }
 
-// Record returns the command that prints the record at which a partition has stalled.
-func (c Commands) Record(s groups.Stall) string { return c.Plain(consumeOne(s.Record())) }
+// Record returns the command that prints the record or batch at which a partition has stalled.
+func (c Commands) Record(s groups.Stall) string {
+	if s.Batch != nil {
+		return c.ShareRecord(s.Record())
+	}
+	return c.Plain(consumeFrom(s.Record(), 1))
+}
 
 // ShareRecord returns the command that prints a record of a share group, which may be that of an
 // open or aborted transaction. JSON shows the offset, in case compaction has removed the record.
+// For a batch it prints all records. It then reads as the member does, because aborted records would count too.
 func (c Commands) ShareRecord(r groups.RecordName) string {
-	return c.Plain(consumeOne(r) + " -e -o json --isolation-level read_uncommitted")
+	records, isolation := 1, " --isolation-level read_uncommitted"
+	if b := r.Batch; b != nil {
+		records = b.Records
+		if !b.ReadUncommitted {
+			isolation = ""
+		}
+	}
+	return c.Plain(consumeFrom(r, records) + " -e -o json" + isolation)
 }
 
-func consumeOne(r groups.RecordName) string {
-	return fmt.Sprintf("consume --topic %s --partition %d --offset %d -c 1", safetext.ShellWord(r.Topic), r.Partition, r.Offset)
+// Noun returns what the command for r prints: "record" or "batch".
+func Noun(r groups.RecordName) string {
+	if r.Batch != nil {
+		return "batch"
+	}
+	return "record"
+}
+
+func consumeFrom(r groups.RecordName, records int) string {
+	return fmt.Sprintf("consume --topic %s --partition %d --offset %d -c %d", safetext.ShellWord(r.Topic), r.Partition, r.Offset, records)
 }

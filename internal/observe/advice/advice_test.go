@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 func TestCommandsInRealShells(t *testing.T) {
@@ -76,5 +77,20 @@ func TestComplete(t *testing.T) {
 				t.Errorf("Complete(%q) = %q, want %q", text, got, want)
 			}
 		}
+	}
+}
+
+func TestABatchIsPrintedWholeAndAsItsMemberReadsIt(t *testing.T) {
+	const command = "muster consume --topic t --partition 2 --offset 3 -c 5 -e -o json"
+	batch := &groups.Batch{LastOffset: new(int64(20)), Records: 5}
+	failing := groups.Report{Trouble: groups.Trouble{Record: &groups.RecordName{Topic: "t", Partition: 2, Offset: 3, Batch: batch}}}
+	stalled := groups.Report{Stall: &groups.Stall{Topic: "t", Partition: 2, Offset: 3, Batch: batch}}
+	for _, want := range []string{command, command + " --isolation-level read_uncommitted"} {
+		for _, r := range []groups.Report{failing, stalled} {
+			if got := New(nil, "").For(r); got != want {
+				t.Errorf("%s, want %s", got, want)
+			}
+		}
+		batch.ReadUncommitted = true
 	}
 }

@@ -233,10 +233,10 @@ func (m *Machine) withdrawAnswered(a Answer) {
 }
 
 // A BatchingWork is a member's work that may wait for more records before it begins. The registration
-// states that wait, so that no observer takes it for a stall.
+// states that wait, so that no observer takes it for a stall, and the size of a batch, so that none blames its first record.
 type BatchingWork interface {
-	// BatchWait returns the longest such wait, or 0.
-	BatchWait() time.Duration
+	// BatchLimits returns the most records of a batch and the longest wait. Both are 0 without batches.
+	BatchLimits() (records int, wait time.Duration)
 }
 
 // Record returns the registration of a member that would have rec unless it is drained. A drained

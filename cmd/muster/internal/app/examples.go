@@ -149,7 +149,7 @@ muster groups drain --host node-b --undo`,
 	"muster offsets reset": `
 # Preview a reset to two hours ago
 muster offsets reset shop --to-time 2h
-# Skip one record of partition 3
+# Skip the record at the committed offset of partition 3
 muster offsets reset shop --topic orders:3 --shift-by 1 --execute
 # Preview a reset of all groups whose names begin with job-
 muster offsets reset --match 'job-*' --to-latest`,

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -189,8 +190,8 @@ func PrintFindings(w io.Writer, r *inspect.Report, all bool) {
 		case f.Command == "":
 		case f.LostLogs != nil:
 			output.Say(w, "to reset group %s: %s", *f.Group, f.Command)
-		default:
-			output.Say(w, "to see the record of group %s: %s", *f.Group, f.Command)
+		case f.Record != nil:
+			output.Say(w, "to see the %s of group %s: %s", advice.Noun(*f.Record), *f.Group, f.Command)
 		}
 	}
 	if len(explained) > 0 {

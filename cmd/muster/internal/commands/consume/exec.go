@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -203,8 +202,5 @@ func (e *executor) execBatch(_ context.Context, batch []*consumer.Record) error 
 	}
 	err := e.runner.Exec(a.o, batch[0].Offset, input)
 	a.finished = err == nil
-	if err != nil && len(batch) > 1 { // any of the records may be at fault
-		return fmt.Errorf("batch of offsets %d to %d: %w", batch[0].Offset, batch[len(batch)-1].Offset, err)
-	}
 	return err
 }

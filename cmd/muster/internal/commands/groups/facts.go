@@ -81,7 +81,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		if t.Record != nil {
 			named = true
 			output.Say(w, "%s", troubleText(f.Group, t, now))
-			output.Say(w, "to see that record: %s", commands.ShareRecord(*t.Record))
+			output.Say(w, "to see that %s: %s", advice.Noun(*t.Record), commands.ShareRecord(*t.Record))
 			continue
 		}
 		if row, _ := problem.OfKind(t.Kind); !row.Described {
@@ -100,7 +100,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 	}
 	printTransactions(w, f, now)
 	if len(f.Stalls) > 0 && f.Kind != groups.KindShare && !named && !slices.ContainsFunc(f.Troubles, advice.CulpritUnknown) {
-		output.Say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
+		output.Say(w, "to see the %s at which it stands: %s", advice.Noun(f.Stalls[0].Record()), commands.Record(f.Stalls[0]))
 	}
 }
 
