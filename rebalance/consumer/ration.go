@@ -48,7 +48,6 @@ func (r *reading) ration() map[topicNumber]bool {
 	if staysPlenty || r.f.d.c.batcher != nil {
 		return nil
 	}
-	r.f.reorder.Store(true)
 	all.scarce.Store(scarce)
 	intakes := map[*intake]bool{}
 	for _, s := range r.active {
@@ -119,14 +118,38 @@ func (f *fetcher) noteServed(o *delivery) {
 	o.servedAt.Store(f.served)
 }
 
+func (f *fetcher) noteReturning(numbers map[string][]int32) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for topic, list := range numbers {
+		for _, number := range list {
+			f.returning[topicNumber{topic, number}] = true
+		}
+	}
+}
+
+// takeReturning reports whether a request is the first for one of its partitions since that was rationed; mu must be held.
+func (f *fetcher) takeReturning(numbers map[string][]int32) bool {
+	before := len(f.returning)
+	if before == 0 {
+		return false
+	}
+	for topic, list := range numbers {
+		for _, number := range list {
+			delete(f.returning, topicNumber{topic, number})
+		}
+	}
+	return len(f.returning) < before
+}
+
 // orderFetch is the client's kgo.PreferLagFn. A broker fills its response in the order of the request, and the client's
 // own order would pass over the same partitions in each round, because it drops the response that meets a pause.
 func (f *fetcher) orderFetch(_ map[string]map[int32]int64, topics []string, numbers map[string][]int32) ([]string, map[string][]int32) {
-	if !f.reorder.Load() {
-		return nil, nil
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if !f.takeReturning(numbers) { // within a fetch session, the broker lets the partitions take turns
+		return nil, nil
+	}
 	type turn struct {
 		number   int32
 		servedAt uint64
