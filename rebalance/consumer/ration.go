@@ -72,6 +72,10 @@ func (r *reading) ration() map[topicNumber]bool {
 	return rationed
 }
 
+// mayPoll returns false while all partitions are rationed. The client has already asked for the next response, and a
+// poll would drop it. The broker counts that response as a partition's turn, so the partition would miss a round.
+func (r *reading) mayPoll() bool { return len(r.rationed) == 0 || len(r.rationed) < len(r.active) }
+
 // wakeIfLow wakes the loop if a stream that is rationed may be fetched again.
 func (f *fetcher) wakeIfLow(in *intake) {
 	if in.hasRunLow() || f.d.buffered.hasRecovered() {

@@ -268,6 +268,9 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 		for range partitions * p.batches * perBatch {
 			p.block(0, true) // lets one record pass
 			p.settle()
+			if holds := p.d.buffered.bytes.Load() > 0; holds == p.loop.mayPoll() {
+				t.Fatalf("the consumer holds a batch: %v, and a poll would drop the next one: %v", holds, p.loop.mayPoll())
+			}
 		}
 		for round := range slices.Chunk(p.served, partitions) {
 			if len(slices.Compact(slices.Sorted(slices.Values(round)))) != partitions {
