@@ -92,6 +92,8 @@ muster produce orders --input json < orders.jsonl`,
 	"muster consume": `
 # Print the last 10 records of each partition, and exit
 muster consume orders --tail 10 -e
+# Print the records of one hour, and exit
+muster consume orders --since 2026-12-01T03:00 --until 2026-12-01T04:00
 # Read as a member of a group, and commit
 muster consume orders --group shop --from-beginning
 # Commit only what a program has finished

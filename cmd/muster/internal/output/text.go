@@ -5,7 +5,22 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 )
+
+// ReadTime reads the time of a flag as exactly as timestamps have it, and tells the user how it has read it.
+func ReadTime(c *cli.Context, flag, value string, now time.Time) (time.Time, error) {
+	at, how, err := cmdline.ParseTime(value, now)
+	if err != nil {
+		return at, cmdline.WrongUse("%s: %w", flag, err)
+	}
+	at = at.UTC().Truncate(time.Millisecond)
+	Notice(c, "%s %s is %s (%s)", flag, value, at.Format(time.RFC3339Nano), how)
+	return at, nil
+}
 
 // When shows a time that may be unknown.
 func When(t *time.Time) string {

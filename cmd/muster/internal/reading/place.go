@@ -3,10 +3,12 @@
 package reading
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -35,52 +38,107 @@ type Place struct {
 	partitions []int32 // nil means all
 	// At most one of these is set.
 	offset, tail *int64
+	period       *Period // it has no start if one of those is set
 }
 
-// SplitOutput separates the format from the offset, which kcat's users give with the same -o.
-func SplitOutput(c *cli.Context) (format, offset string) {
-	format = OutputText
+// Period returns the times between which the place lies, or nil.
+func (place *Place) Period() *Period {
+	if place == nil {
+		return nil
+	}
+	return place.period
+}
+
+// An option is a value from the command line. Its name is how the user has given it, or empty if not at all.
+type option struct{ name, value string }
+
+// kcatTime matches the values of -o with which kcat starts and ends at a time in milliseconds.
+var kcatTime = regexp.MustCompile(`^[se]@`)
+
+// time returns nil for an option that is not given.
+func (o option) time(c *cli.Context, now time.Time) (*time.Time, error) {
+	switch {
+	case o.name == "":
+		return nil, nil
+	case strings.HasPrefix(o.name, "--"):
+		at, err := output.ReadTime(c, o.name, o.value, now)
+		return &at, err
+	}
+	n, err := strconv.ParseUint(kcatTime.ReplaceAllString(o.value, ""), 10, 63)
+	if err != nil {
+		return nil, cmdline.WrongUse("%s: want milliseconds since 1970; --since and --until take other times", o.name)
+	}
+	return new(time.UnixMilli(int64(n))), nil
+}
+
+// OutputFormat returns the value of -o that is no place. kcat's users give places with the same flag.
+func OutputFormat(c *cli.Context) string {
+	format := OutputText
 	for _, value := range c.StringSlice("output") {
-		if _, err := strconv.ParseInt(value, 10, 64); err == nil || member.ResetPolicy(value) == consumer.Smallest || member.ResetPolicy(value) == consumer.Largest {
-			offset = value
-		} else {
+		if !isOffset(value) && !kcatTime.MatchString(value) {
 			format = value
 		}
 	}
-	return format, offset
+	return format
 }
 
-// ParsePlace reads --partition, --offset and --tail.
+func isOffset(value string) bool {
+	_, err := strconv.ParseInt(value, 10, 64)
+	return err == nil || member.ResetPolicy(value) == consumer.Smallest || member.ResetPolicy(value) == consumer.Largest
+}
+
+// optionsOf returns the last value of -o that fits, and the flag that means the same, as far as they are given.
+func optionsOf(c *cli.Context, flag string, fits func(string) bool) (list []option) {
+	for _, value := range c.StringSlice("output") {
+		if fits(value) {
+			list = []option{{"-o " + value, value}}
+		}
+	}
+	if c.IsSet(flag) {
+		list = append(list, option{"--" + flag, c.String(flag)})
+	}
+	return list
+}
+
+// ParsePlace reads --partition, --offset, --tail, --since and --until.
 func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
-	_, offset := SplitOutput(c)
-	var starts []string
-	if offset != "" {
-		starts = append(starts, "-o "+offset)
-	}
-	if c.IsSet("offset") {
-		offset, starts = c.String("offset"), append(starts, "--offset")
-	}
+	offsets := optionsOf(c, "offset", isOffset)
+	sinces := optionsOf(c, "since", func(value string) bool { return strings.HasPrefix(value, "s@") })
+	untils := optionsOf(c, "until", func(value string) bool { return strings.HasPrefix(value, "e@") })
+	counted := slices.Clone(offsets) // the starts that are no times
 	if c.IsSet("tail") {
-		starts = append(starts, "--tail")
+		counted = append(counted, option{name: "--tail"})
 	}
-	given := starts
+	needNames := slices.Clone(counted)
 	if c.IsSet("partition") {
-		given = append(slices.Clip(given), "--partition")
+		needNames = append(needNames, option{name: "--partition"})
 	}
-	switch {
+	starts := slices.Concat(counted, sinces)
+	switch given := slices.Concat(needNames, sinces, untils); {
 	case len(given) == 0:
 		return nil, nil
 	case c.IsSet("group"):
+		advice := "--from-beginning or muster offsets reset"
+		if len(needNames) == 0 {
+			advice = "muster offsets reset --to-time"
+		}
 		return nil, cmdline.WrongUse("%s cannot go with --group or MUSTER_GROUP, because a group has its own partitions and offsets: "+
-			"leave out the group to look at records; to choose its start, use --from-beginning or muster offsets reset", given[0])
+			"leave out the group to look at records; to choose its start, use %s", given[0].name, advice)
 	case len(starts) > 0 && c.Bool("from-beginning"):
-		return nil, cmdline.WrongUse("want either %s or --from-beginning", starts[0])
+		return nil, cmdline.WrongUse("want either %s or --from-beginning", starts[0].name)
 	case len(starts) > 1:
-		return nil, cmdline.WrongUse("want either %s or %s", starts[0], starts[1])
-	case len(cfg.Topics) == 0:
-		return nil, cmdline.WrongUse("%s needs topics by name, not --include or --exclude", given[0])
+		return nil, cmdline.WrongUse("want either %s or %s", starts[0].name, starts[1].name)
+	case len(untils) > 1:
+		return nil, cmdline.WrongUse("want either %s or %s", untils[0].name, untils[1].name)
+	case len(cfg.Topics) == 0 && len(needNames) > 0:
+		return nil, cmdline.WrongUse("%s needs topics by name, not --include or --exclude", needNames[0].name)
 	}
-	place := &Place{}
+	period, err := parsePeriod(c, cmp.Or(sinces...), cmp.Or(untils...))
+	if err != nil {
+		return nil, err
+	}
+	offset := cmp.Or(offsets...).value
+	place := &Place{period: period}
 	for _, value := range c.StringSlice("partition") {
 		for text := range strings.SplitSeq(value, ",") {
 			n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 31)
@@ -93,7 +151,7 @@ func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
 	switch n, err := strconv.ParseInt(offset, 10, 64); {
 	case c.IsSet("tail"):
 		place.tail = new(c.Int64("tail"))
-	case len(starts) == 0:
+	case len(counted) == 0:
 	case member.ResetPolicy(offset) == consumer.Smallest:
 		place.tail = new(wholeLog)
 		return place, nil
@@ -107,7 +165,7 @@ func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
 		place.offset = &n
 	}
 	if place.tail != nil && (*place.tail < 0 || *place.tail > maxTail) {
-		return nil, cmdline.WrongUse("%s: want the last 0 to %d records", starts[0], maxTail)
+		return nil, cmdline.WrongUse("%s: want the last 0 to %d records", starts[0].name, maxTail)
 	}
 	return place, nil
 }
@@ -122,6 +180,34 @@ func (place *Place) Starts(ctx context.Context, cl *connect.Client, w *waits.Wat
 	if place == nil {
 		return nil, nil
 	}
+	logs, err := place.bounds(ctx, cl, w, cfg)
+	if err != nil {
+		return nil, err
+	}
+	var starts map[registry.Partition]int64
+	if place.offset != nil {
+		if starts, err = startAt(logs, *place.offset); err != nil {
+			return nil, err
+		}
+	}
+	if place.period != nil {
+		timed, err := place.period.lookUp(ctx, cl, w, logs)
+		if err != nil || len(timed) > 0 {
+			return timed, err
+		}
+	}
+	if place.tail != nil {
+		return findTails(ctx, cl, w, cfg, logs, *place.tail, place.period)
+	}
+	return starts, nil
+}
+
+// bounds returns the logs of the chosen partitions.
+func (place *Place) bounds(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config) (map[registry.Partition]logBounds, error) {
+	stable := place.offset == nil && cfg.Isolation != consumer.ReadUncommitted // an offset may lie in an open transaction
+	if len(cfg.Topics) == 0 {
+		return filteredBounds(ctx, cl, w, cfg, stable)
+	}
 	var partitions []registry.Partition
 	for _, topic := range slices.Sorted(maps.Keys(cfg.Topics)) {
 		list, err := place.partitionsOf(ctx, cl, topic)
@@ -133,16 +219,12 @@ func (place *Place) Starts(ctx context.Context, cl *connect.Client, w *waits.Wat
 	if place.offset != nil && len(partitions) > 1 {
 		return nil, cmdline.WrongUse("offset %d of which of the %d partitions? Name one topic and one --partition", *place.offset, len(partitions))
 	}
-	logs, err := awaitBounds(ctx, cl, w, partitions, place.tail != nil && cfg.Isolation != consumer.ReadUncommitted)
-	switch {
-	case err != nil:
-		return nil, err
-	case place.tail != nil:
-		return findTails(ctx, cl, w, cfg, logs, *place.tail)
-	case place.offset == nil:
-		return nil, nil
-	}
-	p, offset := partitions[0], *place.offset
+	return awaitBounds(ctx, cl, w, partitions, stable)
+}
+
+// startAt starts the only log at an offset, if it has that.
+func startAt(logs map[registry.Partition]logBounds, offset int64) (map[registry.Partition]int64, error) {
+	p := slices.Collect(maps.Keys(logs))[0]
 	switch log := logs[p]; {
 	case offset >= log.first && offset <= log.end:
 		return map[registry.Partition]int64{p: offset}, nil
@@ -189,55 +271,74 @@ type logBounds struct{ first, end int64 }
 // awaitBounds asks until the brokers have told the bounds of all partitions. With stable, a log
 // ends where its oldest open transaction begins.
 func awaitBounds(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, stable bool) (map[registry.Partition]logBounds, error) {
+	var firsts, ends map[groupapi.Partition]int64
+	err := askUntilTold(ctx, cl, w, partitions, "ask where the logs begin and end", func(brokers *groupapi.Client, asked []groupapi.Partition) (err error) {
+		if firsts, err = brokers.ListOffsets(ctx, asked, groupapi.Earliest); err != nil {
+			unanswered := slices.IndexFunc(asked, func(p groupapi.Partition) bool { _, told := firsts[p]; return !told })
+			if errors.Is(err, kerr.TopicAuthorizationFailed) && unanswered >= 0 {
+				d := &denial{topic: asked[unanswered].Topic, err: kafkaclient.ExplainDenial(cl.Dialer, err)}
+				return d.askKafka(ctx, cl)
+			}
+			return err
+		}
+		if stable {
+			ends, err = brokers.StableEnds(ctx, asked)
+		} else {
+			ends, err = brokers.ListOffsets(ctx, asked, groupapi.Latest)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	logs := map[registry.Partition]logBounds{}
+	for _, p := range partitions {
+		logs[p] = logBounds{firsts[onTopic(p)], ends[onTopic(p)]}
+	}
+	return logs, nil
+}
+
+func onTopic(p registry.Partition) groupapi.Partition {
+	return groupapi.Partition{Topic: p.Topic, Number: p.Number}
+}
+
+// askUntilTold repeats a question about partitions while its failure may pass. w reports the wait.
+func askUntilTold(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, what string,
+	ask func(*groupapi.Client, []groupapi.Partition) error) error {
+	if len(partitions) == 0 {
+		return nil
+	}
 	var asked []groupapi.Partition
 	for _, p := range partitions {
-		asked = append(asked, groupapi.Partition{Topic: p.Topic, Number: p.Number})
+		asked = append(asked, onTopic(p))
 	}
 	slices.SortFunc(asked, groupapi.ComparePartitions)
 	w.Follow(&waits.Stage{Partitions: func() []groupapi.Partition { return asked }, Summary: func() string { return "0 records printed" }})
 	for {
-		firsts, ends, err := askBounds(ctx, cl, asked, stable)
-		if err == nil {
-			logs := map[registry.Partition]logBounds{}
-			for _, p := range partitions {
-				key := groupapi.Partition{Topic: p.Topic, Number: p.Number}
-				logs[p] = logBounds{firsts[key], ends[key]}
-			}
-			return logs, nil
-		}
-		unanswered := slices.IndexFunc(asked, func(p groupapi.Partition) bool { _, told := firsts[p]; return !told })
-		if errors.Is(err, kerr.TopicAuthorizationFailed) && unanswered >= 0 {
-			d := &denial{topic: asked[unanswered].Topic, err: kafkaclient.ExplainDenial(cl.Dialer, err)}
-			return nil, d.askKafka(ctx, cl)
+		err := withBrokers(ctx, cl, func(brokers *groupapi.Client) error { return ask(brokers, asked) })
+		if _, denied := errors.AsType[*denial](err); err == nil || denied {
+			return err
 		}
 		if ctx.Err() == nil && !kafkaclient.Transient(err) && !errors.Is(err, registry.ErrNoBroker) {
-			return nil, fmt.Errorf("ask where the logs begin and end: %w", kafkaclient.ExplainDenial(cl.Dialer, err))
+			return fmt.Errorf("%s: %w", what, kafkaclient.ExplainDenial(cl.Dialer, err))
 		}
 		if !pause.Sleep(ctx, boundsPause) {
-			return nil, ctx.Err()
+			return ctx.Err()
 		}
 	}
 }
 
-func askBounds(ctx context.Context, cl *connect.Client, partitions []groupapi.Partition, stable bool) (firsts, ends map[groupapi.Partition]int64, err error) {
+func withBrokers(ctx context.Context, cl *connect.Client, f func(*groupapi.Client) error) error {
 	seeds, err := cl.Seeds(ctx)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	brokers, err := groupapi.OpenWith(cl.Dialer, seeds...)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	defer brokers.Close()
-	if firsts, err = brokers.ListOffsets(ctx, partitions, groupapi.Earliest); err != nil {
-		return firsts, nil, err
-	}
-	if stable {
-		ends, err = brokers.StableEnds(ctx, partitions)
-	} else {
-		ends, err = brokers.ListOffsets(ctx, partitions, groupapi.Latest)
-	}
-	return firsts, ends, err
+	return f(brokers)
 }
 
 // OutputText is the output format in which --format applies.

@@ -23,7 +23,7 @@ const (
 
 // findTails returns where the last n records of each log begin. Compaction and transactions leave
 // offsets without a record, and no request counts records, so it reads ever longer ends of the logs.
-func findTails(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, logs map[registry.Partition]logBounds, n int64) (map[registry.Partition]int64, error) {
+func findTails(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, logs map[registry.Partition]logBounds, n int64, period *Period) (map[registry.Partition]int64, error) {
 	starts, open := map[registry.Partition]int64{}, map[registry.Partition]logBounds{}
 	for p, log := range logs {
 		starts[p] = max(log.first, log.end-n)
@@ -32,7 +32,7 @@ func findTails(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg cons
 		}
 	}
 	for len(open) > 0 {
-		found, err := lastOffsets(ctx, cl, w, cfg, starts, open, int(n))
+		found, err := lastOffsets(ctx, cl, w, cfg, starts, open, int(n), period)
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +54,7 @@ func findTails(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg cons
 // lastOffsets reads the logs from starts to their ends, and returns the offsets of the last n records
 // of each.
 func lastOffsets(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, starts map[registry.Partition]int64,
-	logs map[registry.Partition]logBounds, n int) (map[registry.Partition][]int64, error) {
+	logs map[registry.Partition]logBounds, n int, period *Period) (map[registry.Partition][]int64, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	closeCopy, err := UsePrivateRegistry(ctx, cl, &cfg, starts)
@@ -73,9 +73,12 @@ func lastOffsets(ctx context.Context, cl *connect.Client, w *waits.Watch, cfg co
 	cfg.Listener.Unreadable = func(bad *consumer.BatchError) { _ = cons.Seek(bad.Partition, bad.Next) }
 	progress := NewProgress(&cfg, &Output{})
 	cons, err = consumer.New(cfg, func(_ context.Context, r *consumer.Record) error {
+		if period.EndsBy(r.Partition, r.Offset) {
+			period.skipRest(cons, r)
+		}
 		mu.Lock()
 		defer mu.Unlock()
-		if r.Offset < logs[r.Partition].end {
+		if r.Offset < logs[r.Partition].end && !period.isLate(r) {
 			list := append(found[r.Partition], r.Offset)
 			found[r.Partition] = list[max(len(list)-n, 0):]
 		}

@@ -39,9 +39,11 @@ func Command() *cli.Command {
 		&cli.StringSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
 		&cli.StringFlag{Name: "offset", Usage: "start at offset `N`, at the last N records of each partition with -N, or at the beginning or end; not with --group"},
 		&cli.Int64Flag{Name: "tail", DefaultText: "all", Usage: "start at the last `N` records of each partition; add -e to exit after them"},
+		&cli.StringFlag{Name: "since", Usage: "start at the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time; not with --group"},
+		&cli.StringFlag{Name: "until", Usage: "end before the first record from `TIME` on, and exit once that time has passed; not with --group"},
 		&cli.Int64Flag{Name: "max-messages", Aliases: []string{"c"}, DefaultText: "no limit", Usage: "exit after `N` records, and commit only those"},
 		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
-		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e, else none",
+		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e or after --until, else none",
 			Usage: "give up with status 1 after this long without progress; 0 means never"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; with --exec, how many commands run at a time; also the member's weight"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
@@ -49,7 +51,7 @@ func Command() *cli.Command {
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: " + strings.Join(strategy.Names(), ", ") + "; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
-		&cli.StringSliceFlag{Name: "output", Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset"},
+		&cli.StringSliceFlag{Name: "output", Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset, and s@MS and e@MS for --since and --until"},
 		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 		settings.MemberHTTPFlag(),
 		&cli.StringSliceFlag{Name: "set", Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
@@ -84,6 +86,12 @@ func consume(c *cli.Context) error {
 	p, err := newRecordPrinter(c)
 	if err != nil {
 		return err
+	}
+	p.period = place.Period()
+	if p.period.IsOver() { // the logs already have all that is to be printed
+		if err := c.Set("exit-at-end", "true"); err != nil {
+			return err
+		}
 	}
 	topics := slices.Sorted(maps.Keys(cfg.Topics))
 	if c.IsSet("group") && !watchesReading(c) {
@@ -189,7 +197,7 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 	return cfg, nil
 }
 
-// runConsumer prints records until a signal, -c, -e, --timeout or a closed pipe ends it.
+// runConsumer prints records until a signal, -c, -e, --until, --timeout or a closed pipe ends it.
 func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waits.Watch) (err error) {
 	ctx, p.stop = context.WithCancel(ctx)
 	defer p.stop()
@@ -200,8 +208,10 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	if !c.IsSet("group") {
 		// There is no offset to reset, and no group that would miss the records.
 		cfg.Listener.Unreadable = func(bad *consumer.BatchError) {
-			output.Notice(c, "%v; skipping it", bad)
-			skipped.Add(1)
+			if !p.period.EndsBy(bad.Partition, bad.First) {
+				output.Notice(c, "%v; skipping it", bad)
+				skipped.Add(1)
+			}
 			_ = cons.Seek(bad.Partition, bad.Next) // fails only if the partition is no longer read
 		}
 	}
@@ -222,11 +232,12 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	if err != nil {
 		return err
 	}
+	stage := progress.Of(cons)
 	if watchesReading(c) {
-		w.Follow(progress.Of(cons))
-		// Leaving has its own time limits, and must not turn a success into a failure.
-		defer context.AfterFunc(ctx, func() { w.Follow(nil) })()
+		w.Follow(stage)
 	}
+	// Leaving has its own time limits, and must not turn a success into a failure.
+	defer context.AfterFunc(ctx, func() { w.Follow(nil) })()
 	stopServing, err := settings.ServeMember(c, cfg.Logger, cons, cfg.Metrics)
 	if err != nil {
 		return err
@@ -237,14 +248,22 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	var incomplete error
 	var ends []consumer.Position
 	watchers.Go(func() { onClosedPipe(ctx, p.out, p.stop) })
-	if c.Bool("exit-at-end") {
+	if c.Bool("exit-at-end") || p.period.HasEnd() {
 		watchers.Go(func() {
 			defer p.stop()
+			if !c.Bool("exit-at-end") {
+				if !p.period.AwaitEnd(ctx) {
+					return
+				}
+				w.Follow(stage)
+				defer w.Follow(nil)
+			}
 			if err := cons.WaitEnd(ctx); !errors.Is(err, context.Canceled) {
 				incomplete = err
 			}
 			if ctx.Err() == nil && cfg.Isolation != consumer.ReadUncommitted {
 				ends, _ = cons.Positions()
+				ends = slices.DeleteFunc(ends, func(at consumer.Position) bool { return p.period.EndsBy(at.Partition, at.End) })
 			}
 			if topics := *progress.Missing.Load(); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
 				incomplete = reading.ErrNoTopics(topics...)

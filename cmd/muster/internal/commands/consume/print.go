@@ -26,6 +26,7 @@ const maxKeptLine = 4 << 20
 type recordPrinter struct {
 	out    io.Writer
 	format records.Format
+	period *reading.Period    // nil prints all records
 	stop   context.CancelFunc // makes the consumer leave
 
 	reading.Output
@@ -45,7 +46,7 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 			return nil, cmdline.WrongUse("--max-messages %d: want at least 1", p.left)
 		}
 	}
-	switch form, _ := reading.SplitOutput(c); {
+	switch form := reading.OutputFormat(c); {
 	case form == reading.OutputText:
 		if p.format, err = records.ParseFormat(c.String("format")); err != nil {
 			return nil, cmdline.WrongUse("--format: %w", err)
@@ -65,7 +66,13 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 
 // newPrintingConsumer returns a consumer that writes to stdout, and the function that runs it until ctx ends.
 func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
-	cons, err := consumer.New(cfg, p.print)
+	var cons *consumer.Consumer
+	cons, err := consumer.New(cfg, func(ctx context.Context, r *consumer.Record) error {
+		if !p.period.Admits(cons, r) {
+			return nil
+		}
+		return p.print(ctx, r)
+	})
 	return cons, func() error {
 		err := cons.Run(ctx)
 		if c.IsSet("group") && !cfg.ManualCommit {

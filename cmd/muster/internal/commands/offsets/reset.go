@@ -317,12 +317,10 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 			r.Aim = transfer.ToOffset(n)
 		}
 	case "to-time":
-		at, how, err := cmdline.ParseTime(value, time.Now())
+		at, err := output.ReadTime(c, "--to-time", value, time.Now())
 		if err != nil {
-			return cmdline.WrongUse("--to-time: %w", err)
+			return err
 		}
-		at = at.UTC().Truncate(time.Millisecond)
-		output.Notice(c, "--to-time %s is %s (%s)", value, at.Format(time.RFC3339Nano), how)
 		r.Aim, r.Time = transfer.ToTime, &at
 	case "from-file":
 		lines, err := readFile(c, value, r.Group)
