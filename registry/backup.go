@@ -172,16 +172,49 @@ type backup struct {
 	values map[string][]byte
 }
 
-// maxBackupLine exceeds the encoded size of the largest key and value that etcd accepts.
-const maxBackupLine = 16 << 20
+const (
+	// maxBackupLine exceeds the encoded size of the largest key and value that etcd accepts.
+	maxBackupLine = 16 << 20
+	// maxBackup is twice the quota that etcd advises as its largest.
+	maxBackup = 16 << 30
+	// maxBackupMargin bounds the header, and the empty lines after the trailer.
+	maxBackupMargin = 1 << 20
+)
 
-func readBackup(r io.Reader) (*backup, error) {
+// readBackup verifies the whole file before it keeps a key, so that a damaged one costs little memory.
+func readBackup(r io.Reader) (b *backup, err error) {
+	pass := func(keep bool) func(io.Reader) error {
+		return func(r io.Reader) (err error) {
+			b, err = scanBackupFile(r, keep)
+			return err
+		}
+	}
+	switch err := textfile.ReadTwice(r, maxBackup, pass(false), pass(true)); {
+	case err == nil || errors.Is(err, ErrBackup):
+		return b, err
+	case errors.Is(err, textfile.ErrTooLarge):
+		return nil, fmt.Errorf("%w: it is larger than %d GiB", ErrBackup, maxBackup>>30)
+	case errors.Is(err, context.Canceled):
+		return nil, fmt.Errorf("read backup: %w", err)
+	default:
+		return nil, fmt.Errorf("%w: %w", ErrBackup, err)
+	}
+}
+
+// scanBackupFile reads a backup. Without keep, it returns no key.
+func scanBackupFile(r io.Reader, keep bool) (*backup, error) {
 	fail := func(format string, args ...any) (*backup, error) {
 		return nil, fmt.Errorf("%w: "+format, append([]any{ErrBackup}, args...)...)
 	}
 	lines := bufio.NewScanner(textfile.NewReader(r))
-	lines.Buffer(nil, maxBackupLine)
+	lines.Buffer(make([]byte, 64<<10), maxBackupLine)
 	b := &backup{values: map[string][]byte{}}
+	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		if b.Version == 0 && len(data) > maxBackupMargin {
+			return 0, nil, errors.New("it is not a backup header")
+		}
+		return bufio.ScanLines(data, atEOF)
+	})
 	hash := sha256.New()
 	if !lines.Scan() {
 		if err := lines.Err(); err != nil {
@@ -195,8 +228,10 @@ func readBackup(r io.Reader) (*backup, error) {
 	if b.Version > backupVersion {
 		return fail("it has version %d and this program knows up to %d: use a newer one", b.Version, backupVersion)
 	}
+	previous := ""
 	for n := 1; ; n++ {
-		fmt.Fprintf(hash, "%s\n", lines.Bytes())
+		hash.Write(lines.Bytes())
+		hash.Write([]byte{'\n'})
 		if !lines.Scan() {
 			if err := lines.Err(); err != nil {
 				return fail("line %d: %w", n+1, err)
@@ -210,10 +245,11 @@ func readBackup(r io.Reader) (*backup, error) {
 		if err != nil {
 			return fail("line %d: %w", n+1, err)
 		}
-		if _, twice := b.values[key]; twice {
-			return fail("line %d: key %q is there twice", n+1, key)
+		if _, twice := b.values[key]; twice || key == previous {
+			return fail("line %d: key %.200q is there twice", n+1, key)
 		}
-		if !isClusterKey(key) { // older versions back it up, and it may have been replaced since
+		previous = key
+		if keep && !isClusterKey(key) { // older versions back it up, and it may have been replaced since
 			b.keys, b.values[key] = append(b.keys, key), value
 		}
 	}
@@ -225,10 +261,14 @@ func readBackup(r io.Reader) (*backup, error) {
 	case end.Hash != b.hash:
 		return fail("it was changed: its hash is %s, not %s", b.hash, end.Hash)
 	}
-	for lines.Scan() {
-		if len(bytes.TrimSpace(lines.Bytes())) > 0 {
+	for margin := 0; lines.Scan(); {
+		margin += len(lines.Bytes()) + 1
+		if len(bytes.TrimSpace(lines.Bytes())) > 0 || margin > maxBackupMargin {
 			return fail("there is data after its last line")
 		}
+	}
+	if err := lines.Err(); err != nil {
+		return fail("after its last line: %w", err)
 	}
 	return b, nil
 }
@@ -253,7 +293,7 @@ func parseLine(data []byte) (key string, value []byte, err error) {
 		value = []byte(l.Value)
 	}
 	if !strings.HasPrefix(key, "/") {
-		return "", nil, fmt.Errorf("key %q does not begin with a slash", key)
+		return "", nil, fmt.Errorf("key %.200q does not begin with a slash", key)
 	}
 	return key, value, nil
 }

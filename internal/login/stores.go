@@ -10,8 +10,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -88,18 +86,7 @@ func (s store) read(withKeys bool) (c content, err error) {
 	return c, nil
 }
 
-func readBinary(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxStoreBytes+1))
-	if len(data) > maxStoreBytes {
-		return nil, fmt.Errorf("%s is larger than %d bytes", name, maxStoreBytes)
-	}
-	return data, err
-}
+func readBinary(name string) ([]byte, error) { return textfile.ReadBinary(name, maxStoreBytes) }
 
 func (s store) wrongPassword() error {
 	if s.password.value == "" {

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -69,65 +70,175 @@ type jsonEntry struct {
 	MetadataBytes []byte   `json:"metadata_base64"`
 }
 
-// jsonReport is what a Comparison and a Lag have in common.
+// jsonReport is what a Comparison and a Lag have in common, without their rows.
 type jsonReport struct {
-	Group      string `json:"group"`
-	GroupBytes []byte `json:"group_base64"`
-	TopicError string `json:"topic_error"`
-	InRegistry any    `json:"in_registry"` // tells it from other reports on partitions
-	Partitions []struct {
-		jsonEntry
-		InRegistry *numeral `json:"in_registry"`
-		InTopic    *numeral `json:"in_topic"`
-	} `json:"partitions"`
+	Group      string     `json:"group"`
+	GroupBytes []byte     `json:"group_base64"`
+	TopicError string     `json:"topic_error"`
+	InRegistry any        `json:"in_registry"` // tells it from other reports on partitions
+	Partitions []struct{} `json:"partitions"`
 }
 
-func (p *parser) readJSON(text string) error {
-	if !utf8.ValidString(text) { // the decoder would change the names
-		return errors.New("it is not valid UTF-8; save it as UTF-8")
-	}
-	var report jsonReport
-	if err := decodeJSON(text, &report, false); err != nil {
+// jsonRow is a row of a jsonReport.
+type jsonRow struct {
+	jsonEntry
+	InRegistry *numeral `json:"in_registry"`
+	InTopic    *numeral `json:"in_topic"`
+}
+
+// jsonDocument is a Document without its entries.
+type jsonDocument struct {
+	Version    numeral    `json:"version"`
+	Incomplete bool       `json:"incomplete"`
+	Offsets    []struct{} `json:"offsets"`
+}
+
+// jsonFile is a file that is being read. Its fields may come in any order, so it is read both as a document
+// and as a report, and only its end tells which it is.
+type jsonFile struct {
+	in                   *jsonReader
+	document             jsonDocument
+	report               jsonReport
+	entries, rows        parser
+	noDocument, noReport error // the first reason why the file is no document, and why it is no report
+}
+
+// errGaveUp ends the reading of a list whose parser has the problems.
+var errGaveUp = errors.New("too many problems")
+
+func (p *parser) readJSON(in *jsonReader) error {
+	f := &jsonFile{in: in, entries: *p, rows: *p}
+	switch err := f.read(); {
+	case errors.Is(err, errGaveUp) && f.rows.bad.count() > 0:
+		*p = f.rows
+		return nil
+	case errors.Is(err, errGaveUp):
+		*p = f.entries
+		return f.noDocument
+	case err != nil:
 		return err
+	case f.noReport != nil:
+		return f.noReport
+	case f.report.Partitions != nil && f.report.InRegistry != nil:
+		if f.report.TopicError != "" {
+			return fmt.Errorf(`%w; delete the field "topic_error" to use the rest`, errPartial)
+		}
+		*p = f.rows
+		p.report = &f.report
+		return nil
+	case f.noDocument != nil:
+		return f.noDocument
 	}
-	if report.Partitions != nil && report.InRegistry != nil {
-		return p.addReport(report)
-	}
-	var doc struct {
-		Version    numeral     `json:"version"`
-		Incomplete bool        `json:"incomplete"`
-		Offsets    []jsonEntry `json:"offsets"`
-	}
-	if err := decodeJSON(text, &doc, true); err != nil {
-		return err
-	}
-	if version, err := wholeNumber("version", string(doc.Version), 32); err != nil || version != documentVersion {
+	if version, err := wholeNumber("version", string(f.document.Version), 32); err != nil || version != documentVersion {
 		return cmp.Or(err, fmt.Errorf("version %d, want %d", version, documentVersion))
 	}
-	if doc.Incomplete {
+	if f.document.Incomplete {
 		return fmt.Errorf(`%w; delete the field "incomplete" to use the rest`, errPartial)
 	}
-	for i, e := range doc.Offsets {
-		p.addEntry(i, e)
+	*p = f.entries
+	return nil
+}
+
+func (f *jsonFile) read() error {
+	if _, err := f.in.token(); err != nil { // the opening brace
+		return err
+	}
+	for n := 0; f.in.More(); n++ {
+		name, err := f.in.token()
+		if err != nil {
+			return err
+		}
+		if n == maxMembers || f.in.InputOffset()-max(f.entries.patience.foundAt, f.rows.patience.foundAt) > maxFiller {
+			return cmp.Or(f.noDocument, errors.New("it has too many fields"))
+		}
+		if err := f.readMember(fmt.Sprint(name)); err != nil {
+			return err
+		}
+	}
+	if _, err := f.in.token(); err != nil {
+		return err
+	}
+	if _, err := f.in.Token(); errors.Is(err, textfile.ErrEncoding) {
+		return err
+	} else if !errors.Is(err, io.EOF) {
+		return errors.New("something follows the document")
 	}
 	return nil
 }
 
-func (p *parser) addReport(report jsonReport) error {
-	if report.TopicError != "" {
-		return fmt.Errorf(`%w; delete the field "topic_error" to use the rest`, errPartial)
+func (f *jsonFile) readMember(name string) (err error) {
+	var value []byte
+	switch {
+	case strings.EqualFold(name, "offsets"):
+		value, err = f.readList(name, &f.entries, f.addEntry)
+	case strings.EqualFold(name, "partitions"):
+		value, err = f.readList(name, &f.rows, f.addRow)
+	default:
+		value, err = f.in.value()
 	}
-	for i, row := range report.Partitions {
-		e := row.jsonEntry
+	if err != nil {
+		return err
+	}
+	key, _ := json.Marshal(name) // a string always has an encoding
+	member := fmt.Appendf(nil, "{%s:%s}", key, value)
+	f.noReport = cmp.Or(f.noReport, f.in.decode(member, "", &f.report, false))
+	f.noDocument = cmp.Or(f.noDocument, f.in.decode(member, "", &f.document, true))
+	return nil
+}
+
+// readList passes the elements of a list to add, and returns the list without them. It returns the
+// value of a field that is no list.
+func (f *jsonFile) readList(name string, p *parser, add func(index int, raw []byte) error) ([]byte, error) {
+	switch token, err := f.in.token(); {
+	case err != nil:
+		return nil, err
+	case token == json.Delim('{'):
+		return nil, f.in.decode([]byte("{}"), name, new([]struct{}), false)
+	case token != json.Delim('['):
+		return json.Marshal(token)
+	}
+	for i := 0; f.in.More(); i++ {
+		raw, err := f.in.value()
+		if err == nil {
+			err = add(i, raw)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if p.givesUp(f.in.InputOffset(), 0, func() string { return fmt.Sprintf("entry %d", i+1) }) {
+			return nil, errGaveUp
+		}
+	}
+	_, err := f.in.token()
+	return []byte("[]"), err
+}
+
+func (f *jsonFile) addEntry(index int, raw []byte) error {
+	var e jsonEntry
+	if err := f.in.decode(raw, "offsets", &e, true); err != nil {
+		return cmp.Or(f.noDocument, err)
+	}
+	f.entries.addEntry(index, e)
+	return nil
+}
+
+func (f *jsonFile) addRow(index int, raw []byte) error {
+	var row jsonRow
+	if err := f.in.decode(raw, "partitions", &row, false); err != nil {
+		return err
+	}
+	e := row.jsonEntry
+	e.Group, e.GroupBytes = "unknown", nil // the name may follow the rows, so only the second reading checks it
+	if report := f.rows.report; report != nil {
 		e.Group, e.GroupBytes = report.Group, report.GroupBytes
-		if row.InTopic != nil {
-			e.Store, e.Offset = registry.StorageTopic, *row.InTopic
-			p.addEntry(i, e)
-		}
-		if row.InRegistry != nil {
-			e.Store, e.Offset, e.Metadata, e.MetadataBytes = registry.StorageRegistry, *row.InRegistry, "", nil
-			p.addEntry(i, e)
-		}
+	}
+	if row.InTopic != nil {
+		e.Store, e.Offset = registry.StorageTopic, *row.InTopic
+		f.rows.addEntry(index, e)
+	}
+	if row.InRegistry != nil {
+		e.Store, e.Offset, e.Metadata, e.MetadataBytes = registry.StorageRegistry, *row.InRegistry, "", nil
+		f.rows.addEntry(index, e)
 	}
 	return nil
 }
@@ -144,30 +255,4 @@ func (p *parser) addEntry(index int, e jsonEntry) {
 		p.notef("%s: a missing partition or offset counts as 0", l.Source)
 	}
 	p.bad.add(l.Source, p.add(l, string(cmp.Or(e.Partition, "0")), string(cmp.Or(e.Offset, "0"))))
-}
-
-// decodeJSON reports errors in terms of the file instead of Go's types.
-func decodeJSON(text string, into any, strict bool) error {
-	dec := json.NewDecoder(strings.NewReader(text))
-	if strict {
-		dec.DisallowUnknownFields()
-	}
-	err := dec.Decode(into)
-	lineAt := func(offset int64) int { return 1 + strings.Count(text[:min(int(offset), len(text))], "\n") }
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("line %d: %q cannot be of type %s", lineAt(e.Offset), e.Field, e.Value)
-	}
-	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("line %d: %w", lineAt(e.Offset), err)
-	}
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("it is cut off")
-	}
-	if err != nil {
-		return fmt.Errorf("want the output of offsets export, show or lag: %s", strings.TrimPrefix(err.Error(), "json: "))
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("something follows the document")
-	}
-	return nil
 }

@@ -197,7 +197,11 @@ func (l Line) String() string {
 type problems struct {
 	named []error
 	more  int
+	// cutShort is set if the source was not read to its end.
+	cutShort bool
 }
+
+func (p *problems) count() int { return len(p.named) + p.more }
 
 func (p *problems) add(source string, err error) {
 	switch {
@@ -221,6 +225,9 @@ func (p *problems) err(kind error) error {
 	}
 	if p.more > 0 {
 		err = fmt.Errorf("%w; and %d more", err, p.more)
+	}
+	if p.cutShort {
+		err = fmt.Errorf("%w; the rest was not read", err)
 	}
 	return err
 }

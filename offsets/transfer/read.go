@@ -1,6 +1,8 @@
 package transfer
 
 import (
+	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +19,7 @@ var (
 	errEmpty        = fmt.Errorf("%w: it has no offsets", ErrFormat)
 	errNoGroup      = errors.New("it names no group; give one with --group")
 	errUnrecognized = errors.New("not an offset")
+	errLongRow      = fmt.Errorf("it is longer than %d MiB", maxPiece>>20)
 	errPartial      = errors.New("the file is incomplete, because a broker did not answer when it was written")
 )
 
@@ -34,44 +37,85 @@ func Read(r io.Reader) ([]Line, error) {
 // the given one. The notes are for the user.
 //
 // Parse never returns a part of a file. It fails with ErrFormat if any line is invalid, or
-// if a file other than JSON has no offsets.
+// if a file other than JSON has no offsets. It checks the file before it keeps any offset, so it
+// reads r twice if r can seek, and otherwise copies large input to a temporary file.
 func Parse(r io.Reader, group string) (lines []Line, notes []string, err error) {
-	var b strings.Builder
-	if _, err := io.Copy(&b, io.LimitReader(textfile.NewReader(r), maxFile+1)); errors.Is(err, textfile.ErrEncoding) {
-		return nil, nil, fmt.Errorf("%w: %w", ErrFormat, err)
-	} else if err != nil {
-		return nil, nil, fmt.Errorf("read offsets: %w", err)
-	}
-	p, text := &parser{group: group}, b.String()
-	first := firstContent.FindString(text)
-	isJSON := strings.HasPrefix(strings.TrimSpace(text), "{")
+	var checked, p *parser
+	err = textfile.ReadTwice(r, maxFile, func(r io.Reader) error {
+		checked = &parser{group: group}
+		return checked.read(r)
+	}, func(r io.Reader) error {
+		p = &parser{group: group, keep: true, report: checked.report, lines: slices.Grow([]Line(nil), checked.count)}
+		return p.read(r)
+	})
 	switch {
-	case len(text) > maxFile:
-		return nil, nil, fmt.Errorf("%w: it is larger than 1 GiB", ErrFormat)
-	case strings.Contains(first, "\x00"):
-		return nil, nil, fmt.Errorf("%w: it is binary, or UTF-16 without a byte-order mark; save it as UTF-8 text", ErrFormat)
-	case isJSON:
-		p.bad.add("JSON", p.readJSON(text))
-	case first == "" || strings.Contains(first, "/consumers/"):
-		p.readLines(text)
-	default:
-		p.readTable(text)
-	}
-	switch err := p.bad.err(ErrFormat); {
-	case errors.Is(err, errNoGroup) && len(p.lines) == 0:
-		return nil, nil, fmt.Errorf("%w: %w", ErrFormat, errNoGroup)
-	case errors.Is(err, errUnrecognized):
-		return nil, nil, fmt.Errorf("%w (want /consumers/GROUP/offsets/TOPIC/PARTITION:OFFSET, CSV with [GROUP,]TOPIC,PARTITION,OFFSET, or a JSON export)", err)
-	case err != nil:
+	case errors.Is(err, ErrFormat):
 		return nil, nil, err
-	case len(p.lines) == 0 && !isJSON:
-		return nil, nil, errEmpty
+	case errors.Is(err, textfile.ErrTooLarge):
+		return nil, nil, fmt.Errorf("%w: it is larger than 1 GiB", ErrFormat)
+	case err != nil:
+		return nil, nil, fmt.Errorf("read offsets: %w", err)
 	}
 	if p.without > 0 {
 		p.notes = append(p.notes, fmt.Sprintf("left out %s without an offset", safetext.Count(p.without, "partition")))
 	}
 	p.noteSimilarGroups()
 	return p.lines, p.notes, nil
+}
+
+// read reads the whole file once.
+func (p *parser) read(r io.Reader) error {
+	in := bufio.NewReaderSize(textfile.NewReader(r), maxLine)
+	head, err := in.Peek(maxLine)
+	isJSON := bytes.HasPrefix(bytes.TrimSpace(head), []byte("{"))
+	switch {
+	case err != nil && err != io.EOF:
+		return fmt.Errorf("%w: %w", ErrFormat, err)
+	case bytes.Contains(firstContent.Find(head), []byte{0}):
+		return fmt.Errorf("%w: it is binary, or UTF-16 without a byte-order mark; save it as UTF-8 text", ErrFormat)
+	case isJSON:
+		if err := p.readJSON(newJSONReader(in)); err != nil {
+			p.bad = problems{}
+			p.bad.add("JSON", err)
+		}
+	default:
+		lines := newLineReader(in)
+		p.readLines(lines)
+		err := lines.scanner.Err()
+		if errors.Is(err, bufio.ErrTooLong) {
+			err = errLongRow
+		}
+		p.bad.add(fmt.Sprintf("line %d", lines.number+1), err)
+	}
+	switch err := p.bad.err(ErrFormat); {
+	case errors.Is(err, errNoGroup) && p.count == 0:
+		return fmt.Errorf("%w: %w", ErrFormat, errNoGroup)
+	case errors.Is(err, errUnrecognized):
+		return fmt.Errorf("%w (want /consumers/GROUP/offsets/TOPIC/PARTITION:OFFSET, CSV with [GROUP,]TOPIC,PARTITION,OFFSET, or a JSON export)", err)
+	case err != nil:
+		return err
+	case p.count == 0 && !isJSON:
+		return errEmpty
+	}
+	return nil
+}
+
+// givesUp reports whether the file is refused without reading beyond an offset in it. titles are the lines
+// that are problems unless a header follows.
+func (p *parser) givesUp(offset int64, titles int, source func() string) bool {
+	ends, err := p.patience.ends(offset, p.count+p.without, p.bad.count()+titles)
+	if err != nil {
+		p.bad.add(source(), err)
+	}
+	p.bad.cutShort = ends && err == nil
+	return ends
+}
+
+func (p *parser) addLine(l Line) {
+	p.count++
+	if p.keep {
+		p.lines = append(p.lines, l)
+	}
 }
 
 // noteSimilarGroups points out names that differ only in case, as after a spreadsheet has
@@ -94,15 +138,23 @@ var firstContent = regexp.MustCompile(`(?:^|[\r\n])[ \t]*[^#\s][^\r\n]*`)
 // parser collects what a file holds.
 type parser struct {
 	group string // of offsets that name none
+	keep  bool   // false only checks the file
 	lines []Line
+	count int // of the lines, whether they are kept or not
 	notes []string
 	bad   problems
+	// report is what surrounds the rows of a Comparison or Lag. It is nil until the file has been read once.
+	report   *jsonReport
+	patience patience
 
 	without int // partitions that the file lists without an offset
 }
 
 func (p *parser) notef(format string, args ...any) {
-	if note := fmt.Sprintf(format, args...); len(p.notes) < maxProblems && !slices.Contains(p.notes, note) {
+	if len(p.notes) == maxProblems {
+		return
+	}
+	if note := fmt.Sprintf(format, args...); !slices.Contains(p.notes, note) {
 		p.notes = append(p.notes, note)
 	}
 }
@@ -123,7 +175,7 @@ func (p *parser) add(l Line, partition, offset string) error {
 	if l.Group != safetext.Name(l.Group) || l.Group[0] == '#' { // valid, but often an accident of editing
 		p.notef("the name of group %q is taken exactly as it is written", l.Group)
 	}
-	p.lines = append(p.lines, l)
+	p.addLine(l)
 	return l.check()
 }
 
@@ -142,33 +194,31 @@ func wholeNumber(what, text string, bits int) (int64, error) {
 	return n, nil
 }
 
-// cutLine splits text at the first LF, CRLF or CR.
-func cutLine(text string) (line, rest string) {
-	i := strings.IndexAny(text, "\r\n")
-	if i < 0 {
-		return text, ""
-	}
-	return text[:i], strings.TrimPrefix(strings.TrimPrefix(text[i:], "\r"), "\n")
-}
-
 // trailingComment matches an offset and the comment after it. A group's name may contain #.
 var trailingComment = regexp.MustCompile(`(/offsets/[^:]*:\s*\d+)\s+#.*`)
 
-func (p *parser) readLines(text string) {
+// readLines reads paths with offsets. If the first line that is no comment has no path, it reads a table.
+func (p *parser) readLines(in *lineReader) {
 	empty := 0 // the first empty line, until an offset follows it
-	for n := 1; text != ""; n++ {
-		var line string
-		line, text = cutLine(text)
-		source := fmt.Sprintf("line %d", n)
-		line = strings.TrimSpace(line)
+	begun := false
+	for !p.givesUp(in.offset, 0, in.source) && in.next() {
+		line := strings.TrimSpace(in.text)
+		isContent := line != "" && line[0] != '#'
+		if isContent && !begun && !strings.Contains(line, "/consumers/") {
+			p.bad = problems{} // a table has other rules for comments
+			p.readTable(in)
+			return
+		}
+		begun = begun || isContent
 		switch {
 		case len(line) > maxLine:
-			p.bad.add(source, errors.New("it is longer than 64 KiB"))
+			p.bad.add(in.source(), errors.New("it is longer than 64 KiB"))
 		case line == partialMark:
-			p.bad.add(source, fmt.Errorf("%w; delete this line to use the rest", errPartial))
+			p.bad.add(in.source(), fmt.Errorf("%w; delete this line to use the rest", errPartial))
 		case line == "" && empty == 0:
-			empty = n
-		case line != "" && line[0] != '#':
+			empty = in.number
+		case isContent:
+			source := in.source()
 			if empty > 0 {
 				p.notef("line %d is empty: the tool of Kafka 0.8.2 would have stopped there, but the lines after it are read too", empty)
 				empty = -1
@@ -185,7 +235,7 @@ func (p *parser) readLines(text string) {
 			l, err := ParseLine(line)
 			l.Source = source
 			p.bad.add(source, err)
-			p.lines = append(p.lines, l)
+			p.addLine(l)
 		}
 	}
 }

@@ -38,27 +38,25 @@ var notTitle = regexp.MustCompile(`^Error|/consumers/|[,;|\t]\s*"?\d+"?\s*[,;|\t
 
 // readTable reads CSV and the aligned tables of kafka-consumer-groups and
 // ConsumerOffsetChecker, which repeat their header for each group.
-func (p *parser) readTable(text string) {
+// It begins at the current line of in.
+func (p *parser) readTable(in *lineReader) {
 	var table *layout
 	var titles problems // lines before the table; they are errors unless a header follows
-	for n := 1; text != ""; n++ {
-		line, rest := cutLine(text)
-		source := fmt.Sprintf("line %d", n)
-		trimmed := strings.TrimSpace(line)
-		if remark.MatchString(trimmed) && !table.startsWithGroup(trimmed) {
-			text = rest
+	for more := true; more; more = !p.givesUp(in.offset, titles.count(), in.source) && in.next() {
+		line, trimmed := in.text, strings.TrimSpace(in.text)
+		if trimmed == "" || remark.MatchString(trimmed) && !table.startsWithGroup(trimmed) {
 			continue
 		}
+		source := in.source()
 		if failure.MatchString(trimmed) {
 			p.bad.add(source, fmt.Errorf("%.200q: offsets may be missing; delete this line to use the rest", trimmed))
-			text = rest
 			continue
 		}
 		if header := layoutOfHeader(line); header != nil {
 			if len(titles.named) > 0 {
 				p.notef("the text above the header in %s is ignored", source)
 			}
-			table, titles, text = header, problems{}, rest
+			table, titles = header, problems{}
 			continue
 		}
 		if table == nil {
@@ -70,20 +68,34 @@ func (p *parser) readTable(text string) {
 				list = &p.bad
 			}
 			list.add(source, fmt.Errorf("%.60q is %w", line, errUnrecognized))
-			text = rest
 			continue
 		}
-		// A quoted cell may span lines.
-		for quotes := strings.Count(line, `"`); table.separator != ' ' && quotes%2 == 1 && rest != ""; n++ {
-			more, after := cutLine(rest)
-			line, rest, quotes = text[:len(text)-len(rest)+len(more)], after, quotes+strings.Count(more, `"`)
+		row, err := table.wholeRow(in)
+		if err == nil {
+			err = p.addRow(table, row, source)
 		}
-		p.bad.add(source, p.addRow(table, line, source))
-		text = rest
+		p.bad.add(source, err)
 	}
 	if len(p.bad.named) == 0 {
-		p.bad = titles
+		p.bad.named, p.bad.more = titles.named, titles.more
 	}
+}
+
+// wholeRow returns the current line, with those that a quoted cell spans.
+func (t *layout) wholeRow(in *lineReader) (string, error) {
+	quotes := strings.Count(in.text, `"`)
+	if t.separator == ' ' || quotes%2 == 0 {
+		return in.text, nil
+	}
+	row := []byte(in.text)
+	for ending := in.ending; quotes%2 == 1 && in.next(); ending = in.ending {
+		row = append(append(row, ending...), in.text...)
+		quotes += strings.Count(in.text, `"`)
+		if len(row) > maxPiece {
+			return "", fmt.Errorf("its quote is not closed within %d MiB", maxPiece>>20)
+		}
+	}
+	return string(row), nil
 }
 
 // startsWithGroup reports whether a line that looks like a comment is the row of a group
@@ -99,6 +111,9 @@ const separators = ",;\t|"
 
 // layoutOfHeader returns nil if line is not a header.
 func layoutOfHeader(line string) *layout {
+	if len(line) > maxLine {
+		return nil
+	}
 	line = strings.ToUpper(line)
 	if !strings.Contains(line, "PARTITION") && !strings.Contains(line, "PID") {
 		return nil
@@ -144,6 +159,9 @@ func layoutOfRow(line string) *layout {
 
 // split returns the cells of a row, without empty ones after the last column.
 func (t *layout) split(row string) ([]string, error) {
+	if t.separator != ' ' && strings.Count(row, string(t.separator)) > maxLine { // each cell costs memory
+		return nil, fmt.Errorf("it has more than %d columns", maxLine)
+	}
 	if t.separator == ' ' {
 		cells, runes := strings.Fields(row), []rune(row)
 		if at := t.topicAt; len(cells) > len(t.columns) && at > 0 && at < len(runes) && runes[at-1] == ' ' && t.columns[0] == "GROUP" {

@@ -2,6 +2,8 @@
 package settingsfile
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -69,10 +71,39 @@ func Place(value, file string) string {
 // MaxBytes bounds a file.
 const MaxBytes = 16 << 20
 
+// Each line costs memory and time of its own, so a wrong file within MaxBytes is refused by these limits.
+const maxLines, maxLineBytes = 100_000, 1 << 20
+
+// ReadText returns the text of a file, with LF at the ends of its lines.
+func ReadText(file string) (string, error) {
+	data, err := textfile.Read(file, MaxBytes)
+	if errors.Is(err, textfile.ErrEncoding) {
+		err = fmt.Errorf("%s: %w", file, err)
+	}
+	if err != nil {
+		return "", err
+	}
+	data = textfile.WithLF(data)
+	number := 0
+	for line := range bytes.Lines(data) {
+		number++
+		if len(line) > maxLineBytes {
+			return "", fmt.Errorf("%s line %d is longer than %d MiB, so this is no file of settings", file, number, maxLineBytes>>20)
+		}
+		if number > maxLines {
+			return "", fmt.Errorf("%s has more than %d lines, so it is no file of settings", file, maxLines)
+		}
+	}
+	return string(data), nil
+}
+
 var pemBlock = regexp.MustCompile(`(?sm)^[ \t]*-----BEGIN .*?(-----END [A-Z ]*-----|\z)`)
 
 // WithoutLogin returns the text of a file with empty lines in place of certificates and keys.
 func WithoutLogin(text string) (settings string, hasLogin bool) {
+	if !strings.Contains(text, "-----BEGIN ") {
+		return text, false
+	}
 	settings = pemBlock.ReplaceAllStringFunc(text, func(block string) string {
 		return strings.Repeat("\n", strings.Count(block, "\n"))
 	})
@@ -81,11 +112,11 @@ func WithoutLogin(text string) (settings string, hasLogin bool) {
 
 // Read returns the last value of each name in a file.
 func Read(file string) (values map[string]string, hasLogin bool, _ error) {
-	data, err := textfile.Read(file, MaxBytes)
+	text, err := ReadText(file)
 	if err != nil {
 		return nil, false, err
 	}
-	text, hasLogin := WithoutLogin(string(textfile.WithLF(data)))
+	text, hasLogin = WithoutLogin(text)
 	values = map[string]string{}
 	for _, p := range textfile.Properties(text, func(_, _ textfile.Property) bool { return false }) {
 		value, err := Value(p.Value, Name(p.Key))

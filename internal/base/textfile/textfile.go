@@ -28,6 +28,9 @@ func Decode(data []byte) ([]byte, error) {
 
 // WithLF returns text with CRLF and CR replaced by LF.
 func WithLF(text []byte) []byte {
+	if !bytes.Contains(text, []byte("\r")) {
+		return text
+	}
 	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
 }

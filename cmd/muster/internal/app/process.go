@@ -16,11 +16,13 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/commands/run"
 	"github.com/muster-io/muster/cmd/muster/internal/process"
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/base/textfile"
 )
 
 // Main runs the command line of this process, and exits.
 func Main() {
 	ctx := catchSignals()
+	textfile.InterruptWith(ctx)
 	stderr := logqueue.New(os.Stderr)
 	// Libraries would otherwise write to stderr by themselves, and wait for it.
 	log.SetOutput(stderr)

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/settingsfile"
 	"github.com/muster-io/muster/internal/pemfile"
 )
 
@@ -210,7 +211,7 @@ func readOrMakeKey(name string) (_ crypto.Signer, keyPEM []byte, _ error) {
 	if !exists(name) {
 		return makeKey()
 	}
-	text, err := readText(name)
+	text, err := settingsfile.ReadText(name)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -3,7 +3,6 @@ package clusterdir
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"regexp"
@@ -115,7 +114,7 @@ var fileBeside = regexp.MustCompile(regexp.QuoteMeta(settingsfile.Here) + `/([\w
 
 // copyConfig returns the settings of a node, and the files beside them that all nodes share.
 func (d *Dir) copyConfig(n Node) (config string, files map[string][]byte, err error) {
-	if config, err = readText(d.file(n.Host, Config)); err != nil {
+	if config, err = settingsfile.ReadText(d.file(n.Host, Config)); err != nil {
 		return "", nil, err
 	}
 	files = map[string][]byte{}
@@ -178,7 +177,7 @@ func setLine(text string, s Setting) string {
 }
 
 func editFile(name string, settings ...Setting) error {
-	text, err := readText(name)
+	text, err := settingsfile.ReadText(name)
 	if err != nil {
 		return err
 	}
@@ -196,33 +195,11 @@ func rewrite(name string, data []byte, mode os.FileMode) error {
 	return cmp.Or(atomicfile.WriteFile(name, data, mode), os.Chmod(name, mode))
 }
 
-func readText(name string) (string, error) {
-	data, err := readFile(name)
-	if err != nil {
-		return "", err
-	}
-	if data, err = textfile.Decode(data); err != nil {
-		return "", fmt.Errorf("%s: %w", name, err)
-	}
-	return string(data), nil
-}
-
-func readFile(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	if len(data) > maxFileBytes {
-		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxFileBytes>>20)
-	}
-	return data, err
-}
+func readFile(name string) ([]byte, error) { return textfile.ReadBinary(name, maxFileBytes) }
 
 // ReadSettings returns the text of a profile or configuration file, with empty lines in place of certificates and keys.
 func ReadSettings(name string) (settings string, hasLogin bool, err error) {
-	text, err := readText(name)
+	text, err := settingsfile.ReadText(name)
 	settings, hasLogin = settingsfile.WithoutLogin(text)
 	return settings, hasLogin, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/registry"
 )
@@ -151,12 +152,12 @@ func Required(c *cli.Context, flags ...string) error {
 	return nil
 }
 
-// OpenBackup opens a file, or stdin for "-".
-func OpenBackup(c *cli.Context, name string) (io.ReadCloser, error) {
+// OpenInput opens a file, or stdin for "-". A signal ends each wait for it.
+func OpenInput(c *cli.Context, name string) (io.ReadCloser, error) {
 	if name == "-" {
-		return io.NopCloser(c.App.Reader), nil
+		return textfile.Borrow(c.Context, c.App.Reader), nil
 	}
-	return os.Open(name)
+	return textfile.Open(c.Context, name)
 }
 
 // StartError keeps the message to one line and the status to 1.

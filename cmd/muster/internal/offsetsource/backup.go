@@ -1,7 +1,6 @@
 package offsetsource
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"fmt"
@@ -27,11 +26,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// IsBackup reports whether r begins like a backup of the registry, in any encoding. It consumes nothing.
-func IsBackup(r *bufio.Reader) bool {
-	head, _ := r.Peek(256) // the reader of the file reports an error
-	text, _ := io.ReadAll(textfile.NewReader(bytes.NewReader(head)))
-	return bytes.HasPrefix(bytes.TrimSpace(text), []byte(`{"muster_backup"`))
+// IsBackup reports whether r begins like a backup of the registry, in any encoding. whole takes the place of r.
+func IsBackup(r io.Reader) (is bool, whole io.Reader, err error) {
+	head, whole, err := textfile.Peek(r, 256)
+	if err != nil {
+		return false, nil, fmt.Errorf("read offsets: %w", err)
+	}
+	text, _ := io.ReadAll(textfile.NewReader(bytes.NewReader(head))) // head may end within a character
+	return bytes.HasPrefix(bytes.TrimSpace(text), []byte(`{"muster_backup"`)), whole, nil
 }
 
 // ReadBackup returns the offsets that groups had in a backup. It refuses those of a topic that has been

@@ -1,14 +1,12 @@
 package offsets
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -69,19 +67,20 @@ func rangeHint(err error) error {
 }
 
 // withFile calls read with the content of a file; - is stdin. It adds the file's name to the error.
-func withFile(c *cli.Context, name string, read func(r *bufio.Reader, name string) error) error {
-	r := c.App.Reader
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return fmt.Errorf("read offsets: %w", err)
-		}
-		defer f.Close()
-		r = f
-	} else {
+func withFile(c *cli.Context, name string, read func(r io.Reader, name string, isBackup bool) error) error {
+	f, err := cmdline.OpenInput(c, name)
+	if err != nil {
+		return fmt.Errorf("read offsets: %w", err)
+	}
+	defer f.Close()
+	if name == "-" {
 		name = "stdin"
 	}
-	if err := read(bufio.NewReader(r), name); err != nil {
+	isBackup, r, err := offsetsource.IsBackup(f)
+	if err == nil {
+		err = read(r, name, isBackup)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil
@@ -89,8 +88,8 @@ func withFile(c *cli.Context, name string, read func(r *bufio.Reader, name strin
 
 // readFile reads a file of offsets; - is stdin. Offsets without a group get the given one.
 func readFile(c *cli.Context, name, group string) (lines []transfer.Line, err error) {
-	err = withFile(c, name, func(r *bufio.Reader, name string) (err error) {
-		if offsetsource.IsBackup(r) {
+	err = withFile(c, name, func(r io.Reader, name string, isBackup bool) (err error) {
+		if isBackup {
 			return errors.New("it is a backup of the registry, which only muster offsets import reads")
 		}
 		lines, err = parseFile(c, r, name, group)
@@ -331,8 +330,8 @@ func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from o
 		only = groups[0]
 	}
 	isBackup := false
-	err = withFile(c, name, func(r *bufio.Reader, name string) (err error) {
-		isBackup = offsetsource.IsBackup(r)
+	err = withFile(c, name, func(r io.Reader, name string, backup bool) (err error) {
+		isBackup = backup
 		switch {
 		case !isBackup:
 			from.Lines, err = parseFile(c, r, name, only)

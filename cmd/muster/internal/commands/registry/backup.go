@@ -133,7 +133,7 @@ func registryRestore(c *cli.Context) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	in, err := cmdline.OpenBackup(c, name)
+	in, err := cmdline.OpenInput(c, name)
 	if err != nil {
 		return err
 	}

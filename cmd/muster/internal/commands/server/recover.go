@@ -41,7 +41,7 @@ func recoverNode(c *cli.Context) error {
 	}
 	var backup io.ReadCloser
 	if c.IsSet("backup") {
-		if backup, err = cmdline.OpenBackup(c, c.String("backup")); err != nil {
+		if backup, err = cmdline.OpenInput(c, c.String("backup")); err != nil {
 			return err
 		}
 		defer backup.Close()

@@ -1,6 +1,7 @@
 package users
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -45,14 +46,14 @@ func readPassword(c *cli.Context) (string, error) {
 		return textfile.ReadPassword(file)
 	}
 	if in, ok := c.App.Reader.(*os.File); ok && terminal.Is(in) {
-		return promptPassword(in, c.App.ErrWriter)
+		return promptPassword(c.Context, in, c.App.ErrWriter)
 	}
-	return textfile.ReadPasswordFrom(c.App.Reader, "stdin")
+	return textfile.ReadPasswordFrom(textfile.Borrow(c.Context, c.App.Reader), "stdin")
 }
 
 // promptPassword reads a line without echo. In raw mode Ctrl-C ends the read instead of the
 // process, so the terminal is restored.
-func promptPassword(in *os.File, out io.Writer) (string, error) {
+func promptPassword(ctx context.Context, in *os.File, out io.Writer) (string, error) {
 	state, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
 		return "", fmt.Errorf("turn off the terminal's echo: %w", err)
@@ -61,7 +62,7 @@ func promptPassword(in *os.File, out io.Writer) (string, error) {
 	password, err := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{in, out}, "").ReadPassword("password: ")
+	}{textfile.Borrow(ctx, in), out}, "").ReadPassword("password: ")
 	if errors.Is(err, io.EOF) {
 		fmt.Fprint(out, "\r\n")
 		return "", errors.New("no password was entered")
