@@ -168,7 +168,8 @@ func (g *groupOffsets) lines(from Which) []Line {
 	for p, pos := range g.registry {
 		wantedCheckpoint := withCheckpoints && g.hasCheckpoints(p.Topic)
 		if from.Registry || wantedCheckpoint {
-			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset})
+			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset,
+				NoLog: g.hasCheckpoints(p.Topic)})
 		}
 	}
 	if from.Topic {

@@ -27,7 +27,7 @@ type Missing int
 const (
 	MissingRefused Missing = iota // nothing is written at all
 	MissingSkipped
-	MissingCreated // the topic is created, with as many partitions as the lines need
+	MissingCreated // the topic is created, with as many partitions as the lines need, and without a log for checkpoints
 )
 
 // Import is what is to be written, and how.
@@ -139,9 +139,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 	}
 	need := in.missing(topics)
 	if in.ToEarliest {
-		in.Lines = wholeTopics(in.Lines, imagined(topics, need))
+		in.Lines = wholeTopics(in.Lines, in.imagined(topics, need))
 	}
-	jobs, err := s.jobs(in, imagined(topics, need), need)
+	jobs, err := s.jobs(in, in.imagined(topics, need), need)
 	if err != nil {
 		return nil, err
 	}
@@ -152,12 +152,7 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		return nil, err
 	}
 	if len(need) > 0 && !in.DryRun {
-		if in.inKafka {
-			topics, err = s.createInKafka(ctx, in, need)
-		} else {
-			topics, err = s.create(ctx, topics, need)
-		}
-		if err != nil {
+		if topics, err = s.createMissing(ctx, in, topics, need); err != nil {
 			return nil, err
 		}
 		if jobs, err = s.jobs(in, topics, need); err != nil {
@@ -228,6 +223,9 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		return nil, fmt.Errorf("import into the topic: %w", ErrNoTopic)
 	}
 	exists := func(l Line) (registry.Partition, string) {
+		if rec, ok := topics[l.Topic]; ok && l.NoLog && !rec.NoLog && !in.ToEarliest {
+			return registry.Partition{}, fmt.Sprintf("topic %s has a log, but the source has checkpoints, which need a topic that was created with --no-log", l.Topic)
+		}
 		if p, ok := homeOf(topics, l.Topic, l.Partition); ok {
 			return p, ""
 		}
@@ -406,6 +404,7 @@ func (j *job) extents(ctx context.Context, lines []Line) extents {
 func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) error {
 	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
 	r := Imported{Line: l, Into: j.target.name(), Action: Written, CreatedPartitions: j.created[l.Topic]}
+	r.NoLog = j.topics[l.Topic].NoLog
 	home, why := j.exists(l)
 	if j.Hidden[l.Topic] && why != "" {
 		if j.Missing != MissingSkipped || r.Into != registry.StorageRegistry || j.ToEarliest {
@@ -492,11 +491,46 @@ func (in Import) missing(topics map[string]registry.TopicRecord) map[string]int3
 	return need
 }
 
+// withoutLog returns the topics that have no log in the source.
+func (in Import) withoutLog() map[string]bool {
+	names := map[string]bool{}
+	for _, l := range in.Lines {
+		if l.NoLog {
+			names[l.Topic] = true
+		}
+	}
+	return names
+}
+
+// createMissing returns topics with those that it has created. A topic without a log is only in the
+// registry, also in front of Kafka.
+func (s Stores) createMissing(ctx context.Context, in Import, topics map[string]registry.TopicRecord, need map[string]int32) (_ map[string]registry.TopicRecord, err error) {
+	topics, logs := maps.Clone(topics), maps.Clone(need)
+	for _, name := range slices.Sorted(maps.Keys(in.withoutLog())) {
+		if need[name] == 0 {
+			continue
+		}
+		delete(logs, name)
+		spec := registry.TopicSpec{Name: name, Partitions: need[name], NoLog: true}
+		if topics[name], err = registry.CreateTopic(ctx, s.Registry, s.Root, spec, nil); err != nil {
+			return nil, fmt.Errorf("create topic %s: %w", name, err)
+		}
+	}
+	switch {
+	case len(logs) == 0:
+		return topics, nil
+	case in.inKafka:
+		return s.createInKafka(ctx, in, logs)
+	}
+	return s.create(ctx, topics, logs)
+}
+
 // imagined is topics with those that are to be created.
-func imagined(topics map[string]registry.TopicRecord, need map[string]int32) map[string]registry.TopicRecord {
+func (in Import) imagined(topics map[string]registry.TopicRecord, need map[string]int32) map[string]registry.TopicRecord {
 	topics = maps.Clone(topics)
+	noLog := in.withoutLog()
 	for name, n := range need {
-		rec := registry.TopicRecord{Partitions: map[int32][]int32{}}
+		rec := registry.TopicRecord{Partitions: map[int32][]int32{}, NoLog: noLog[name]}
 		for i := range min(n, registry.MaxPartitions) {
 			rec.Partitions[i] = nil
 		}

@@ -36,6 +36,9 @@ func writeJSON(w io.Writer, lines []Line, incomplete bool) error {
 		Offsets    []exactLine `json:"offsets"`
 	}{documentVersion, incomplete, make([]exactLine, len(lines))}
 	for i, l := range lines {
+		if l.NoLog && l.Store == registry.StorageRegistry {
+			l.Metadata = noLogMetadata
+		}
 		doc.Offsets[i] = exactLine{l, exactBytes(l.Group), exactBytes(l.Metadata)}
 	}
 	var b strings.Builder
@@ -246,6 +249,9 @@ func (f *jsonFile) addRow(index int, raw []byte) error {
 func (p *parser) addEntry(index int, e jsonEntry) {
 	l := Line{Group: cmp.Or(string(e.GroupBytes), e.Group, p.group), Topic: strings.TrimSpace(e.Topic), Store: strings.TrimSpace(e.Store),
 		Metadata: cmp.Or(string(e.MetadataBytes), e.Metadata), Source: fmt.Sprintf("entry %d", index+1)}
+	if l.Metadata == noLogMetadata && l.Store == registry.StorageRegistry {
+		l.Metadata, l.NoLog = "", true
+	}
 	if e.Broker != nil {
 		n, err := wholeNumber("broker", string(*e.Broker), 32)
 		l.Broker = new(int32(n))

@@ -25,6 +25,8 @@ type Line struct {
 	Store     string `json:"store"`  // registry or topic, where it came from; empty if that is not known
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"`
+	// NoLog is set if the topic is known to have no log, so that Offset is a worker's checkpoint.
+	NoLog bool `json:"-"`
 	// Source says where a problem of the line is to be looked for.
 	Source string `json:"-"`
 }
@@ -66,6 +68,10 @@ func (l Line) home() int32 {
 
 // partialMark is the first line of an incomplete export.
 const partialMark = "# incomplete export"
+
+// noLogMetadata marks a checkpoint in JSON. Release 0.7 refuses a file with a field that it does not know,
+// but ignores the metadata of an offset in the registry. The other formats have no place for the mark.
+const noLogMetadata = "muster:no-log"
 
 // WriteIncomplete is like Write, but marks the file so that Read and Parse refuse it.
 func WriteIncomplete(w io.Writer, f Format, lines []Line) error {

@@ -66,7 +66,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 }
 
 func (g *groupOffsets) route(lines []*Line, inKafka bool) (note string) {
-	lines = slices.DeleteFunc(lines, func(l *Line) bool { return g.hasCheckpoints(l.Topic) })
+	lines = slices.DeleteFunc(lines, func(l *Line) bool {
+		_, exists := g.topics[l.Topic]
+		return g.hasCheckpoints(l.Topic) || l.NoLog && !exists
+	})
 	if len(lines) == 0 {
 		return ""
 	}

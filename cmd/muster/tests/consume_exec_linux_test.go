@@ -254,3 +254,32 @@ func TestPlainPipeWarnsOfCommittedRecordsThatNobodyRead(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandsWarnOfOutputThatNobodyRead(t *testing.T) {
+	g := newExecGroup(t, 1, "abc\n")
+	mustCall(t, 0, "topics create shards --no-log"+g.at)
+	for _, read := range []int{1, 4} {
+		for _, args := range [][]string{
+			append(strings.Fields(fmt.Sprint("consume t --from-beginning -g exec-", read, g.at)), "--exec", "cat"),
+			append(strings.Fields(fmt.Sprint("run -t shards --checkpoints -g run-", read, g.at)), "--", "sh", "-c", "echo 1 >&3; echo abc; exec sleep 600"),
+		} {
+			r, w, err := os.Pipe()
+			if err != nil {
+				t.Fatal(err)
+			}
+			m := (&member{g: g.runGroup}).start(func(cmd *exec.Cmd) { cmd.Stdout = w }, args...)
+			w.Close()
+			if _, err := r.Read(make([]byte, read)); err != nil {
+				t.Fatal(err)
+			}
+			r.Close()
+			if args[0] == "run" { // it outlasts its reader
+				m.signal(syscall.SIGTERM)
+			}
+			m.finish()
+			if warned := m.err.HasLine("warning: the pipe's reader has left 3 bytes"); warned != (read < 4) {
+				t.Errorf("%s, after a read of %d bytes: %s", args[0], read, &m.err)
+			}
+		}
+	}
+}

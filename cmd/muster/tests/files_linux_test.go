@@ -29,7 +29,7 @@ var fileReaders = []string{
 	"topics list --etcd-cert FILE --etcd-key FILE ETCD",
 	"offsets import --kafka KAFKA --kafka-config FILE ETCD",
 	"offsets import --kafka KAFKA --kafka-cacert FILE ETCD",
-	"offsets import --kafka KAFKA --kafka-user u --kafka-password-file FILE ETCD",
+	"offsets import --kafka KAFKA --kafka-sasl plain --kafka-user u --kafka-password-file FILE ETCD",
 	"offsets import --kafka KAFKA --kafka-sasl oauthbearer --kafka-token-file FILE ETCD",
 	"offsets import --zookeeper KAFKA --zookeeper-auth-file FILE ETCD",
 }

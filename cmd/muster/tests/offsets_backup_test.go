@@ -91,6 +91,7 @@ func TestABackupSaysThatOffsetsAreOnDisk(t *testing.T) {
 	c := startTrio(t, func(*broker.Config) {})
 	c.want(0, "offsets reset records --topic orders --to-latest --execute --store topic")
 	c.want(0, "offsets reset both --topic orders --to-latest --execute --store both")
+	c.want(0, "offsets reset keys --topic orders --to-latest --execute --store registry")
 	c.want(0, "topics alter __consumer_offsets --config muster.store=disk")
 	c.until(func() (bool, string) {
 		_, out := c.call("", "topics describe __consumer_offsets")
@@ -100,11 +101,17 @@ func TestABackupSaysThatOffsetsAreOnDisk(t *testing.T) {
 	c.want(0, "registry backup "+file)
 	c.want(1, "offsets import "+file+" --group records", "on the daemons' disks")
 	c.want(0, "offsets import "+file+" --group both", "on the daemons' disks", "3 unchanged")
+	if out := c.want(1, "offsets import "+file+" --group kyes", "it has those of both, keys"); strings.Contains(out, "cannot have") {
+		t.Errorf("a misspelt group is blamed on the disks: %s", out)
+	}
+	if out := c.want(0, "offsets import "+file+" --group keys", "3 unchanged"); strings.Contains(out, "disks") {
+		t.Errorf("a group of the registry is warned of the disks: %s", out)
+	}
 }
 
 func TestABackupSaysThatOffsetsAreInKafka(t *testing.T) {
 	f := newFront(t)
-	for group, store := range map[string]string{"keys": "registry", "records": "topic"} {
+	for group, store := range map[string]string{"keys": "registry", "records": "topic", "both": "both"} {
 		f.want(0, "offsets reset "+group+" --topic orders --to-offset 0 --execute --store "+store)
 	}
 	file := filepath.Join(t.TempDir(), "hourly.backup")
@@ -114,5 +121,67 @@ func TestABackupSaysThatOffsetsAreInKafka(t *testing.T) {
 
 	f.want(0, "offsets delete keys --store registry")
 	f.want(1, "offsets import "+file+" --group keys --group records", gap)
-	f.want(0, "offsets import "+file+" --group keys", "2 offsets written", "restores only offsets", gap)
+	f.want(0, "offsets import "+file+" --group keys", "2 offsets written", "restores only offsets")
+	f.want(0, "offsets import "+file+" --group both", "2 unchanged", gap)
+}
+
+func TestCheckpointsComeBackWithoutALog(t *testing.T) {
+	f := newFront(t)
+	checkpointsComeBack(t, f.want)
+	d, _ := startDaemon(t, daemonConfig(t))
+	checkpointsComeBack(t, func(status int, args string, parts ...string) string {
+		t.Helper()
+		got, stdout, stderr := call(t, strings.Fields(args+" --etcd-endpoints "+d.EtcdEndpoints()[0])...)
+		if got != status {
+			t.Fatalf("%s: status %d, want %d: %s%s", args, got, status, stdout, stderr)
+		}
+		says(t, stdout+stderr, parts...)
+		return stdout + stderr
+	})
+}
+
+func checkpointsComeBack(t *testing.T, want func(status int, args string, parts ...string) string) {
+	dir := t.TempDir() + "/"
+	want(0, "topics create shards --no-log --partitions 2")
+	want(0, "offsets reset crawl --topic shards --to-offset 77 --execute")
+	want(0, "registry backup "+dir+"backup")
+	want(0, "offsets export crawl --format json --file "+dir+"json")
+	want(0, "offsets export crawl --file "+dir+"lines", "only --format json")
+	for _, source := range []string{"backup", "json"} {
+		restore := "offsets import " + dir + source + " --group crawl"
+		for _, flags := range []string{"", " --out-of-range nearest", " --to-earliest"} {
+			want(0, "topics delete shards")
+			want(0, restore+" --create-missing"+flags, "topic shards created with 2 partitions and no log", "2 offsets written")
+			want(0, "offsets export crawl", "0:77", "1:77")
+			want(0, "topics describe shards", "no log")
+		}
+		want(0, restore, "2 unchanged")
+		want(0, restore+" --to-earliest", "--to-earliest does not change the checkpoints of shards")
+	}
+	want(0, "offsets reset crawl --topic shards --to-offset 99 --execute")
+	if out := want(0, "offsets import "+dir+"lines", "2 kept"); strings.Contains(out, "records") {
+		t.Errorf("checkpoints count no records: %s", out)
+	}
+
+	want(0, "topics delete shards")
+	want(1, "offsets import "+dir+"lines --create-missing", "--no-log")
+	want(0, "topics create shards --partitions 2")
+	for _, source := range []string{"backup", "json"} {
+		want(1, "offsets import "+dir+source+" --group crawl --clamp", "checkpoints", "--no-log")
+	}
+}
+
+func TestABackupsOffsetsOfALogAreNoCheckpoints(t *testing.T) {
+	parallel(t)
+	c := startTrio(t, func(*broker.Config) {})
+	c.produce()
+	c.want(0, "offsets reset keys --topic orders --to-latest --execute")
+	file := filepath.Join(t.TempDir(), "hourly.backup")
+	c.want(0, "registry backup "+file)
+	c.want(0, "topics delete orders")
+	c.until(func() (bool, string) {
+		status, out := c.call("", "topics create orders --no-log --partitions 3")
+		return status == 0, out
+	})
+	c.want(1, "offsets import "+file+" --group keys --to-earliest", "topic orders has no log now")
 }

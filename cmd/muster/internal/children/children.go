@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/process"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 )
@@ -19,6 +20,13 @@ const WatchdogCommandName = "run-watchdog"
 
 // DefaultGrace is --grace.
 const DefaultGrace = 10 * time.Second
+
+// WarnOfUnread says what follows if stdout is a pipe whose reader has left without some of the children's output.
+func WarnOfUnread(c *cli.Context, consequence string) {
+	if unread := output.AbandonedBytes(c.App.Writer); unread > 0 {
+		output.Notice(c, "warning: the pipe's reader has left %d bytes of output unread, and %s; make the reader a part of the command", unread, consequence)
+	}
+}
 
 // WatchdogArguments has the watchdog find the registry as c does.
 func WatchdogArguments(c *cli.Context) []string {

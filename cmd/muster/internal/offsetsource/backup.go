@@ -46,13 +46,11 @@ func ReadBackup(ctx context.Context, c *cli.Context, cl *connect.Client, r io.Re
 	b := parseBackup(cl.Root, kvs, groups)
 	for _, group := range slices.Compact(slices.Sorted(slices.Values(groups))) {
 		lines, gap := b.linesOf(group), b.gapOf(group)
-		switch {
-		case len(lines) == 0 && gap != "":
-			return from, fmt.Errorf("it has no offsets of group %s; it %s", safetext.Name(group), gap)
-		case len(lines) == 0:
-			return from, fmt.Errorf("it has no offsets of group %s; %s", safetext.Name(group), b.describeGroups())
-		case gap != "":
-			output.Notice(c, "group %s: the backup %s", safetext.Name(group), gap)
+		if len(lines) == 0 {
+			return from, fmt.Errorf("it has no offsets of group %s; %s%s", safetext.Name(group), b.describeGroups(), b.describeGap(group))
+		}
+		if gap != "" && b.usesTopic(group) {
+			output.Notice(c, "group %s: the backup cannot have the offsets %s", safetext.Name(group), gap)
 		}
 		from.Lines = append(from.Lines, lines...)
 	}
@@ -61,13 +59,14 @@ func ReadBackup(ctx context.Context, c *cli.Context, cl *connect.Client, r io.Re
 		return from, fmt.Errorf("read topics: %w", err)
 	}
 	now := parseBackup(cl.Root, live, nil)
+	if from.Lines, err = b.withoutRecreated(c, now, from.Lines); err != nil {
+		return from, err
+	}
 	if !c.Bool("to-earliest") {
-		if from.Lines, err = b.withoutRecreated(c, now, from.Lines); err != nil {
-			return from, err
-		}
 		b.warnOfEpochs(c, now, from.Lines)
 	}
 	from.Bad, from.SameLogs, from.Partitions = b.bad, true, map[string]int32{}
+	from.KnowsLogs = true
 	for name, rec := range b.topics {
 		from.Partitions[name] = int32(len(rec.Partitions))
 	}
@@ -77,20 +76,21 @@ func ReadBackup(ctx context.Context, c *cli.Context, cl *connect.Client, r io.Re
 
 // backup is what the keys of a registry say of topics, and of the offsets of some groups.
 type backup struct {
-	topics     map[string]registry.TopicRecord
-	epochs     map[groupapi.Partition]int32
-	offsets    map[string][]transfer.Line // by group, of both stores
-	migrations map[string]registry.MigrationRecord
-	groups     map[string]bool // all that have offsets
-	inKafka    bool
-	onDisk     bool // some partition of the offsets topic is not in etcd
-	bad        []error
+	topics       map[string]registry.TopicRecord
+	epochs       map[groupapi.Partition]int32
+	offsets      map[string][]transfer.Line // by group, of both stores
+	migrations   map[string]registry.MigrationRecord
+	groups       map[string]bool // all that have offsets
+	resetInTopic map[string]bool // the groups whose last reset has written to the topic
+	inKafka      bool
+	onDisk       bool // some partition of the offsets topic is not in etcd
+	bad          []error
 }
 
 // parseBackup leaves out the offsets that belong to a former topic of the same name.
 func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup {
 	b := &backup{topics: map[string]registry.TopicRecord{}, epochs: map[groupapi.Partition]int32{}, offsets: map[string][]transfer.Line{},
-		migrations: map[string]registry.MigrationRecord{}, groups: map[string]bool{}}
+		migrations: map[string]registry.MigrationRecord{}, groups: map[string]bool{}, resetInTopic: map[string]bool{}}
 	inEtcd := 0
 	for _, kv := range kvs {
 		b.inKafka = b.inKafka || kv.Key == root.Kafka()
@@ -115,6 +115,9 @@ func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup
 		switch {
 		case at.Kind == registry.KindMigration && slices.Contains(groups, at.Group):
 			b.migrations[at.Group], _ = registry.ParseMigration(kv) // without a phase, both stores count
+		case at.Kind == registry.KindLastReset && slices.Contains(groups, at.Group):
+			last, _ := registry.ParseLastReset(kv) // it only decides on a hint
+			b.resetInTopic[at.Group] = len(last.Topic) > 0
 		case group == "" || !slices.Contains(groups, group):
 		case at.Kind == registry.KindOffset:
 			err = b.addKey(at, kv)
@@ -164,6 +167,7 @@ func (b *backup) addRecord(kv registry.KV) error {
 
 func (b *backup) add(l transfer.Line) {
 	l.Source = fmt.Sprintf("the offset of %s in the %s", safetext.Partition(l.Topic, l.Partition), l.Store)
+	l.NoLog = b.topics[l.Topic].NoLog
 	b.offsets[l.Group] = append(b.offsets[l.Group], l)
 }
 
@@ -192,17 +196,36 @@ func (b *backup) linesOf(group string) []transfer.Line {
 	return lines
 }
 
-// gapOf says why the backup lacks the group's offsets in the topic, or returns "".
+// gapOf says which offsets the backup would lack if the group had any in the topic, or returns "".
 func (b *backup) gapOf(group string) string {
 	hasSome := slices.ContainsFunc(b.offsets[group], func(l transfer.Line) bool { return l.Store == registry.StorageTopic })
 	switch {
 	case hasSome || b.migrations[group].Phase == registry.StorageRegistry:
 	case b.inKafka:
-		return "cannot have the offsets that are committed to Kafka"
+		return "that are committed to Kafka"
 	case b.onDisk:
-		return "cannot have the offsets in " + private.OffsetsTopic + ", which was on the daemons' disks"
+		return "in " + private.OffsetsTopic + ", which was on the daemons' disks"
 	}
 	return ""
+}
+
+// usesTopic reports whether the backup shows that the group has had offsets in the topic.
+func (b *backup) usesTopic(group string) bool {
+	_, migrates := b.migrations[group]
+	return migrates || b.resetInTopic[group]
+}
+
+// describeGap continues the error for a group without offsets. A group of Kafka clients may leave no
+// trace in a backup, but neither does a misspelt name, so the gap is then only a possibility.
+func (b *backup) describeGap(group string) string {
+	switch gap := b.gapOf(group); {
+	case gap == "":
+		return ""
+	case b.usesTopic(group):
+		return "; it cannot have the offsets " + gap
+	default:
+		return "; if the name is right, the group may have had only offsets " + gap
+	}
 }
 
 func (b *backup) describeGroups() string {
@@ -216,23 +239,46 @@ func (b *backup) describeGroups() string {
 	return "it has those of " + safetext.List(names, MaxNotes)
 }
 
-// withoutRecreated refuses the lines of topics whose ids differ now, or with --skip-missing leaves them out.
+// withoutRecreated refuses the lines that do not fit a topic whose id differs now, or with --skip-missing
+// leaves them out. Checkpoints count no records of their topic, so they fit any topic without a log.
 func (b *backup) withoutRecreated(c *cli.Context, now *backup, lines []transfer.Line) ([]transfer.Line, error) {
-	recreated := map[string]bool{}
+	type misfit struct{ what, advice string }
+	misfits := map[misfit]map[string]bool{}
+	checkpoints := map[string]bool{}
 	lines = slices.DeleteFunc(lines, func(l transfer.Line) bool {
-		if differ(b.topics[l.Topic].ID(), now.topics[l.Topic].ID()) {
-			recreated[l.Topic] = true
+		var m misfit
+		switch old, current := b.topics[l.Topic], now.topics[l.Topic]; {
+		case !differ(old.ID(), current.ID()):
+			return false
+		case old.NoLog && current.NoLog:
+			checkpoints[l.Topic] = true
+			return false
+		case current.NoLog:
+			m = misfit{"has no log now, and the backup's offsets of its log are no checkpoints", ""}
+		case c.Bool("to-earliest"):
+			return false
+		case old.NoLog:
+			m = misfit{"has a log now, and the backup's checkpoints are no offsets of a log", ", or create the topic again with --no-log"}
+		default:
+			m = misfit{"has another id than in the backup, so its offsets count other records", ", or start at the beginning with --to-earliest"}
 		}
-		return recreated[l.Topic]
+		if misfits[m] == nil {
+			misfits[m] = map[string]bool{}
+		}
+		misfits[m][l.Topic] = true
+		return true
 	})
-	if len(recreated) == 0 {
-		return lines, nil
+	for _, m := range slices.SortedFunc(maps.Keys(misfits), func(a, b misfit) int { return strings.Compare(a.what, b.what) }) {
+		text := "topic " + strings.Join(slices.Sorted(maps.Keys(misfits[m])), ", ") + " " + m.what
+		if !c.Bool("skip-missing") {
+			return nil, fmt.Errorf("%s: leave them out with --skip-missing%s", text, m.advice)
+		}
+		output.Notice(c, "%s; they are left out", text)
 	}
-	text := "topic " + strings.Join(slices.Sorted(maps.Keys(recreated)), ", ") + " has another id than in the backup, so its offsets count other records"
-	if !c.Bool("skip-missing") {
-		return nil, fmt.Errorf("%s: leave them out with --skip-missing, or start at the beginning with --to-earliest", text)
+	if len(checkpoints) > 0 {
+		output.Notice(c, "topic %s has been created again since the backup; it has no log, so its checkpoints still apply",
+			safetext.List(slices.Sorted(maps.Keys(checkpoints)), MaxNotes))
 	}
-	output.Notice(c, "%s; they are left out", text)
 	return lines, nil
 }
 

@@ -13,6 +13,7 @@ type Source struct {
 	Bad        []error  // what was left out
 	Running    []string // the groups whose consumers still commit to the source
 	SameLogs   bool     // the offsets are those of the Kafka behind the daemons
+	KnowsLogs  bool     // the source tells checkpoints from the offsets of a log
 
 	serialized map[string]bool                        // see transfer.ZooKeeper
 	times      map[groupapi.Partition]map[int64]int64 // of the lines' offsets, after ReadTimes

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
@@ -33,10 +34,11 @@ func (s *Source) ReadTimes(ctx context.Context, kafka *groupapi.Client) (err err
 	return nil
 }
 
-// PlaceByTime returns the lines with the offsets that their times have in the logs of brokers, which
-// is nil if none runs. A mirror keeps the order and the timestamps of a partition's records, so a
+// PlaceByTime returns the lines with the offsets that their times have in the logs of the daemons.
+// A mirror keeps the order and the timestamps of a partition's records, so a
 // group may then read some again, but skips none.
-func (s *Source) PlaceByTime(ctx context.Context, brokers *groupapi.Client) ([]transfer.Line, error) {
+func (s *Source) PlaceByTime(ctx context.Context, stores connect.Stores) ([]transfer.Line, error) {
+	brokers := stores.Brokers
 	if brokers == nil {
 		return nil, fmt.Errorf("--by-time: %w", registry.ErrNoBroker)
 	}
@@ -44,10 +46,18 @@ func (s *Source) PlaceByTime(ctx context.Context, brokers *groupapi.Client) ([]t
 	if err != nil {
 		return nil, fmt.Errorf("--by-time: %w", err)
 	}
+	kvs, _, err := registry.List(ctx, stores.Registry, stores.Root.Topics(), 0)
+	if err != nil {
+		return nil, fmt.Errorf("--by-time: read topics: %w", err)
+	}
+	topics := parseBackup(stores.Root, kvs, nil).topics
 	lines := slices.Clone(s.Lines)
 	var partitions []groupapi.Partition
 	byTime := map[int64][]*transfer.Line{}
 	for i, l := range lines {
+		if topics[l.Topic].NoLog {
+			return nil, fmt.Errorf("--by-time: topic %s has no log here, so it has no times", l.Topic)
+		}
 		lines[i].Offset = 0 // for a topic that the import creates; it refuses or skips other missing ones
 		if l.Partition < sizes[l.Topic] {
 			at := s.times[partitionOf(l)][l.Offset]

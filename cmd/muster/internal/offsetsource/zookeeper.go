@@ -85,7 +85,7 @@ func HiddenTopics(ctx context.Context, s connect.Stores, from Source) (map[strin
 	}
 	hidden := map[string]bool{}
 	for _, l := range from.Lines {
-		if _, asked := hidden[l.Topic]; asked {
+		if _, asked := hidden[l.Topic]; asked || l.NoLog { // Kafka never has a topic without a log
 			continue
 		}
 		var err error

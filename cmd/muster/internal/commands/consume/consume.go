@@ -247,7 +247,7 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	var watchers sync.WaitGroup
 	var incomplete error
 	var ends []consumer.Position
-	watchers.Go(func() { onClosedPipe(ctx, p.out, p.stop) })
+	watchers.Go(func() { output.OnClosedPipe(ctx, p.out, p.stop) })
 	if c.Bool("exit-at-end") || p.period.HasEnd() {
 		watchers.Go(func() {
 			defer p.stop()

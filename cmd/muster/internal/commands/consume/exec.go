@@ -89,6 +89,11 @@ func newExecConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p
 	return cons, func() error {
 		defer children.ReapOrphans()()
 		defer children.HurryAtSecondSignal(runner.Hurry, cfg.Logger)()
+		defer func() {
+			if p.Printed.Load() > 0 { // otherwise the output is that of failed commands, whose records come again
+				children.WarnOfUnread(c, "the group does not repeat the records of the commands that have succeeded")
+			}
+		}()
 		return runner.Run(ctx, cons)
 	}, err
 }

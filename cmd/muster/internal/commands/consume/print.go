@@ -86,7 +86,7 @@ func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Confi
 func (p *recordPrinter) warnOfUnread(c *cli.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if unread := min(abandonedBytes(p.out)-p.torn, p.written); unread > 0 {
+	if unread := min(output.AbandonedBytes(p.out)-p.torn, p.written); unread > 0 {
 		output.Notice(c, "warning: the pipe's reader has left %d bytes of committed records unread, so the group skips those records; "+
 			"--exec commits a record only when your command has finished it", unread)
 	}

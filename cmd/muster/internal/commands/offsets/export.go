@@ -165,5 +165,8 @@ func writeExport(c *cli.Context, name string, format transfer.Format, lines []tr
 		return err
 	}
 	output.Notice(c, "wrote %s to %s", safetext.Count(len(lines), "offset"), name)
+	if format != transfer.FormatJSON && slices.ContainsFunc(lines, func(l transfer.Line) bool { return l.NoLog }) {
+		output.Notice(c, "some are checkpoints, which only --format json says; before an import of this file, their topic must exist without a log")
+	}
 	return nil
 }

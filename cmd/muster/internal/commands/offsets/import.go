@@ -210,7 +210,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 			return err
 		}
 		if c.Bool("by-time") {
-			if in.Lines, err = from.PlaceByTime(ctx, s.Brokers); err != nil {
+			if in.Lines, err = from.PlaceByTime(ctx, s); err != nil {
 				return err
 			}
 		}
@@ -219,7 +219,14 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 			err = offsetsource.CreateGroupDirectories(ctx, s, from, result)
 		}
 		if err != nil {
+			mayBeCheckpoints := in.Missing == transfer.MissingCreated && !from.KnowsLogs
+			if mayBeCheckpoints && errors.Is(err, transfer.ErrOutOfRange) {
+				return fmt.Errorf("%w\nIf these are the checkpoints of workers, first create their topic with muster topics create --no-log", hinted(err))
+			}
 			return hinted(err)
+		}
+		if in.ToEarliest {
+			noticeCheckpoints(c, result)
 		}
 		if !in.DryRun {
 			var names []string
@@ -240,6 +247,20 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 		}
 		return err
 	})
+}
+
+// noticeCheckpoints names the topics that have no beginning for --to-earliest.
+func noticeCheckpoints(c *cli.Context, result []transfer.Imported) {
+	topics := map[string]bool{}
+	for _, r := range result {
+		if r.NoLog && r.Action != transfer.Skipped {
+			topics[r.Topic] = true
+		}
+	}
+	if len(topics) > 0 {
+		output.Notice(c, "--to-earliest does not change the checkpoints of %s: without a log, they are imported as they are",
+			safetext.List(slices.Sorted(maps.Keys(topics)), offsetsource.MaxNotes))
+	}
 }
 
 // endWithRunning makes the last line of an import say that it must be repeated. It keeps the exit status.
@@ -317,6 +338,7 @@ func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from o
 	case c.IsSet("kafka"):
 		err = settings.WithKafka(c, func(kafka *groupapi.Client) (err error) {
 			from.Lines, from.Partitions, err = transfer.FromKafka(ctx, kafka, groups...)
+			from.KnowsLogs = true
 			from.Running = runningInKafka(ctx, c, kafka, from.Lines)
 			if err == nil && c.Bool("by-time") {
 				err = from.ReadTimes(ctx, kafka)
@@ -447,7 +469,7 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 func printKept(w io.Writer, result []transfer.Imported) {
 	ahead := map[groupapi.Partition]int64{}
 	for i, r := range result {
-		if p := (groupapi.Partition{Topic: r.Topic, Number: r.Partition}); r.Action == transfer.Kept && r.Before != nil {
+		if p := (groupapi.Partition{Topic: r.Topic, Number: r.Partition}); r.Action == transfer.Kept && r.Before != nil && !r.NoLog {
 			ahead[p] = max(ahead[p], *r.Before-r.Offset) // it may have a line for each store
 		}
 		if len(ahead) == 0 || i+1 < len(result) && result[i+1].Group == r.Group {
@@ -465,17 +487,20 @@ func printKept(w io.Writer, result []transfer.Imported) {
 
 // printCreated lists the topics that an import creates.
 func printCreated(w io.Writer, result []transfer.Imported, dry bool) {
-	topics, created := map[string]int32{}, "created"
+	topics, created := map[string]string{}, "created"
 	for _, r := range result {
 		if r.CreatedPartitions > 0 {
-			topics[r.Topic] = r.CreatedPartitions
+			topics[r.Topic] = safetext.Count(int(r.CreatedPartitions), "partition")
+			if r.NoLog {
+				topics[r.Topic] += " and no log"
+			}
 		}
 	}
 	if dry {
 		created = "would be created"
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		output.Say(w, "topic %s %s with %s", topic, created, safetext.Count(int(topics[topic]), "partition"))
+		output.Say(w, "topic %s %s with %s", topic, created, topics[topic])
 	}
 }
 

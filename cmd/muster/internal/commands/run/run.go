@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/urfave/cli/v2"
 
@@ -103,6 +104,20 @@ func validate(cfg runner.Config) error {
 	return nil
 }
 
+// watchPipe warns when the reader of stdout leaves output behind that checkpoints may count as done. The
+// run may long outlast its reader, so the warning does not wait for stop.
+func watchPipe(c *cli.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(c.Context))
+	warn := sync.OnceFunc(func() { children.WarnOfUnread(c, "the checkpoints that were stored for it stay") })
+	var watching sync.WaitGroup
+	watching.Go(func() { output.OnClosedPipe(ctx, c.App.Writer, warn) })
+	return func() {
+		cancel()
+		watching.Wait()
+		warn()
+	}
+}
+
 func runChildren(c *cli.Context) error {
 	output.NoticeIgnoredGroup(c)
 	if err := cmdline.Required(c, "group", "topic"); err != nil {
@@ -156,6 +171,9 @@ func runChildren(c *cli.Context) error {
 		}
 		defer stop()
 		defer children.HurryAtSecondSignal(r.Hurry, cl.Log)()
+		if cfg.Membership.Checkpoints {
+			defer watchPipe(c)()
+		}
 		return cl.ExplainRefusal(ctx, cfg.Membership.Group, r.Run(ctx))
 	})
 	if exit, ok := errors.AsType[*runner.ExitError](err); ok && exit.Status != 0 && c.Bool("preserve-status") {

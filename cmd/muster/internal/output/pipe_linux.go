@@ -1,4 +1,4 @@
-package consume
+package output
 
 import (
 	"context"
@@ -11,9 +11,9 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
-// onClosedPipe calls stop if out is a pipe whose reader exits before ctx ends. Otherwise
+// OnClosedPipe calls stop if out is a pipe whose reader exits before ctx ends. Otherwise
 // "consume | head" would hang until the next record.
-func onClosedPipe(ctx context.Context, out io.Writer, stop func()) {
+func OnClosedPipe(ctx context.Context, out io.Writer, stop func()) {
 	f, ok := out.(*os.File)
 	if !ok {
 		return
@@ -32,8 +32,8 @@ func onClosedPipe(ctx context.Context, out io.Writer, stop func()) {
 	}
 }
 
-// abandonedBytes returns how much is left in out, if that is a pipe without a reader.
-func abandonedBytes(out io.Writer) int64 {
+// AbandonedBytes returns how much is left in out, if that is a pipe without a reader.
+func AbandonedBytes(out io.Writer) int64 {
 	f, ok := out.(*os.File)
 	if !ok {
 		return 0
