@@ -177,15 +177,20 @@ const (
 	maxBackupLine = 16 << 20
 	// maxBackup is twice the quota that etcd advises as its largest.
 	maxBackup = 16 << 30
-	// maxBackupMargin bounds the header, and the empty lines after the trailer.
+	// maxBackupMargin bounds the header, the trailer, and the empty lines after the trailer.
 	maxBackupMargin = 1 << 20
 )
 
 // readBackup verifies the whole file before it keeps a key, so that a damaged one costs little memory.
 func readBackup(r io.Reader) (b *backup, err error) {
+	end, err := textfile.EndOfLarge(r)
+	if err != nil {
+		return nil, fmt.Errorf("read backup: %w", err)
+	}
+	noTrailer := len(end) > 0 && !bytes.Contains(end, []byte(`"sha256"`))
 	pass := func(keep bool) func(io.Reader) error {
 		return func(r io.Reader) (err error) {
-			b, err = scanBackupFile(r, keep)
+			b, err = scanBackupFile(r, keep, noTrailer)
 			return err
 		}
 	}
@@ -201,8 +206,8 @@ func readBackup(r io.Reader) (b *backup, err error) {
 	}
 }
 
-// scanBackupFile reads a backup. Without keep, it returns no key.
-func scanBackupFile(r io.Reader, keep bool) (*backup, error) {
+// scanBackupFile reads a backup. Without keep, it returns no key. noTrailer says that its end is known to be wrong.
+func scanBackupFile(r io.Reader, keep, noTrailer bool) (*backup, error) {
 	fail := func(format string, args ...any) (*backup, error) {
 		return nil, fmt.Errorf("%w: "+format, append([]any{ErrBackup}, args...)...)
 	}
@@ -228,6 +233,9 @@ func scanBackupFile(r io.Reader, keep bool) (*backup, error) {
 	if b.Version > backupVersion {
 		return fail("it has version %d and this program knows up to %d: use a newer one", b.Version, backupVersion)
 	}
+	if noTrailer {
+		return fail("it is cut off, or there is data after its last line; its header announces %d keys", b.Keys)
+	}
 	previous := ""
 	for n := 1; ; n++ {
 		hash.Write(lines.Bytes())
@@ -241,6 +249,9 @@ func scanBackupFile(r io.Reader, keep bool) (*backup, error) {
 		if n > b.Keys {
 			break
 		}
+		if !keep && len(lines.Bytes()) > maxBackupMargin { // decoding takes several copies, and the hash covers the line
+			continue
+		}
 		key, value, err := parseLine(lines.Bytes())
 		if err != nil {
 			return fail("line %d: %w", n+1, err)
@@ -252,6 +263,9 @@ func scanBackupFile(r io.Reader, keep bool) (*backup, error) {
 		if keep && !isClusterKey(key) { // older versions back it up, and it may have been replaced since
 			b.keys, b.values[key] = append(b.keys, key), value
 		}
+	}
+	if len(lines.Bytes()) > maxBackupMargin {
+		return fail("its last line is not the trailer for %d keys", b.Keys)
 	}
 	var end backupEnd
 	b.hash = hex.EncodeToString(hash.Sum(nil))

@@ -1,6 +1,7 @@
 package login
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/base/textfile"
 )
 
-const maxTextBytes = 1 << 20
+const maxTextBytes, maxTextLines = 1 << 20, 100_000
 
 // needless matches the properties that change nothing about who logs in, or whom a client trusts:
 // timers of Java's own threads, and settings of brokers that are often copied into a client's file.
@@ -63,6 +64,9 @@ func readText(name string) (string, error) {
 	data, err := textfile.Read(name, maxTextBytes)
 	if err == nil {
 		data, err = textfile.Decode(data)
+	}
+	if err == nil && bytes.Count(data, []byte("\n")) > maxTextLines { // each line costs memory of its own
+		return "", fmt.Errorf("%s has more than %d lines", name, maxTextLines)
 	}
 	if err != nil || utf8.Valid(data) {
 		return string(data), err

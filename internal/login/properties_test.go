@@ -125,6 +125,7 @@ func TestWrongProperties(t *testing.T) {
 		"want https, or nothing":            "security.protocol=SSL\nssl.endpoint.identification.algorithm=none",
 		"cannot honour ssl.cipher.suites":   "security.protocol=SSL\nssl.cipher.suites=TLS_DHE_DSS_WITH_AES_128_CBC_SHA",
 		"OAUTHBEARER needs --kafka-token-f": "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER",
+		"more than 100000 lines":            strings.Repeat("a\n", maxTextLines+1),
 		"is larger than":                    strings.Repeat("#", maxTextBytes+1),
 	} {
 		t.Run(want, func(t *testing.T) {

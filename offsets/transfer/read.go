@@ -40,9 +40,13 @@ func Read(r io.Reader) ([]Line, error) {
 // if a file other than JSON has no offsets. It checks the file before it keeps any offset, so it
 // reads r twice if r can seek, and otherwise copies large input to a temporary file.
 func Parse(r io.Reader, group string) (lines []Line, notes []string, err error) {
+	end, err := textfile.EndOfLarge(r)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read offsets: %w", err)
+	}
 	var checked, p *parser
 	err = textfile.ReadTwice(r, maxFile, func(r io.Reader) error {
-		checked = &parser{group: group}
+		checked = &parser{group: group, unclosed: len(end) > 0 && !bytes.HasSuffix(end, []byte("}"))}
 		return checked.read(r)
 	}, func(r io.Reader) error {
 		p = &parser{group: group, keep: true, report: checked.report, lines: slices.Grow([]Line(nil), checked.count)}
@@ -73,6 +77,8 @@ func (p *parser) read(r io.Reader) error {
 		return fmt.Errorf("%w: %w", ErrFormat, err)
 	case bytes.Contains(firstContent.Find(head), []byte{0}):
 		return fmt.Errorf("%w: it is binary, or UTF-16 without a byte-order mark; save it as UTF-8 text", ErrFormat)
+	case isJSON && p.unclosed:
+		p.bad.add("JSON", errors.New("it is cut off, or something follows the document"))
 	case isJSON:
 		if err := p.readJSON(newJSONReader(in)); err != nil {
 			p.bad = problems{}
@@ -146,6 +152,7 @@ type parser struct {
 	// report is what surrounds the rows of a Comparison or Lag. It is nil until the file has been read once.
 	report   *jsonReport
 	patience patience
+	unclosed bool // the file is known not to end as JSON does
 
 	without int // partitions that the file lists without an offset
 }

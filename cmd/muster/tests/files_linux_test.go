@@ -56,6 +56,17 @@ func TestEachReaderRefusesAHugeFile(t *testing.T) {
 	}
 }
 
+func TestALargeFileThatIsCutOffIsRefusedByItsEnd(t *testing.T) {
+	parallel(t)
+	for _, head := range []string{`{"version":1,"offsets":[`, `{"muster_backup":1,"keys":9}` + "\n"} {
+		text := head + strings.Repeat(`{"topic":"t"},`, 1<<21)
+		status, _, stderr := ask(t, text, "offsets", "import", "-", "--group", "g")
+		if status != 1 || !strings.Contains(stderr, "it is cut off, or ") {
+			t.Errorf("%s: status %d, %.300s", head, status, stderr)
+		}
+	}
+}
+
 func TestASignalEndsTheWaitForAFile(t *testing.T) {
 	parallel(t)
 	for i, line := range fileReaders {

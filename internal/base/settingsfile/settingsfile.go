@@ -69,7 +69,7 @@ func Place(value, file string) string {
 }
 
 // MaxBytes bounds a file.
-const MaxBytes = 16 << 20
+const MaxBytes = 4 << 20
 
 // Each line costs memory and time of its own, so a wrong file within MaxBytes is refused by these limits.
 const maxLines, maxLineBytes = 100_000, 1 << 20

@@ -47,6 +47,10 @@ func seekable(r io.Reader) (io.Seeker, bool) {
 		return f, err == nil && info.Mode().IsRegular()
 	}
 	seeker, ok := r.(io.Seeker)
+	if ok {
+		_, err := seeker.Seek(0, io.SeekCurrent) // it may wrap a pipe
+		ok = err == nil
+	}
 	return seeker, ok
 }
 
@@ -115,6 +119,28 @@ func Peek(r io.Reader, n int) (head []byte, whole io.Reader, err error) {
 		return head, bytes.NewReader(head), nil
 	}
 	return head, io.MultiReader(bytes.NewReader(head), r), nil
+}
+
+// slowToRead is the size from which a look at the end of a file saves time that a user would notice.
+const slowToRead = 16 << 20
+
+// EndOfLarge returns the ASCII text at the end of a large file, without the white space after it. It returns
+// nothing for other input, whose reader soon gets there or cannot look ahead. It consumes nothing.
+func EndOfLarge(r io.Reader) (end []byte, _ error) {
+	seeker, ok := seekable(r)
+	if !ok {
+		return nil, nil
+	}
+	start, err := seeker.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil, err
+	}
+	const size = 4 << 10
+	if at, err := seeker.Seek(-size, io.SeekEnd); err == nil && at-start > slowToRead {
+		end, _ = io.ReadAll(io.LimitReader(r, size)) // the reader of the whole file reports an error
+	}
+	_, err = seeker.Seek(start, io.SeekStart)
+	return bytes.TrimSpace(bytes.ReplaceAll(end, []byte{0}, nil)), err // UTF-16 has zeros between the characters
 }
 
 // ErrTooLarge reports input beyond the limit of ReadTwice.
