@@ -147,3 +147,27 @@ func TestUntilEndsAtMarkersAndOpenTransactions(t *testing.T) {
 	want(" -o s@1", "a b")
 	want(" --isolation-level read_uncommitted", "a b x open-1")
 }
+
+func TestTimesInACompactedLog(t *testing.T) {
+	f := newFront(t)
+	f.want(0, "topics create state --config cleanup.policy=compact")
+	f.await("topics list", "state")
+	// Each record is a batch. The last 30 have the same key, so compaction leaves 0 to 4 and 34.
+	start := time.Now().Add(-time.Minute).UnixMilli()
+	for i := range int64(35) {
+		r := &kgo.Record{Topic: "state", Key: fmt.Append(nil, min(i, 5)), Value: fmt.Append(nil, i), Timestamp: time.UnixMilli(start + i)}
+		if err := f.direct.ProduceSync(t.Context(), r).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.kafka.Compact()
+	for args, want := range map[string]string{
+		fmt.Sprint("-o s@", start+3, " -o e@", start+20):  "3 4",
+		fmt.Sprint("-o s@", start+10, " -o e@", start+20): "",
+		fmt.Sprint("--tail 3 -o e@", start+20):            "2 3 4",
+	} {
+		if status, out := f.call("", "consume state --log-level error "+args); status != 0 || out != want {
+			t.Errorf("%s: status %d, %q, want %q", args, status, out, want)
+		}
+	}
+}
