@@ -147,8 +147,8 @@ type Config struct {
 	MaxBufferedBytes int
 	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. From three
 	// quarters of it, only the streams that run short of records are fetched, and each stream decompresses one
-	// batch at a time. So the partitions of a stream take turns, and their number costs no memory.
-	// With [NewBatch], each partition may exceed it by one fetch, and decompresses one batch. Zero means 64 MiB.
+	// batch at a time. So a blocked stream does not grow with its partitions. A slow one may slowly exceed it by one fetch
+	// for each partition. So may a consumer from [NewBatch], where each partition decompresses one batch. Zero means 64 MiB.
 	MaxTotalBytes int
 	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
 	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the

@@ -244,6 +244,7 @@ func (s singly) deliverRun(records *opened) bool {
 			break
 		}
 	}
+	o.queue.intake.delivered.Store(true)
 	return true
 }
 
@@ -414,6 +415,12 @@ func (q *queue) isPaused() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.paused
+}
+
+func (q *queue) isEmpty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bytes+q.inHand == 0
 }
 
 func (q *queue) pop() (queued, bool) {

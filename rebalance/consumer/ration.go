@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
 )
@@ -18,6 +19,9 @@ import (
 //  3. While memory is scarce, paused partitions are not fetched. Once the batches that are set aside fill the
 //     budget by themselves, a partition that is paused drops its batches, and fetches them again at Resume.
 //  4. When fetching goes on, the partitions that have waited longest come first.
+//  5. A stream that is slow, but not blocked, may need many minutes for what it holds, and its other partitions would
+//     stall. So at each review after which it has delivered, its empty partitions may fetch two more allowances.
+//     Only such a stream can grow to one batch for each partition.
 //
 // With NewBatch all partitions deliver at once, so only their queues limit them.
 
@@ -27,6 +31,28 @@ type intake struct {
 	// full is set while the stream is not fetched, which lasts until bytes has fallen to lowMark.
 	full    atomic.Bool
 	lowMark atomic.Int64
+
+	delivered atomic.Bool // is set after each turn of a partition, and cleared by each review
+	// The loop owns these fields.
+	reviewed bool  // the stream has been full since the last review
+	ceiling  int64 // up to these bytes, the empty partitions of a full stream are fetched
+}
+
+// reviewInterval is the time between the reviews of the fifth rule.
+const reviewInterval = time.Second
+
+// review applies the fifth rule. What a stream has delivered before it was full does not show that it is not blocked.
+func (in *intake) review(allowance int64) {
+	if delivered := in.delivered.Swap(false); delivered && in.reviewed {
+		in.ceiling = in.bytes.Load() + 2*allowance
+	}
+	in.reviewed = true
+}
+
+// admits reports whether a partition of the stream may be fetched while memory is scarce.
+func (in *intake) admits(q *queue) bool {
+	hasCredit := in.bytes.Load() < in.ceiling
+	return !in.full.Load() || hasCredit && q.isEmpty()
 }
 
 func (in *intake) hasRunLow() bool { return in.full.Load() && in.bytes.Load() <= in.lowMark.Load() }
@@ -54,22 +80,39 @@ func (r *reading) ration() map[topicNumber]bool {
 		intakes[s.o.queue.intake] = true
 	}
 	allowance := all.allowance(len(intakes))
+	reviews := scarce && r.reviewIsDue()
 	for in := range intakes {
 		staysFull := in.full.Load() && !in.hasRunLow()
 		in.lowMark.Store(allowance / 2)
 		in.full.Store(scarce && (staysFull || in.bytes.Load() > allowance))
 		r.f.wakeIfLow(in) // a worker may have looked just before the stores
+		if !in.full.Load() {
+			in.reviewed = false
+			in.ceiling = 0
+		} else if reviews {
+			in.review(allowance)
+		}
 	}
 	if !scarce {
 		return nil
 	}
 	rationed := map[topicNumber]bool{}
 	for tn, s := range r.active {
-		if s.o.queue.intake.full.Load() || s.o.isPaused() {
+		if !s.o.queue.intake.admits(s.o.queue) || s.o.isPaused() {
 			rationed[tn] = true
 		}
 	}
 	return rationed
+}
+
+// reviewIsDue reports whether a review is due, and then makes the loop wake for the next one.
+func (r *reading) reviewIsDue() bool {
+	if time.Since(r.reviewedAt) < reviewInterval {
+		return false
+	}
+	r.reviewedAt = time.Now()
+	time.AfterFunc(reviewInterval, func() { pause.Signal(r.f.wake) })
+	return true
 }
 
 // mayPoll returns false while all partitions are rationed. The client has already asked for the next response, and a

@@ -161,9 +161,11 @@ func (p *pantry) settle() {
 	for busy := true; busy; {
 		for p.step() {
 		}
-		before := p.total()
+		handled, fetched := p.total(), len(p.served)
 		time.Sleep(idleBatchTime)
-		busy = p.step() || p.total() != before
+		for p.step() { // a review wakes the loop each second
+		}
+		busy = p.total() != handled || len(p.served) != fetched
 	}
 }
 
@@ -267,7 +269,8 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 		p := newPantry(t, partitions, 1, batchesOf(2*rationBudget, kgo.CodecNone))
 		for range partitions * p.batches * perBatch {
 			p.block(0, true) // lets one record pass
-			p.settle()
+			for p.step() { // no time passes, so the stream does not count as slow
+			}
 			if holds := p.d.buffered.bytes.Load() > 0; holds == p.loop.mayPoll() {
 				t.Fatalf("the consumer holds a batch: %v, and a poll would drop the next one: %v", holds, p.loop.mayPoll())
 			}
@@ -276,6 +279,41 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 			if len(slices.Compact(slices.Sorted(slices.Values(round)))) != partitions {
 				t.Fatalf("the partitions are served in the order %v", p.served)
 			}
+		}
+	})
+}
+
+// A slow stream would need many minutes for what it holds, and its other partitions would count as stalled.
+func TestSlowStreamServesAllItsPartitionsSoon(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const partitions, size, records = 30, rationBudget / 10, 100
+		var content []byte
+		for i := range int32(records) {
+			content = appendRecord(content, kmsg.Record{OffsetDelta: i, Value: make([]byte, size/records)})
+		}
+		p := newPantry(t, partitions, 1, func(int32, int64) []byte { return encodeBatch(0, records, kgo.CodecNone, content) })
+		p.batches = 1
+		work := func(seconds int) {
+			for range 2 * seconds {
+				p.block(0, true) // lets one record pass
+				for p.step() {
+				}
+				time.Sleep(time.Second / 2)
+			}
+		}
+		work(3)
+		served := len(p.served)
+		for range 60 { // the stream is blocked
+			for p.step() {
+			}
+			time.Sleep(time.Second)
+		}
+		if more := len(p.served) - served; more > 2 || served >= partitions-2 {
+			t.Errorf("%d partitions were served before the stream was blocked, and %d more since", served, more)
+		}
+		work(25)
+		if len(p.served) != partitions {
+			t.Errorf("after %d records, only these partitions are served: %v", p.total(), p.served)
 		}
 	})
 }
