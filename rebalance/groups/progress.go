@@ -90,6 +90,8 @@ func (r *Row) sample(inTopic groupapi.Offset) lag.Partition {
 		Commitless:   r.commitless,
 		Interval:     r.interval,
 		BatchWait:    r.batchWait,
+		Batches:      r.batchRecords > 0,
+		Failing:      r.Failing,
 		Unsubscribed: r.Unsubscribed,
 		PauseOrdered: r.Paused,
 		Paused:       r.Standing == StandingPaused,

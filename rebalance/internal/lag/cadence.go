@@ -41,6 +41,8 @@ type cadence struct {
 	// explained is the last time of a member or a reset, either of which may have changed offsets.
 	explained time.Time
 	commits   map[string][3]time.Time // the latest first, by member
+	// laps has, for each member with batches, the latest commit of a partition that the member has committed again.
+	laps map[string]time.Time
 }
 
 func (c *cadence) follow(now time.Time, s *Sample) {
@@ -48,6 +50,7 @@ func (c *cadence) follow(now time.Time, s *Sample) {
 		c.move = s.MoveRevision
 		c.resetAt = s.ResetAt
 		c.commits = nil
+		c.laps = nil
 	}
 	if s.HasMembers {
 		c.explained = now
@@ -67,6 +70,25 @@ func (c *cadence) commit(now time.Time, member string) {
 	if last := c.commits[member]; !last[0].Equal(now) {
 		c.commits[member] = [3]time.Time{now, last[0], last[1]}
 	}
+}
+
+// lap notes that a member with batches has returned to a partition that it last committed at that time.
+func (c *cadence) lap(member string, previous time.Time) {
+	if c.laps == nil {
+		c.laps = map[string]time.Time{}
+	}
+	if previous.After(c.laps[member]) {
+		c.laps[member] = previous
+	}
+}
+
+// awaitsTurn reports whether the partition's owner is busy with batches of its other partitions, and has
+// served none of them twice while this one has waited.
+func (p *pace) awaitsTurn(r *Partition, c *cadence) bool {
+	silence := p.seenAt.Sub(c.commits[p.member][0])
+	isBusy := silence < p.batchWait+max(StallAfter, c.patience(p.member))
+	passedOver := c.laps[p.member].After(p.since)
+	return r.Batches && !r.Failing && isBusy && !passedOver
 }
 
 // patience returns how long the member's next commit may take. It needs two intervals of a

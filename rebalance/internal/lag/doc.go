@@ -20,10 +20,12 @@
 //  5. Patience (cadence.go). A stall also takes twice the partition's usual wait, and one and a half of its
 //     owner's commit interval. An owner that has not stated or shown its interval may need a minute. In a
 //     share group, two lock durations take the place of that interval. The time for which the owner says that it
-//     waits for a batch comes on top.
+//     waits for a batch comes on top. While such an owner commits its other partitions in turn, none stalls
+//     until it is passed over.
 //  6. Trend (trend.go). Lag grows between any two commits, so the trend compares the backlogs that the commits of
 //     the last 20 s have left. It changes when they differ by a tenth of the records that were read.
 //     A group with lag stands still after [StillAfter] without a commit, if no partition has patience left.
+//     One whose owner reports that it keeps failing has none.
 //  7. Growth (trend.go). A group is falling behind for good when that trend has risen for a minute.
 //  8. Troughs (troughs.go). So is a group in which one partition's least lag rises over three periods in a row,
 //     while its oldest record is a minute old. This rule is slower, but bursts and other partitions do not hide a rise.

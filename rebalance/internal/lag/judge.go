@@ -38,13 +38,16 @@ func (j *Judge) Step(now time.Time, s *Sample) {
 		if p == nil {
 			continue
 		}
-		before := p.offset
+		before, movedBefore := p.offset, p.movedAt
 		p.mayCommitLastRecord = mayCommitLastRecord
 		firstOffset := isNew && r.Offset != nil
 		moved := p.step(now, j.at, r) || firstOffset
 		if s.HasMembers || moved {
 			p.unread = r.Unsubscribed
 			p.dropped = false
+		}
+		if moved && r.Batches {
+			j.cadence.lap(r.Member, movedBefore)
 		}
 		p.judgeStall(r, &j.cadence)
 		t.shift += p.countBacklog(now, r, moved)

@@ -25,6 +25,7 @@ type pace struct {
 	expired             bool  // it has lag, and its log has no records left
 	counts              bool  // it has a part in the trend
 	waiting             bool  // it was owned and behind at the latest step
+	failing             bool  // see Partition.Failing
 	seenAt, movedAt     time.Time
 
 	// backlog is its lag right after its last commit. Members commit at different times, so the
@@ -83,6 +84,7 @@ func (p *pace) step(now, previous time.Time, r *Partition) (moved bool) {
 	p.seenAt = now
 	p.expired = r.Expired && r.recordsEnd() > p.offset
 	p.paused = r.PauseOrdered && r.hasLag()
+	p.failing = r.Failing
 	p.member = r.Member
 	p.stated = statedPatience(r)
 	p.batchWait = r.BatchWait
@@ -142,7 +144,8 @@ func (p *pace) judgeStall(r *Partition, c *cadence) {
 		return
 	}
 	waitedTooLong := p.waited >= p.batchWait+StallAfter && p.waited >= p.patience(c)
-	if waitedTooLong || p.stall != nil {
+	begins := waitedTooLong && !p.awaitsTurn(r, c)
+	if begins || p.stall != nil {
 		p.stall = p.stallOf(r)
 	}
 }

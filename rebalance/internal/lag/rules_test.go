@@ -231,6 +231,50 @@ func TestRule5AWaitForABatchIsNoStall(t *testing.T) {
 	newGroup(t, hung).first(600+30, stalled)
 }
 
+// inTurns returns a group whose member works on one batch of each partition in turn, and the function that lets
+// it do so for some batches. No Verdict may have a stall meanwhile.
+func inTurns(t *testing.T, partitions, batchSeconds int) (*group, func(batches int)) {
+	var flows []*flow
+	for range partitions {
+		f := owned("a", 0, 0)
+		f.Interval, f.Batches, f.end = time.Second, true, 1000
+		flows = append(flows, f)
+	}
+	g, turn := newGroup(t, flows...), 0
+	return g, func(batches int) {
+		for range batches {
+			g.never(batchSeconds, stalled)
+			flows[turn%partitions].read++
+			turn++
+		}
+	}
+}
+
+func TestRule5AWaitForItsTurnIsNoStall(t *testing.T) {
+	g, work := inTurns(t, 20, 6)
+	work(15)
+	if v := g.run(31); len(v.Stalls) == 0 {
+		t.Errorf("a command that hangs is not found: %+v", v)
+	}
+	_, work = inTurns(t, 20, 6)
+	work(100)
+
+	g, _ = inTurns(t, 2, 0)
+	g.flows[0].consume = 1
+	if v := g.first(30, stalled); len(v.Stalls) != 1 || v.Stalls[0].Partition != 1 {
+		t.Errorf("the stalls are %+v, want the partition that is passed over", v.Stalls)
+	}
+}
+
+func TestRule6AFailingPartitionHasNoPatience(t *testing.T) {
+	f := owned("a", 0, 10)
+	f.commitEvery, f.end = 60, 10_000
+	g := newGroup(t, f)
+	g.wantTrend(180, CatchingUp)
+	f.consume, f.Failing = 0, true
+	g.wantTrend(10, StandingStill)
+}
+
 func TestRule5TheFirstStallIsKnownInAdvance(t *testing.T) {
 	for _, stated := range []Partition{{}, {Interval: time.Second}, {Interval: time.Hour, BatchWait: time.Minute}, {Lock: 5 * time.Minute}} {
 		f := owned("a", 0, 0)

@@ -56,6 +56,8 @@ type Partition struct {
 	Commitless bool          // that member only holds partitions, and need not commit
 	Interval   time.Duration // between its commits, if it has stated that
 	BatchWait  time.Duration // for which it may gather records before it works on them
+	Batches    bool          // it works on batches, for which its partitions may have to take turns
+	Failing    bool          // it reports that its work on the partition keeps failing or hangs
 	Lock       time.Duration // of a share group's records
 
 	Unsubscribed bool // the group has members, and none of them reads the topic

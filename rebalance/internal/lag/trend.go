@@ -164,7 +164,7 @@ func (j *Judge) standsStill(byJob bool) bool {
 		return false
 	}
 	for _, p := range j.partitions {
-		if p.waiting && p.stall == nil && behind < p.patience(&j.cadence) {
+		if p.waiting && p.stall == nil && !p.failing && behind < p.patience(&j.cadence) {
 			return false
 		}
 	}
