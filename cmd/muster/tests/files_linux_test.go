@@ -56,6 +56,17 @@ func TestEachReaderRefusesAHugeFile(t *testing.T) {
 	}
 }
 
+func TestOnlyCommentsMayFillAConfigurationFile(t *testing.T) {
+	parallel(t)
+	file := filepath.Join(t.TempDir(), "muster.conf")
+	for start, want := range map[string]string{"#": `unknown setting "last"`, "x": "without its comments"} {
+		write(t, file, strings.Repeat(start+strings.Repeat("x", 1000)+"\r\n", 15_000)+"last=1")
+		if status, _, stderr := call(t, "server", "--config", file); status == 0 || !strings.Contains(stderr, want) {
+			t.Errorf("lines that begin with %s: status %d, %.300s", start, status, stderr)
+		}
+	}
+}
+
 func TestALargeFileThatIsCutOffIsRefusedByItsEnd(t *testing.T) {
 	parallel(t)
 	for _, head := range []string{`{"version":1,"offsets":[`, `{"muster_backup":1,"keys":9}` + "\n"} {

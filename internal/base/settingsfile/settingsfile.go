@@ -69,10 +69,15 @@ func Place(value, file string) string {
 }
 
 // MaxBytes bounds a file.
-const MaxBytes = 4 << 20
+const MaxBytes = 16 << 20
 
 // Each line costs memory and time of its own, so a wrong file within MaxBytes is refused by these limits.
-const maxLines, maxLineBytes = 100_000, 1 << 20
+const (
+	maxLines     = 100_000
+	maxLineBytes = 1 << 20
+	// maxContentBytes leaves out comments. It is also the limit for the certificates and keys of a profile.
+	maxContentBytes = 4 << 20
+)
 
 // ReadText returns the text of a file, with LF at the ends of its lines.
 func ReadText(file string) (string, error) {
@@ -82,6 +87,9 @@ func ReadText(file string) (string, error) {
 	}
 	if err != nil {
 		return "", err
+	}
+	if textfile.UncommentedBytes(data) > maxContentBytes {
+		return "", fmt.Errorf("%s is larger than %d MiB without its comments, so it is no file of settings", file, maxContentBytes>>20)
 	}
 	data = textfile.WithLF(data)
 	number := 0

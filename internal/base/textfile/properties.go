@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"bytes"
 	"errors"
 	"regexp"
 	"strconv"
@@ -48,6 +49,16 @@ func Properties(text string, complete func(line, next Property) bool) (list []Pr
 		}
 	}
 	return list
+}
+
+// UncommentedBytes returns the size of the lines of a properties file that are no comments, without their ends.
+func UncommentedBytes(text []byte) (n int) {
+	for line := range bytes.FieldsFuncSeq(text, func(c rune) bool { return c == '\n' || c == '\r' }) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && !isComment(string(line[:1])) {
+			n += len(line)
+		}
+	}
+	return n
 }
 
 func trimIndent(line string) string { return strings.TrimLeftFunc(line, unicode.IsSpace) }
