@@ -130,6 +130,7 @@ func TestProduceJSON(t *testing.T) {
 	// The limit is that of the record, which is a sixth of this line.
 	s.run(`{"value":"`+strings.Repeat(`\u0000`, 1_000_000)+`"}`, "produce t --input json", 0)
 	s.run(`{"value":1,"headers":{"h":"`+strings.Repeat("x", 2<<20)+`"}}`, "produce t --input json", 1, "line 1: longer than the limit of 1048588 bytes")
+	s.run(good, "produce missing --input json --keep-partition", 1, "topic missing does not exist; create it")
 	for _, flags := range []string{"--input csv", "--keep-partition", "--input json -K :", "--input json --keep-partition -p 0"} {
 		s.run("", "produce t "+flags, 2, "muster: ")
 	}

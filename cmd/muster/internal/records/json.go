@@ -166,13 +166,14 @@ func parseFields(object []byte, known []string) (fields, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f["value"] == nil {
+	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(f)), func(name string) bool { return slices.Contains(known, name) })
+	switch {
+	case f["value"] == nil && len(unknown) > 0:
+		return nil, fmt.Errorf(`no "value", but the unknown field %s; to store a line as it is, leave out --input json`, excerpt([]byte(unknown[0])))
+	case f["value"] == nil:
 		return nil, errors.New(`no "value"; write "value":null for a null value, such as a tombstone`)
-	}
-	for _, name := range slices.Sorted(maps.Keys(f)) {
-		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("unknown field %s; want %s", excerpt([]byte(name)), strings.Join(known, ", "))
-		}
+	case len(unknown) > 0:
+		return nil, fmt.Errorf("unknown field %s; want %s", excerpt([]byte(unknown[0])), strings.Join(known, ", "))
 	}
 	return f, nil
 }

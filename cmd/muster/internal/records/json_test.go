@@ -49,7 +49,7 @@ var typedLines = map[string]string{
 
 var badLines = map[string]string{
 	`{"key":"k"}`:                          `no "value"`,
-	`{"Value":"v"}`:                        `no "value"`,
+	`{"Value":"v"}`:                        `no "value", but the unknown field "Value"`,
 	`{"value":1,"kye":"k"}`:                `unknown field "kye"`,
 	`{"value":1,"value":2}`:                `"value" is there twice`,
 	`plain text`:                           `begins with "plain text"`,

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,6 +68,32 @@ func delayBroker(kafka *kfake.Cluster, delay time.Duration) {
 
 func writeLine(in io.Writer, partition, size int) {
 	fmt.Fprintf(in, `{"partition":%d,"value":%q}`+"\n", partition, strings.Repeat("x", size))
+}
+
+func TestWriteWithoutAnAnswerGetsOneWarning(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var network kfake.VirtualNetwork
+		kafka, err := kfake.NewCluster(kfake.Ports(9092), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "t"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer kafka.Close()
+		var warnings atomic.Int32
+		k, err := kgo.NewClient(kgo.SeedBrokers(kafka.ListenAddrs()...), kgo.Dialer(network.DialContext), kgo.DisableIdempotentWrite(),
+			kgo.WithHooks(&repeatWarner{notice: func(string, ...any) { warnings.Add(1) }}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer k.Close()
+		for i, want := range []int32{0, 1, 1} {
+			if i > 0 {
+				kafka.ControlKey(kmsg.Produce.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, io.EOF, true })
+			}
+			if err := k.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr(); err != nil || warnings.Load() != want {
+				t.Errorf("write %d: %d warnings and the error %v, want %d and none", i, warnings.Load(), err, want)
+			}
+		}
+	})
 }
 
 func TestSlowPartitionDoesNotHoldUpTheOthers(t *testing.T) {

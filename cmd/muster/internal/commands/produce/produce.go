@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -64,7 +66,7 @@ func produce(c *cli.Context) error {
 	}
 	options := append(copier.options(), kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(MetadataMinAge))
 	if !t.idempotent {
-		options = append(options, kgo.DisableIdempotentWrite())
+		options = append(options, kgo.DisableIdempotentWrite(), kgo.WithHooks(&repeatWarner{notice: copier.notice}))
 	}
 	return waits.With(c, topics, "Write", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		seeds, err := cl.Seeds(ctx)
@@ -75,6 +77,9 @@ func produce(c *cli.Context) error {
 			return fmt.Errorf("%w: start this cluster's daemons", registry.ErrNoBroker)
 		}
 		before := countPartitions(ctx, cl, topics[0])
+		if before == 0 && copier.keepPartition { // a new topic may have too few partitions, and the copy would stop halfway
+			return fmt.Errorf("--keep-partition: topic %s does not exist; create it with the partitions of the original: muster topics create %[1]s --partitions N", topics[0])
+		}
 		if before > 0 && int(copier.partition) >= before {
 			return fmt.Errorf("--partition %d: topic %s has %s", copier.partition, topics[0], safetext.Count(before, "partition"))
 		}
@@ -138,6 +143,21 @@ func newCopier(c *cli.Context, s *sender) (*copier, error) {
 		copier.headers = append(copier.headers, h)
 	}
 	return copier, nil
+}
+
+// A repeatWarner says once that a write has got no answer. Without sequence numbers, the client's retry may store its records twice.
+type repeatWarner struct {
+	notice func(format string, args ...any)
+	once   sync.Once
+}
+
+// OnBrokerE2E implements kgo.HookBrokerE2E.
+func (w *repeatWarner) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, request kgo.BrokerE2E) {
+	if key == kmsg.Produce.Int16() && request.WriteErr == nil && request.ReadErr != nil {
+		w.once.Do(func() {
+			w.notice("warning: a write has got no answer, so with --no-idempotence some lines may be stored twice: %v", request.ReadErr)
+		})
+	}
 }
 
 // countPartitions returns 0 for a topic that does not exist, and -1 if that is unknown.
