@@ -37,6 +37,7 @@ type pantry struct {
 	halted  map[int32]bool
 	served  []int32
 	peak    int64 // of the budget
+	credits int   // fetches for streams that were full, but slow
 
 	mu       sync.Mutex
 	handled  map[int32]int64
@@ -150,22 +151,31 @@ func (p *pantry) step() bool {
 	first := p.next[number] / perBatch * perBatch
 	p.next[number] = first + perBatch
 	p.served = append(p.served, number)
+	if in := p.owned[number].queue.intake; in.full.Load() && in.ceiling > 0 {
+		p.credits++
+	}
 	envelope := &kgo.Record{Offset: first + perBatch - 1, Value: p.batch(number, first)}
 	p.loop.dispatchAll(p.d.ctx, kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{{Partition: number, Records: []*kgo.Record{envelope}}}}}}})
 	p.loop.reconcile()
 	return true
 }
 
-// settle runs until nothing more happens. A paused partition keeps its open batch for a moment.
+// settle runs until nothing more happens. Each paused partition may keep its open batch for a moment, one after the other.
 func (p *pantry) settle() {
-	for busy := true; busy; {
+	paused := 0
+	for _, o := range p.owned {
+		if o.isPaused() {
+			paused++
+		}
+	}
+	for quiet := 0; quiet <= paused+1; quiet++ {
+		handled, fetched := p.total(), len(p.served)
 		for p.step() {
 		}
-		handled, fetched := p.total(), len(p.served)
-		time.Sleep(idleBatchTime)
-		for p.step() { // a review wakes the loop each second
+		if p.total() != handled || len(p.served) != fetched {
+			quiet = 0
 		}
-		busy = p.total() != handled || len(p.served) != fetched
+		time.Sleep(idleBatchTime)
 	}
 }
 
@@ -269,7 +279,7 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 		p := newPantry(t, partitions, 1, batchesOf(2*rationBudget, kgo.CodecNone))
 		for range partitions * p.batches * perBatch {
 			p.block(0, true) // lets one record pass
-			for p.step() { // no time passes, so the stream does not count as slow
+			for p.step() {   // no time passes, so the stream does not count as slow
 			}
 			if holds := p.d.buffered.bytes.Load() > 0; holds == p.loop.mayPoll() {
 				t.Fatalf("the consumer holds a batch: %v, and a poll would drop the next one: %v", holds, p.loop.mayPoll())
@@ -308,7 +318,8 @@ func TestSlowStreamServesAllItsPartitionsSoon(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if more := len(p.served) - served; more > 2 || served >= partitions-2 {
+		// The last review has granted a quarter of the budget, which is three batches.
+		if more := len(p.served) - served; more > 3 || served >= partitions-3 {
 			t.Errorf("%d partitions were served before the stream was blocked, and %d more since", served, more)
 		}
 		work(25)
@@ -353,7 +364,7 @@ func rationRandomly(t *testing.T, r *rand.Rand) {
 		}
 	}
 	// Paused partitions may fill the budget once more. Each stream may add a fetch, and a decompressed batch.
-	p.wantPeak(2*rationBudget + rationBudget/8 + int(2*streams+1)*(largest+1000))
+	p.wantPeak(2*rationBudget + rationBudget/8 + (int(2*streams+1)+p.credits)*(largest+1000))
 	for stream := range streams {
 		p.block(stream, false)
 	}
