@@ -68,7 +68,8 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 func (g *groupOffsets) route(lines []*Line, inKafka bool) (note string) {
 	lines = slices.DeleteFunc(lines, func(l *Line) bool {
 		_, exists := g.topics[l.Topic]
-		return g.hasCheckpoints(l.Topic) || l.NoLog && !exists
+		willHaveNoLog := l.NoLog && !exists
+		return g.hasCheckpoints(l.Topic) || willHaveNoLog
 	})
 	if len(lines) == 0 {
 		return ""

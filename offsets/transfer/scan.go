@@ -39,10 +39,11 @@ func newLineReader(r io.Reader) *lineReader {
 	scanner.Buffer(make([]byte, 64<<10), maxPiece)
 	scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
 		i := bytes.IndexAny(data, "\r\n")
+		mayBeCRLF := i >= 0 && data[i] == '\r' && i+1 == len(data) && !atEOF
 		switch {
 		case i < 0 && atEOF && len(data) > 0:
 			i = len(data) - 1
-		case i < 0 || data[i] == '\r' && i+1 == len(data) && !atEOF:
+		case i < 0 || mayBeCRLF:
 			return 0, nil, nil
 		case bytes.HasPrefix(data[i:], []byte("\r\n")):
 			i++

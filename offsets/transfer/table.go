@@ -44,7 +44,8 @@ func (p *parser) readTable(in *lineReader) {
 	var titles problems // lines before the table; they are errors unless a header follows
 	for more := true; more; more = !p.givesUp(in.offset, titles.count(), in.source) && in.next() {
 		line, trimmed := in.text, strings.TrimSpace(in.text)
-		if trimmed == "" || remark.MatchString(trimmed) && !table.startsWithGroup(trimmed) {
+		isRemark := remark.MatchString(trimmed) && !table.startsWithGroup(trimmed)
+		if trimmed == "" || isRemark {
 			continue
 		}
 		source := in.source()

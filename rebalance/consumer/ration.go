@@ -51,8 +51,8 @@ func (in *intake) review(allowance int64) {
 
 // admits reports whether a partition of the stream may be fetched while memory is scarce.
 func (in *intake) admits(q *queue) bool {
-	hasCredit := in.bytes.Load() < in.ceiling
-	return !in.full.Load() || hasCredit && q.isEmpty()
+	onCredit := in.bytes.Load() < in.ceiling && q.isEmpty()
+	return !in.full.Load() || onCredit
 }
 
 func (in *intake) hasRunLow() bool { return in.full.Load() && in.bytes.Load() <= in.lowMark.Load() }
@@ -84,7 +84,8 @@ func (r *reading) ration() map[topicNumber]bool {
 	for in := range intakes {
 		staysFull := in.full.Load() && !in.hasRunLow()
 		in.lowMark.Store(allowance / 2)
-		in.full.Store(scarce && (staysFull || in.bytes.Load() > allowance))
+		hasEnough := staysFull || in.bytes.Load() > allowance
+		in.full.Store(scarce && hasEnough)
 		r.f.wakeIfLow(in) // a worker may have looked just before the stores
 		if !in.full.Load() {
 			in.reviewed = false

@@ -178,7 +178,8 @@ func (s shell) followLimits(reader shell, setting string) {
 			continue
 		}
 		i, err := strconv.Atoi(value)
-		if before, seen := last[partition]; err != nil || seen && i <= before {
+		before, seen := last[partition]
+		if overtaken := seen && i <= before; err != nil || overtaken {
 			s.t.Fatalf("partition %s has %.20q after %d", partition, value, before)
 		}
 		last[partition] = i

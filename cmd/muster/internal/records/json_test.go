@@ -102,7 +102,11 @@ func FuzzParseRecordJSON(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if r, err := ParseRecordJSON(line, false); r != nil && (err != nil || len(r.Key)+len(r.Value) > len(line)) {
+		r, err := ParseRecordJSON(line, false)
+		if r == nil {
+			return
+		}
+		if err != nil || len(r.Key)+len(r.Value) > len(line) {
 			t.Errorf("got %s and the error %v", describe(r), err)
 		}
 	})

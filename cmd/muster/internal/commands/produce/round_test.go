@@ -3,6 +3,7 @@ package produce
 import (
 	"math/rand/v2"
 	"slices"
+	"sort"
 	"testing"
 	"time"
 
@@ -118,7 +119,7 @@ func TestRoundsWriteEachLineOnceAndInOrderUpToTheFirstBadOne(t *testing.T) {
 		}
 		slices.Sort(written)
 		once := len(slices.Compact(slices.Clone(written))) == len(written)
-		complete := lines == 0 || len(written) >= lines && written[lines-1] == lines
+		complete := sort.SearchInts(written, lines+1) == lines
 		if !once || !complete {
 			t.Fatalf("seed %d: the lines %v are written, want 1 to %d once", seed, written, lines)
 		}
