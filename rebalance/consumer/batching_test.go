@@ -264,8 +264,11 @@ func TestFailuresNameTheWholeBatch(t *testing.T) {
 		o := feed(b, h)
 		for range 2 {
 			time.Sleep(time.Minute)
-			o.feedFor(b.d.fetch.want[o.number()].number, 0, 2)
-			o.feedFor(b.d.fetch.want[o.number()].number, 10, 12)
+			b.d.fetch.mu.Lock()
+			fetch := b.d.fetch.want[o.number()].number
+			b.d.fetch.mu.Unlock()
+			o.feedFor(fetch, 0, 2)
+			o.feedFor(fetch, 10, 12)
 		}
 		b.failsAfter(0, "at offset 0: "+name+": panic: no")
 		b.hasLogged("the handler panicked", "offset=0", "last_offset=11")
