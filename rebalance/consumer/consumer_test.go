@@ -603,8 +603,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	run() // what the shared etcd client keeps is there from now on
 	goroutines, held := runtime.NumGoroutine(), leases()
 	// One goroutine left behind by each run is more than what others begin meanwhile. The daemon's first
-	// renewal comes with four, and its two clients of Kafka's protocol with five each. etcd's client keeps one
-	// idle stream with seven, if the last watch was cancelled while it was being opened.
+	// renewal comes with four, and its two clients of Kafka's protocol with five each. Now and then, etcd's client
+	// also keeps an idle watch stream with seven; package watchstream bounds their number.
 	const runs, others = 30, 24
 	for range runs {
 		run()
