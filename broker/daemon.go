@@ -350,27 +350,25 @@ func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
 		hooks.CheckCluster = d.dir.CheckCluster
 	}
 	hasOthers := strings.Contains(d.cfg.EtcdInitialCluster, ",")
+	hooks.WaitsToJoin = d.phase.explain
 	if hasOthers && d.cfg.Waiting != nil {
-		var stop func()
-		hooks.WaitsToJoin, stop = d.reportQuorumWait(ctx)
+		stop := d.reportQuorumWait(ctx)
 		defer stop()
 	}
 	return d.startEtcd(etcdstart.With(ctx, hooks))
 }
 
-// reportQuorumWait calls Config.Waiting until stop. setReason replaces the usual reason, unless it gets "".
-func (d *Daemon) reportQuorumWait(ctx context.Context) (setReason func(string), stop func()) {
+// reportQuorumWait calls Config.Waiting until stop, with the reason that /readyz gives.
+func (d *Daemon) reportQuorumWait(ctx context.Context) (stop func()) {
 	const usual = "etcd is starting, and needs most members of its cluster: start them, and see that they reach each other"
-	var reason atomic.Value
-	reason.Store("")
 	ctx, cancel := context.WithCancel(ctx)
 	var reporter sync.WaitGroup
 	reporter.Go(func() {
 		for pause.Sleep(ctx, quorumSaid) {
-			d.cfg.Waiting(errors.New(cmp.Or(reason.Load().(string), usual)))
+			d.cfg.Waiting(errors.New(cmp.Or(d.phase.explanation(), usual)))
 		}
 	})
-	return func(text string) { reason.Store(text) }, func() {
+	return func() {
 		cancel()
 		reporter.Wait()
 	}

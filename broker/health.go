@@ -68,6 +68,13 @@ func (p *phase) explain(waits string) {
 	p.waits = waits
 }
 
+// explanation returns the last text of explain in the step under way.
+func (p *phase) explanation() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.waits
+}
+
 // check passes while the daemon serves.
 func (p *phase) check() Check {
 	p.mu.Lock()

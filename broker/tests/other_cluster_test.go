@@ -74,7 +74,7 @@ func TestDirectoryOfATrialIsRefusedBeforeItJoins(t *testing.T) {
 
 func TestWaitsForOtherMembersReachTheSupervisor(t *testing.T) {
 	t.Parallel()
-	for state, want := range map[string]string{"new": "most members", "existing": "no other member runs"} {
+	for state, want := range map[string]string{"new": "most members", "existing": "no other member runs", "all": "this node waits for"} {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -36,6 +36,8 @@ x-settings: &settings
   MUSTER_INSECURE: "true"
   MUSTER_ETCD_LISTEN_CLIENT: http://0.0.0.0:2379
   MUSTER_ETCD_LISTEN_PEER: http://0.0.0.0:2380
+  # Empty nodes found a cluster only together, and so never beside a node that has its data.
+  MUSTER_ETCD_INITIAL_CLUSTER_STATE: all
   MUSTER_ETCD_INITIAL_CLUSTER: >-
     muster-1=http://172.30.92.11:2380,muster-2=http://172.30.92.12:2380,muster-3=http://172.30.92.13:2380
 

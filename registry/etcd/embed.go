@@ -63,6 +63,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	if err := checkMemberDir(o); err != nil {
 		return nil, err
 	}
+	if err := checkAdmitted(o); err != nil {
+		return nil, err
+	}
 	core := newLogCore(o.Logger)
 	core.starting.Store(true) // what goes wrong now is returned, and to be said once
 	room := room{dir: o.Dir, reserve: o.Reserve}

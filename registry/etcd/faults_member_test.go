@@ -31,11 +31,17 @@ type testMember struct {
 
 func startMember(ctx context.Context, o memberOptions) (*testMember, error) {
 	if !o.External {
+		var err error
+		if o.InitialClusterState != "" {
+			if o.ServerOptions, err = Admit(ctx, o.ServerOptions, false, Options{}); err != nil {
+				return nil, err
+			}
+		}
 		s, err := StartServer(ctx, o.ServerOptions)
 		if err != nil {
 			return nil, err
 		}
-		return &testMember{s.etcd, s, o}, nil
+		return &testMember{s.etcd, s, o}, s.Promote(ctx)
 	}
 	cfg, err := serverConfig(o.ServerOptions)
 	if err != nil {

@@ -2,18 +2,13 @@ package etcd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,85 +28,12 @@ import (
 )
 
 const (
-	// peerLimit bounds the connection to another member. A start waits so long for a host that is down.
-	peerLimit = time.Second
-	// peerAnswerLimit is the time for a member that has accepted the connection: one that is busy must not pass for stopped.
-	peerAnswerLimit = 5 * time.Second
 	// silentPatience is how long a new member waits for one that takes connections and is silent.
 	// That may be a survivor that stands still, but also a proxy with nothing behind it.
 	silentPatience = 15 * time.Second
 	// joinRetry is the pause between attempts to join, and joinLimit bounds one.
 	joinRetry, joinLimit = 250 * time.Millisecond, 10 * time.Second
-	// maxMemberList is far more than the list of any cluster takes.
-	maxMemberList = 1 << 20
 )
-
-// peer is what is known of the member at a peer URL.
-type peer struct {
-	url     string
-	listens bool  // it has taken the connection
-	silent  bool  // and has kept it without an answer
-	err     error // why the question failed
-	cluster types.ID
-	members []*membership.Member // nil without an answer
-}
-
-// member returns the entry for a peer URL in this peer's list, or nil.
-func (p peer) member(url string) *membership.Member {
-	for _, m := range p.members {
-		if slices.Contains(m.PeerURLs, url) {
-			return m
-		}
-	}
-	return nil
-}
-
-// started reports whether a member has ever run in its cluster.
-func started(m *membership.Member) bool { return m != nil && len(m.ClientURLs) > 0 }
-
-// askPeers asks all URLs for their members at once.
-func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.Duration) ([]peer, error) {
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: (&net.Dialer{Timeout: limit}).DialContext}
-	if !cfg.PeerTLSInfo.Empty() {
-		var err error
-		if transport.TLSClientConfig, err = peerTLS(cfg.PeerTLSInfo); err != nil {
-			return nil, fmt.Errorf("ask the other etcd members: %w", err)
-		}
-	}
-	limited, cancel := context.WithTimeout(ctx, max(limit, peerAnswerLimit))
-	defer cancel()
-	peers := make([]peer, len(urls))
-	var asking sync.WaitGroup
-	for i, url := range urls {
-		asking.Go(func() { peers[i] = askPeer(limited, transport, url) })
-	}
-	asking.Wait()
-	return peers, ctx.Err()
-}
-
-func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer {
-	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) {
-		connected.CompareAndSwap(false, err == nil)
-	}})
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/members", nil)
-	if err != nil {
-		return peer{url: url}
-	}
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return peer{url: url, listens: connected.Load(), silent: connected.Load() && ctx.Err() != nil, err: err}
-	}
-	defer res.Body.Close()
-	p := peer{url: url, listens: true}
-	if p.cluster, err = types.IDFromString(res.Header.Get("X-Etcd-Cluster-ID")); err != nil {
-		return p
-	}
-	if json.NewDecoder(io.LimitReader(res.Body, maxMemberList)).Decode(&p.members) != nil || slices.Contains(p.members, nil) {
-		p.members = nil
-	}
-	return p
-}
 
 // founders returns the cluster that the settings would found, and the peer URLs of its other members.
 func founders(cfg *embed.Config) (cluster *membership.RaftCluster, others []string, err error) {
@@ -133,7 +55,7 @@ func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].Stri
 //
 // A member without data is refused if the cluster still counts on its data. If the cluster does
 // not list it, it is added as a learner, which cannot cost the quorum. Admit waits for the
-// cluster until ctx ends.
+// cluster until ctx ends. In the initial cluster state "all", it answers at the peer port meanwhile.
 func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (ServerOptions, error) {
 	cfg, err := serverConfig(o)
 	if err != nil {
@@ -143,7 +65,7 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err != nil {
 		return o, err
 	}
-	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founded: founded.ID(), others: others, began: time.Now()}
+	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founders: founded, others: others, began: time.Now()}
 	if err := checkMemberDir(o); err != nil {
 		return o, err
 	}
@@ -160,52 +82,67 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		if err := a.checkHost(ctx); err != nil {
 			return o, err
 		}
-		if err := a.checkLeftover(founded, known); err != nil {
+		if err := a.checkLeftover(known); err != nil {
 			return o, err
 		}
 	}
 	if kept, err := a.keepsData(ctx); err != nil || kept {
 		return o, err
 	}
-	a.joins = known || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
+	a.joins.Store(known || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins))
 	if len(others) == 0 && known {
 		return o, fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
 	}
 	if len(others) == 0 {
 		return o, a.setDataAside()
 	}
+	if err := a.awaitCluster(ctx); err != nil {
+		return a.o, err
+	}
+	return a.o, a.setDataAside()
+}
+
+// awaitCluster returns when a.o has the options with which an empty member joins or founds its cluster.
+func (a *admission) awaitCluster(ctx context.Context) error {
+	if a.o.InitialClusterState == stateAll {
+		stop, err := a.answerPeers(ctx)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
 	for due := time.Now(); ; {
 		waits, err := a.try(ctx)
 		if err != nil {
-			return a.o, err
+			return err
 		}
 		if a.hooks.WaitsToJoin != nil {
 			a.hooks.WaitsToJoin(waits)
 		}
 		if waits == "" {
-			return a.o, a.setDataAside()
+			return nil
 		}
-		if !time.Now().Before(due) && o.Logger != nil {
+		if !time.Now().Before(due) && a.o.Logger != nil {
 			due = time.Now().Add(waitSaid)
-			o.Logger.Warn("this node's etcd directory is empty, and it waits to join its cluster", "dir", o.Dir, "reason", waits)
+			a.o.Logger.Warn("this node's etcd directory is empty, and it waits to join its cluster", "dir", a.o.Dir, "reason", waits)
 		}
 		if !pause.Sleep(ctx, joinRetry) {
-			return o, fmt.Errorf("%s is empty, and the node has not joined its cluster: %s: %w", o.Dir, waits, ctx.Err())
+			return fmt.Errorf("%s is empty, and the node has not joined its cluster: %s: %w", a.o.Dir, waits, ctx.Err())
 		}
 	}
 }
 
 // admission is one call of Admit.
 type admission struct {
-	o       ServerOptions
-	cfg     *embed.Config
-	client  Options
-	hooks   etcdstart.Hooks
-	founded types.ID // the id of a cluster that these settings found
-	others  []string
-	began   time.Time
-	joins   bool // the cluster is known to exist
-	checked bool // checkCluster has asked a member
+	o        ServerOptions
+	cfg      *embed.Config
+	client   Options
+	hooks    etcdstart.Hooks
+	founders *membership.RaftCluster // the cluster that these settings found
+	others   []string
+	began    time.Time
+	joins    atomic.Bool // the cluster is known to exist
+	checked  bool        // checkCluster has asked a member
 }
 
 // checkHost refuses the settings of another node. A member dials the others, so it could otherwise
@@ -251,7 +188,8 @@ func isLocal(ctx context.Context, host string) (local, known bool) {
 }
 
 // checkLeftover sets aside what a failed first start with other settings has left, since etcd would go by that.
-func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) error {
+// In the state "all", it also drops a founding that has not come to an election.
+func (a *admission) checkLeftover(known bool) error {
 	if ran, err := exists(memberFile(a.o.Dir)); err != nil || ran {
 		return err
 	}
@@ -268,17 +206,25 @@ func (a *admission) checkLeftover(founded *membership.RaftCluster, known bool) e
 	if err != nil || proto.Unmarshal(metadata, &ids) != nil {
 		return nil // the start reports that
 	}
-	owner := founded.Member(types.ID(ids.GetNodeID()))
+	owner := a.founders.Member(types.ID(ids.GetNodeID()))
 	ofAnother := owner != nil && owner.Name != a.o.Name
-	otherCluster := types.ID(ids.GetClusterID()) != a.founded
+	otherCluster := types.ID(ids.GetClusterID()) != a.founders.ID()
 	unused := state.GetTerm() <= 1 && !known // it has neither voted nor heard of a leader
 	switch {
 	case unused && (ofAnother || otherCluster):
 		return a.setDataAside()
 	case ofAnother:
 		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or rename %s", a.o.Dir, owner.Name, a.o.Name, datadir.ToMemberDir(a.o.Dir))
+	case unused && a.o.InitialClusterState == stateAll && !hasSnapshot(a.o.Dir):
+		return a.dropFounding()
 	}
 	return nil
+}
+
+// hasSnapshot reports whether a member's log may begin with data, as after etcdutl snapshot restore.
+func hasSnapshot(dir string) bool {
+	snapshots, err := wal.ValidSnapshotEntries(zap.NewNop(), datadir.ToWALDir(dir))
+	return err != nil || len(snapshots) > 1 // each log begins with an empty one
 }
 
 // setDataAside makes room for a new member. etcd would overwrite a database that has lost its log.
@@ -334,7 +280,7 @@ func (a *admission) checkData(ctx context.Context) error {
 				former = self
 			}
 		}
-		if !started(p.member(p.url)) || started(self) || !ran && (self != nil || p.cluster != a.founded) {
+		if !p.runs() || started(self) || !ran && (self != nil || p.cluster != a.founders.ID()) {
 			continue
 		}
 		strangers = append(strangers, p.url)
@@ -386,7 +332,10 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 	if err != nil {
 		return "", err
 	}
-	own := ownPeerURL(a.cfg)
+	own, all := ownPeerURL(a.cfg), a.o.InitialClusterState == stateAll
+	if all && slices.ContainsFunc(peers, peer.runs) {
+		a.joins.Store(true)
+	}
 	// All peers count, since the first to answer may be just as empty as this one.
 	if i := slices.IndexFunc(peers, func(p peer) bool { return started(p.member(own)) }); i >= 0 {
 		return "", a.refuse(peers[i], peers[i].member(own))
@@ -399,33 +348,43 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 	}
 	for _, p := range peers {
 		switch self := p.member(own); {
-		case !started(p.member(p.url)):
-		case self == nil && p.cluster != a.founded && !a.joins:
+		case !p.runs():
+		case self == nil && p.cluster != a.founders.ID() && !a.joins.Load():
 			return "", fmt.Errorf("%s is empty, and the etcd at %s was founded with another --etcd-initial-cluster: to join it, add --etcd-initial-cluster-state existing", a.o.Dir, p.url)
 		case self == nil:
 			return a.add(ctx, p)
-		case self.Name == "" || a.joins:
+		case self.Name == "" || a.joins.Load():
 			a.join(p)
 			return "", nil
 		}
 	}
+	if all && !a.joins.Load() {
+		if waits = a.awaitedFounders(ctx, peers); waits == "" {
+			a.o.InitialClusterState = embed.ClusterStateFlagNew
+		}
+		return waits, nil
+	}
 	if i := slices.IndexFunc(peers, func(p peer) bool { return p.silent }); i >= 0 && time.Since(a.began) < silentPatience {
 		return peers[i].url + " takes connections and does not answer; it may have the cluster's data", nil
 	}
-	if refusal := describeRefusals(peers); refusal != "" && a.joins {
+	if refusal := describeRefusals(peers); refusal != "" && a.joins.Load() {
 		return refusal, nil
 	}
-	if a.joins {
-		return "no other member runs: start them; if the cluster has never run, start all with --etcd-initial-cluster-state new; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one", nil
+	if !a.joins.Load() {
+		return "", nil
 	}
-	return "", nil
+	anew := "this node has known a cluster, so to begin anew, stop all nodes and empty their data directories"
+	if a.o.InitialClusterState == embed.ClusterStateFlagExisting {
+		anew = "if the cluster has never run, start all with --etcd-initial-cluster-state all"
+	}
+	return "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one; " + anew, nil
 }
 
 // checkCluster shows the hooks the cluster id of the members that run, once. A refusal after the join
 // would leave a member that the cluster counts on. If no member tells the id within joinLimit, the
 // start goes on, because the cluster may need this member's vote before it can answer.
 func (a *admission) checkCluster(ctx context.Context, peers []peer) error {
-	running := slices.DeleteFunc(slices.Clone(peers), func(p peer) bool { return !started(p.member(p.url)) })
+	running := slices.DeleteFunc(slices.Clone(peers), func(p peer) bool { return !p.runs() })
 	if a.hooks.CheckCluster == nil || a.checked || len(running) == 0 {
 		return nil
 	}
@@ -486,7 +445,7 @@ func (a *admission) add(ctx context.Context, p peer) (waits string, err error) {
 	if err := setMark(a.o.Dir, markJoins); err != nil {
 		return "", err
 	}
-	a.joins = true
+	a.joins.Store(true)
 	if i := slices.IndexFunc(p.members, func(m *membership.Member) bool { return m.IsLearner }); i >= 0 {
 		return fmt.Sprintf("member %s at %s is joining, and etcd takes one at a time", p.members[i].ID, p.members[i].PeerURLs), nil
 	}

@@ -201,7 +201,7 @@ const livePeerLimit = 5 * time.Second
 
 func refuseLivePeers(ctx context.Context, cfg *embed.Config, urls []string) error {
 	peers, err := askPeers(ctx, cfg, urls, livePeerLimit)
-	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens }); i >= 0 {
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens && p.waiter == nil }); i >= 0 {
 		return fmt.Errorf("the member at %s runs, so a recovery would split the cluster: if most nodes have their data, start them instead; otherwise stop that one first", peers[i].url)
 	}
 	return err

@@ -29,7 +29,8 @@ type ServerOptions struct {
 	// this member alone. It counts when the data directory is new.
 	InitialCluster string
 	// InitialClusterState is "new" (or empty), or "existing" for a member that joins a
-	// cluster to which it was added.
+	// cluster to which it was added. "all" needs [Admit], which then founds a cluster only when each
+	// member of InitialCluster has said that it is empty, and otherwise waits for a cluster to join.
 	InitialClusterState string
 	// PEM files of this member's certificate and of the authority that must have
 	// signed those of clients and other members. Needed with https URLs.
@@ -139,7 +140,7 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 
 func (o *ServerOptions) setState(cfg *embed.Config, members int) error {
 	switch o.InitialClusterState {
-	case "", embed.ClusterStateFlagNew:
+	case "", embed.ClusterStateFlagNew, stateAll:
 		cfg.ClusterState = embed.ClusterStateFlagNew
 		return nil
 	case embed.ClusterStateFlagExisting:
@@ -149,7 +150,7 @@ func (o *ServerOptions) setState(cfg *embed.Config, members int) error {
 		cfg.ClusterState = embed.ClusterStateFlagExisting
 		return nil
 	}
-	return fmt.Errorf("--etcd-initial-cluster-state %q: want new or existing", o.InitialClusterState)
+	return fmt.Errorf("--etcd-initial-cluster-state %q: want all, new or existing", o.InitialClusterState)
 }
 
 // parseListen refuses addresses that the network can reach unless clients must show a

@@ -47,6 +47,19 @@ func filesBelow(t testing.TB, dir string) map[string]string {
 	return files
 }
 
+func TestClusterInitWritesTheStateThatItGets(t *testing.T) {
+	parallel(t)
+	for flag, want := range map[string]string{"": "new", "--etcd-initial-cluster-state all": "all"} {
+		dir := t.TempDir()
+		mustCall(t, 0, "cluster init --name prod --dir "+dir+" a b c "+flag)
+		for _, host := range []string{"a", "b", "c"} {
+			if config := filesBelow(t, dir)[host+"/muster.conf"]; !strings.Contains(config, "\netcd-initial-cluster-state="+want+"\n") {
+				t.Errorf("%q: %s lacks the state %s:\n%s", flag, host, want, config)
+			}
+		}
+	}
+}
+
 func TestClusterInitWritesNothingAfterASlip(t *testing.T) {
 	parallel(t)
 	dir := t.TempDir()
@@ -65,6 +78,7 @@ func TestClusterInitWritesNothingAfterASlip(t *testing.T) {
 		"a --zookeeper-listen 2181": "--zookeeper-allow",
 		"a --zookeeper-listen b:1":  "want only a port",
 		"a --zookeeper-from zk":     "needs --kafka",
+		"a --etcd-initial-cluster-state existing": "want all or new",
 		"a --kafka k --kafka-cacert /nonexistent": "/nonexistent",
 	} {
 		mustCall(t, 2, "cluster init --name prod --dir "+dir+" "+args, says)

@@ -96,6 +96,8 @@ spec:
               value: "muster-0=https://muster-0.muster.muster.svc:2380,\
                 muster-1=https://muster-1.muster.muster.svc:2380,\
                 muster-2=https://muster-2.muster.muster.svc:2380"
+            # Empty pods found a cluster only together, and so never beside a pod that has its data.
+            - {name: MUSTER_ETCD_INITIAL_CLUSTER_STATE, value: all}
             - {name: MUSTER_ETCD_CACERT, value: /etc/muster/tls/ca.crt}
             - {name: MUSTER_ETCD_CERT, value: /etc/muster/tls/tls.crt}
             - {name: MUSTER_ETCD_KEY, value: /etc/muster/tls/tls.key}

@@ -198,7 +198,8 @@ func (d *Dir) Command(words string) string {
 }
 
 // Init writes the directory. Each node gets the settings, and a copy of the files that they name.
-func (d *Dir) Init(settings []Setting) error {
+// state is the nodes' --etcd-initial-cluster-state.
+func (d *Dir) Init(settings []Setting, state string) error {
 	if exists(d.file(stateFile)) {
 		return fmt.Errorf("%s already has a cluster: change it with muster cluster add or muster cluster renew, or choose another --dir", d.Path)
 	}
@@ -221,7 +222,7 @@ func (d *Dir) Init(settings []Setting) error {
 	if err := d.issueProfiles(cas); err != nil {
 		return err
 	}
-	return d.saveMembers("new")
+	return d.saveMembers(state)
 }
 
 // Add writes the folder of a node that joins the running cluster, with the settings of the first node.

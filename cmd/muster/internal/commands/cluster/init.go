@@ -40,10 +40,13 @@ func clusterDirFlags(more ...cli.Flag) []cli.Flag {
 	}, more...)
 }
 
+const stateFlag = "etcd-initial-cluster-state"
+
 func clusterInitCommand() *cli.Command {
 	flags := clusterDirFlags(
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the cluster, which the status and the web page show"},
-		&cli.StringSliceFlag{Name: "tls-san", Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"})
+		&cli.StringSliceFlag{Name: "tls-san", Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"},
+		&cli.StringFlag{Name: stateFlag, Value: "new", Usage: "`STATE` of the nodes: with \"all\", empty nodes found a cluster only together; with \"new\", any majority of them does"})
 	for _, s := range passedSettings(new(broker.Config)) {
 		switch s.Flag {
 		case "zookeeper-listen":
@@ -80,6 +83,10 @@ func initCluster(c *cli.Context) error {
 	if err := cmp.Or(cmdline.Required(c, "name"), checkClusterDirFlags(c)); err != nil {
 		return err
 	}
+	state := c.String(stateFlag)
+	if state != "all" && state != "new" {
+		return cmdline.WrongUse("--%s %.40q: want all or new, since the cluster does not exist yet", stateFlag, state)
+	}
 	d, err := clusterdir.New(c.String("dir"), c.String("name"), cmdline.ListItems(strings.Join(c.Args().Slice(), " ")), cmdline.CommaValues(c, "tls-san"))
 	if err != nil {
 		return cmdline.WrongUse("%w", err)
@@ -89,7 +96,7 @@ func initCluster(c *cli.Context) error {
 	if err != nil {
 		return cmdline.WrongUse("%w", err)
 	}
-	if err := d.Init(settings); err != nil {
+	if err := d.Init(settings, state); err != nil {
 		return err
 	}
 	w := c.App.Writer
