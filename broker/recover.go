@@ -27,6 +27,9 @@ type Recovered struct {
 // Recover lets a stopped node go on without the other members of its embedded etcd: from its own
 // data, or from a backup if that is not nil. The node then starts with the same configuration, and
 // the others join it when they start without etcd data. See [etcd.Recover].
+//
+// Unlike muster recover, Recover does not wait for the former owners. Start the node no sooner than
+// [registry.MaxTTL] after the last node of the former cluster has stopped.
 func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovered, err error) {
 	if _, _, err := cfg.check(); err != nil {
 		return result, err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/layout"
+	"github.com/muster-io/muster/internal/recoverywait"
 )
 
 // Restored returns the key that holds the time at which the registry was last restored from a
@@ -38,6 +39,9 @@ func restoredAt(root Root, now time.Time) KV {
 //
 // Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
 // may be lower than those from before the restore.
+//
+// Unlike muster registry restore, Restore does not wait for the former owners. A member that is cut off
+// works until its session timeout has passed, so let [MaxTTL] pass between the loss of the keys and this call.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
 	if err := root.Check(ctx, st, nil); err != nil {
 		return BackupHeader{}, err
@@ -62,7 +66,12 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 	if marker.Key == "" {
 		return b.BackupHeader, nil
 	}
-	if err := b.write(ctx, st, root, marker); err != nil {
+	// The marker holds the daemons back, and members find no topic. Each write checks the marker.
+	err = recoverywait.Await(ctx, func(context.Context) error { return nil })
+	if err == nil {
+		err = b.write(ctx, st, root, marker)
+	}
+	if err != nil {
 		return BackupHeader{}, fmt.Errorf("restore to %s is not finished, run it again with the same file: %w", root, err)
 	}
 	return b.BackupHeader, nil

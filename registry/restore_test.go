@@ -1,11 +1,14 @@
 package registry_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/muster-io/muster/internal/recoverywait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -71,5 +74,39 @@ func TestRestoreOrdersRevisions(t *testing.T) {
 			t.Fatalf("%+v is not after revision %d; error %v", kv, before, err)
 		}
 		before = kv.ModRevision
+	}
+}
+
+func TestRestoreWaitsBehindItsMarker(t *testing.T) {
+	source, st := memory.New(), memory.New()
+	someKeys(t, source, "/a", 3)
+	text := backUp(t, source, "/a")
+	waits := 0
+	restore := func(ctx context.Context, root registry.Root, text string, during func()) error {
+		_, err := registry.Restore(recoverywait.With(ctx, recoverywait.Wait{For: time.Nanosecond, Begins: func() {
+			waits++
+			during()
+		}}), st, root, strings.NewReader(text))
+		return err
+	}
+	wantOnlyMarker := func() {
+		keys := listed(t, st, "/b")
+		if _, marked := keys["/restoring"]; !marked || len(keys) != 1 {
+			t.Errorf("keys %v, want only the marker", keys)
+		}
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	if err := restore(ctx, "/b", text, interrupt); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "run it again") {
+		t.Errorf("an interrupted restore returns %v", err)
+	}
+	wantOnlyMarker()
+	if err := restore(t.Context(), "/b", text, wantOnlyMarker); err != nil || waits != 2 {
+		t.Errorf("the second try: %d waits, error %v", waits, err)
+	}
+	finished := restore(t.Context(), "/b", text, func() {})
+	refused := restore(t.Context(), "/b", backUp(t, source, "/nothing"), func() {})
+	if finished != nil || !errors.Is(refused, registry.ErrNotEmpty) || waits != 2 {
+		t.Errorf("%d waits after a finished restore (%v) and a refused one (%v)", waits, finished, refused)
 	}
 }

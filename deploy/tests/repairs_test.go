@@ -168,7 +168,7 @@ func (r *repairs) recoverFromNode1() {
 	follow(script("node2", "lose_etcd"), script("node3", "lose_etcd"), script("node1", "systemctl stop muster"))
 	r.fences = r.readFences()
 	follow(script("node1", `before=$(sums $data/etcd/member)
-muster recover --config /etc/muster/muster.conf 2>&1 | tee said
+muster recover --wait 6s --config /etc/muster/muster.conf 2>&1 | tee said
 test "$(sums $(grep -o "$data/etcd/member/before-[0-9]*" said))" = "$before"
 systemctl start muster`), script("each", "systemctl start --no-block muster"))
 	r.awaitNewFences()
@@ -185,7 +185,7 @@ func (r *repairs) restoreOnNode2() {
 	r.fences = r.readFences()
 	follow(script("node2", `before=$(sums $data/etcd/member)
 mv $data/etcd/member $data/etcd/member.old
-muster recover --backup scheduled.backup --config /etc/muster/muster.conf
+muster recover --wait 6s --backup scheduled.backup --config /etc/muster/muster.conf
 test "$(sums $data/etcd/member.old)" = "$before"
 systemctl start muster`), script("node3", "systemctl start muster"))
 	r.awaitNewFences()

@@ -171,7 +171,7 @@ func swapInDraft(o ServerOptions, s swap) (Recovered, error) {
 		return Recovered{}, fmt.Errorf("put the recovered data in place: %w; nothing is lost, and the recovery can be run again", err)
 	}
 	former, err := keptIn(o.Dir, s.Aside)
-	return Recovered{s.Revision, former}, errors.Join(err, dropDraft(o.Dir))
+	return Recovered{s.Revision, former}, errors.Join(err, removeMark(o.Dir, markRestoring), dropDraft(o.Dir))
 }
 
 func moveDraft(o ServerOptions, s swap) error {

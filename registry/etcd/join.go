@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -89,7 +90,11 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if kept, err := a.keepsData(ctx); err != nil || kept {
 		return o, err
 	}
-	a.joins.Store(known || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins))
+	restoring := marked(o.Dir, markRestoring)
+	a.joins.Store(known || restoring || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins))
+	if len(others) == 0 && restoring {
+		return o, fmt.Errorf("a recovery of %s from a backup was interrupted: run muster recover again; to start without that backup, delete %s", o.Dir, filepath.Join(o.Dir, markRestoring))
+	}
 	if len(others) == 0 && known {
 		return o, fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
 	}
@@ -374,7 +379,9 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 		return "", nil
 	}
 	anew := "this node has known a cluster, so to begin anew, stop all nodes and empty their data directories"
-	if a.o.InitialClusterState == embed.ClusterStateFlagExisting {
+	if marked(a.o.Dir, markRestoring) {
+		anew = "a recovery of this node was interrupted, so run muster recover here again, unless another node has been recovered"
+	} else if a.o.InitialClusterState == embed.ClusterStateFlagExisting {
 		anew = "if the cluster has never run, start all with --etcd-initial-cluster-state all"
 	}
 	return "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one; " + anew, nil

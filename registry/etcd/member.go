@@ -39,6 +39,8 @@ const (
 	markRecovered = "recovered"
 	// markJoins keeps a member without data from founding a cluster, because it has seen one.
 	markJoins = "joins"
+	// markRestoring does the same from the wait of a recovery from a backup until that recovery is done.
+	markRestoring = "restoring"
 )
 
 func marked(dir, mark string) bool {
@@ -51,6 +53,13 @@ func setMark(dir, mark string) error {
 		return err
 	}
 	return errors.Join(atomicfile.WriteFile(filepath.Join(dir, mark), nil, 0o600), atomicfile.SyncDir(filepath.Dir(dir)))
+}
+
+func removeMark(dir, mark string) error {
+	if err := os.Remove(filepath.Join(dir, mark)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // checkMemberDir refuses data of a newer etcd and of a member of another name.

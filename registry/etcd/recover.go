@@ -26,6 +26,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/muster-io/muster/internal/recoverywait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,6 +52,10 @@ type Recovered struct {
 // It refuses while another member runs. It works on a copy, so a failure changes nothing, and it
 // deletes none of the former data. It can be called again after a crash. The caller must keep the
 // member from starting meanwhile.
+//
+// Unlike muster recover, Recover does not wait for the former owners. A member of a group that is cut off
+// works until its session timeout has passed. So start the recovered member no sooner than
+// [registry.MaxTTL] after the last member of the former cluster has stopped.
 func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered, err error) {
 	cfg, err := serverConfig(o)
 	if err != nil {
@@ -63,7 +68,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	if err != nil {
 		return Recovered{}, err
 	}
-	if unfinished != nil {
+	if unfinished != nil { // its wait is over, since the record of a swap follows the wait
 		if _, _, err := checkFounders(ctx, cfg); err != nil {
 			return Recovered{}, err
 		}
@@ -88,7 +93,13 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
 	}
 	cfg.Dir = draftDir(o.Dir)
-	revision, err := buildDraft(ctx, cfg, o.Dir, r)
+	revision, others, err := buildDraft(ctx, cfg, o.Dir, r)
+	if err == nil && r.Keys != nil { // an empty member would found a cluster if it started after an interruption
+		err = setMark(o.Dir, markRestoring)
+	}
+	if err == nil { // a start deletes a draft that has no record of a swap
+		err = recoverywait.Await(ctx, func(ctx context.Context) error { return refuseLivePeers(ctx, cfg, others) })
+	}
 	if err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
 	}
@@ -101,22 +112,23 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	return last, err
 }
 
-// buildDraft makes cfg.Dir the directory of a recovered member, and returns its revision.
-func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (revision int64, _ error) {
+// buildDraft makes cfg.Dir the directory of a recovered member. It returns its revision, and the peer URLs
+// of the former cluster's other members.
+func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (revision int64, others []string, _ error) {
 	if err := errors.Join(dropDraft(dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
-		return 0, err
+		return 0, nil, err
 	}
 	err := withoutPanic(func() (err error) {
-		if err := prepareDraft(ctx, cfg, dir, r); err != nil {
+		if others, err = prepareDraft(ctx, cfg, dir, r); err != nil {
 			return err
 		}
-		if err := runAlone(ctx, cfg); err != nil {
+		if err := runAlone(ctx, *cfg); err != nil {
 			return err
 		}
 		revision, err = rewriteKeys(ctx, cfg.Dir, r, time.Now())
 		return err
 	})
-	return revision, err
+	return revision, others, err
 }
 
 // withoutPanic returns the panic with which etcd reports a damaged file.
@@ -136,30 +148,30 @@ func quiet() *zap.Logger {
 	return zap.New(core, zap.WithFatalHook(core))
 }
 
-// prepareDraft fills cfg.Dir with a member of the whole cluster, unless another one runs.
-func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) error {
+// prepareDraft fills cfg.Dir with a member of the whole cluster, unless another one runs. It returns the others' peer URLs.
+func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (others []string, _ error) {
 	founded, others, err := checkFounders(ctx, cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if r.Keys != nil {
-		return foundingLog(cfg, founded)
+		return others, foundingLog(cfg, founded)
 	}
 	if err := copyMember(dir, cfg.Dir); err != nil {
-		return fmt.Errorf("copy the data: %w", err)
+		return nil, fmt.Errorf("copy the data: %w", err)
 	}
 	self, entries, err := commitLog(cfg.Dir)
 	if err != nil {
-		return fmt.Errorf("read etcd's log: %w", err)
+		return nil, fmt.Errorf("read etcd's log: %w", err)
 	}
 	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(cfg.Dir))
 	defer db.Close()
 	members, _ := schema.NewMembershipBackend(quiet(), db).MustReadMembersFromBackend()
 	if !hasVote(self, members[types.ID(self)], entries) {
-		return errors.New("this node has no vote, because the cluster has removed it or it has not finished joining: recover on another node, or from a backup")
+		return nil, errors.New("this node has no vote, because the cluster has removed it or it has not finished joining: recover on another node, or from a backup")
 	}
 	if len(members) == 1 {
-		return fmt.Errorf("this node is already the only member of its cluster: start it with muster server; if a recovery has made it so, the former data is in %s",
+		return nil, fmt.Errorf("this node is already the only member of its cluster: start it with muster server; if a recovery has made it so, the former data is in %s",
 			filepath.Join(datadir.ToMemberDir(dir), "before-*"))
 	}
 	var later []string // members that the settings do not name
@@ -168,7 +180,7 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 			later = append(later, slices.DeleteFunc(m.PeerURLs, func(u string) bool { return slices.Contains(others, u) })...)
 		}
 	}
-	return refuseLivePeers(ctx, cfg, later)
+	return append(others, later...), refuseLivePeers(ctx, cfg, later)
 }
 
 // hasVote reports whether a member still votes after its log has been applied. Otherwise raft would panic when
@@ -289,13 +301,13 @@ func commitLog(dir string) (self uint64, _ []*raftpb.Entry, err error) {
 //
 // It leaves a snapshot in the log. A member that joins later therefore gets the database, with the
 // changes of rewriteKeys, instead of replaying the log from its start.
-func runAlone(ctx context.Context, cfg *embed.Config) error {
+func runAlone(ctx context.Context, cfg embed.Config) error {
 	cfg.ForceNewCluster, cfg.ClusterState, cfg.SnapshotCount = true, embed.ClusterStateFlagNew, 1
 	cfg.ListenClientUrls, cfg.ListenPeerUrls = nil, nil
 	cfg.ClientTLSInfo, cfg.PeerTLSInfo = transport.TLSInfo{}, transport.TLSInfo{}
 	cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(quiet())
-	e, err := embed.StartEtcd(cfg)
+	e, err := embed.StartEtcd(&cfg)
 	if err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func TestAccessBackup(t *testing.T) {
 	to.put("/coordination/access/key", r.value("/coordination/access/key"))
 	to.expect(0, "registry rotate-key", "replaced the cluster key")
 	key := to.table().Key()
-	to.expect(0, "registry restore -")
+	to.expect(0, "registry restore --wait 0 -")
 	to.expect(0, "acls check --user alice --operation read -t orders")
 	if !to.hasPassword("alice", "pencil") || !key.Equal(to.table().Key()) || key.Equal(r.table().Key()) {
 		t.Error("want the backup's password, and the rotated key")

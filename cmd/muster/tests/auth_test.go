@@ -235,7 +235,7 @@ func TestLeastPrivilege(t *testing.T) {
 	backup := filepath.Join(g.dir, "backup")
 	does("bob", "registry", "backup", "--file", backup)
 	refused("bob", "restore to /kc/prod", "registry", "restore", backup)
-	status, _, stderr := call(t, g.as("alice", "registry", "restore", backup)...)
+	status, _, stderr := call(t, g.as("alice", "registry", "restore", "--wait", "0", backup)...)
 	if status != 1 || !strings.Contains(stderr, "is not empty") {
 		t.Errorf("restore onto a live registry: status %d: %s", status, stderr)
 	}

@@ -89,7 +89,7 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	config, data := n.folder+"/muster.conf", t.TempDir()
 	write(t, n.folder+"/muster.env", "MUSTER_CONFIG="+config+"\nMUSTER_DATA_DIR="+data+"\n")
 	os.RemoveAll(n.folder + "/data")
-	_, stdout, stderr := call(t, "recover", "--config", config, "--backup", n.dir+"/backup")
+	_, stdout, stderr := call(t, "recover", "--wait", "0", "--config", config, "--backup", n.dir+"/backup")
 	matches(t, stdout+stderr, "recovered "+regexp.QuoteMeta(data), "valid again: ann, crawler")
 }
 

@@ -21,7 +21,7 @@ func TestBackupFiles(t *testing.T) {
 		return stdout
 	}
 	tool(0, "/backup-from", "backup", "--file", file+"-flag")
-	tool(0, "/backup-flag", "restore", "--file", file+"-flag")
+	tool(0, "/backup-flag", "restore", "--wait", "0", "--file", file+"-flag")
 	tool(2, "/backup-from", "backup", "--file", file+"-flag", file)
 	tool(2, "/backup-flag", "restore")
 	t.Setenv("MUSTER_FILE", file+"-env") // an argument overrides it
@@ -31,7 +31,7 @@ func TestBackupFiles(t *testing.T) {
 	}
 	for form, text := range asEditorsSave(tool(0, "/backup-from", "backup", "--file", "-")) {
 		write(t, file, text)
-		tool(0, "/backup-"+form, "restore", file)
+		tool(0, "/backup-"+form, "restore", "--wait", "0", file)
 		if got := tool(0, "/backup-"+form, "get", "/cluster/id"); strings.TrimSpace(got) != "grün" {
 			t.Errorf("%s: restored %q", form, got)
 		}

@@ -33,7 +33,7 @@ func TestReleasedScheduledBackup(t *testing.T) {
 	checked := mustCall(t, 0, "registry restore -o json --check "+released)
 	a.wantRecorded("check.json", strings.ReplaceAll(checked, a.dir+"/", ""))
 	a.must(os.RemoveAll(filepath.Join(data, "etcd")))
-	a.run(fmt.Sprintf("recover --data-dir %s --backup %s --listen %s --etcd-listen-client %s --etcd-listen-peer http://%s",
+	a.run(fmt.Sprintf("recover --wait 0 --data-dir %s --backup %s --listen %s --etcd-listen-client %s --etcd-listen-peer http://%s",
 		data, released, a.address, a.etcd, daemontest.Address(t)), "")
 	a.serveWith("--data-dir", data, "--backup-interval", "1s", "--backup-keep", "1000")
 	a.checkOrders()

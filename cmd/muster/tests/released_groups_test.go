@@ -52,7 +52,7 @@ func TestReleasedGroups(t *testing.T) {
 			u.appendAndRead("orders", 1, append(records, "10 new:record [] 0"))
 			u.prints("registry doctor", " 0 findings")
 
-			u.prints("registry restore " + dir + "-backup --registry-root /restored")
+			u.prints("registry restore --wait 0 " + dir + "-backup --registry-root /restored")
 			u.prints("registry get /consumers/old/offsets/orders/1-0 --registry-root /restored", "7")
 		})
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// mainServerFlags are the flags that most people need. Only muster recover has the first.
+// mainServerFlags are the flags that most people need. Only muster recover has the first two.
 var mainServerFlags = []string{
-	"backup", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
+	"backup", "wait", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
 	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "log-level",
 }
 

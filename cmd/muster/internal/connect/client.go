@@ -94,7 +94,8 @@ func (cl *Client) RootIsEmpty(ctx context.Context) (bool, error) {
 
 // runsLong reports whether the command is one that people start along with the daemons.
 func runsLong(c *cli.Context) bool {
-	waits := c.IsSet("wait") && c.Command.Name != "status" // which connects anew for each check
+	// status connects anew for each check, and restore waits for members and not for etcd.
+	waits := c.IsSet("wait") && c.Command.Name != "status" && c.Command.Name != "restore"
 	return waits || slices.Contains([]string{"agent", "consume", "produce", "run", "watch"}, c.Command.Name)
 }
 

@@ -33,7 +33,7 @@ func restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", Usage: "write the keys of a backup to an empty root of a running etcd; for the embedded etcd, see muster recover", ArgsUsage: "FILE|-",
 		Flags: connect.Flags(&cli.StringFlag{Name: "file", Usage: "`FILE` to read; - is stdin"},
-			&cli.BoolFlag{Name: "check", Usage: "only test the backup and say what it has; needs no cluster"}),
+			&cli.BoolFlag{Name: "check", Usage: "only test the backup and say what it has; needs no cluster"}, connect.RecoveryWaitFlag()),
 		Action: registryRestore,
 	}
 }
@@ -133,6 +133,10 @@ func registryRestore(c *cli.Context) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
+	waiting, err := connect.WithRecoveryWait(c)
+	if err != nil {
+		return err
+	}
 	in, err := cmdline.OpenInput(c, name)
 	if err != nil {
 		return err
@@ -142,7 +146,7 @@ func registryRestore(c *cli.Context) error {
 		return checkBackup(c, name, in)
 	}
 	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
-		h, err := registry.Restore(ctx, cl.Store, cl.Root, in)
+		h, err := registry.Restore(waiting, cl.Store, cl.Root, in)
 		if err != nil {
 			return err
 		}

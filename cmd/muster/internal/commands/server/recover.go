@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/pause"
 )
@@ -22,7 +23,7 @@ func RecoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:   "recover",
 		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
-		Flags:  append([]cli.Flag{backup}, Command().Flags...),
+		Flags:  append([]cli.Flag{backup, connect.RecoveryWaitFlag()}, Command().Flags...),
 		Before: readConfigFile,
 		Action: recoverNode,
 	}
@@ -30,6 +31,10 @@ func RecoverCommand() *cli.Command {
 
 func recoverNode(c *cli.Context) error {
 	cfg, err := Config(c)
+	if err != nil {
+		return err
+	}
+	ctx, err := connect.WithRecoveryWait(c)
 	if err != nil {
 		return err
 	}
@@ -46,7 +51,7 @@ func recoverNode(c *cli.Context) error {
 		}
 		defer backup.Close()
 	}
-	r, err := broker.Recover(c.Context, cfg, backup)
+	r, err := broker.Recover(ctx, cfg, backup)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,29 @@
+package connect
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/recoverywait"
+	"github.com/muster-io/muster/registry"
+)
+
+// RecoveryWaitFlag is the flag --wait of the commands that forget all leases.
+func RecoveryWaitFlag() cli.Flag {
+	return &cli.DurationFlag{Name: "wait", Value: registry.MaxTTL,
+		Usage: "how long to wait until the former owners have stopped; at least the longest session timeout of your members, or 0 if none can still run"}
+}
+
+// WithRecoveryWait returns the command's context with the wait of RecoveryWaitFlag.
+func WithRecoveryWait(c *cli.Context) (context.Context, error) {
+	wait := c.Duration("wait")
+	if wait < 0 {
+		return nil, cmdline.WrongUse("--wait %s: want 0 or more", wait)
+	}
+	return recoverywait.With(c.Context, recoverywait.Wait{For: wait, Begins: func() {
+		output.Notice(c, "waiting %gs, because a member that is cut off works on its partitions until its session timeout has passed; --wait sets this time", wait.Seconds())
+	}}), nil
+}
