@@ -11,8 +11,8 @@
 //
 // The Runner starts a child when it gets a partition. When the partition must move, it sends
 // the child [Config.StopSignal], and SIGKILL after [Config.Grace]. It releases the partition only when
-// the child and all its descendants have ended. If a partition is lost, it kills the child at
-// once.
+// the child and all its descendants have ended. When it learns that a partition is lost, it kills the
+// child at once. docs/limits.md has the conditions under which no two members work on one partition.
 //
 // With Checkpoints in [Config.Membership], the main process reads each child's descriptor 3. It takes
 // the last lines before it restarts the child or releases the partition.
@@ -50,9 +50,13 @@
 //
 // The watchdog cannot cover these cases:
 //
-//   - A child and its watchdog are both frozen past the deadline: by SIGSTOP, a frozen cgroup, a
-//     suspend or a VM migration. When they resume, the child runs for about a millisecond before
-//     the watchdog checks the clock.
+//   - A child and its watchdog are both frozen past the deadline: by SIGSTOP, a frozen cgroup or a
+//     suspend. When they resume, the child runs for about a millisecond before the watchdog checks
+//     the clock.
+//   - A hypervisor pauses the machine, or restores its snapshot. That may stop all clocks, so the child
+//     works on until the member hears from etcd, at most for the rest of its session.
+//   - The child only starts its work elsewhere, as docker run, ssh and systemd-run do. That work is no
+//     descendant, and SIGKILL ends only the client.
 //   - A request that a child sent before it was killed arrives later.
 //   - A process is stuck in the kernel, for example on a dead network file system. Its partition
 //     stays owned while the lease is renewed.
@@ -61,8 +65,13 @@
 //     kernel kills the children, but their descendants keep running, unless a container or service
 //     unit ends all processes together. Killing muster run while the watchdog is frozen is safe,
 //     because the kernel wakes the watchdog.
-//   - A descendant leaves its process group, loses its parents and clears its environment. The
-//     watchdog cannot attribute it to a child, so it runs until muster run exits.
+//   - Both are killed, and the child has changed its user or group, or has executed a file with
+//     capabilities or a set-id bit. The kernel then no longer kills that child. setpriv --pdeathsig keep
+//     changes the user without that effect.
+//   - A descendant leaves its process group, loses its parents, and drops both marks of its child: the
+//     variable MUSTER_CHILD, and the soft limit of file locks. A login by su or sudo may do that. The
+//     watchdog cannot trace it to a child, so it runs until muster run exits. The log has its pid and
+//     name, from the next end of any child.
 //   - A descendant has moved to another control group, and the watchdog is killed. Nothing ends that
 //     descendant, and the watcher does not wait for it.
 //   - A descendant runs as a user whose processes muster run may not kill.

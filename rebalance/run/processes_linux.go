@@ -14,12 +14,14 @@ import (
 // with the same pid.
 type process struct {
 	pid, parent, group int
+	threads            int
 	state              byte
-	start              string
+	name, start        string
 }
 
-// dead reports whether the process has exited and only waits to be reaped.
-func (p process) dead() bool { return p.state == 'Z' || p.state == 'X' }
+// dead reports whether the process has exited and only waits to be reaped. The state is that of the first
+// thread, which may end and leave the work to others.
+func (p process) dead() bool { return (p.state == 'Z' || p.state == 'X') && p.threads <= 1 }
 
 func (p process) key() string { return strconv.Itoa(p.pid) + " " + p.start }
 
@@ -30,13 +32,15 @@ func readProcess(pid int) (p process, ok bool) {
 		return p, false
 	}
 	// The name, in parentheses, may hold anything.
-	rest := bytes.Fields(data[bytes.LastIndexByte(data, ')')+1:])
-	if len(rest) < 20 {
+	from, to := bytes.IndexByte(data, '(')+1, bytes.LastIndexByte(data, ')')
+	rest := bytes.Fields(data[to+1:])
+	if len(rest) < 20 || to < from {
 		return p, false
 	}
-	p = process{pid: pid, state: rest[0][0], start: string(rest[19])}
+	p = process{pid: pid, name: string(data[from:to]), state: rest[0][0], start: string(rest[19])}
 	p.parent, _ = strconv.Atoi(string(rest[1]))
 	p.group, _ = strconv.Atoi(string(rest[2]))
+	p.threads, _ = strconv.Atoi(string(rest[17]))
 	return p, true
 }
 

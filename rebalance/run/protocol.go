@@ -14,7 +14,7 @@ import (
 )
 
 // childVariable is the environment variable that marks a child's descendants. It identifies a
-// process that has left its process group and lost its parent.
+// process that has left its process group, lost its parent, and changed the limit of limitMark.
 const childVariable = "MUSTER_CHILD"
 
 // command is a message to the watchdog: one line of JSON, with one or more fields set.
@@ -63,15 +63,22 @@ type report struct {
 	Exited  *exitedReport  `json:"exited,omitempty"`
 	Gone    uint64         `json:"gone,omitempty"`  // nothing is left of that child
 	Asked   uint64         `json:"asked,omitempty"` // that child has got its signal, because its deadline is near
-	Copied  bool           `json:"copied,omitempty"`
-	Dropped lineCounts     `json:"dropped,omitzero"` // of the children's lines, since the watchdog's start
-	Number  uint64         `json:"number,omitempty"`
+	// Untraced is a descendant that belongs to no known child, and so outlives its partition.
+	Untraced *untracedReport `json:"untraced,omitempty"`
+	Copied   bool            `json:"copied,omitempty"`
+	Dropped  lineCounts      `json:"dropped,omitzero"` // of the children's lines, since the watchdog's start
+	Number   uint64          `json:"number,omitempty"`
 }
 
 // lineCounts has a number of lines for each stream.
 type lineCounts struct {
 	Stdout uint64 `json:"stdout,omitempty"`
 	Stderr uint64 `json:"stderr,omitempty"`
+}
+
+type untracedReport struct {
+	PID  int    `json:"pid"`
+	Name string `json:"name"`
 }
 
 type startedReport struct {

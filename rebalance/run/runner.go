@@ -630,6 +630,9 @@ func (r *Runner) take(p report) {
 			r.warnings.Happened("child is asked to stop: the lease has not been renewed", u.attrs()...)
 			r.step(u, input{kind: inAsked})
 		}
+	case p.Untraced != nil:
+		r.warnings.Happened("a process cannot be traced to its child, so it works on after that child's partition has moved; stop it yourself",
+			"pid", p.Untraced.PID, "name", p.Untraced.Name)
 	case p.Gone != 0:
 		if u := r.drop(p.Gone); u != nil {
 			r.step(u, input{kind: inGone})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/testkit/isolate"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
@@ -50,7 +52,7 @@ func newBenchWith(t *testing.T, cfg Config) *bench {
 		t.Fatal(err)
 	}
 	cfg.Stdout, cfg.Stderr = os.Stderr, os.Stderr
-	cfg.Membership = membership.Config{Store: st, Group: "g", SessionTimeout: registry.MaxTTL, Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}
+	cfg.Membership = membership.Config{Store: st, Group: "g", SessionTimeout: registry.MaxTTL, Logger: cfg.Membership.Logger, Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}}
 	if b.r, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +164,7 @@ func TestRunnerWaitsForTheFormerChild(t *testing.T) {
 // Here that lasts long enough to be seen: the mark comes back with the second program.
 func TestRunnerWaitsForAProcessWithoutEnvironment(t *testing.T) {
 	b := newBench(t, `if [ -s $D/former ]; then echo $$ >$D/second; exec sleep 100; fi
-		(setsid env -i /bin/sh -c "echo \$\$ >$D/former; sleep 0.1; exec env `+childVariable+`=$`+childVariable+` sleep 100" &)
+		(setsid `+unmarkLimit+` env -i /bin/sh -c "echo \$\$ >$D/former; sleep 0.1; exec env `+childVariable+`=$`+childVariable+` sleep 100" &)
 		exec sleep 100`)
 	former, loseSecond := b.ownedAgain()
 	if running(former) {
@@ -171,16 +173,21 @@ func TestRunnerWaitsForAProcessWithoutEnvironment(t *testing.T) {
 	loseSecond()
 }
 
-// One that never has an environment is not waited for: it may be anybody's. It ends with
-// the run.
+// One that never shows a mark is not waited for: it may be anybody's. The log names it, and it ends
+// with the run.
 func TestRunnerDoesNotWaitForWhatNeverShows(t *testing.T) {
+	var log locked.Buffer
 	b := newBenchWith(t, Config{Watchdog: watchdogCommand(100 * time.Millisecond), limits: patientLimits,
+		Membership: membership.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))},
 		Command: []string{"sh", "-c", `if [ -s $D/former ]; then echo $$ >$D/second; exec sleep 100; fi
-		(setsid env -i /bin/sh -c "echo \$\$ >$D/former; while :; do sleep 1; done" &)
+		(setsid ` + unmarkLimit + ` env -i /bin/sh -c "echo \$\$ >$D/former; while :; do sleep 1; done" &)
 		exec sleep 100`}})
 	former, loseSecond := b.ownedAgain()
 	if !running(former) {
 		t.Error("it was ended, so this test shows nothing")
+	}
+	if want := fmt.Sprintf("pid=%d name=sh", former); !log.Contains(want) {
+		t.Errorf("the log lacks %q:\n%s", want, log.String())
 	}
 	loseSecond()
 	b.cancel()

@@ -7,8 +7,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 	"unsafe"
@@ -34,11 +32,6 @@ const (
 	maxLookPause = 100 * time.Millisecond
 )
 
-// unclearLimit is how long a process with an empty environment keeps a child from being
-// reported as gone. During exec a process has no environment for a moment, and shows its mark
-// again afterwards. If it has none for longer, it was probably started without one.
-const unclearLimit = 2 * time.Second
-
 // watchdog owns the children. One goroutine does all work that cannot block.
 type watchdog struct {
 	reports  *lines
@@ -46,6 +39,7 @@ type watchdog struct {
 	children map[uint64]*watched
 	marks    map[string]uint64        // the child of each known process, by process.key
 	unclear  map[string]time.Duration // when each process with an empty environment was first seen
+	named    map[string]bool          // the processes that were reported as untraced
 	limit    time.Duration            // unclearLimit, except in tests
 	null     *os.File
 	timerFD  int
@@ -257,11 +251,12 @@ func (w *watchdog) fork(s *startCommand, stdin *os.File, extra ...uintptr) {
 		defer out.close()
 		defer errOut.close()
 		var pid int
-		pid, err = syscall.ForkExec(s.Path, s.Args, &syscall.ProcAttr{
+		attr := &syscall.ProcAttr{
 			Env:   append(s.Env, fmt.Sprintf("%s=%d-%d", childVariable, os.Getpid(), s.ID)),
 			Files: append([]uintptr{stdin.Fd(), out.child.Fd(), errOut.child.Fd()}, extra...),
 			Sys:   &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL},
-		})
+		}
+		withLimitMark(s.ID, func() { pid, err = syscall.ForkExec(s.Path, s.Args, attr) })
 		if err == nil {
 			w.children[s.ID] = &watched{id: s.ID, pid: pid, until: s.Until, signal: cmp.Or(s.Signal, unix.SIGTERM), notice: s.Notice}
 			w.reports.send(report{Started: &startedReport{ID: s.ID, PID: pid, NoStdout: out.child == w.null, NoStderr: errOut.child == w.null}})
@@ -429,6 +424,7 @@ func (w *watchdog) lookAfter(now time.Duration) error {
 		return err
 	}
 	wait := w.mayShow(unclear, now)
+	w.nameUntraced(left[0], unclear, now)
 	for _, p := range w.children {
 		rest := left[p.id]
 		if p.dying {
@@ -445,23 +441,6 @@ func (w *watchdog) lookAfter(now time.Duration) error {
 	return nil
 }
 
-// mayShow reports whether one of the processes is so new that it may still show a child's
-// mark.
-func (w *watchdog) mayShow(unclear []process, now time.Duration) bool {
-	seen := make(map[string]time.Duration, len(unclear))
-	young := false
-	for _, p := range unclear {
-		since, ok := w.unclear[p.key()]
-		if !ok {
-			since = now
-		}
-		seen[p.key()] = since
-		young = young || now-since < w.limit
-	}
-	w.unclear = seen
-	return young
-}
-
 // settle reaps a child that has no processes left. One empty scan is not enough, because it
 // may have missed a process that was being forked. So settle first kills the process group,
 // which reaches every member, and waits for a second empty scan.
@@ -476,77 +455,6 @@ func (w *watchdog) settle(p *watched, empty bool) {
 	default:
 		w.reap(p)
 	}
-}
-
-// find returns the live processes of each child: the members of its process group, their
-// descendants, and processes with its mark in their environment. unclear lists the processes
-// with an empty environment, which could belong to any child.
-func (w *watchdog) find() (left map[uint64][]process, unclear []process, err error) {
-	below, err := descendants()
-	if err != nil {
-		return nil, nil, fmt.Errorf("look for processes of children: %w", err)
-	}
-	self := os.Getpid()
-	groups := make(map[int]uint64, len(w.children))
-	for _, p := range w.children {
-		groups[p.pid] = p.id
-	}
-	marks := make(map[string]uint64, len(below))
-	left = map[uint64][]process{}
-	for _, p := range below {
-		if p.dead() {
-			if _, ours := groups[p.pid]; !ours && p.parent == self {
-				_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
-			}
-			continue
-		}
-		id, told := w.childOf(p, below, groups)
-		if !told {
-			unclear = append(unclear, p)
-			continue
-		}
-		marks[p.key()] = id
-		left[id] = append(left[id], p)
-	}
-	w.marks = marks
-	return left, unclear, nil
-}
-
-// childOf returns the id of the child to which p belongs, or 0 if it is unknown; the final
-// sweep kills such a process. told is false if p has an empty environment, and so may still
-// show a mark.
-func (w *watchdog) childOf(p process, below map[int]process, groups map[int]uint64) (id uint64, told bool) {
-	for at, hops := p, 0; hops <= len(below); hops++ {
-		if id := cmp.Or(groups[at.group], w.marks[at.key()]); id != 0 {
-			return id, true
-		}
-		next, ok := below[at.parent]
-		if !ok {
-			break
-		}
-		at = next
-	}
-	return markOf(p.pid)
-}
-
-// markOf reads the child's id from a process's environment. told is false if the environment
-// is empty.
-func markOf(pid int) (id uint64, told bool) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
-	if err != nil {
-		return 0, true // the process is gone, or its environment is not readable
-	}
-	if len(data) == 0 {
-		return 0, false
-	}
-	prefix := fmt.Sprintf("%s=%d-", childVariable, os.Getpid())
-	for _, v := range strings.Split(string(data), "\x00") {
-		if text, ok := strings.CutPrefix(v, prefix); ok {
-			id, _ := strconv.ParseUint(text, 10, 64)
-			return id, true
-		}
-	}
-	return 0, true
 }
 
 // setTimer wakes serve at the next child's notice or deadline, or at the next scan if that comes first.

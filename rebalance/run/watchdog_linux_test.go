@@ -268,10 +268,10 @@ func TestWatchdogCountsWhatIsLeftBehind(t *testing.T) {
 }
 
 // A process that was seen below a child is counted as its own when nothing shows it any
-// more: not its group, its parents or its environment.
+// more: not its group, its parents or a mark.
 func TestWatchdogRemembersWhoseAProcessWas(t *testing.T) {
 	k := newKennel(t)
-	id, _ := k.start(`setsid env -i PATH="$PATH" sh -c "trap '' TERM; echo \$\$ >$D/stray; while :; do sleep 1; done" & `+forever, 10*patience)
+	id, _ := k.start(`setsid `+unmarkLimit+` env -i PATH="$PATH" sh -c "trap '' TERM; echo \$\$ >$D/stray; while :; do sleep 1; done" & `+forever, 10*patience)
 	k.pid("leader")
 	stray := k.pid("stray")
 	k.send(command{Term: id, Number: 1})
@@ -466,5 +466,137 @@ func TestWatchdogCopiesLines(t *testing.T) {
 	}
 	if len(want) > 0 {
 		t.Errorf("%d lines did not come", len(want))
+	}
+}
+
+// Go keeps its first thread only during init.
+func init() {
+	if len(os.Args) < 3 || os.Args[1] != "disguise" {
+		return
+	}
+	ready := func() {
+		if err := os.WriteFile(os.Args[3], fmt.Appendln(nil, os.Getpid()), 0o600); err != nil {
+			panic(err)
+		}
+		time.Sleep(10 * patience)
+		os.Exit(1)
+	}
+	switch os.Args[2] {
+	case "title":
+		overwriteEnvironment()
+	case "thread":
+		go func() {
+			for p := (process{}); p.state != 'Z'; time.Sleep(time.Millisecond) {
+				p, _ = readProcess(os.Getpid())
+			}
+			ready()
+		}()
+		_, _, _ = unix.Syscall(unix.SYS_EXIT, 0, 0, 0) // ends this thread, as pthread_exit does
+	}
+	ready()
+}
+
+// overwriteEnvironment does what a program does that sets a long title for ps.
+func overwriteEnvironment() {
+	stat, _ := os.ReadFile("/proc/self/stat") // the write fails without it
+	fields := strings.Fields(string(stat))
+	start, _ := strconv.ParseInt(fields[49], 10, 64)
+	end, _ := strconv.ParseInt(fields[50], 10, 64)
+	memory, err := os.OpenFile("/proc/self/mem", os.O_WRONLY, 0)
+	if err == nil {
+		_, err = memory.WriteAt([]byte(strings.Repeat(" ", int(end-start))), start)
+	}
+	if err != nil {
+		panic(err)
+	}
+}
+
+// disguised returns a script that leaves the test binary behind without group, session or parent. That
+// process writes its pid to the file "stray". wrapper is a command that starts it.
+func disguised(t *testing.T, wrapper, disguise string) string {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf(`(setsid %s '%s' disguise %s $D/stray &); echo $$ >$D/leader; `, wrapper, self, disguise)
+}
+
+// hasThreads does not rely on process.dead.
+func hasThreads(pid int) bool {
+	stats, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // the pattern is valid
+	return slices.ContainsFunc(stats, func(name string) bool {
+		stat, err := os.ReadFile(name)
+		return err == nil && !strings.Contains(string(stat), ") Z ") && !strings.Contains(string(stat), ") X ")
+	})
+}
+
+func TestWatchdogEndsADisguisedProcessWithItsChild(t *testing.T) {
+	for name, c := range map[string]struct{ wrapper, disguise string }{
+		"a title":                   {"", "title"},
+		"no environment":            {"env -i", "none"},
+		"another environment":       {"env -i A=b", "none"},
+		"no first thread":           {"", "thread"},
+		"another limit for locks":   {unmarkLimit, "none"},
+		"the mark of another child": {"env " + childVariable + "=$PPID-1", "none"},
+	} {
+		for _, asked := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, " asked ", asked), func(t *testing.T) {
+				k := newKennelWith(t, Config{Watchdog: watchdogCommand(unclearLimit), Stdout: os.Stderr, Stderr: os.Stderr})
+				_, neighbour := k.start(sleeper, 10*patience)
+				id, _ := k.start(disguised(t, c.wrapper, c.disguise)+sleeper, 10*patience)
+				k.pid("leader")
+				stray := k.pid("stray")
+				t.Cleanup(func() { _ = unix.Kill(stray, unix.SIGKILL) }) // or the watchdog of a failed test may never end
+				if asked {
+					k.send(command{Term: id})
+				} else {
+					k.send(command{Kill: id})
+				}
+				k.next(func(p report) bool {
+					if p.Untraced != nil {
+						t.Errorf("not traced: %+v", p.Untraced)
+					}
+					return p.Gone == id
+				})
+				if hasThreads(stray) || !running(neighbour) {
+					t.Errorf("the stray runs: %t; the other child runs: %t", hasThreads(stray), running(neighbour))
+				}
+			})
+		}
+	}
+}
+
+func TestWatchdogEndsAProcessWithoutItsFirstThreadWhenLeftAlone(t *testing.T) {
+	k := newKennel(t)
+	k.start(disguised(t, "", "thread")+sleeper, 10*patience)
+	stray := k.pid("stray")
+	if err := k.close(); err != nil || hasThreads(stray) {
+		t.Errorf("the stray runs: %t; error %v", hasThreads(stray), err)
+	}
+}
+
+// unmarkLimit is a command that starts another without the mark in its limits.
+const unmarkLimit = "prlimit --locks=1000:"
+
+func TestWatchdogNamesOnceWhatItCannotTrace(t *testing.T) {
+	for _, wrapper := range []string{"env -i", "env -i A=b"} {
+		k := newKennelWith(t, Config{Watchdog: watchdogCommand(100 * time.Millisecond), Stdout: os.Stderr, Stderr: os.Stderr})
+		first, _ := k.start(disguised(t, unmarkLimit+" "+wrapper, "none")+sleeper, 10*patience)
+		second, _ := k.start(sleeper, 10*patience)
+		k.pid("leader")
+		stray := k.pid("stray")
+		var named []untracedReport
+		for _, id := range []uint64{first, second} {
+			k.send(command{Kill: id})
+			k.next(func(p report) bool {
+				if p.Untraced != nil {
+					named = append(named, *p.Untraced)
+				}
+				return p.Gone == id
+			})
+			if want := (untracedReport{PID: stray, Name: "run.test"}); !slices.Equal(named, []untracedReport{want}) {
+				t.Errorf("%s: named %v, want %v", wrapper, named, want)
+			}
+		}
 	}
 }
