@@ -71,9 +71,9 @@ type Session struct {
 	Notice string // the hash of Secret
 
 	// outlived is set once the registration has been seen after the end of its process.
-	outlived bool
-	promise  Promise          // of the Relay, if there is one
-	results  chan<- DeathInfo // of Server.Revoke, if that settles the session
+	outlived   bool
+	promise    Promise     // of the Relay, if there is one
+	revocation *revocation // of Server.Revoke, if that settles the session
 }
 
 // SocketName is the abstract unix socket of a daemon.

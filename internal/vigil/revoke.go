@@ -104,33 +104,61 @@ func (s *Server) proves(kv registry.KV, a Session) bool {
 }
 
 // Revoke settles sessions whose process an agent has seen end. It returns an error unless all of them
-// are over. The revocations go on after ctx has ended.
+// are over. The revocations go on after ctx has ended, and a repeated report waits for the same ones.
 func (s *Server) Revoke(ctx context.Context, list []Session, agent string) error {
-	results := make(chan DeathInfo, len(list))
-	list = slices.Clone(list)
-	for i := range list {
-		list[i].Notice, list[i].results = list[i].Secret.Notice(), results
+	revocations, err := s.beginRevocations(list, agent)
+	if err != nil {
+		return err
 	}
-	s.mu.Lock() // Close must not be waiting already
-	closed := s.ctx.Err() != nil
-	if !closed {
-		s.settle(list, "agent", agent)
-	}
-	s.mu.Unlock()
-	if closed {
-		return errors.New("the daemon is stopping")
-	}
-	for range list {
+	for i, r := range revocations {
 		select {
-		case i := <-results:
-			if i.Result == DeathFailed {
-				return fmt.Errorf("cannot revoke lease %s", registry.LeaseText(i.Lease))
+		case <-r.done:
+			if r.result == DeathFailed {
+				return fmt.Errorf("cannot revoke lease %s", registry.LeaseText(list[i].Lease))
 			}
 		case <-ctx.Done():
 			return fmt.Errorf("revoke a lease: %w", ctx.Err())
 		}
 	}
 	return nil
+}
+
+// A claim is all that a report says of a session. The lease alone would let a false report answer for a true one.
+type claim struct {
+	lease       registry.LeaseID
+	key, notice string
+}
+
+func (a Session) claim() claim { return claim{a.Lease, a.Key, a.Notice} }
+
+// A revocation is shared by the reports of one death.
+type revocation struct {
+	done   chan struct{} // closed when result is set
+	result DeathResult
+}
+
+// beginRevocations returns the revocation of each session, and starts those that are not under way.
+func (s *Server) beginRevocations(list []Session, agent string) ([]*revocation, error) {
+	s.mu.Lock() // Close must not be waiting already
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return nil, errors.New("the daemon is stopping")
+	}
+	var revocations []*revocation
+	var first []Session
+	for _, a := range list {
+		a.Notice = a.Secret.Notice()
+		if s.reported[a.claim()] == nil {
+			a.revocation = &revocation{done: make(chan struct{})}
+			s.reported[a.claim()] = a.revocation
+			first = append(first, a)
+		}
+		revocations = append(revocations, s.reported[a.claim()])
+	}
+	if len(first) > 0 {
+		s.settle(first, "agent", agent)
+	}
+	return revocations, nil
 }
 
 // settle revokes the leases of a process that has ended, in a goroutine. who has the log's attributes of that process.
@@ -181,12 +209,12 @@ func (s *Server) revokeAll(list []Session, who []any, noticed time.Time) (again 
 			failed(err, part...)
 			continue
 		}
-		lasting := make(map[registry.LeaseID]bool, len(stand))
+		lasting := make(map[claim]bool, len(stand))
 		for _, a := range stand {
-			lasting[a.Lease] = true
+			lasting[a.claim()] = true
 		}
 		for _, a := range part {
-			if !lasting[a.Lease] {
+			if !lasting[a.claim()] {
 				ended(a, DeathOver)
 				continue
 			}
@@ -235,7 +263,11 @@ func (s *Server) settled(a Session, who []any, result DeathResult, noticed time.
 	if f := s.o.Hooks.OnDeath; f != nil {
 		f(i)
 	}
-	if a.results != nil {
-		a.results <- i
+	if r := a.revocation; r != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.reported, a.claim())
+		r.result = result
+		close(r.done)
 	}
 }

@@ -12,9 +12,16 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 )
 
-// settleSlowly lets a server without sockets revoke one session, at a registry that takes delay for
-// each call. calls counts them by their names.
+// settleSlowly lets a slowServer revoke its session.
 func settleSlowly(t *testing.T, delay time.Duration) (_ *Server, calls map[string]int, death <-chan DeathInfo) {
+	s, dead, calls, death := slowServer(t, delay)
+	s.settle([]Session{dead})
+	return s, calls, death
+}
+
+// slowServer returns a server without sockets, and one session of a registry that takes delay for
+// each call. calls counts them by their names.
+func slowServer(t *testing.T, delay time.Duration) (_ *Server, _ Session, calls map[string]int, death <-chan DeathInfo) {
 	st, secret := memory.New(), NewSecret()
 	lease, err := st.Grant(t.Context(), time.Minute)
 	must(t, err)
@@ -25,10 +32,9 @@ func settleSlowly(t *testing.T, delay time.Duration) (_ *Server, calls map[strin
 		pause.Sleep(ctx, delay)
 		return ctx.Err()
 	}})
-	deaths := make(chan DeathInfo, 1)
+	deaths := make(chan DeathInfo, 1000)
 	s := newServer(ServerOptions{Store: st, Hooks: Hooks{OnDeath: func(i DeathInfo) { deaths <- i }}})
-	s.settle([]Session{{Lease: lease.ID, Key: key("a"), Notice: secret.Notice()}})
-	return s, calls, deaths
+	return s, Session{Lease: lease.ID, Key: key("a"), Secret: secret, Notice: secret.Notice()}, calls, deaths
 }
 
 func TestSlowRevocationIsNotRepeated(t *testing.T) {
@@ -50,5 +56,53 @@ func TestCloseDoesNotWaitLongForASilentRegistry(t *testing.T) {
 		if took, result := time.Since(began), (<-death).Result; took > 3*time.Second || result != DeathFailed {
 			t.Errorf("Close took %v, with the result %q", took, result)
 		}
+	})
+}
+
+// An agent gives up after a few seconds, and repeats its report.
+func TestRepeatedReportsOfADeathShareOneRevocation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, dead, calls, death := slowServer(t, 15*time.Second)
+		report := func(a Session) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return s.Revoke(ctx, []Session{a, a}, "host")
+		}
+		reports := 1
+		for ; report(dead) != nil; reports++ {
+			if reports == 100 {
+				t.Fatal("no report gets its answer")
+			}
+		}
+		must(t, s.Close())
+		if result := (<-death).Result; reports < 20 || result != DeathRevoked || len(death) > 0 || calls["txn"] != 1 || calls["revoke"] != 1 {
+			t.Errorf("%d reports: result %q and %d more after the calls %v, want one proof and one revocation", reports, result, len(death), calls)
+		}
+	})
+}
+
+func TestFalseReportDoesNotAnswerForTheTrueOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, dead, calls, _ := slowServer(t, time.Second)
+		forged := dead
+		forged.Secret = NewSecret()
+		must(t, s.Revoke(t.Context(), []Session{forged, dead}, "host"))
+		must(t, s.Close())
+		if calls["revoke"] != 1 {
+			t.Errorf("calls %v, want one revocation", calls)
+		}
+	})
+}
+
+func TestReportAfterAFailedRevocationStartsAnother(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, dead, calls, _ := slowServer(t, time.Hour)
+		for range 2 {
+			before := calls["txn"]
+			if err := s.Revoke(t.Context(), []Session{dead}, "host"); err == nil || calls["txn"] == before {
+				t.Errorf("error %v after the calls %v", err, calls)
+			}
+		}
+		must(t, s.Close())
 	})
 }

@@ -98,8 +98,9 @@ type Server struct {
 	calls     chan struct{} // a place for each revocation under way
 	sessions  atomic.Int64
 
-	mu      sync.Mutex
-	watches map[*watch]struct{}
+	mu       sync.Mutex
+	watches  map[*watch]struct{}
+	reported map[claim]*revocation // the deaths that agents have reported, until they are settled
 }
 
 // newServer returns a server that has no sockets yet.
@@ -122,7 +123,7 @@ func newServer(o ServerOptions) *Server {
 	if o.call == 0 {
 		o.call = callLimit
 	}
-	s := &Server{o: o, log: o.Logger.With("part", "vigil"), watches: map[*watch]struct{}{}, calls: make(chan struct{}, maxCalls)}
+	s := &Server{o: o, log: o.Logger.With("part", "vigil"), watches: map[*watch]struct{}{}, reported: map[claim]*revocation{}, calls: make(chan struct{}, maxCalls)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
