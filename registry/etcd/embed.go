@@ -18,6 +18,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/raft/v3"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
@@ -30,6 +31,7 @@ import (
 // Server is an etcd server inside this process.
 type Server struct {
 	etcd *embed.Etcd
+	raft raft.Node
 	log  *slogCore
 	// Endpoint is the URL that clients on this machine use.
 	Endpoint string
@@ -104,16 +106,21 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		return nil, explainStart(o, err)
 	}
 	s.etcd = e
+	if s.raft, err = raftNode(e.Server); err != nil {
+		e.Server.Stop() // closing waits for it to be ready, or stopped
+		e.Close()
+		return nil, err
+	}
 	if o.compaction == (compaction{}) {
 		o.compaction = usualCompaction()
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.expiry.server.Store(s)
 	close(s.started)
 	s.work.Go(s.serveReads)
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
 	s.work.Go(s.renewCopies)
-	s.work.Go(func() { s.expiry.watchFreezes(s) })
 	if o.limitsClients() {
 		pages.fill(e)
 		s.work.Go(func() { s.moveHorizon(cmp.Or(o.recentHistory, recentHistory)) })

@@ -5,19 +5,21 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
+
+	"go.uber.org/zap/zapcore"
 
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // revokeExpiredLeases logs as etcd's function of that name does.
-func revokeExpiredLeases(s *Server) { s.etcd.Server.Logger().Debug(skipsLeadCheck) }
+func revokeExpiredLeases(s *Server) { ensureLeadership(s) }
 
-func TestAfterAFreezeOnlyAConfirmedLeaderRevokesLeases(t *testing.T) {
+func ensureLeadership(s *Server) { s.etcd.Server.Logger().Debug(skipsLeadCheck) }
+
+func TestOnlyAConfirmedLeaderRevokesLeases(t *testing.T) {
 	t.Parallel()
 	servers := startServers(t)
 	goesOn := func(s *Server, step func(*Server)) (done bool) {
-		s.expiry.thawed.Store(new(time.Now().Add(time.Hour)))
 		var round sync.WaitGroup
 		round.Go(func() {
 			step(s)
@@ -28,8 +30,11 @@ func TestAfterAFreezeOnlyAConfirmedLeaderRevokesLeases(t *testing.T) {
 	}
 	for _, s := range servers {
 		defer crash(s)
-		if !goesOn(s, func(s *Server) { s.etcd.Server.Logger().Debug(skipsLeadCheck) }) {
+		if !goesOn(s, ensureLeadership) {
 			t.Error("a renewal was dropped")
+		}
+		if s.expiry.Enabled(zapcore.DebugLevel) {
+			t.Error("etcd's costly debug messages are on")
 		}
 	}
 	var leader *Server
@@ -48,12 +53,13 @@ func TestAfterAFreezeOnlyAConfirmedLeaderRevokesLeases(t *testing.T) {
 	}
 }
 
-// The hook depends on a round that checks its lead before it does anything else.
+// The hook depends on a round that checks its lead before it does anything else, one call away from the logger.
 func TestEtcdRevokesLeasesAsTheHookExpects(t *testing.T) {
 	t.Parallel()
 	source := readSource(t, moduleDir(t, serverModule), "etcdserver", "server.go")
 	round := regexp.MustCompile(revokesExpired + `\(.*{\s*s.GoAttach\(func\(\) {(\s*//.*)*\s*lg := s.Logger\(\)\s*if !s.ensureLeadership\(\)`)
-	if !round.MatchString(source) {
+	check := regexp.MustCompile(`ensureLeadership\(\) bool {[^}]*lg.Debug\("` + skipsLeadCheck)
+	if !round.MatchString(source) || !check.MatchString(source) {
 		t.Error("etcd has changed; adapt expiryHook, or delete it if etcd always confirms its lead")
 	}
 }

@@ -7,13 +7,16 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/race"
@@ -34,6 +37,7 @@ func newDeposable(t *testing.T, external bool) *deposable {
 	options := clusterOptions(t, 3)
 	for i := range options {
 		options[i].External, options[i].AdvertiseClient = external, deadAddress()
+		options[i].memoryLimit = 1 // the log keeps minLogBytes
 	}
 	options[0].electionMS = 20_000
 	members := startMembers(t, options)
@@ -225,6 +229,115 @@ func ownAcrossStandstill(t *testing.T, external bool, s standstill, ttl time.Dur
 	}
 }
 
+// The leader's disk and network stall together, and the disk returns first. Raft then ticks again, just when
+// the leader finds all leases expired. Its first revocations wait in its own log, and etcd would send
+// the others to the new leader.
+func TestLeasesOutlastTheLeadersStalledDiskAndCut(t *testing.T) {
+	t.Parallel()
+	const ttl, revokeTimeout = 12 * time.Second, 7 * time.Second
+	options := clusterOptions(t, 3)
+	for i := range options {
+		options[i].AdvertiseClient = deadAddress()
+	}
+	c := startProcesses(t, options)
+	leader := c.leader()
+	st := openAs(t, c.other(leader).o.ListenClient, "")
+	blocked := openAs(t, leader.o.ListenClient, "")
+	leases := make([]registry.LeaseID, 64) // etcd sends 16 revocations at a time
+	eachLease := func(f func(i int)) {
+		var all sync.WaitGroup
+		for i := range leases {
+			all.Go(func() { f(i) })
+		}
+		all.Wait()
+	}
+	eachLease(func(i int) {
+		lease, err := st.Grant(within(t, longEnough), ttl)
+		if leases[i] = lease.ID; err != nil {
+			t.Error(err)
+		}
+	})
+	renew := func() {
+		eachLease(func(i int) { _ = st.Renew(within(t, time.Second), leases[i]) }) // the last look tells
+	}
+	renew()
+	expiry := time.Now().Add(ttl)
+
+	leader.order("stall")
+	_, _ = blocked.Txn(within(t, 200*time.Millisecond), registry.Txn{Then: []registry.Op{registry.Put("/stalls", nil, 0)}}) // it only has to reach the disk
+	c.cutOff(leader)
+	ctx, stop := context.WithCancel(t.Context())
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer stop()
+	renewing.Go(func() {
+		for pause.Sleep(ctx, time.Second) {
+			renew()
+		}
+	})
+	time.Sleep(time.Until(expiry) - 300*time.Millisecond) // the length of the fault
+	leader.order("resume")
+	if !leader.believesItLeads() {
+		t.Error("the fault is not injected: the leader knows that it is deposed")
+	}
+	wait.Until(t, "the leader steps down", func() bool { return !leader.believesItLeads() })
+	for _, m := range c.members {
+		if m != leader {
+			m.order("mend", leader.o.Name)
+		}
+	}
+	time.Sleep(revokeTimeout + 2*time.Second) // wrong revocations get this time to arrive
+
+	var ended atomic.Int64
+	eachLease(func(i int) {
+		if _, err := st.Remaining(within(t, longEnough), leases[i]); err != nil {
+			ended.Add(1)
+		}
+	})
+	if n := ended.Load(); n > 0 {
+		t.Errorf("%d of %d live leases have ended", n, len(leases))
+	}
+}
+
+// etcd's own term is that of the last entry that it has applied, and a snapshot leaves it as it was.
+func TestDeposedLeaderThatCatchesUpByASnapshotConfirmsNoStaleAnswer(t *testing.T) {
+	t.Parallel()
+	d := newDeposable(t, false)
+	bare := pb.NewLeaseClient(openAs(t, d.leader.o.ListenClient, "").Client().ActiveConnection())
+	revoked := longLease(t, d.Store)
+	stale, known := d.leader.Server.Term(), d.leader.Server.CommittedIndex()
+	successor, mend := d.DeposeLeader(t)
+	if err := successor.Revoke(within(t, longEnough), revoked); err != nil {
+		t.Fatal(err)
+	}
+	wait.Until(t, "the others have dropped the entries that the leader lacks", func() bool {
+		putAgain(t, successor.(*Store), "/filler", strings.Repeat("x", 512<<10))
+		return !slices.ContainsFunc(d.others, func(m *testMember) bool {
+			log, _, _ := raftInternals(m.Server) // the server has checked that
+			first, _ := log.FirstIndex()
+			return first < known+5
+		})
+	})
+	pause.Sleep(t.Context(), 4*idleTrimInterval) // the trim proposes an entry for its last snapshot
+	var answer error
+	var asking sync.WaitGroup
+	asking.Go(func() {
+		ctx := within(t, longEnough)
+		for answer = renewBare(ctx, bare, revoked); status.Code(answer) == codes.Unavailable && ctx.Err() == nil; {
+			answer = renewBare(ctx, bare, revoked)
+		}
+	})
+	pause.Sleep(t.Context(), 300*time.Millisecond) // the stale answer gets this time to be made
+	mend()
+	asking.Wait()
+	if !errors.Is(answer, registry.ErrLeaseNotFound) {
+		t.Errorf("the renewal of a revoked lease returns %v", answer)
+	}
+	if term := d.leader.Server.Term(); term != stale {
+		t.Errorf("the fault is not injected: etcd's term has gone from %d to %d", stale, term)
+	}
+}
+
 // believesItLeads asks the member alone.
 func (p *process) believesItLeads() bool {
 	p.t.Helper()
@@ -233,9 +346,9 @@ func (p *process) believesItLeads() bool {
 		p.t.Fatal(err)
 	}
 	defer cc.Close()
-	status, err := pb.NewMaintenanceClient(cc).Status(within(p.t, longEnough), &pb.StatusRequest{})
+	res, err := pb.NewMaintenanceClient(cc).Status(within(p.t, longEnough), &pb.StatusRequest{})
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return status.Leader == status.Header.MemberId
+	return res.Leader == res.Header.MemberId
 }

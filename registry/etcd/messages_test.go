@@ -83,6 +83,9 @@ func TestEtcdHasThePrivateFieldsOfItsRaftLog(t *testing.T) {
 	if storage, transfers, err := raftInternals(shared.server.etcd.Server); storage == nil || transfers == nil {
 		t.Errorf("log %v, transfers %v: %v", storage, transfers, err)
 	}
+	if node, err := raftNode(shared.server.etcd.Server); node == nil {
+		t.Error(err)
+	}
 }
 
 // The rule of package renewals needs the term from before the renewal, and a new leader that refreshes all leases.

@@ -63,9 +63,23 @@ func raftInternals(server *etcdserver.EtcdServer) (*raft.MemoryStorage, *atomic.
 	}
 	transfers := fields.FieldByName("inflightSnapshots")
 	if !storage.IsValid() || storage.Type() != reflect.TypeFor[*raft.MemoryStorage]() || !transfers.IsValid() || transfers.Type() != reflect.TypeFor[atomic.Int64]() {
-		return nil, nil, errors.New("this program was built with an etcd whose raft log Muster does not know: build it with the version in Muster's go.mod")
+		return nil, nil, errUnknownEtcd
 	}
 	return (*raft.MemoryStorage)(storage.UnsafePointer()), (*atomic.Int64)(transfers.Addr().UnsafePointer()), nil
+}
+
+var errUnknownEtcd = errors.New("this program was built with an etcd whose Raft Muster does not know: build it with the version in Muster's go.mod")
+
+// raftNode returns a server's Raft, which etcd does not export either.
+func raftNode(server *etcdserver.EtcdServer) (raft.Node, error) {
+	var node reflect.Value
+	if r := reflect.ValueOf(server).Elem().FieldByName("r"); r.Kind() == reflect.Struct {
+		node = r.FieldByName("Node")
+	}
+	if !node.IsValid() || node.Type() != reflect.TypeFor[raft.Node]() {
+		return nil, errUnknownEtcd
+	}
+	return *(*raft.Node)(node.Addr().UnsafePointer()), nil
 }
 
 // trim keeps the log within logBytes until the server is closed.

@@ -88,7 +88,8 @@ func (s *Server) serveReads() {
 	}
 }
 
-// readQuorum returns this member's term after it has heard from a quorum.
+// readQuorum returns this member's term after it has heard from a quorum. That is Raft's term. etcd's own is
+// that of the last entry that it has applied, which stays too old if the member has caught up by a snapshot.
 func (s *Server) readQuorum(ctx context.Context) (term uint64, err error) {
 	server := s.etcd.Server
 	// A lone leader has no successor: it would have to admit that one, and then vote for it.
@@ -97,9 +98,13 @@ func (s *Server) readQuorum(ctx context.Context) (term uint64, err error) {
 	}
 	for {
 		if err = server.LinearizableReadNotify(ctx); !errors.Is(err, servererrors.ErrLeaderChanged) {
-			return server.Term(), err
+			break
 		}
 	}
+	if term = s.raft.Status().GetTerm(); term == 0 && err == nil { // a stopped Raft has no status
+		err = servererrors.ErrStopped
+	}
+	return term, err
 }
 
 // confirmRenewals is the interceptor of keep-alive streams.

@@ -5,8 +5,8 @@
 // may have a successor that it does not know of, and that successor lets the lease expire. So an answer
 // counts only with a quorum read that began after the renewal was sent:
 //
-//   - When the read has succeeded, its member has applied an entry of the reading leader's term, or of a
-//     later one. Call the member's term at that time the read's term.
+//   - When the read has succeeded, its member is in the reading leader's term, or in a later one. Call
+//     the member's term at that time the read's term.
 //   - A quorum has followed the reading leader after the read began. So each leader of a term after the
 //     read's takes office after the renewal was sent, and then gives all leases their full time to live.
 //   - The term in a renewal's answer is the member's term before the renewal, and the member has used the
@@ -15,6 +15,9 @@
 // That leader has all leases that were granted before, so the same rule holds for "lease not found".
 // If the read does not confirm the answer, it does confirm a renewal that the same member gets afterwards.
 // The rule uses no clock, because a suspended host and a stalled disk escape all clocks of a process.
+//
+// An external etcd tells only the term of the last entry that a member has applied. If a woken leader catches up
+// by a snapshot, and no entry follows, that term is too old, and confirms a stale answer. The embedded etcd asks Raft.
 package renewals
 
 import "context"
