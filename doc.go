@@ -5,7 +5,8 @@
 //   - [github.com/muster-io/muster/rebalance/consumer] reads records in a group, singly or in batches.
 //   - [github.com/muster-io/muster/rebalance/membership] shares out partitions for any other work.
 //
-// Each ownership comes with a fencing token, by which a database can refuse a former owner. For tests,
+// Each ownership comes with a fencing token, by which a database can refuse a former owner;
+// docs/limits.md#guarantees says when that is needed. For tests,
 // [github.com/muster-io/muster/broker/brokertest] starts a daemon. docs/workers.md has whole programs.
 //
 // # A worker

@@ -26,6 +26,7 @@
 // Expect duplicates. After a crash or a lost session, the next owner starts at the last
 // committed offset. To reject the writes of a former owner, pass [Record.Token] to the system
 // that you write to, or at least check [Record.Owned] just before the write.
+// docs/limits.md#guarantees says when a former owner may still be at work.
 //
 // Return nil from the handler only when the record is fully processed, because its offset
 // may then be committed. An error stops the consumer, and Run returns it. Return [ErrStop] to

@@ -1,7 +1,9 @@
 // Package membership shares the partitions of topics among the processes of a group, for work
-// of any kind. Each partition has at most one owner at a time, and moves when a process joins,
-// leaves or dies. The members coordinate through etcd. To read the partitions' records, use
-// package rebalance/consumer instead.
+// of any kind. Each partition has one owner, and moves when a process joins, leaves or dies. The
+// members coordinate through etcd. To read the partitions' records, use package
+// rebalance/consumer instead.
+//
+// An owner stops before the next one starts, under the conditions in docs/limits.md#guarantees.
 //
 // # Usage
 //

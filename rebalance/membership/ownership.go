@@ -53,9 +53,9 @@ func newOwnership(ctx context.Context, s *registry.Session, w rebalance.Want, to
 // after Work.Drain has returned. It has the values of Run's context.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
-// Alive reports whether the member owns the partition now. It checks the session's clock, so
+// Alive reports whether the member owns the partition now, as far as it can know. It checks the session's clock, so
 // a process that was suspended past its deadline gets false even before the context has
-// ended.
+// ended. docs/limits.md#guarantees lists the cases that no clock shows, such as a paused virtual machine.
 func (o *Ownership) Alive() bool { return o.ctx.Err() == nil && o.session.Alive() }
 
 // Left returns how long the ownership lasts if the session is not renewed again, or 0 if it

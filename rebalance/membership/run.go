@@ -24,7 +24,8 @@ import (
 // The context of work has the values of ctx. It is canceled when work must return:
 //
 //   - The partition moves to another member, or ctx has ended. The partition stays owned
-//     until work returns, so work can save its state under [Ownership.Context].
+//     until work returns, so work can save its state under [Ownership.Context]. After
+//     [Config.ReleaseTimeout], or [Config.LeaveTimeout] in a stop, the next owner starts anyway.
 //   - The partition is lost, for example with the session. [Ownership.Alive] is then false,
 //     and another member may own it already. [Ownership.Token] can fence late writes.
 //

@@ -12,7 +12,7 @@
 // The Runner starts a child when it gets a partition. When the partition must move, it sends
 // the child [Config.StopSignal], and SIGKILL after [Config.Grace]. It releases the partition only when
 // the child and all its descendants have ended. When it learns that a partition is lost, it kills the
-// child at once. docs/limits.md has the conditions under which no two members work on one partition.
+// child at once. docs/limits.md#guarantees has the conditions under which no two members work on one partition.
 //
 // With Checkpoints in [Config.Membership], the main process reads each child's descriptor 3. It takes
 // the last lines before it restarts the child or releases the partition.
