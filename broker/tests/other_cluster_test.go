@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/muster-io/muster/broker"
@@ -70,6 +72,34 @@ func TestDirectoryOfATrialIsRefusedBeforeItJoins(t *testing.T) {
 	external.DataDir = first.DataDir
 	must(t, daemontest.Start(t, external).Close())
 	daemontest.Start(t, first)
+}
+
+func TestReadinessNamesTheMembersThatAFounderWaitsFor(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	var starts sync.WaitGroup
+	defer starts.Wait()
+	defer cancel()
+	nodes := planMembers(t)
+	for i := range nodes {
+		nodes[i].HTTP = daemontest.Address(t)
+		nodes[i].EtcdInitialClusterState = "all"
+	}
+	start := func(cfg broker.Config) {
+		starts.Go(func() {
+			if daemon, err := broker.Start(ctx, cfg); err == nil {
+				t.Errorf("daemon %d has started without the third", cfg.ID)
+				daemon.Close()
+			}
+		})
+	}
+	start(nodes[0])
+	probed(t, nodes[0].HTTP, "/readyz", http.StatusServiceUnavailable, "this node waits for muster-2")
+	start(nodes[1])
+	for _, cfg := range nodes[:2] {
+		probed(t, cfg.HTTP, "/readyz", http.StatusServiceUnavailable, "this node waits for muster-3")
+		probed(t, cfg.HTTP, "/healthz", http.StatusOK, "")
+	}
 }
 
 func TestWaitsForOtherMembersReachTheSupervisor(t *testing.T) {

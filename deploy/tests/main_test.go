@@ -16,7 +16,7 @@
 //	agents_test.go      the guide to agents, and the takeovers on their hosts
 //	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
-//	recovery_test.go    the guide to recovery; repairs_test.go: its repairs in a row, under load
+//	recovery_test.go    the guide to recovery, and the owners around one; repairs_test.go: its repairs in a row, under load
 //	secure_test.go      the secured examples; secure_page_test.go: the released guides
 //	cluster_test.go     the life of a cluster from cluster init; securing an open one
 //	traffic_test.go     applications that run while a cluster changes
