@@ -111,8 +111,8 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	w.judge()
 }
 
-// newestReleaseCommit is release 0.7.
-const newestReleaseCommit = "dae9af3b7066536963e1dedf40dabb327a889436"
+// newestReleaseCommit is release 0.8.
+const newestReleaseCommit = "7e621465ce65a5556cdcccefb730050d6cf42f7b"
 
 // Each group has a consumer of the newest release and one of this version, while the daemons are
 // upgraded one by one. The newer consumer then takes over.
