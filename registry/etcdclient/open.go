@@ -81,6 +81,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	o.Endpoints = spelled(o.Endpoints, secrets != nil)
+	o.Addresses = spelledAddresses(o.Addresses, secrets != nil)
 	s := &Store{options: o, renewer: newRenewer(), callLimit: callLimit}
 	s.secrets.Store(secrets)
 	dial := func(ctx context.Context, endpoint string, l *login) (*conn, error) {
@@ -120,6 +121,15 @@ func spelled(endpoints []string, secure bool) []string {
 		list = append(list, e)
 	}
 	return list
+}
+
+// spelledAddresses returns a copy of Options.Addresses whose endpoints are spelled.
+func spelledAddresses(addresses map[string]string, secure bool) map[string]string {
+	byEndpoint := map[string]string{}
+	for endpoint, address := range addresses {
+		byEndpoint[spelled([]string{endpoint}, secure)[0]] = address
+	}
+	return byEndpoint
 }
 
 func clientTLS(o Options) (*tls.Config, error) {

@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // A daemon's inner address may lead to nothing from here, or to another daemon: loopback and
@@ -168,6 +170,35 @@ func CheckAdvertised(ctx context.Context, d Dialer, address string) error {
 		conn.Close()
 	}
 	return err
+}
+
+// Identify returns which of the daemons with the advertised addresses answers at target, such as the local
+// end of a tunnel. That daemon has proved its cluster as it does on any other connection. d must be from NewDialer.
+func Identify(ctx context.Context, d Dialer, target string, advertised []string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	defer cancel()
+	if !d.directory.await(ctx, d.directory.doubt(), firstReadPatience) {
+		return "", errNoListing
+	}
+	// The directory lacks the cluster id if the key is proof enough, but the question about the daemon needs it.
+	id, _, err := registry.GetKey(ctx, d.directory.store, d.directory.root.ClusterID())
+	if err != nil || id == nil {
+		return "", fmt.Errorf("read the cluster id: %w", cmp.Or(err, errors.New("the registry has none")))
+	}
+	var failure error
+	for _, address := range advertised {
+		r := d.directory.route(address)
+		r.clusterID = string(id.Value)
+		conn, err := d.dialVerified(ctx, "tcp", r, target, dialLimit)
+		if err == nil {
+			conn.Close()
+			return address, nil
+		}
+		if !errors.Is(err, errOtherDaemon) { // the next may still fit, since only some daemons may take the key
+			failure = cmp.Or(failure, err)
+		}
+	}
+	return "", cmp.Or(failure, errors.New("the daemon there is not registered"))
 }
 
 // hasChoice reports whether the daemon has an inner address, and the caller has not chosen the way.

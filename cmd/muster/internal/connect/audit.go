@@ -28,7 +28,7 @@ var AuditedCommands = []string{
 }
 
 // unauditedFlag matches the flags that say how to connect or print, and not what to change.
-var unauditedFlag = regexp.MustCompile(`^(etcd-.*|kafka-.*|zookeeper-.*|.*password.*|profile|registry-root|log-level|output)$`)
+var unauditedFlag = regexp.MustCompile(`^(etcd-.*|kafka-.*|zookeeper-.*|.*password.*|profile|forward|registry-root|log-level|output)$`)
 
 func commandName(c *cli.Context) string {
 	return strings.TrimPrefix(c.Command.HelpName, cmdline.ProgramName+" ")

@@ -54,6 +54,8 @@ type Client struct {
 	Root   registry.Root
 	Log    *slog.Logger
 
+	Forwards []Forward // from --forward; the Store uses the first, and the Dialer none
+
 	Repaired bool // the doctor has changed a key
 
 	login       etcd.Options // names the principal in audit records
@@ -113,14 +115,18 @@ func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) er
 	if err != nil {
 		return err
 	}
+	forwards, err := applyForwards(c, &o)
+	if err != nil {
+		return err
+	}
 	o.Logger, o.FailFast = log, !runsLong(c)
 	noticeExpiringProfile(c)
 	store, err := etcd.Open(c.Context, o)
 	if err != nil {
-		return explainExpiry(c, err)
+		return explainForward(c, forwards, explainExpiry(c, err))
 	}
 	defer store.Close()
-	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root), login: o}
+	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root), Forwards: forwards, login: o}
 	if err := cl.refuseEarly(c); err != nil {
 		return err
 	}

@@ -30,16 +30,17 @@ func ProfilesCommand() *cli.Command {
 				Flags: connect.Flags(clusterDirFlags(
 					&cli.BoolFlag{Name: "viewer", Usage: "let it read everything, and change nothing"},
 					&cli.BoolFlag{Name: "agent", Usage: "make it the login of muster agent, for any number of hosts; NAME must be a new user"},
-					&cli.BoolFlag{Name: "super", Usage: "make the user a super user"})...),
+					&cli.BoolFlag{Name: "super", Usage: "make the user a super user"},
+					connect.ForwardFlag())...),
 				Action: func(c *cli.Context) error { return issueProfile(c, addProfile) },
 			},
-			{Name: "list", Usage: "list the profiles and when they expire", Flags: connect.Flags(dir), Action: listProfiles},
+			{Name: "list", Usage: "list the profiles and when they expire", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: listProfiles},
 			{
 				Name: "renew", Usage: "write a profile with a later expiry; earlier copies keep theirs", ArgsUsage: "NAME",
-				Flags:  connect.Flags(clusterDirFlags()...),
+				Flags:  connect.Flags(clusterDirFlags(connect.ForwardFlag())...),
 				Action: func(c *cli.Context) error { return issueProfile(c, requireProfile) },
 			},
-			{Name: "revoke", Usage: "refuse all copies of a profile; keep its ACLs, and its user unless that is for agents", ArgsUsage: "NAME", Flags: connect.Flags(dir), Action: revokeProfile},
+			{Name: "revoke", Usage: "refuse all copies of a profile; keep its ACLs, and its user unless that is for agents", ArgsUsage: "NAME", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: revokeProfile},
 		},
 	}
 }
@@ -112,10 +113,11 @@ func issueProfile(c *cli.Context, prepare func(c *cli.Context, u *access.User, e
 	if err != nil {
 		return err
 	}
-	return withDaemons(c, d, func(ctx context.Context, cl *accessclient.Client, daemons clusterdir.Daemons) error {
-		if err := cmp.Or(cl.CheckReadable(name), d.PrepareProfiles(daemons)); err != nil {
+	return withDaemons(c, d, "from outside the cluster's network, use --forward", func(ctx context.Context, cl *accessclient.Client, found survey) error {
+		if err := cmp.Or(cl.CheckReadable(name), d.PrepareProfiles(found.trust)); err != nil {
 			return err
 		}
+		found.noticeUnchecked(c)
 		var f profileFacts
 		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
 			if err := prepare(c, u, exists); err != nil {

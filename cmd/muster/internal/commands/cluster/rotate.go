@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -20,7 +19,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,13 +27,16 @@ func rotateCommand() *cli.Command {
 		&cli.BoolFlag{Name: "cut-off", Usage: "go on although members still use old profiles"},
 		&cli.BoolFlag{Name: "status", Usage: "show the stage and what to do next, and change nothing"},
 		&cli.BoolFlag{Name: "abandon", Usage: "return to the old CAs; only after the first run"},
-		&cli.BoolFlag{Name: "again", Usage: "begin a rotation although the last one has ended within a day, or has lost its keys"})
+		&cli.BoolFlag{Name: "again", Usage: "begin a rotation although the last one has ended within a day, or has lost its keys"},
+		connect.ForwardFlag())
 	return &cli.Command{
 		Name: "rotate-ca", Usage: "replace the CAs, all certificates and the cluster key, without an outage",
-		Description: "Run it five times. Each run checks the daemons, and says what to do next.",
+		Description: "Run it five times. Each run must reach each daemon, checks it, and says what to do next.",
 		Flags:       append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...), Action: rotateCA,
 	}
 }
+
+const needsEachDaemon = "a rotation needs each daemon: run it inside the cluster's network, or give --forward once for each daemon"
 
 func rotateCA(c *cli.Context) error {
 	d, err := salvageClusterDir(c)
@@ -51,13 +52,20 @@ func rotateCA(c *cli.Context) error {
 		output.Say(c.App.Writer, "no rotation is under way")
 		return nil
 	}
-	return withDaemons(c, d, func(ctx context.Context, cl *accessclient.Client, daemons clusterdir.Daemons) error {
+	return withDaemons(c, d, needsEachDaemon, func(ctx context.Context, cl *accessclient.Client, found survey) error {
 		if c.Bool("abandon") {
 			return abandonRotation(c, cl.Client, d)
 		}
+		if len(found.unforwarded) > 0 {
+			return fmt.Errorf("no forward leads to daemon %s; %s", safetext.Ranges(found.unforwarded), needsEachDaemon)
+		}
+		daemons := found.trust
 		q, err := quorum(ctx, cl.Client)
 		if err != nil {
 			return err
+		}
+		if len(q.Members) > len(daemons) && len(cl.Forwards) > 0 { // members that run are out of reach too, so none is named as lost
+			return fmt.Errorf("only %d of %d nodes run: start the others with their current folders; %s", len(daemons), len(q.Members), needsEachDaemon)
 		}
 		if len(q.Members) > len(daemons) {
 			return describeMissingNodes(q.Members, len(daemons))
@@ -123,11 +131,11 @@ func refuseOldProfiles(ctx context.Context, cl *connect.Client, before clusterdi
 	}
 	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
 	defer cancel()
-	now, _, err := askDaemons(ctx, cl)
-	if err == nil && len(now) < len(before) {
+	now, err := askDaemons(ctx, cl, needsEachDaemon)
+	if err == nil && len(now.trust) < len(before) {
 		err = errors.New("a daemon has just stopped, so its members are unknown: start it, and run this command again")
 	}
-	return cmp.Or(err, checkProfiles(now))
+	return cmp.Or(err, checkProfiles(now.trust))
 }
 
 func checkProfiles(daemons clusterdir.Daemons) error {
@@ -161,56 +169,4 @@ func printStage(c *cli.Context, d *clusterdir.Dir, users []access.User) {
 	output.Say(w, "hand out the profiles and ca.pem once more, so that clients stop trusting the old CA")
 	output.Say(w, "super users: %s", cmp.Or(strings.Join(supers, ", "), "none"))
 	output.Say(w, "whoever had a lost file can have changed users, passwords and ACLs, so review them")
-}
-
-// withDaemons runs a command that issues certificates for a running cluster.
-func withDaemons(c *cli.Context, d *clusterdir.Dir, f func(context.Context, *accessclient.Client, clusterdir.Daemons) error) error {
-	return connect.WithinCallLimit(c, func(ctx context.Context, cl *connect.Client) error {
-		if err := cl.RequireAdministrator(ctx); err != nil {
-			return err
-		}
-		d.Reach = []clusterdir.Setting{{Name: "etcd-endpoints", Value: c.String("etcd-endpoints")}}
-		if cl.Root != "" {
-			d.Reach = append(d.Reach, clusterdir.Setting{Name: "registry-root", Value: cl.Root.String()})
-		}
-		daemons, others, err := askDaemons(ctx, cl)
-		if err != nil {
-			return err
-		}
-		for _, id := range others {
-			output.Notice(c, "daemon %d has no member of etcd, so its files are not checked: install them like those of the nodes", id)
-		}
-		editor, err := accessclient.Load(ctx, cl)
-		if err != nil {
-			return err
-		}
-		return f(ctx, editor, daemons)
-	})
-}
-
-// askDaemons returns what the daemons with a member of etcd trust, and the ids of the others, which use --etcd-external.
-func askDaemons(ctx context.Context, cl *connect.Client) (_ clusterdir.Daemons, others []int32, _ error) {
-	live, _, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
-	if err != nil || len(live) == 0 {
-		return nil, nil, cmp.Or(err, registry.ErrNoBroker)
-	}
-	daemons := clusterdir.Daemons{}
-	for id, rec := range live {
-		report, err := checkup.AskOnce(ctx, cl.Dialer, id, rec)
-		switch {
-		case err != nil:
-			return nil, nil, fmt.Errorf("ask daemon %d for its CAs: %w", id, err)
-		case report.Trust.Cluster != "":
-			daemons[id] = report.Trust
-		case report.ExternalEtcd:
-			others = append(others, id)
-		default:
-			return nil, nil, fmt.Errorf("daemon %d has no embedded etcd with TLS, or needs an upgrade", id)
-		}
-	}
-	if len(daemons) == 0 {
-		return nil, nil, errors.New("no daemon has an embedded etcd with TLS")
-	}
-	slices.Sort(others)
-	return daemons, others, nil
 }
