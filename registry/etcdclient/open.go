@@ -95,6 +95,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	outwait.Tell(ctx, nil)
 	s.conns = newConns(o, dial, c, first)
 	s.conns.work.Go(s.followLeader)
 	if secrets != nil {

@@ -2,6 +2,8 @@ package etcdclient
 
 import (
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -13,7 +15,11 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/relay"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 func TestFailFast(t *testing.T) {
@@ -87,5 +93,32 @@ func TestOnlyTheDefaultAddressGetsAdviceToStartAServer(t *testing.T) {
 		if advice := adviseStart(strings.Split(endpoints, ",")); strings.Contains(advice, "muster server") != want {
 			t.Errorf("%s gets the advice %q", endpoints, advice)
 		}
+	}
+}
+
+// The test also fails if the resolver or gRPC change the text by which a failed lookup is recognized.
+func TestWaitingCommandOutlastsAFailedLookup(t *testing.T) {
+	t.Parallel()
+	const unknown = "http://etcd.test:2379"
+	later := freeport.Must()
+	var log locked.Buffer
+	o := Options{Endpoints: []string{unknown, later}, DialTimeout: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Addresses: map[string]string{unknown: "etcd..test:2379"}} // the resolver refuses this name, and asks no server
+	told := func(cause error) { fmt.Fprintln(&log, "told:", cause) }
+	opened := make(chan error, 1)
+	go func() {
+		st, err := Open(outwait.Listen(outwait.Allow(within(t, longEnough)), told), o)
+		if err == nil {
+			st.Close()
+		}
+		opened <- err
+	}()
+	wait.Until(t, "the log names the cause, or Open ends", func() bool { return len(opened) > 0 || log.HasLine("waiting for it", "lookup etcd..test") })
+	relay.Start(t, relay.Options{Listen: later, To: etcdtest.Start(t, func(*embed.Config) {})})
+	if err := <-opened; err != nil {
+		t.Fatal(err)
+	}
+	if !log.HasLine("told:", "lookup etcd..test") || !log.HasLine("told: <nil>") {
+		t.Errorf("the command has not heard of the cause, and of the end:\n%s", &log)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -25,7 +26,8 @@ func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answe
 	return o.newSearch(secrets, o.DialTimeout/2).run(ctx)
 }
 
-// awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
+// awaitFirst is first, without a limit for as long as etcd takes connections, or the name of an
+// endpoint is not found. It raises DialTimeout.
 func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
 	limit := o.DialTimeout
 	o.DialTimeout = outwaitTimeout
@@ -37,9 +39,11 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 		s := o.newSearch(secrets, limit/2)
 		c, a, err := s.run(ctx)
 		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, ErrNoQuorum)
-		if !answers || ctx.Err() != nil {
+		mayPass := answers || lookupFailed(err) // DNS often fails while a cluster starts, and then caches that
+		if !mayPass || ctx.Err() != nil {
 			return c, a, err
 		}
+		outwait.Tell(ctx, err)
 		o.Logger.Warn("etcd cannot serve yet; waiting for it", "error", err)
 		pause.Sleep(ctx, time.Second)
 	}
@@ -165,6 +169,12 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 
 // hungUp matches the ways in which gRPC reports a connection that is closed before the server's first bytes.
 var hungUp = regexp.MustCompile(`(?m)(: EOF|broken pipe|connection reset by peer)(;|$)`)
+
+// lookupFailed reports whether the name of an endpoint could not be resolved. It goes by the text,
+// because gRPC keeps nothing else of the dialer's error.
+func lookupFailed(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "dial tcp: lookup ")
+}
 
 // adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
 // only the default address. On a node of a cluster it would found another, empty one.
@@ -294,7 +304,7 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stal
 			refusals++
 		}
 		delay := retryOpen
-		if !transportFailed(err) { // the attempt has cost a member a handshake
+		if !transportFailed(err) || lookupFailed(err) { // the attempt has cost a member a handshake, or DNS some questions
 			delay = max(min(backoff.Next(), o.retryFor-time.Since(o.began)), retryOpen)
 		}
 		if refused(err) || refusals == maxRefusals || time.Since(o.began) > o.retryFor || !pause.Sleep(ctx, delay) {

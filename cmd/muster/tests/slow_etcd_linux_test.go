@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/relay"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,4 +47,27 @@ func TestMembersWaitForAnEtcdThatIsSlowAtTheirStart(t *testing.T) {
 			t.Errorf("%v: status %d", m.cmd.Args, status)
 		}
 	}
+}
+
+// A supervisor would otherwise restart a member that only waits, and delay its return by ever longer pauses.
+func TestMembersAreHealthyWhileTheyWaitForEtcd(t *testing.T) {
+	t.Parallel() // it only waits
+	g := newRunGroup(t)
+	way := relay.Start(t, relay.Options{To: g.st.Endpoint, Delay: 12 * time.Second})
+	ofRun, ofConsume := daemontest.Address(t), daemontest.Address(t)
+	g.run("--etcd-endpoints", way.Endpoint, "--http", ofRun, "--", "sleep", "600")
+	(&member{g: g}).start(func(*exec.Cmd) {}, "consume", "--topic", "later", "-g", "readers", "--etcd-endpoints", way.Endpoint, "--http", ofConsume)
+	await := func(path string, status int, text string) {
+		t.Helper()
+		for _, address := range []string{ofRun, ofConsume} {
+			wait.For(t, func() string {
+				got, body := readPage(t, "http://"+address+path)
+				return unless(got == status && strings.Contains(body, text), path, got, body)
+			})
+		}
+	}
+	await("/healthz", 200, "healthy")
+	await("/readyz", 503, "not ready: etcd: the member waits for etcd")
+	await("/metrics", 200, "\nmuster_log_lines_dropped_total ")
+	await("/readyz?verbose", 200, "registration: registered")
 }

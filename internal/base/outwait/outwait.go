@@ -11,3 +11,17 @@ func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, 
 
 // Allowed reports whether ctx comes from Allow.
 func Allowed(ctx context.Context) bool { return ctx.Value(key{}) != nil }
+
+type listenerKey struct{}
+
+// Listen returns a context in which Tell calls f.
+func Listen(ctx context.Context, f func(cause error)) context.Context {
+	return context.WithValue(ctx, listenerKey{}, f)
+}
+
+// Tell says why the command still waits for etcd, or with nil that the wait is over.
+func Tell(ctx context.Context, cause error) {
+	if f, ok := ctx.Value(listenerKey{}).(func(error)); ok {
+		f(cause)
+	}
+}

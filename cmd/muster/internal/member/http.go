@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -71,6 +72,31 @@ func EndpointOf(m Standing, probes Probes, metrics ...prometheus.Collector) Endp
 			s, loop := ask(ctx)
 			return append([]monitor.Check{loop}, probes.readiness(s)...)
 		}}
+}
+
+// A Start stands in for a member that does not exist yet, because its command waits for etcd.
+type Start struct{ waits atomic.Pointer[error] }
+
+// NoteWait takes the reason why etcd cannot be used, or nil once it can.
+func (s *Start) NoteWait(cause error) { s.waits.Store(&cause) }
+
+// Endpoint is always healthy, since a restart would not bring etcd back, and never ready.
+func (s *Start) Endpoint() Endpoint {
+	return Endpoint{Title: "muster member (starting)",
+		Healthy: func(context.Context) []monitor.Check {
+			return []monitor.Check{{Name: "loop", OK: true, Reason: "has not begun yet"}}
+		},
+		Ready: func(context.Context) []monitor.Check { return []monitor.Check{s.check()} }}
+}
+
+func (s *Start) check() monitor.Check {
+	switch cause := s.waits.Load(); {
+	case cause == nil:
+		return monitor.Check{Name: "etcd", Reason: "the member waits for etcd, which has not answered yet"}
+	case *cause != nil:
+		return monitor.Check{Name: "etcd", Reason: "the member waits for etcd: " + (*cause).Error()}
+	}
+	return monitor.Check{Name: "registration", Reason: "the member is starting"}
 }
 
 // An Endpoint is what a member or an agent serves at --http.

@@ -2,6 +2,9 @@ package settings
 
 import (
 	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/urfave/cli/v2"
@@ -9,7 +12,9 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/member"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/monitor"
 )
 
@@ -30,26 +35,69 @@ func PlaceFlags() []cli.Flag {
 // UnreadyFlag is the name of the flag that makes readiness depend on the work.
 const UnreadyFlag = "unready-when-failing"
 
-// ServeMember serves health and metrics of a member, if --http asks for it, until stop.
-func ServeMember(c *cli.Context, log *slog.Logger, m member.Standing, metrics ...prometheus.Collector) (stop func(), err error) {
-	return ServeEndpoint(c, log, member.EndpointOf(m, member.Probes{Limit: member.StandingLimit, NeedsWork: c.Bool(UnreadyFlag)}, metrics...))
+// MemberPages are the pages that --http asks for. They are served before etcd has answered, or a
+// supervisor would restart a member that only waits for etcd.
+type MemberPages struct {
+	Close func()
+
+	c       *cli.Context
+	log     *slog.Logger
+	current atomic.Pointer[http.Handler] // nil without --http
 }
 
-// ServeEndpoint is ServeMember for any Endpoint.
+// ServeMemberPages serves the pages of a member that is starting, until Close. It replaces c.Context
+// with one from which /readyz learns why the command waits for etcd.
+func ServeMemberPages(c *cli.Context) (*MemberPages, error) {
+	p := &MemberPages{c: c, Close: func() {}}
+	var err error
+	if p.log, err = output.Logger(c); err != nil {
+		return nil, err
+	}
+	ln, err := listenHTTP(c)
+	if ln == nil {
+		return p, err
+	}
+	start := &member.Start{}
+	c.Context = outwait.Listen(c.Context, start.NoteWait)
+	p.current.Store(new(pagesOf(c, p.log, start.Endpoint())))
+	p.Close = monitor.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*p.current.Load()).ServeHTTP(w, r) }), p.log)
+	return p, nil
+}
+
+// Show serves the health and the metrics of m, until hide brings back the pages of before.
+func (p *MemberPages) Show(m member.Standing, metrics ...prometheus.Collector) (hide func()) {
+	if p.current.Load() == nil {
+		return func() {}
+	}
+	probes := member.Probes{Limit: member.StandingLimit, NeedsWork: p.c.Bool(UnreadyFlag)}
+	before := p.current.Swap(new(pagesOf(p.c, p.log, member.EndpointOf(m, probes, metrics...))))
+	return func() { p.current.Store(before) }
+}
+
+// ServeEndpoint serves e, if --http asks for it, until stop.
 func ServeEndpoint(c *cli.Context, log *slog.Logger, e member.Endpoint) (stop func(), err error) {
+	ln, err := listenHTTP(c)
+	if ln == nil {
+		return func() {}, err
+	}
+	return monitor.Serve(ln, pagesOf(c, log, e), log), nil
+}
+
+// listenHTTP returns no listener and no error without --http.
+func listenHTTP(c *cli.Context) (net.Listener, error) {
 	text := c.String("http")
 	if text == "" {
-		return func() {}, nil
+		return nil, nil
 	}
 	host, port, err := broker.ParseListenAddress(text)
 	if err != nil {
 		return nil, cmdline.WrongUse("--http: %w", err)
 	}
-	ln, err := broker.Listen("--http", host, port)
-	if err != nil {
-		return nil, err
-	}
+	return broker.Listen("--http", host, port)
+}
+
+func pagesOf(c *cli.Context, log *slog.Logger, e member.Endpoint) http.Handler {
 	stderr, _ := c.App.ErrWriter.(*logqueue.Queue)
 	e.Metrics = append(e.Metrics, monitor.DroppedLines(stderr.Dropped))
-	return monitor.Serve(ln, e.Pages(log), log), nil
+	return e.Pages(log)
 }

@@ -94,6 +94,11 @@ func consume(c *cli.Context) error {
 		}
 	}
 	topics := slices.Sorted(maps.Keys(cfg.Topics))
+	pages, err := settings.ServeMemberPages(c)
+	if err != nil {
+		return err
+	}
+	defer pages.Close()
 	if c.IsSet("group") && !watchesReading(c) {
 		c.Context = outwait.Allow(c.Context)
 	}
@@ -102,7 +107,7 @@ func consume(c *cli.Context) error {
 			w.Follow(nil)
 		}
 		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.Store, cl.Root, cl.Log, membership.NewMetrics()
-		read := func(ctx context.Context) error { return readTopics(ctx, c, cl, w, cfg, place, p) }
+		read := func(ctx context.Context) error { return readTopics(ctx, c, cl, w, cfg, place, p, pages) }
 		switch {
 		case stopsAtDenial(c, cfg):
 			patient := !watchesReading(c) && !c.IsSet("max-messages")
@@ -126,7 +131,7 @@ func stopsAtDenial(c *cli.Context, cfg consumer.Config) bool {
 	return !c.IsSet("group") || c.IsSet("max-messages")
 }
 
-func readTopics(ctx context.Context, c *cli.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, place *reading.Place, p *recordPrinter) error {
+func readTopics(ctx context.Context, c *cli.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, place *reading.Place, p *recordPrinter, pages *settings.MemberPages) error {
 	if !c.IsSet("group") {
 		starts, err := place.Starts(ctx, cl, w, cfg)
 		if err != nil {
@@ -145,7 +150,7 @@ func readTopics(ctx context.Context, c *cli.Context, cl *connect.Client, w *wait
 		w.Follow(nil)
 		defer cl.MonitorKafka(ctx, slices.Sorted(maps.Keys(cfg.Topics)), "Read")()
 	}
-	return cl.ExplainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p, w))
+	return cl.ExplainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p, w, pages))
 }
 
 // watchesReading reports whether the command is meant to end. Otherwise it outlasts every outage.
@@ -198,7 +203,7 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 }
 
 // runConsumer prints records until a signal, -c, -e, --until, --timeout or a closed pipe ends it.
-func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waits.Watch) (err error) {
+func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waits.Watch, pages *settings.MemberPages) (err error) {
 	ctx, p.stop = context.WithCancel(ctx)
 	defer p.stop()
 	var (
@@ -238,11 +243,7 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	}
 	// Leaving has its own time limits, and must not turn a success into a failure.
 	defer context.AfterFunc(ctx, func() { w.Follow(nil) })()
-	stopServing, err := settings.ServeMember(c, cfg.Logger, cons, cfg.Metrics)
-	if err != nil {
-		return err
-	}
-	defer stopServing()
+	defer pages.Show(cons, cfg.Metrics)()
 
 	var watchers sync.WaitGroup
 	var incomplete error

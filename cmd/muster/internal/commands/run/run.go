@@ -153,6 +153,11 @@ func runChildren(c *cli.Context) error {
 	if err := validate(cfg); err != nil {
 		return err
 	}
+	pages, err := settings.ServeMemberPages(c)
+	if err != nil {
+		return err
+	}
+	defer pages.Close()
 	defer children.ReapOrphans()()
 	c.Context = outwait.Allow(c.Context)
 	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
@@ -165,11 +170,7 @@ func runChildren(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		stop, err := settings.ServeMember(c, cl.Log, r, append(r.Metrics(), cfg.Membership.Metrics)...)
-		if err != nil {
-			return err
-		}
-		defer stop()
+		defer pages.Show(r, append(r.Metrics(), cfg.Membership.Metrics)...)()
 		defer children.HurryAtSecondSignal(r.Hurry, cl.Log)()
 		if cfg.Membership.Checkpoints {
 			defer watchPipe(c)()
