@@ -43,7 +43,8 @@ func (o *Options) applyProfile() error {
 		}
 	}
 	o.User = cmp.Or(o.User, values["etcd-user"])
-	if file := values["etcd-password-file"]; file != "" && o.Password == "" {
+	if file := values["etcd-password-file"]; file != "" && o.Password == "" && o.PasswordFile == "" {
+		o.PasswordFile = file
 		o.Password, err = textfile.ReadPassword(file)
 	}
 	return err

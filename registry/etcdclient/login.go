@@ -29,7 +29,7 @@ const loginPatience = 1500 * time.Millisecond
 // log in for each refused call and each new stream, and each login costs etcd a bcrypt check.
 // A nil login has no user.
 type login struct {
-	user, password string
+	password *password
 
 	mu     sync.Mutex
 	latest *token
@@ -123,9 +123,19 @@ func (l *login) attempt(cc *grpc.ClientConn, stale *token) *token {
 func (l *login) authenticate(ctx context.Context, t *token) {
 	defer close(t.done)
 	defer t.cancel()
-	res, err := pb.NewAuthClient(t.cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, grpc.WaitForReady(true))
-	if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {
+	for {
+		req := &pb.AuthenticateRequest{Name: l.password.user, Password: l.password.current()}
+		res, err := pb.NewAuthClient(t.cc).Authenticate(ctx, req, grpc.WaitForReady(true))
+		switch known := rpctypes.Error(err); {
+		case err == nil:
+			l.password.noteSuccess(req.Password)
+		case errors.Is(known, rpctypes.ErrAuthNotEnabled):
+			return
+		case errors.Is(known, rpctypes.ErrAuthFailed) && l.password.noteRefusal(req.Password):
+			continue // with the new password, so that no caller sees the refusal of the old one
+		}
 		t.text, t.err = res.GetToken(), err
+		return
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -25,6 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -161,7 +163,7 @@ func TestLoginOutlivesAnotherConnection(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithUsers(t, false).open(t, "alice").conns.use(t.Context())
 	cut := &token{cc: c.client.ActiveConnection(), done: make(chan struct{}), err: status.Error(codes.Canceled, "grpc: the client connection is closing")}
-	l := &login{user: "alice", password: "alice", latest: cut}
+	l := &login{password: &password{user: "alice", text: "alice"}, latest: cut}
 	ctx := waitNoticed{within(t, longEnough), sync.OnceFunc(func() { close(cut.done) })}
 	if got, err := l.token(ctx, c.client.ActiveConnection(), nil); err != nil || got.text == "" {
 		t.Errorf("%+v, %v", got, err)
@@ -237,5 +239,145 @@ func TestRedialsShareOneLogin(t *testing.T) {
 	})
 	if n := logins.Load(); n > 3 { // a standstill makes a login look lost
 		t.Errorf("%d logins", n)
+	}
+}
+
+// A rotation has a Store of alice with a session and a watch. Her profile names a file with her password.
+type rotation struct {
+	*guardedEtcd
+	t       *testing.T
+	file    string
+	log     locked.Buffer
+	store   *Store
+	lease   registry.LeaseID
+	watched <-chan registry.WatchResponse
+}
+
+func startRotation(t *testing.T, jwt bool) *rotation {
+	dir := t.TempDir()
+	r := &rotation{guardedEtcd: startWithUsers(t, jwt), t: t, file: filepath.Join(dir, "password")}
+	r.writeFile("alice\n")
+	profile, ctx := filepath.Join(dir, "alice.profile"), within(t, longEnough)
+	if err := os.WriteFile(profile, []byte("etcd-endpoints="+r.endpoint+"\netcd-user=alice\netcd-password-file="+r.file+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	if r.store, err = Open(ctx, Options{Profile: profile, DialTimeout: longEnough, Logger: slog.New(slog.NewTextHandler(&r.log, nil))}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.store.Close() })
+	lease, err := r.store.Grant(ctx, registry.MaxTTL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.lease, r.watched = lease.ID, r.store.Watch(ctx, "/a/", put(t, r.store, "/a/x", "")+1)
+	r.works()
+	return r
+}
+
+func (r *rotation) writeFile(text string) {
+	if err := os.WriteFile(r.file, []byte(text), 0o600); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rotation) changeInEtcd(password string) {
+	if _, err := r.root.UserChangePassword(within(r.t, longEnough), "alice", password); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// works uses a call, both kinds of renewal, the first watch, and a new watch on the stream of that one.
+func (r *rotation) works() {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), longEnough)
+	defer cancel()
+	if err := r.store.Renew(ctx, r.lease); err != nil {
+		r.t.Fatalf("renewal: %v", err)
+	}
+	stream, err := r.store.KeepAlive(ctx, r.lease)
+	if err == nil {
+		err = stream.Send()
+	}
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if err != nil {
+		r.t.Fatalf("stream of renewals: %v", err)
+	}
+	revision := put(r.t, r.store, "/a/x", "")
+	for _, watched := range []<-chan registry.WatchResponse{r.store.Watch(ctx, "/a/", revision), r.watched} {
+		for seen := int64(0); seen < revision; {
+			res, more := <-watched
+			if !more || res.Err != nil {
+				r.t.Fatalf("a watch has ended: %v", res.Err)
+			}
+			seen = res.Revision
+		}
+	}
+}
+
+func (r *rotation) isRefused() {
+	r.t.Helper()
+	if _, err := r.store.Range(within(r.t, longEnough), registry.RangeRequest{Key: "/a/x"}); !errors.Is(err, rpctypes.ErrAuthFailed) {
+		r.t.Fatalf("want a refusal, got %v", err)
+	}
+}
+
+func TestPasswordInAFileIsRotatedWithoutARestart(t *testing.T) {
+	t.Parallel()
+	const refusal = "etcd refuses the password"
+	for _, jwt := range []bool{false, true} {
+		t.Run(fmt.Sprint("the file first with JWT ", jwt), func(t *testing.T) {
+			t.Parallel()
+			r := startRotation(t, jwt)
+			r.writeFile("second\n")
+			c, _, _ := r.store.conns.now()
+			c.login.forget() // a login between the two steps still needs the old password
+			r.works()
+			r.changeInEtcd("second")
+			r.works()
+			if r.log.Contains(refusal) || !r.log.Contains("using the replaced password") {
+				t.Errorf("log:\n%s", &r.log)
+			}
+		})
+		t.Run(fmt.Sprint("etcd first with JWT ", jwt), func(t *testing.T) {
+			t.Parallel()
+			r := startRotation(t, jwt)
+			r.changeInEtcd("second")
+			r.isRefused()
+			r.isRefused()
+			if strings.Count(r.log.String(), refusal) != 1 || !r.log.HasLine(refusal, r.file) {
+				t.Errorf("want one line about the refusal:\n%s", &r.log)
+			}
+			for _, text := range []string{"", "wrong"} {
+				r.writeFile(text)
+				r.isRefused()
+			}
+			if err := os.Remove(r.file); err != nil {
+				t.Fatal(err)
+			}
+			r.isRefused()
+			r.writeFile("second")
+			r.works()
+			if !r.log.HasLine(refusal, "no such file") || !r.log.HasLine(refusal, "is empty") || strings.Contains(r.log.String(), "second") {
+				t.Errorf("log:\n%s", &r.log)
+			}
+		})
+	}
+}
+
+func TestPasswordThatCannotBeReadAgainAsksForARestart(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"", os.DevNull} {
+		var log locked.Buffer
+		p, err := newPassword(Options{User: "alice", Password: "first", PasswordFile: file})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.logTo(slog.New(slog.NewTextHandler(&log, nil)))
+		if p.noteRefusal("first") || p.current() != "first" || !log.HasLine("etcd refuses the password", "needs a restart") {
+			t.Errorf("file %q: password %q, log:\n%s", file, p.current(), &log)
+		}
 	}
 }

@@ -43,6 +43,11 @@ type Options struct {
 	// Addresses has, for some endpoints, the host and port to dial in place of their own. The
 	// certificate must still be valid for the endpoint's host.
 	Addresses map[string]string
+	// PasswordFile has the password if Password is empty. It is read again whenever etcd refuses the
+	// password, so a rotation needs no restart. Replace the file first, and no call fails.
+	PasswordFile string
+
+	password *password // set by Open if there is a User
 }
 
 const (
@@ -73,8 +78,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if (o.User == "") != (o.Password == "") {
-		return nil, errors.New("etcd user and password go together: set --etcd-user and --etcd-password-file, or neither")
+	var err error
+	if o.password, err = newPassword(o); err != nil {
+		return nil, err
 	}
 	secrets, err := clientTLS(o)
 	if err != nil {
@@ -96,6 +102,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	outwait.Tell(ctx, nil)
+	if o.password != nil {
+		o.password.logTo(o.Logger)
+	}
 	s.conns = newConns(o, dial, c, first)
 	s.conns.work.Go(s.followLeader)
 	if secrets != nil {
@@ -181,8 +190,8 @@ func (c *conn) logIn(ctx context.Context) error {
 
 // prepare is dial without the login.
 func (o *Options) prepare(endpoint string, secrets *tls.Config, l *login) (*conn, error) {
-	if l == nil && o.User != "" {
-		l = &login{user: o.User, password: o.Password}
+	if l == nil && o.password != nil {
+		l = &login{password: o.password}
 	}
 	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], login: l, secrets: secrets}
 	c.reached, c.reach = context.WithCancel(context.Background())

@@ -320,3 +320,36 @@ func TestWorkerRoleInAnExternalEtcd(t *testing.T) {
 	mustCall(t, 1, "consume orders -g shop"+crawler, "permission denied")
 	mustCall(t, 1, "users list"+crawler, "permission denied")
 }
+
+func TestDaemonAndMemberFollowARotatedPassword(t *testing.T) {
+	parallel(t)
+	g := newGuarded(t)
+	daemon := g.start("ready", append(g.as("alice", "server"), "--data-dir", filepath.Join(g.dir, "data"), "--listen", "127.0.0.1:0")...)
+	produce := func(record string) {
+		t.Helper()
+		var out bytes.Buffer
+		if status := app.Run(t.Context(), append([]string{"muster"}, g.as("alice", "produce", "--topic", "orders")...), strings.NewReader(record), &out, &out); status != 0 {
+			t.Fatalf("produce: %s", out.String())
+		}
+	}
+	mustCall(t, 0, strings.Join(g.as("alice", "topics", "create", "orders"), " "))
+	produce("record-before\n")
+	consumer := g.start("record-before", g.as("alice", "consume", "--group", "g", "--topic", "orders", "--from-beginning")...)
+
+	root, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	if _, err := root.Client().UserChangePassword(t.Context(), "alice", "rotated"); err != nil {
+		t.Fatal(err)
+	}
+	daemon("etcd refuses the password")
+	consumer("etcd refuses the password")
+	write(t, filepath.Join(g.dir, "alice"), "rotated\n")
+	daemon("using the replaced password")
+	consumer("using the replaced password")
+	mustCall(t, 0, strings.Join(g.as("alice", "status", "--wait", "40s"), " "), "1 daemon up")
+	produce("record-after\n")
+	consumer("record-after")
+}

@@ -39,6 +39,7 @@ func EtcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
 		}
 	}
 	if file := c.String("etcd-password-file"); file != "" {
+		o.PasswordFile = file // for a rotation
 		var err error
 		if o.Password, err = textfile.ReadPassword(file); err != nil {
 			return o, fmt.Errorf("--etcd-password-file: %w", err)
