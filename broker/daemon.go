@@ -56,6 +56,7 @@ import (
 	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -439,7 +440,11 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 		d.groupSettings.Apply(now, events)
 		d.reconciler.Enqueue(now, events)
 	}
-	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs(), d.cfg.Root.ClusterID(), audit.Key(d.cfg.Root)),
+	prefixes := append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs(), d.cfg.Root.ClusterID(), audit.Key(d.cfg.Root))
+	if d.listeners.any(protocol.usesTLS) {
+		prefixes = append(prefixes, daemons.Prefix(d.cfg.Root)) // for otherDaemonAt
+	}
+	view, err := registry.OpenView(limited, d.store, prefixes,
 		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, follow)
 	if err != nil {
 		return err

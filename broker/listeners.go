@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
@@ -170,7 +172,30 @@ func (d *Daemon) endpoint(l *listener) *wire.Endpoint {
 	} else if l.protocol.usesTLS() {
 		e.TLS = d.certificates.Server
 	}
+	e.Misdirected = func(client access.Client, serverName string) bool {
+		wanted, found := d.otherDaemonAt(serverName)
+		if found {
+			d.guard.LogMisdirected(l.label(), client, serverName, wanted)
+		}
+		return found
+	}
 	return e
+}
+
+// otherDaemonAt returns a daemon that advertises host, unless this one does too. Daemons that are down
+// count, because their addresses are the ones that others get.
+func (d *Daemon) otherDaemonAt(host string) (id int32, found bool) {
+	if slices.ContainsFunc(d.allListeners(), func(l *listener) bool { return daemons.SameHost(l.advertise.host, host) }) {
+		return 0, false
+	}
+	root := d.cfg.Root
+	expected := daemons.Parse(root, d.view.Snapshot().WithPrefix(root.Brokers(), daemons.Prefix(root)), nil).Expected
+	for _, id := range slices.Sorted(maps.Keys(expected)) {
+		if id != d.cfg.ID && expected[id].Advertises(host) {
+			return id, true
+		}
+	}
+	return 0, false
 }
 
 // logListeners names the listeners, and warns of settings that protect less than they seem to.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -309,5 +310,59 @@ func TestInvalidListenersAreRefused(t *testing.T) {
 		if got := startError(t, c); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+// With one certificate for all daemons, TLS also passes at an address that has gone to another daemon.
+func TestClientDoesNotStayAtTheWrongDaemon(t *testing.T) {
+	t.Parallel()
+	d := &everyListener{t: t, authority: certs.New(t, "authority")}
+	cfg := config(t)
+	own := d.authority.Issue(t, "daemon", func(c *x509.Certificate) { c.DNSNames = []string{"*.muster.test"} })
+	address := daemontest.Address(t)
+	cfg.Listeners, cfg.TLSCert, cfg.TLSKey = []string{"a=SSL://" + address, "b=SSL://" + daemontest.Address(t)}, own.Cert, own.Key
+	cfg.ListenerAdvertise = []string{"a=Own.muster.test.:9093", "b=shared.muster.test:9094"}
+	cfg.Logger = slog.New(slog.NewTextHandler(&d.log, nil))
+	d.Daemon = daemontest.Start(t, cfg)
+	dialAs := func(name string) *socket {
+		config := d.authority.Client()
+		config.ServerName, config.InsecureSkipVerify = name, name == "" // without a name, Go sends none
+		return d.dial(address, config)
+	}
+	serves := func(s *socket) bool {
+		_, err := s.try(&kmsg.ListOffsetsRequest{})
+		return err == nil
+	}
+
+	// The other daemons are down. The last key tells that the daemon has seen all.
+	st := openStore(t, d.Daemon)
+	put(t, st, "/cluster/daemons/7", `{"version":1,"host":"shared.muster.test","port":9092,"listener_hosts":["outside.muster.test"]}`)
+	put(t, st, "/cluster/daemons/8", `{"version":1,"host":"own.muster.test","port":9192}`)
+	put(t, st, "/cluster/daemons/9", `{"version":1,"host":"Other.Muster.Test.","port":9092}`)
+	wait.Until(t, "the daemon refuses the name of another", func() bool { return !serves(dialAs("other.muster.test")) })
+
+	for name, want := range map[string]bool{"other.muster.test": false, "OTHER.muster.test": false, "outside.muster.test": false,
+		"own.muster.test": true, "OWN.muster.test": true, "shared.muster.test": true, "bootstrap.muster.test": true, "": true} {
+		s := dialAs(name)
+		// Another daemon's name may be a bootstrap address too, such as that of a retired node.
+		s.ask(&kmsg.ApiVersionsRequest{})
+		s.ask(&kmsg.MetadataRequest{})
+		s.ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g"})
+		s.ask(&kmsg.InitProducerIDRequest{})
+		if got := serves(s); got != want {
+			t.Errorf("server name %q: served %v, want %v", name, got, want)
+		}
+	}
+	for _, parts := range [][]string{{"server_name=other.muster.test", "wanted=9"}, {"server_name=outside.muster.test", "wanted=7"}} {
+		if !d.log.HasLine(append(parts, "meant for another daemon")...) {
+			t.Errorf("no line with %q:\n%s", parts, &d.log)
+		}
+	}
+	if n := strings.Count(d.log.String(), "meant for another daemon"); n != 2 {
+		t.Errorf("%d lines for two names", n)
+	}
+	kv, _, err := registry.GetKey(t.Context(), st, fmt.Sprint("/cluster/daemons/", cfg.ID))
+	if err != nil || !bytes.Contains(kv.Value, []byte(`"listener_hosts":["Own.muster.test.","shared.muster.test"]`)) {
+		t.Errorf("the daemon's own enrollment: %+v, %v", kv, err)
 	}
 }

@@ -142,7 +142,7 @@ func (c *conn) name(err error, key, version int16) error {
 
 // blameless tells whether a connection ended in the ordinary course of things.
 func blameless(err error) bool {
-	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped, errRevoked} {
+	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped, errRevoked, errMisdirected} {
 		if errors.Is(err, e) {
 			return true
 		}

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/muster-io/muster/internal/access"
 )
 
@@ -23,6 +25,8 @@ var (
 
 var errRevoked = errors.New("the user was deleted, its profile revoked, or the cluster key replaced")
 
+var errMisdirected = errors.New("the client has dialed the name of another server")
+
 // An Endpoint says how the clients of a listener log in.
 type Endpoint struct {
 	// Name becomes Request.Listener.
@@ -33,6 +37,9 @@ type Endpoint struct {
 	// TLS, if set, returns the settings for a new connection. If they verify the client's
 	// certificate, its subject is the principal.
 	TLS func() *tls.Config
+	// Misdirected, if set, reports whether the server name of a client's TLS is that of another server. It is
+	// asked at the first request that a client would not send to a bootstrap address, and true closes the connection.
+	Misdirected func(client access.Client, serverName string) bool
 	// ClusterKey makes a listener without TLS also accept TLS with the cluster key.
 	ClusterKey bool
 	// Viewers makes it accept the keys of viewers and profiles too. The handlers must then check rights.
@@ -124,6 +131,9 @@ func (c *conn) loginWithTLS(in *input) (err error) {
 	if err := c.startTLS(in, c.endpoint.TLS()); err != nil {
 		return err
 	}
+	if c.endpoint.Misdirected != nil {
+		c.uncheckedName = c.tls.ConnectionState().ServerName
+	}
 	if c.endpoint.SASL {
 		return c.loginWithSASL(c.stream)
 	}
@@ -134,6 +144,30 @@ func (c *conn) loginWithTLS(in *input) (err error) {
 		}
 	}
 	return c.admit(nil)
+}
+
+// isMisdirected reports whether the client takes this server for another one. Such a client would
+// repeat its requests here for ever, whereas a new connection makes it ask DNS again. The check waits
+// for a request that needs the right server, because the same name may also be a bootstrap address.
+func (c *conn) isMisdirected(req kmsg.Request) bool {
+	if suitsBootstrap(req) {
+		return false
+	}
+	name := c.uncheckedName
+	c.uncheckedName = ""
+	return c.endpoint.Misdirected(c.client, name)
+}
+
+// suitsBootstrap reports whether clients send a request to whichever server they have reached first.
+func suitsBootstrap(req kmsg.Request) bool {
+	switch req := req.(type) {
+	case *kmsg.ApiVersionsRequest, *kmsg.SASLHandshakeRequest, *kmsg.SASLAuthenticateRequest, *kmsg.MetadataRequest,
+		*kmsg.DescribeClusterRequest, *kmsg.FindCoordinatorRequest, *kmsg.GetTelemetrySubscriptionsRequest:
+		return true
+	case *kmsg.InitProducerIDRequest:
+		return req.TransactionalID == nil // otherwise it is for the coordinator
+	}
+	return false
 }
 
 // admit completes a login, which holds until valid returns false. valid may be nil.

@@ -33,6 +33,8 @@ type Enrollment struct {
 	Version int32  `json:"version"`
 	Host    string `json:"host"`
 	Port    int32  `json:"port"`
+	// ListenerHosts are the hosts other than Host that its listeners advertise, sorted.
+	ListenerHosts []string `json:"listener_hosts,omitempty"`
 	// KnowsCopies means that the daemon can tell a copy of an offset from a commit; see package copier.
 	KnowsCopies bool `json:"knows_copies,omitempty"`
 	// KnowsEncodedMarks means that the daemon can read the marks of private.EncodeMark.
@@ -40,8 +42,8 @@ type Enrollment struct {
 }
 
 // Enroll records that the daemon belongs to the cluster.
-func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32) error {
-	value, err := registry.Encode(Enrollment{Version: 1, Host: host, Port: port, KnowsCopies: true, KnowsEncodedMarks: true})
+func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32, listeners *registry.Listeners) error {
+	value, err := registry.Encode(Enrollment{Version: 1, Host: host, Port: port, ListenerHosts: otherHosts(listeners, host), KnowsCopies: true, KnowsEncodedMarks: true})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
 	}
@@ -49,6 +51,26 @@ func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32
 		return fmt.Errorf("enroll broker %d: %w", id, err)
 	}
 	return nil
+}
+
+func otherHosts(listeners *registry.Listeners, host string) (hosts []string) {
+	for _, l := range listeners.All() {
+		if l.Host != host {
+			hosts = append(hosts, l.Host)
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// Advertises reports whether the daemon tells clients that host, at any of its listeners.
+func (e Enrollment) Advertises(host string) bool {
+	return SameHost(e.Host, host) || slices.ContainsFunc(e.ListenerHosts, func(h string) bool { return SameHost(h, host) })
+}
+
+// SameHost compares two names as DNS does.
+func SameHost(a, b string) bool {
+	return strings.EqualFold(strings.TrimSuffix(a, "."), strings.TrimSuffix(b, "."))
 }
 
 // Prefixes returns the prefixes of the keys that Parse needs.
@@ -143,6 +165,7 @@ func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
 			d.Enrollment = Enrollment{}
 		}
 		d.Version, d.Host, d.Port = 1, rec.Host, rec.Port
+		d.ListenerHosts = otherHosts(rec.Listeners, rec.Host)
 		m.Expected[id] = d
 	}
 	for id, d := range m.Expected {

@@ -3,6 +3,7 @@ package guard
 import (
 	"errors"
 	"hash/maphash"
+	"strings"
 	"sync"
 	"time"
 
@@ -48,6 +49,15 @@ func (g *Guard) OnLogin(listener string) func(access.Client, error) {
 		if omitted, ok := g.loginLog.admit(g.table.Version(), line{client: c, text: listener + cause}); ok {
 			g.opts.Logger.Warn("login failed", "listener", listener, "principal", c.Principal, "address", c.Address.String(), "error", cause, "omitted", omitted)
 		}
+	}
+}
+
+// LogMisdirected logs that a connection is closed because its client has dialed the name of the daemon wanted.
+func (g *Guard) LogMisdirected(listener string, c access.Client, serverName string, wanted int32) {
+	serverName = strings.ToLower(serverName)
+	if omitted, ok := g.loginLog.admit(g.table.Version(), line{client: c, text: listener + serverName}); ok {
+		g.opts.Logger.Warn("closed a connection that is meant for another daemon; the client's DNS may still have an old address", "listener", listener,
+			"address", c.Address.String(), "server_name", serverName, "wanted", wanted, "omitted", omitted)
 	}
 }
 

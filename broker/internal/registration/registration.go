@@ -174,7 +174,7 @@ func (r *Registration) Register(ctx context.Context) error {
 	if err := r.checkKafka(ctx); err != nil {
 		return errors.Join(err, a.Close(ctx))
 	}
-	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port); err != nil {
+	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port, r.opts.Record.Listeners); err != nil {
 		r.opts.Logger.Warn("cannot record this daemon as expected; it is reported as down only if it stores partitions", "error", err)
 	}
 	r.opts.Dir.Keep()
