@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -144,7 +145,7 @@ type Daemon struct {
 }
 
 const (
-	// startLimit bounds each step of a start that calls the registry. The wait for an
+	// startLimit bounds each attempt at a step of a start that calls the registry. The wait for an
 	// embedded etcd's quorum has no limit, because the other members may start much later.
 	startLimit = 2 * time.Minute
 	// quorumSaid is how often Config.Waiting hears of that wait.
@@ -236,9 +237,7 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.disk.Refill() // not earlier, so that a refused start leaves no reserve behind
 	d.work.Go(func() { d.disk.Run(d.ctx) })
 	d.phase.enter(stepTopics)
-	limited, cancel := context.WithTimeout(ctx, startLimit)
-	defer cancel()
-	if err = d.loadTopics(ctx, limited); err != nil {
+	if err = d.loadTopics(ctx); err != nil {
 		return errors.Join(err, d.registration.Close())
 	}
 	d.undo = append(d.undo, d.registration.Close) // unregister before the logs close
@@ -398,27 +397,35 @@ func (d *Daemon) fail(err error) {
 
 // retryStep repeats an idempotent step of the start while its outcome is unknown: etcd
 // members that start together often change their leader once more. It also waits out an
-// alarm, without a limit, because the repair needs the embedded etcd.
+// alarm or a lost quorum, without a limit, because the repair needs the embedded etcd.
 func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error) error {
-	deadline, waiting := time.Now().Add(startLimit), false
+	deadline, said := time.Now().Add(startLimit), ""
 	for {
 		limited, cancel := context.WithDeadline(ctx, deadline)
 		err := step(limited)
 		cancel()
-		delay := startRetry
+		var waits string
 		switch {
 		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt) || d.awaitsRestore(err):
-			if !waiting {
-				d.log.Warn("start waits until the registry accepts writes", "error", err)
+			waits = "start waits until the registry accepts writes"
+		case errors.Is(err, etcd.ErrUnknown) && time.Now().Before(deadline):
+			d.log.Warn("start was interrupted, trying again", "error", err)
+		case etcdStoodStill(err) && ctx.Err() == nil:
+			waits = "start waits until etcd answers again"
+			d.phase.explain(err.Error())
+		default:
+			d.phase.explain("")
+			return err
+		}
+		delay := startRetry
+		if waits != "" {
+			if waits != said {
+				d.log.Warn(waits, "error", err)
 			}
 			if d.cfg.Waiting != nil {
 				d.cfg.Waiting(err)
 			}
-			deadline, waiting, delay = time.Now().Add(startLimit), true, alarmRetry
-		case errors.Is(err, etcd.ErrUnknown) && time.Now().Before(deadline):
-			d.log.Warn("start was interrupted, trying again", "error", err)
-		default:
-			return err
+			deadline, said, delay = time.Now().Add(startLimit), waits, alarmRetry
 		}
 		if !pause.Sleep(ctx, delay) {
 			return err
@@ -426,11 +433,16 @@ func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error
 	}
 }
 
+// etcdStoodStill reports whether etcd has not served a call in time, or not for as long as a new session lasts.
+func etcdStoodStill(err error) bool {
+	causes := []error{etcd.ErrNoQuorum, registry.ErrSlow, registry.ErrSessionExpired, registry.ErrLeaseGone, registry.ErrLeaseNotFound}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+}
+
 const startRetry, alarmRetry = 200 * time.Millisecond, time.Second
 
 // loadTopics opens the partitions of this daemon and follows the registry from then on.
-// The calls of the registry are bounded by limited, the rest by ctx.
-func (d *Daemon) loadTopics(ctx, limited context.Context) error {
+func (d *Daemon) loadTopics(ctx context.Context) error {
 	follow := func(now registry.Snapshot, events []registry.Event) {
 		if d.registration.Restored(now) { // clients must not hear that all topics are gone
 			d.fail(ErrRestored)
@@ -444,8 +456,12 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	if d.listeners.any(protocol.usesTLS) {
 		prefixes = append(prefixes, daemons.Prefix(d.cfg.Root)) // for otherDaemonAt
 	}
-	view, err := registry.OpenView(limited, d.store, prefixes,
-		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, follow)
+	var view *registry.View
+	err := d.retryStep(ctx, func(ctx context.Context) (err error) {
+		options := registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}
+		view, err = registry.OpenView(ctx, d.store, prefixes, options, follow)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func twinDaemon(t *testing.T, st registry.Store) *Daemon {
 		err = d.registration.Register(t.Context())
 	}
 	if err == nil {
-		err = d.loadTopics(t.Context(), t.Context())
+		err = d.loadTopics(t.Context())
 	}
 	t.Cleanup(func() {
 		if err := errors.Join(d.Close(), d.registration.Close(), d.dir.Close()); err != nil {

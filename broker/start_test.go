@@ -5,8 +5,12 @@ package broker
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 	"github.com/muster-io/muster/registry/memory"
@@ -57,5 +61,56 @@ func TestStartWhileTheLeaderChanges(t *testing.T) {
 		if err := errors.Join(d.registration.Close(), d.dir.Close()); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// Nodes that start together may lose their quorum again. To exit would take away a vote that the others wait for.
+func TestStartOutlastsALostQuorum(t *testing.T) {
+	for name, c := range map[string]struct {
+		outage  time.Duration
+		granted bool // the quorum is lost when the lease has been granted, and otherwise before the registration's write
+	}{
+		"beyond the session":         {outage: 3 * registry.DefaultTTL},
+		"with a late grant":          {outage: 3 * registry.DefaultTTL, granted: true},
+		"beyond the limit of a step": {outage: 3 * startLimit},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				st := memory.New()
+				var back atomic.Pointer[time.Time] // nil until the quorum is lost
+				await := func(ctx context.Context) error {
+					if at := back.Load(); at != nil && !pause.Sleep(ctx, time.Until(*at)) {
+						return errors.Join(etcd.ErrNoQuorum, ctx.Err())
+					}
+					return nil
+				}
+				d := assembled(t, st, registry.DefaultTTL)
+				if err := d.registration.Identify(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				lose := func(ctx context.Context, op string) error {
+					if op == "txn" || op == "grant" && c.granted {
+						back.CompareAndSwap(nil, new(time.Now().Add(c.outage)))
+					}
+					return await(ctx)
+				}
+				hooks := memory.Hooks{Before: lose, KeepAlive: func(ctx context.Context, _ registry.LeaseID) error { return await(ctx) }}
+				if c.granted {
+					hooks.Before, hooks.After = nil, lose
+				}
+				st.SetHooks(hooks)
+				var told error
+				d.cfg.Waiting = func(err error) { told = err }
+				if err := d.retryStep(t.Context(), d.registration.Register); err != nil || told == nil {
+					t.Errorf("the start ends with %v, and the supervisor has heard %v", err, told)
+				}
+				if kv, _, err := registry.GetKey(t.Context(), st, "/brokers/ids/1"); err != nil || kv == nil || kv.Lease != d.registration.Lease() {
+					t.Errorf("the record is %+v, %v", kv, err)
+				}
+				if err := errors.Join(d.registration.Close(), d.dir.Close()); err != nil {
+					t.Error(err)
+				}
+			})
+		})
 	}
 }
