@@ -187,6 +187,7 @@ func (d selfCheck) Report() checkup.Report {
 	d.reportCertificates(&r)
 	if d.server != nil {
 		r.SilentVoters = strings.Join(d.server.SilentVoters(), " ")
+		r.Voters = d.server.Voters()
 	}
 	if err := d.alarms.Err(); err != nil {
 		r.Alarm = err.Error()

@@ -28,8 +28,17 @@ type Status struct {
 	// Losses has the groups that may have skipped records within the last hour, the latest first. They are
 	// no troubles.
 	Losses []Loss `json:"losses,omitempty"`
+	// Quorum is nil with an external etcd, without a quorum, and until a daemon has told. It is no trouble.
+	Quorum *Quorum `json:"quorum"`
 	// Unknown has a sentence for each thing that cannot be observed.
 	Unknown []string `json:"unknown"`
+}
+
+// Quorum says how many more failures the embedded etcd survives.
+type Quorum struct {
+	Voters  int      `json:"voters"`  // the number of voting members
+	Silent  []string `json:"silent"`  // the names of those that some other member cannot reach, sorted
+	Reserve int      `json:"reserve"` // how many of the rest may fail
 }
 
 // Daemon is one that is registered, or should be.
@@ -143,6 +152,9 @@ func (f *Facts) likeliestStall() (_ *Stall, ambiguous bool) {
 // Status returns the status of the cluster and its groups.
 func (o *Observation) Status() Status {
 	s := Status{Daemons: append([]Daemon{}, o.cluster.daemons...), Troubles: append([]Report{}, o.cluster.troubles...), Unknown: []string{}}
+	if q := o.cluster.quorum; q != nil {
+		s.Quorum = &Quorum{Voters: q.Voters, Silent: append([]string{}, q.Silent...), Reserve: q.Reserve}
+	}
 	for i := range s.Troubles {
 		s.Troubles[i].addAffected(o.Groups)
 	}

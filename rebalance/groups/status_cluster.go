@@ -52,6 +52,7 @@ type troubleKey struct {
 type clusterStatus struct {
 	daemons  []Daemon
 	troubles []Report
+	quorum   *Quorum // nil if it is unknown
 }
 
 // answer returns the latest answer of a daemon, unless it has registered again since.
@@ -168,6 +169,8 @@ func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
 	}
 	if noQuorum { // it names the daemons that are away
 		s.troubles = slices.DeleteFunc(s.troubles, func(r Report) bool { return r.Kind == TroubleDaemonDown || r.Kind == TroubleDaemonSilent })
+	} else {
+		s.quorum = h.quorum()
 	}
 	return s
 }
@@ -244,6 +247,23 @@ func (h *health) silentVoters() (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// quorum returns nil unless a daemon whose member has a leader has told the number of voters.
+func (h *health) quorum() (least *Quorum) {
+	silent := h.silentVoters()
+	for _, id := range slices.Sorted(maps.Keys(h.answers)) {
+		a, known := h.answer(id)
+		if !known || a.err != nil || a.NoLeader || a.Voters == 0 {
+			continue
+		}
+		// The daemons' numbers differ while a member is added or removed.
+		reserve := max((a.Voters-1)/2-len(silent), 0)
+		if least == nil || reserve < least.Reserve {
+			least = &Quorum{Voters: a.Voters, Silent: silent, Reserve: reserve}
+		}
+	}
+	return least
 }
 
 func partitionsWait(n int) string {

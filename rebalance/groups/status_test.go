@@ -2,6 +2,7 @@ package groups_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -88,6 +89,42 @@ func TestStatusOfDaemons(t *testing.T) {
 					if time.Sleep(time.Second); len(troubles()) > 0 {
 						t.Fatalf("afterwards: %q", troubles())
 					}
+				}
+			})
+		})
+	}
+}
+
+func TestReserveOfTheQuorum(t *testing.T) {
+	for name, c := range map[string]struct {
+		reports [2]checkup.Report
+		want    string
+	}{
+		"an external etcd":     {want: "null"},
+		"an earlier release":   {[2]checkup.Report{{SilentVoters: "c"}, {SilentVoters: "c"}}, "null"},
+		"no leader":            {[2]checkup.Report{{Voters: 3, NoLeader: true}, {Voters: 3, NoLeader: true}}, "null"},
+		"a single member":      {[2]checkup.Report{{Voters: 1}}, `{"voters":1,"silent":[],"reserve":0}`},
+		"all of three":         {[2]checkup.Report{{Voters: 3}, {Voters: 3}}, `{"voters":3,"silent":[],"reserve":1}`},
+		"three of four":        {[2]checkup.Report{{Voters: 4, SilentVoters: "d"}}, `{"voters":4,"silent":["d"],"reserve":0}`},
+		"four of five":         {[2]checkup.Report{{Voters: 5, SilentVoters: "e"}, {Voters: 5, SilentVoters: "e"}}, `{"voters":5,"silent":["e"],"reserve":1}`},
+		"each misses another":  {[2]checkup.Report{{Voters: 5, SilentVoters: "d"}, {Voters: 5, SilentVoters: "e"}}, `{"voters":5,"silent":["d","e"],"reserve":0}`},
+		"two miss each other":  {[2]checkup.Report{{Voters: 3, SilentVoters: "b"}, {Voters: 3, SilentVoters: "a"}}, `{"voters":3,"silent":["a","b"],"reserve":0}`},
+		"one is cut off":       {[2]checkup.Report{{Voters: 5, SilentVoters: "b"}, {Voters: 5, SilentVoters: "a c d e", NoLeader: true}}, `{"voters":5,"silent":["b"],"reserve":1}`},
+		"a member is promoted": {[2]checkup.Report{{Voters: 5}, {Voters: 4}}, `{"voters":4,"silent":[],"reserve":1}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w, o := churn.New(0), groups.NewObserver()
+				for id := range int32(2) {
+					put(t, w.Store, root.Broker(id+1), brokerRecord)
+				}
+				o.AskInstead(slowBrokers{w})
+				o.CheckWith(func(id int32) (checkup.Report, error) { return c.reports[id-1], nil })
+				runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+				time.Sleep(10 * time.Second)
+				status := o.Latest().Status()
+				if got, _ := json.Marshal(status.Quorum); string(got) != c.want || len(status.Troubles) > 0 {
+					t.Errorf("%s with the troubles %v, want %s and none", got, status.Troubles, c.want)
 				}
 			})
 		})

@@ -101,6 +101,16 @@ func (s *Server) SilentVoters() (names []string) {
 	return names
 }
 
+// Voters returns the number of voting members, which includes those that are down.
+func (s *Server) Voters() (n int) {
+	for _, m := range s.etcd.Server.Cluster().Members() {
+		if !m.IsLearner {
+			n++
+		}
+	}
+	return n
+}
+
 // OneWayPeers names the members that this one reaches, but that have not reached it since its start, sorted.
 // A nil Server has none.
 func (s *Server) OneWayPeers() (names []string) {

@@ -142,6 +142,20 @@ func TestSituationsOfACluster(t *testing.T) {
 	eyes.await()
 }
 
+func TestStatusRemarksOnAQuorumWithoutReserve(t *testing.T) {
+	parallel(t)
+	nodes := startNodes(t)
+	f := &front{t: t, etcd: nodes[0].etcd}
+	f.await("status --settle 1ms -o json", `"reserve": 1`)
+	if _, out := f.call("", "status --settle 1ms"); strings.Contains(out, "quorum") {
+		t.Errorf("with all members: %s", out)
+	}
+	nodes[2].stop(syscall.SIGTERM)
+	f.await("status --settle 1ms", "one more failure would cost etcd its quorum: 1 of its 3 voters is down (n3)")
+	f.await("status --settle 1ms", "run: muster cluster remove n3 --etcd-endpoints "+nodes[0].etcd)
+	f.await("status --settle 1ms -o json", `"reserve": 0`)
+}
+
 // In front of Kafka a daemon has no partitions by which to miss it.
 func TestSituationsInFrontOfKafka(t *testing.T) {
 	parallel(t)

@@ -43,6 +43,8 @@ type Report struct {
 	Backup string `json:"backup,omitempty"`
 	// SilentVoters are the members of the embedded etcd that its own cannot reach, separated by spaces.
 	SilentVoters string `json:"silent_voters,omitempty"`
+	// Voters is the number of voting members of the embedded etcd, or 0 if the daemon does not tell.
+	Voters int `json:"voters,omitempty"`
 }
 
 // Asked reports whether the tags of a request have the question.
@@ -50,7 +52,7 @@ func Asked(tags *kmsg.Tags) bool { return client.HasField(tags, private.TagCheck
 
 // Tell puts the answer into the tags of a response.
 func Tell(r Report, tags *kmsg.Tags) {
-	value, _ := json.Marshal(r) // it has only text and a bool
+	value, _ := json.Marshal(r) // it has only text, numbers and bools
 	tags.Set(private.TagCheckup, value)
 }
 

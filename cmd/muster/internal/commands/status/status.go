@@ -228,11 +228,25 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 		output.Say(w, "%s", summary)
 	}
 	doctor.PrintRepairs(w, &rest, c.Bool("fix"))
+	printQuorum(w, c, s.Quorum)
 	printLosses(w, c, s.Losses)
 	printPlacements(w, c, s.Placements)
 	for _, text := range s.Unknown {
 		output.Say(w, "unknown: %s", text)
 	}
+}
+
+// printQuorum remarks on members that are down, if etcd can lose no further one.
+func printQuorum(w io.Writer, c *cli.Context, q *groups.Quorum) {
+	if q == nil || q.Reserve > 0 || len(q.Silent) == 0 {
+		return
+	}
+	verb := "are"
+	if len(q.Silent) == 1 {
+		verb = "is"
+	}
+	output.Say(w, "one more failure would cost etcd its quorum: %d of its %d voters %s down (%s)", len(q.Silent), q.Voters, verb, safetext.List(q.Silent, 5))
+	output.Say(w, "  start what is down; if a node is retired for good, run: %s", profile.Commands(c).Complete("muster cluster remove "+safetext.ShellWord(q.Silent[0])))
 }
 
 // printPlacements lists the pauses and drains, so that none is forgotten, and the reserved places.
