@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -116,4 +117,16 @@ func TestForwardRefusesWhatIsNoAddress(t *testing.T) {
 	for _, value := range []string{"", "https://127.0.0.1:2379", "127.0.0.1:", "127.0.0.1:0", "127.0.0.1:12379:2379", "127.0.0.1:1,2,3", ":2379", "2379", "127.0.0.1,9092", "a:1,70000"} {
 		mustCall(t, 2, "profiles list --etcd-endpoints http://127.0.0.1:1 --forward="+value, "want HOST or HOST:ETCD_PORT,KAFKA_PORT")
 	}
+}
+
+func TestProfilesNameAnExternalEtcdAsTheCause(t *testing.T) {
+	parallel(t)
+	dir, cfg := t.TempDir(), daemontest.Config(t)
+	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, nil)}
+	d := daemontest.Start(t, cfg)
+	mustCall(t, 0, "cluster init --name prod 127.0.0.1 --dir "+dir)
+	create := "profiles create crawl --dir " + dir
+	mustCall(t, 1, create+" --etcd-endpoints "+cfg.Etcd.Endpoints[0], "the daemons use an external etcd", "a user in that etcd")
+	// Without the registry the command cannot log in at a daemon, so it can only name the possibility.
+	mustCall(t, 1, create+forwardFlag(portOf(daemontest.Address(t)), portOf(d.Address())), "connection refused", "if the daemons use an external etcd")
 }

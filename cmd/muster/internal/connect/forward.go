@@ -78,7 +78,10 @@ func explainForward(c *cli.Context, forwards []Forward, err error) error {
 	case cmdline.FindFlag(c.Command, "forward") == nil, !errors.Is(err, registry.ErrUnreachable):
 		return err
 	case len(forwards) > 0:
-		return fmt.Errorf("through the forward at %s: %w; %s", forwards[0].Etcd, err, CheckForward)
+		err = fmt.Errorf("through the forward at %s: %w; %s", forwards[0].Etcd, err, CheckForward)
+	default:
+		err = fmt.Errorf("%w; from outside the cluster's network, use --forward", err)
 	}
-	return fmt.Errorf("%w; from outside the cluster's network, use --forward", err)
+	// A daemon tells which etcd it uses only after a login, whose key is in the registry.
+	return fmt.Errorf("%w; if the daemons use an external etcd, this command is not for their cluster", err)
 }

@@ -105,7 +105,8 @@ func askDaemons(ctx context.Context, cl *connect.Client, advice string) (survey,
 	case len(s.unforwarded) > 0:
 		return survey{}, errors.New("no daemon behind --forward has an embedded etcd with TLS")
 	}
-	return survey{}, errors.New("no daemon has an embedded etcd with TLS")
+	return survey{}, errors.New("no daemon has an embedded etcd with TLS: the daemons use an external etcd, which knows neither profiles nor the cluster's CAs; " +
+		"give each worker and agent a user in that etcd, as docs/deploy-etcd.md shows")
 }
 
 // identifyForwards returns the local address that leads to a daemon, by the daemon's advertised address.
