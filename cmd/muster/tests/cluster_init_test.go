@@ -95,7 +95,7 @@ func TestClusterDirKeepsKeysAndEdits(t *testing.T) {
 	write(t, password, "secret\n")
 	create := "cluster init --name prod --dir " + dir + ` 10.0.0.1 fd00::2 --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16
 		--kafka 10.0.0.1:19092 --kafka-topics a\\#\.b --kafka-sasl scram-sha-512 --kafka-user muster --kafka-password-file ` + password
-	mustCall(t, 0, create, "use an odd number")
+	mustCall(t, 0, create, "use an odd number", "for hosts, copy", "for containers")
 	first := filesBelow(t, dir)
 	mustCall(t, 1, create, "already has a cluster")
 	mustCall(t, 1, "cluster add 10.0.0.1 --dir "+dir, "already a node")

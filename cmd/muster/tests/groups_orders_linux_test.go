@@ -77,7 +77,7 @@ func TestRunIsPausedDrainedAndFound(t *testing.T) {
 	g.muster(1, "groups drain g m2", "no other live member would be left for topic shards")
 	host, _ := os.Hostname()
 	g.muster(1, "groups drain --host "+host, "no other live member")
-	g.muster(0, "groups drain --host elsewhere", "no member runs on host elsewhere", "stored the drain in 1 group")
+	g.muster(0, "groups drain --host elsewhere", "no member runs on host elsewhere", "the pod's name", "--undo", "stored the drain in 1 group")
 	g.muster(0, "groups drain g m1 --undo", "ended the drain of member m1")
 	g.ownedBy("m1 m1 m2 m2")
 

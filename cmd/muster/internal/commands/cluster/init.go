@@ -101,11 +101,12 @@ func initCluster(c *cli.Context) error {
 	}
 	w := c.App.Writer
 	output.Say(w, "wrote cluster %s with %s to %s; keep that directory, and keep it secret", d.Name, safetext.Count(len(d.Nodes), "node"), d.Path)
-	output.Say(w, "copy each node's folder to its host, and start it there:")
+	output.Say(w, "for hosts, copy each node's folder to its host, and start it there:")
 	for _, n := range d.Nodes {
 		output.Say(w, "  muster server --config %s", pathIn(d, n.Host, clusterdir.Config))
 	}
 	output.Say(w, "then check it with: muster status --profile %s", pathIn(d, clusterdir.AdminProfile))
+	output.Say(w, "for containers or pods, go on with docs/deploy-containers.md instead")
 	if c.IsSet("kafka-config") {
 		output.Notice(c, "the folders have a copy of --kafka-config, but not of the stores or keytabs that it names; install those on each node")
 	}

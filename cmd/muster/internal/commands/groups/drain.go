@@ -76,6 +76,7 @@ func drainMembers(c *cli.Context) error {
 		concerns := func(r steer.Result) bool { return len(r.Members)+len(r.Reservations) > 0 }
 		if d.Host != "" && !undo && err == nil && !slices.ContainsFunc(results, concerns) {
 			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", safetext.Cite(d.Host))
+			output.Notice(c, "in Kubernetes, a member's host is the pod's name, and not the node's; the drain waits for members that start later, until you repeat it with --undo")
 		}
 		return errors.Join(err, output.Show(c, results, func(w io.Writer) { printDrains(w, results, d, undo, len(names) == 0) }))
 	})
