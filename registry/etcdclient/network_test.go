@@ -77,3 +77,13 @@ func TestDialLooksANameUpOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalByTheDNSServerIsNotBlamedOnEtcd(t *testing.T) {
+	t.Parallel()
+	down := &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }}
+	_, ofDNS := dialAny(t.Context(), net.Dialer{Resolver: down}, "etcd.test.:2379")
+	_, ofEtcd := dialAny(t.Context(), net.Dialer{}, strings.TrimPrefix(deadEndpoint(), "http://"))
+	if !strings.Contains(ofDNS.Error(), "connection refused") || nothingListens(ofDNS.Error()) || !nothingListens(ofEtcd.Error()) {
+		t.Errorf("%q and %q are not told apart", ofDNS, ofEtcd)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -153,7 +154,7 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		if cause == registry.ErrSlow {
 			final = fmt.Errorf("no answer in time from etcd at %s", strings.Join(failed, "; "))
 		}
-		if strings.Contains(final.Error(), "connection refused") {
+		if slices.ContainsFunc(failed, nothingListens) {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
 		if hungUp.MatchString(final.Error()) {
@@ -170,10 +171,14 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 // hungUp matches the ways in which gRPC reports a connection that is closed before the server's first bytes.
 var hungUp = regexp.MustCompile(`(?m)(: EOF|broken pipe|connection reset by peer)(;|$)`)
 
-// lookupFailed reports whether the name of an endpoint could not be resolved. It goes by the text,
-// because gRPC keeps nothing else of the dialer's error.
-func lookupFailed(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "dial tcp: lookup ")
+// lookupText marks a failure to resolve the name of an endpoint. gRPC keeps only the text of the dialer's error.
+const lookupText = "dial tcp: lookup "
+
+func lookupFailed(err error) bool { return err != nil && strings.Contains(err.Error(), lookupText) }
+
+// nothingListens reports whether an endpoint has refused the connection, and not the DNS server that was asked for its name.
+func nothingListens(failure string) bool {
+	return strings.Contains(failure, "connection refused") && !strings.Contains(failure, lookupText)
 }
 
 // adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
