@@ -24,7 +24,7 @@ help: ## list the targets
 build: ## build bin/muster
 	go build -trimpath -o bin/muster ./cmd/muster
 
-# A release in dist/: archives, Debian packages and checksums. VERSION=1.2.3 names it, and
+# A release in dist/: archives, Debian packages, the image and checksums. VERSION=1.2.3 names it, and
 # PLATFORMS="linux/amd64 darwin/arm64" builds only some.
 dist: ## build a release in dist/
 	@deploy/release/dist

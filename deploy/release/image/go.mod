@@ -1,0 +1,16 @@
+// The tool that builds the container image. Raise x509roots/fallback before each release, because it has the image's public CAs.
+module github.com/muster-io/muster/deploy/release/image
+
+go 1.26.4
+
+require (
+	github.com/google/go-containerregistry v0.22.1
+	golang.org/x/crypto/x509roots/fallback v0.0.0-20261222204925-9fdfd382df7f
+)
+
+require (
+	github.com/klauspost/compress v1.19.2 // indirect
+	github.com/opencontainers/go-digest v1.0.0 // indirect
+	github.com/opencontainers/image-spec v1.1.1 // indirect
+	golang.org/x/sync v0.22.0 // indirect
+)
