@@ -330,7 +330,7 @@ func TestClientDoesNotStayAtTheWrongDaemon(t *testing.T) {
 		return d.dial(address, config)
 	}
 	serves := func(s *socket) bool {
-		_, err := s.try(&kmsg.ListOffsetsRequest{})
+		_, err := s.try(&kmsg.ApiVersionsRequest{})
 		return err == nil
 	}
 
@@ -343,13 +343,7 @@ func TestClientDoesNotStayAtTheWrongDaemon(t *testing.T) {
 
 	for name, want := range map[string]bool{"other.muster.test": false, "OTHER.muster.test": false, "outside.muster.test": false,
 		"own.muster.test": true, "OWN.muster.test": true, "shared.muster.test": true, "bootstrap.muster.test": true, "": true} {
-		s := dialAs(name)
-		// Another daemon's name may be a bootstrap address too, such as that of a retired node.
-		s.ask(&kmsg.ApiVersionsRequest{})
-		s.ask(&kmsg.MetadataRequest{})
-		s.ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g"})
-		s.ask(&kmsg.InitProducerIDRequest{})
-		if got := serves(s); got != want {
+		if got := serves(dialAs(name)); got != want {
 			t.Errorf("server name %q: served %v, want %v", name, got, want)
 		}
 	}
@@ -360,6 +354,9 @@ func TestClientDoesNotStayAtTheWrongDaemon(t *testing.T) {
 	}
 	if n := strings.Count(d.log.String(), "meant for another daemon"); n != 2 {
 		t.Errorf("%d lines for two names", n)
+	}
+	if strings.Contains(d.log.String(), "login failed") {
+		t.Errorf("a wrong address counts as a failed login:\n%s", &d.log)
 	}
 	kv, _, err := registry.GetKey(t.Context(), st, fmt.Sprint("/cluster/daemons/", cfg.ID))
 	if err != nil || !bytes.Contains(kv.Value, []byte(`"listener_hosts":["Own.muster.test.","shared.muster.test"]`)) {

@@ -189,8 +189,6 @@ type conn struct {
 	greeting *Request // the latest ApiVersions before the login
 	session  session
 
-	uncheckedName string // the server name of TLS, until isMisdirected has passed it; the reader's own
-
 	mu        sync.Mutex
 	draining  bool // the reader is to stop
 	finished  bool // the writer has written all it ever will
@@ -276,10 +274,6 @@ func (c *conn) accept(size int) error {
 		return err
 	}
 	c.clientID = req.ClientID
-	if c.uncheckedName != "" && c.isMisdirected(req.Body) {
-		c.repay(&req.loan)
-		return errMisdirected
-	}
 	if v, ok := req.Body.(*kmsg.ApiVersionsRequest); ok {
 		c.noteSoftware(v)
 	}

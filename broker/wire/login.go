@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/muster-io/muster/internal/access"
 )
 
@@ -37,8 +35,8 @@ type Endpoint struct {
 	// TLS, if set, returns the settings for a new connection. If they verify the client's
 	// certificate, its subject is the principal.
 	TLS func() *tls.Config
-	// Misdirected, if set, reports whether the server name of a client's TLS is that of another server. It is
-	// asked at the first request that a client would not send to a bootstrap address, and true closes the connection.
+	// Misdirected, if set, reports whether the server name of a client's TLS is that of another server. The
+	// connection is then closed after the handshake.
 	Misdirected func(client access.Client, serverName string) bool
 	// ClusterKey makes a listener without TLS also accept TLS with the cluster key.
 	ClusterKey bool
@@ -131,8 +129,10 @@ func (c *conn) loginWithTLS(in *input) (err error) {
 	if err := c.startTLS(in, c.endpoint.TLS()); err != nil {
 		return err
 	}
-	if c.endpoint.Misdirected != nil {
-		c.uncheckedName = c.tls.ConnectionState().ServerName
+	// A client that takes this server for another would repeat its requests here for ever, whereas a new
+	// connection makes it ask DNS again.
+	if name := c.tls.ConnectionState().ServerName; name != "" && c.endpoint.Misdirected != nil && c.endpoint.Misdirected(c.client, name) {
+		return errMisdirected
 	}
 	if c.endpoint.SASL {
 		return c.loginWithSASL(c.stream)
@@ -144,30 +144,6 @@ func (c *conn) loginWithTLS(in *input) (err error) {
 		}
 	}
 	return c.admit(nil)
-}
-
-// isMisdirected reports whether the client takes this server for another one. Such a client would
-// repeat its requests here for ever, whereas a new connection makes it ask DNS again. The check waits
-// for a request that needs the right server, because the same name may also be a bootstrap address.
-func (c *conn) isMisdirected(req kmsg.Request) bool {
-	if suitsBootstrap(req) {
-		return false
-	}
-	name := c.uncheckedName
-	c.uncheckedName = ""
-	return c.endpoint.Misdirected(c.client, name)
-}
-
-// suitsBootstrap reports whether clients send a request to whichever server they have reached first.
-func suitsBootstrap(req kmsg.Request) bool {
-	switch req := req.(type) {
-	case *kmsg.ApiVersionsRequest, *kmsg.SASLHandshakeRequest, *kmsg.SASLAuthenticateRequest, *kmsg.MetadataRequest,
-		*kmsg.DescribeClusterRequest, *kmsg.FindCoordinatorRequest, *kmsg.GetTelemetrySubscriptionsRequest:
-		return true
-	case *kmsg.InitProducerIDRequest:
-		return req.TransactionalID == nil // otherwise it is for the coordinator
-	}
-	return false
 }
 
 // admit completes a login, which holds until valid returns false. valid may be nil.
