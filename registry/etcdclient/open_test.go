@@ -104,6 +104,9 @@ func TestWaitingCommandOutlastsAFailedLookup(t *testing.T) {
 	var log locked.Buffer
 	o := Options{Endpoints: []string{unknown, later}, DialTimeout: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		Addresses: map[string]string{unknown: "etcd..test:2379"}} // the resolver refuses this name, and asks no server
+	if _, err := Open(outwait.Allow(within(t, longEnough)), o); !lookupFailed(err) || log.HasLine("etcd cannot serve yet") {
+		t.Fatalf("a command without probes does not end at once: %v", err)
+	}
 	told := func(cause error) { fmt.Fprintln(&log, "told:", cause) }
 	opened := make(chan error, 1)
 	go func() {

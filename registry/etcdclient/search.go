@@ -27,8 +27,7 @@ func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answe
 	return o.newSearch(secrets, o.DialTimeout/2).run(ctx)
 }
 
-// awaitFirst is first, without a limit for as long as etcd takes connections, or the name of an
-// endpoint is not found. It raises DialTimeout.
+// awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
 func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
 	limit := o.DialTimeout
 	o.DialTimeout = outwaitTimeout
@@ -40,7 +39,10 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 		s := o.newSearch(secrets, limit/2)
 		c, a, err := s.run(ctx)
 		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, ErrNoQuorum)
-		mayPass := answers || lookupFailed(err) // DNS often fails while a cluster starts, and then caches that
+		// DNS often fails while a cluster starts, and then caches that. But the name may also be mistyped, so
+		// only a command whose probes show the cause waits for it.
+		awaitsName := lookupFailed(err) && outwait.Heard(ctx)
+		mayPass := answers || awaitsName
 		if !mayPass || ctx.Err() != nil {
 			return c, a, err
 		}

@@ -19,6 +19,9 @@ func Listen(ctx context.Context, f func(cause error)) context.Context {
 	return context.WithValue(ctx, listenerKey{}, f)
 }
 
+// Heard reports whether ctx comes from Listen.
+func Heard(ctx context.Context) bool { return ctx.Value(listenerKey{}) != nil }
+
 // Tell says why the command still waits for etcd, or with nil that the wait is over.
 func Tell(ctx context.Context, cause error) {
 	if f, ok := ctx.Value(listenerKey{}).(func(error)); ok {
