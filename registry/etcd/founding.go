@@ -122,6 +122,7 @@ func (a *admission) awaitedFounders(ctx context.Context, peers []peer) string {
 	if len(awaited) == 0 {
 		return ""
 	}
+	slices.Sort(awaited)
 	reason := "a new cluster needs each member to be empty, so this node waits for " + strings.Join(awaited, ", and for ")
 	if refusal := describeRefusals(peers); refusal != "" {
 		return reason + "; " + refusal
