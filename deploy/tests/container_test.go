@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"cmp"
 	"crypto/x509"
 	"debug/elf"
 	"encoding/json"
@@ -37,17 +38,18 @@ const systemCAs = "/etc/ssl/certs/ca-certificates.crt"
 // image is a Containerfile, read: what its last stage says, and the build stage's
 // commands.
 type image struct {
-	build      []string // RUN lines of the build stage that need no network
-	base       string
-	copies     []copied
-	user       string
-	env        map[string]string
-	volumes    []string
-	ports      []string
-	health     []string
-	stop       string
-	entrypoint []string
-	cmd        []string
+	build       []string // RUN lines of the build stage that need no network
+	base        string
+	copies      []copied
+	user        string
+	env         map[string]string
+	volumes     []string
+	ports       []string
+	health      []string
+	healthTimes string // the interval, the timeout and the start period
+	stop        string
+	entrypoint  []string
+	cmd         []string
 }
 
 // copied is a file or directory that the last stage takes from the build stage.
@@ -93,7 +95,7 @@ func readContainerfile(name string) (*image, error) {
 			if c.From != stages[0].Name || len(c.SourcePaths) != 1 {
 				return nil, fmt.Errorf("%s: COPY of %v from %q is not understood here", name, c.SourcePaths, c.From)
 			}
-			im.copies = append(im.copies, copied{c.SourcePaths[0], c.DestPath, c.Chown})
+			im.copies = append(im.copies, copied{c.SourcePaths[0], c.DestPath, cmp.Or(c.Chown, "0:0")})
 		case *instructions.UserCommand:
 			im.user = c.User
 		case *instructions.EnvCommand:
@@ -108,6 +110,7 @@ func readContainerfile(name string) (*image, error) {
 			im.stop = c.Signal
 		case *instructions.HealthCheckCommand:
 			im.health = c.Health.Test
+			im.healthTimes = fmt.Sprint(c.Health.Interval, c.Health.Timeout, c.Health.StartPeriod)
 		case *instructions.EntrypointCommand:
 			if c.PrependShell {
 				return nil, fmt.Errorf("%s: ENTRYPOINT needs a shell, and there is none", name)
@@ -180,11 +183,7 @@ func (im *image) unpack(t testing.TB) string {
 			t.Fatal(err)
 		}
 		run(t, time.Minute, "cp", "-a", filepath.Join(in.Dir, c.from), to)
-		owner := c.owner
-		if owner == "" {
-			owner = "0:0"
-		}
-		run(t, time.Minute, "chown", "-R", owner, to)
+		run(t, time.Minute, "chown", "-R", c.owner, to)
 	}
 	return root
 }

@@ -50,7 +50,7 @@ func TestDistRefusesBadSettings(t *testing.T) {
 // TestDist builds the whole release, in a copy of the checkout that has one commit.
 func TestDist(t *testing.T) {
 	soakOnly(t, "compiles for four platforms")
-	need(t, "dpkg")
+	need(t, "dpkg", "skopeo")
 	clone := func(umask string) string {
 		dir := t.TempDir()
 		run(t, patience, "sh", "-ec", `umask $2; cd "$0"; git ls-files -co --exclude-standard | tar -c -T - | tar -x --no-same-permissions -m -C "$1"; cd "$1"
@@ -61,21 +61,21 @@ func TestDist(t *testing.T) {
 	sums := func(dir string) string { return run(t, toolLimit, "cat", filepath.Join(dir, "SHA256SUMS")) }
 	first := clone("022")
 	dist := makeDist(t, first, "VERSION=1.2.3")
-	if n := strings.Count(sums(dist), "\n"); n != 6 {
-		t.Errorf("the release has %d files, want four archives and two packages", n)
+	if n := strings.Count(sums(dist), "\n"); n != 7 {
+		t.Errorf("the release has %d files, want four archives, two packages and the image", n)
 	}
 	for _, platform := range []string{"linux_amd64", "linux_arm64", "darwin_amd64", "darwin_arm64"} {
 		checkRelease(t, dist, "1.2.3", platform)
 	}
 
 	// Another place, time and umask, and the version from a tag, give the same files.
-	second, host := clone("077"), "PLATFORMS=linux/"+runtime.GOARCH
+	second := clone("077")
 	run(t, toolLimit, "git", "-C", second, "tag", "v1.2.3")
-	for line := range strings.Lines(sums(makeDist(t, second, host))) {
+	for line := range strings.Lines(sums(makeDist(t, second, "PLATFORMS=linux/arm64 linux/amd64"))) {
 		wantSaid(t, sums(dist), line)
 	}
 
-	untagged := makeDist(t, first, host)
+	untagged := makeDist(t, first, "PLATFORMS=linux/"+runtime.GOARCH)
 	version := regexp.MustCompile(`\d+\.\d+\.\d+-dev\.20270102030405\+[0-9a-f]{12}`).FindString(sums(untagged))
 	checkRelease(t, untagged, version, "linux_"+runtime.GOARCH)
 	if changed := run(t, toolLimit, "git", "-C", first, "status", "--porcelain"); changed != "" {
@@ -100,6 +100,9 @@ func TestDistWithoutTag(t *testing.T) {
 		_, install, _ := strings.Cut(run(t, toolLimit, "cat", filepath.Join(archive, "docs/deploy.md")), "\n### Install\n")
 		pattern := regexp.MustCompile(`\S*systemd/\S+`).FindString(markdownFence.FindString(install))
 		wantSaid(t, run(t, toolLimit, "env", "-C", archive, "sh", "-c", "ls "+pattern), "muster.service", "muster.sysusers", "muster.env")
+	})
+	t.Run("the archive has each manifest", func(t *testing.T) {
+		run(t, toolLimit, "diff", "-r", filepath.Join(in.Repo, "deploy/kubernetes"), filepath.Join(archive, "deploy/kubernetes"))
 	})
 	t.Run("the version sorts between earlier builds and the release", func(t *testing.T) {
 		version := strings.Fields(run(t, toolLimit, filepath.Join(archive, "muster"), "version"))[1]
@@ -196,6 +199,7 @@ func checkRelease(t *testing.T, dist, version, platform string) {
 	wantSaid(t, run(t, toolLimit, "dpkg-deb", "--field", deb), "Architecture: "+arch+"\n", "Version: "+debianVersion(version)+"\n")
 	run(t, patience, "dpkg-deb", "--extract", deb, dir)
 	run(t, toolLimit, "cmp", binary, filepath.Join(dir, "usr/bin/muster"))
+	checkImage(t, filepath.Join(dist, "muster_"+version+"_image.tar"), arch, binary)
 	if arch == runtime.GOARCH {
 		wantSaid(t, run(t, toolLimit, binary, "version"), "muster "+version+" (commit ")
 	}
