@@ -14,6 +14,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -32,6 +33,9 @@ type manifests struct {
 	policies   []*networkingv1.NetworkPolicy
 	sets       []*appsv1.StatefulSet
 	daemonSets []*appsv1.DaemonSet
+	claims     []*corev1.PersistentVolumeClaim
+	pods       []*corev1.Pod
+	cronJobs   []*batchv1.CronJob
 }
 
 // loadManifests decodes strictly: a field that the API does not have is an error, and
@@ -44,39 +48,50 @@ func loadManifests(t *testing.T, files ...string) *manifests {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, doc := range bytes.Split(data, []byte("\n---\n")) {
-			var head struct {
-				APIVersion string `json:"apiVersion"`
-				Kind       string `json:"kind"`
-			}
-			if err := yaml.Unmarshal(doc, &head); err != nil {
-				t.Fatalf("%s, object %d: %v", name, i, err)
-			}
-			var err error
-			switch head.APIVersion + " " + head.Kind {
-			case "v1 Namespace":
-				err = decode(doc, &m.namespaces)
-			case "v1 Service":
-				err = decode(doc, &m.services)
-			case "v1 ConfigMap":
-				err = decode(doc, &m.configMaps)
-			case "policy/v1 PodDisruptionBudget":
-				err = decode(doc, &m.budgets)
-			case "networking.k8s.io/v1 NetworkPolicy":
-				err = decode(doc, &m.policies)
-			case "apps/v1 StatefulSet":
-				err = decode(doc, &m.sets)
-			case "apps/v1 DaemonSet":
-				err = decode(doc, &m.daemonSets)
-			default:
-				err = fmt.Errorf("%s %s is not known here", head.APIVersion, head.Kind)
-			}
-			if err != nil {
-				t.Fatalf("%s, object %d: %v", name, i, err)
-			}
-		}
+		m.add(t, name, data)
 	}
 	return m
+}
+
+func (m *manifests) add(t *testing.T, name string, data []byte) {
+	t.Helper()
+	for i, doc := range bytes.Split(data, []byte("\n---\n")) {
+		var head struct {
+			APIVersion string `json:"apiVersion"`
+			Kind       string `json:"kind"`
+		}
+		if err := yaml.Unmarshal(doc, &head); err != nil {
+			t.Fatalf("%s, object %d: %v", name, i, err)
+		}
+		var err error
+		switch head.APIVersion + " " + head.Kind {
+		case "v1 Namespace":
+			err = decode(doc, &m.namespaces)
+		case "v1 Service":
+			err = decode(doc, &m.services)
+		case "v1 ConfigMap":
+			err = decode(doc, &m.configMaps)
+		case "v1 PersistentVolumeClaim":
+			err = decode(doc, &m.claims)
+		case "v1 Pod":
+			err = decode(doc, &m.pods)
+		case "policy/v1 PodDisruptionBudget":
+			err = decode(doc, &m.budgets)
+		case "networking.k8s.io/v1 NetworkPolicy":
+			err = decode(doc, &m.policies)
+		case "apps/v1 StatefulSet":
+			err = decode(doc, &m.sets)
+		case "apps/v1 DaemonSet":
+			err = decode(doc, &m.daemonSets)
+		case "batch/v1 CronJob":
+			err = decode(doc, &m.cronJobs)
+		default:
+			err = fmt.Errorf("%s %s is not known here", head.APIVersion, head.Kind)
+		}
+		if err != nil {
+			t.Fatalf("%s, object %d: %v", name, i, err)
+		}
+	}
 }
 
 func decode[T any](doc []byte, list *[]*T) error {
@@ -242,7 +257,7 @@ func checkContainer(t *testing.T, m *manifests, set *appsv1.StatefulSet, service
 		volumes[v.Name] = true
 	}
 	unused := maps.Clone(volumes)
-	for _, c := range spec.Containers {
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for _, v := range c.VolumeMounts {
 			if !volumes[v.Name] {
 				t.Errorf("no volume %s", v.Name)
@@ -324,7 +339,7 @@ func checkUnprivileged(t *testing.T, container corev1.Container) {
 }
 
 // is reports whether an optional field is set to that value.
-func is(b *bool, want bool) bool { return b != nil && *b == want }
+func is[T comparable](field *T, want T) bool { return field != nil && *field == want }
 
 // optionalSecret returns where the pods mount a Secret that they can do without.
 func optionalSecret(t *testing.T, set *appsv1.StatefulSet, name string) string {

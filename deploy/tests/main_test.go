@@ -10,6 +10,7 @@
 //	container_test.go   Containerfile
 //	compose_test.go     compose.yaml
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
+//	kustomize_test.go   what kubectl makes of the kustomizations; the folder kubelets runs them
 //	stale_test.go       a roll of those pods while their names are stale
 //	workers_test.go     the manifest of workers, and a roll of its pods
 //	systemd_test.go     the units
@@ -21,7 +22,7 @@
 //	cluster_test.go     the life of a cluster from cluster init; securing an open one
 //	traffic_test.go     applications that run while a cluster changes
 //	tour_test.go        the README, the tour, and the guide to the registry
-//	release_test.go     make dist; package_test.go: the Debian package
+//	release_test.go     make dist; package_test.go: the Debian package; image_test.go: the image
 //	retire_test.go      the guide to retiring a node
 //	go_page_test.go     the programs of the guide to Go
 //	monitoring_test.go  the scrape configuration and the dashboard
@@ -194,6 +195,7 @@ func (p *prepared) preparePackager() (stop func(), err error) {
 	downloads := [][]string{
 		{"list", modfile, "-deps", "tool"},
 		{"mod", "download"}, // for the other platforms
+		{"-C", "deploy/release/image", "mod", "download"},
 	}
 	for _, args := range downloads {
 		cmd := exec.Command("go", args...)

@@ -23,6 +23,7 @@ import (
 // "on=hosts" is for the further hosts, which have no daemon.
 // A block "```text output" after it is what it prints: spaces count as one, "…" stands
 // for anything within a line, or alone for any number of lines.
+// The fence "```sh kubernetes" is for package kubelets.
 // A line "<!-- test: TITLE -->" runs that chapter of stepsFile, which the reader need not see.
 
 const (
@@ -81,7 +82,7 @@ func readPage(file, text string) ([]*chapter, error) {
 				}
 				before := at.blocks[len(at.blocks)-1]
 				before.output, before.check = open.text, true
-			} else if info, ok := strings.CutPrefix(fence, "sh "); ok {
+			} else if info, ok := strings.CutPrefix(fence, "sh "); ok && info != "kubernetes" {
 				if open.info = info; !open.runs() {
 					return nil, fmt.Errorf("line %d: %q is not understood", open.line, fence)
 				}

@@ -8,16 +8,12 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"sigs.k8s.io/yaml"
 )
 
 // TestSecureSettings runs one daemon with what each example adds for Kafka clients. Only the paths
@@ -100,21 +96,8 @@ func TestSecureKubernetes(t *testing.T) {
 // loadSecurePods returns secure.yaml, and what kubectl makes of kustomization.yaml.
 func loadSecurePods(t *testing.T) *manifests {
 	t.Helper()
-	var kustomization struct {
-		APIVersion, Kind string
-		Resources        []string
-		Patches          []struct{ Path string }
-	}
-	data, err := os.ReadFile(filepath.Join(in.Repo, "deploy/kubernetes/kustomization.yaml"))
-	if err = errors.Join(err, yaml.UnmarshalStrict(data, &kustomization)); err != nil || len(kustomization.Patches) != 1 {
-		t.Fatalf("want a kustomization with one patch, got %+v: %v", kustomization, err)
-	}
-	m := loadManifests(t, slices.Concat([]string{"secure.yaml"}, kustomization.Resources, []string{kustomization.Patches[0].Path})...)
-	c, patch := &m.sets[0].Spec.Template.Spec.Containers[0], m.sets[1].Spec.Template.Spec.Containers[0]
-	c.Env = append(c.Env, patch.Env...)
-	c.StartupProbe.HTTPGet.Scheme = patch.StartupProbe.HTTPGet.Scheme
-	c.ReadinessProbe.HTTPGet.Scheme = patch.ReadinessProbe.HTTPGet.Scheme
-	c.LivenessProbe.HTTPGet.Scheme = patch.LivenessProbe.HTTPGet.Scheme
+	m := kustomize(t, ".", "")
+	m.configMaps = append(m.configMaps, loadManifests(t, "secure.yaml").configMaps...)
 	return m
 }
 

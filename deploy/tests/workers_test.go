@@ -31,8 +31,11 @@ func TestWorkersManifest(t *testing.T) {
 	if set.Spec.ServiceName != service.Name {
 		t.Errorf("the set names the service %q", set.Spec.ServiceName)
 	}
-	if set.Spec.PodManagementPolicy != appsv1.OrderedReadyPodManagement {
-		t.Error("a roll may ignore minReadySeconds, and replace all pods with a broken build")
+	if set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
+		t.Error("an evicted pod gets no successor while a pod before it is new or lost")
+	}
+	if set.Spec.Template.Spec.Containers[0].ReadinessProbe.InitialDelaySeconds < 30 {
+		t.Error("a roll may go on before a broken build has shown")
 	}
 	flags := map[string]string{}
 	for _, arg := range podArgs(t, m, set, 1) {
@@ -53,10 +56,13 @@ const agentDirectory = "/run/muster-agent"
 
 func TestSidecarManifest(t *testing.T) {
 	spec := loadManifests(t, "workers.yaml").sets[0].Spec.Template.Spec
-	if len(spec.InitContainers) > 0 || len(spec.Containers) != 2 {
-		t.Fatal("want the worker and the agent as plain containers, so that neither waits for the other")
+	if len(spec.InitContainers) != 1 || len(spec.Containers) != 1 {
+		t.Fatal("want the agent as an init container, and the worker as a plain one")
 	}
-	worker, agent := spec.Containers[0], spec.Containers[1]
+	worker, agent := spec.Containers[0], spec.InitContainers[0]
+	if !is(agent.RestartPolicy, corev1.ContainerRestartPolicyAlways) {
+		t.Error("the agent is no sidecar, so the worker waits for its end")
+	}
 	if agent.StartupProbe != nil || agent.ReadinessProbe != nil || agent.LivenessProbe != nil {
 		t.Error("a probe of the agent decides the pod's readiness")
 	}
@@ -67,8 +73,9 @@ func TestSidecarManifest(t *testing.T) {
 	if socket.EmptyDir == nil || volumeAt(t, spec, worker, agentDirectory).Name != socket.Name {
 		t.Errorf("the containers share no emptyDir at %s", agentDirectory)
 	}
-	if !is(agentSecret(t, spec, agent).Optional, true) {
-		t.Error("the worker does not start without the agent's Secret")
+	// The worker starts only after the agent, which exits without a profile.
+	if is(agentSecret(t, spec, agent).Optional, true) {
+		t.Error("a missing Secret shows as an agent that keeps crashing, and not by its name")
 	}
 }
 
@@ -174,10 +181,10 @@ func TestKubernetesWorkers(t *testing.T) {
 		return strings.HasPrefix(page, "HTTP/1.1 503") && strings.Contains(page, "keeps failing on 2 of 2")
 	}, w.all[last])
 	probe := w.set.Spec.Template.Spec.Containers[0].ReadinessProbe
-	noticed := time.Since(w.all[last].Started) + time.Duration(probe.FailureThreshold*probe.PeriodSeconds)*time.Second
-	t.Logf("kubelet notices the broken build within %v", noticed)
-	if noticed >= time.Duration(w.set.Spec.MinReadySeconds)*time.Second || w.passesProbes(last) {
-		t.Errorf("the roll goes on after %d s", w.set.Spec.MinReadySeconds)
+	unready := time.Since(w.all[last].Started)
+	t.Logf("the broken build is unready within %v", unready)
+	if unready >= time.Duration(probe.InitialDelaySeconds)*time.Second || w.passesProbes(last) {
+		t.Errorf("the roll goes on after the first probe, at %d s", probe.InitialDelaySeconds)
 	}
 	w.replace(last, good)
 	w.ready(last)
@@ -197,7 +204,7 @@ func (w *workers) crashBesideSidecar(i int, profile string, muster func(...strin
 	worker.ownPids = true
 	crawler := w.net.startContainer(worker)
 
-	spec := w.set.Spec.Template.Spec.Containers[1]
+	spec := w.set.Spec.Template.Spec.InitContainers[0]
 	im := ourImage(t)
 	im.entrypoint = spec.Command
 	sidecar := &container{name: worker.name, ns: worker.ns, image: im, hosts: worker.hosts, user: worker.user, args: spec.Args,

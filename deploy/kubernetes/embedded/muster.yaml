@@ -1,6 +1,18 @@
 # Three nodes, each a broker and a member of the etcd cluster that they form. Needs
 # Kubernetes 1.28 or later (the label with a pod's ordinal) and the Secret muster-etcd
 # with ca.crt, tls.crt and tls.key; docs/deploy-containers.md says how to make it.
+#
+# The members are not in the pods' template, so that a change of their number restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-members
+  namespace: muster
+data:
+  MUSTER_ETCD_INITIAL_CLUSTER: "muster-0=https://muster-0.muster.muster.svc:2380,\
+    muster-1=https://muster-1.muster.muster.svc:2380,\
+    muster-2=https://muster-2.muster.muster.svc:2380"
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -77,6 +89,7 @@ spec:
           image: muster
           args: [server]
           envFrom:
+            - configMapRef: {name: muster-members}
             - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
             - configMapRef: {name: muster-kafka, optional: true} # from ../kafka.yaml
             - configMapRef: {name: muster-secure, optional: true} # from ../secure.yaml
@@ -92,10 +105,6 @@ spec:
             - {name: MUSTER_ETCD_NAME, value: $(POD_NAME)}
             - {name: MUSTER_ETCD_LISTEN_CLIENT, value: "https://0.0.0.0:2379"}
             - {name: MUSTER_ETCD_LISTEN_PEER, value: "https://0.0.0.0:2380"}
-            - name: MUSTER_ETCD_INITIAL_CLUSTER
-              value: "muster-0=https://muster-0.muster.muster.svc:2380,\
-                muster-1=https://muster-1.muster.muster.svc:2380,\
-                muster-2=https://muster-2.muster.muster.svc:2380"
             # Empty pods found a cluster only together, and so never beside a pod that has its data.
             - {name: MUSTER_ETCD_INITIAL_CLUSTER_STATE, value: all}
             - {name: MUSTER_ETCD_CACERT, value: /etc/muster/tls/ca.crt}
