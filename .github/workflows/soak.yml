@@ -17,8 +17,8 @@ jobs:
     container: golang:1.26-bookworm
     steps:
       - uses: actions/checkout@v4
-      - id: list
-        run: .ci/soak --names | sed 's/ /","/g; s/.*/shards=["&"]/' >>"$GITHUB_OUTPUT"
+      - id: list # These runners have no cluster for the shard kubernetes.
+        run: .ci/soak --names | sed 's/ kubernetes / /; s/ /","/g; s/.*/shards=["&"]/' >>"$GITHUB_OUTPUT"
   soak:
     needs: list
     strategy:
