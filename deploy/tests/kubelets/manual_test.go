@@ -60,10 +60,10 @@ func TestManualOnKubelets(t *testing.T) {
 		r.work.during("drain", successorLimit, r.drainNodes)
 		r.work.during("scaling", undisturbed, r.addAndRemovePods)
 	})
-	r.restoreWithLatePod()
+	r.restoreBesideRecords()
 	r.replaceClaim()
 	r.recoverFromOneClaim()
-	r.startOver()
+	r.restoreWithLatePod()
 
 	for heading, blocks := range r.blocks {
 		for _, b := range blocks {
@@ -148,8 +148,8 @@ func (r *reader) addAndRemovePods() {
 	}
 }
 
-// restoreWithLatePod has a group read all records before the backup. After the restore it must read exactly the later ones.
-func (r *reader) restoreWithLatePod() {
+// restoreBesideRecords has a group read all records before the backup. After the restore it must read exactly the later ones.
+func (r *reader) restoreBesideRecords() {
 	group := []string{"--group", "shop", "--from-beginning"}
 	early := r.orders.read(group...)
 	r.orders.wantOnce(early)
@@ -167,40 +167,18 @@ func (r *reader) restoreWithLatePod() {
 	restore := r.blocks["Restore a backup"]
 	r.paste(r.blocks["Stop the daemons"]...)
 	r.wantRecovered(r.paste(restore[0], restore[2]))
+	r.paste(r.blocks["Start the daemons"]...)
+	r.wantRestored()
+	r.orders.wantOnce(early + r.orders.read(group...))
+}
 
-	// The StatefulSet adopts and deletes this pod, but its finalizer keeps the name muster-0 taken.
-	_, err := r.try(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "muster-0",
-		"labels": {"app.kubernetes.io/name": "muster"}, "finalizers": ["example.com/late"]}, "spec": {"schedulingGates": [{"name": "late"}],
-		"securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
-		"containers": [{"name": "late", "image": "localhost/never", "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}}`,
-		"create", "-f", "-")
-	must(r.t, err)
-	r.kubectl("wait", "--for=jsonpath={.metadata.deletionTimestamp}", "pod/muster-0", "--timeout", "5m")
-	r.releaseLatePod(r.begin(r.blocks["Start the daemons"][0]))
-
+func (r *reader) wantRestored() {
+	r.t.Helper()
 	r.wantMembers(3)
 	if topics := r.muster("topics", "list"); strings.Contains(topics, "younger") || !strings.Contains(topics, "shards") {
 		r.t.Errorf("the registry is not that of the backup:\n%s", topics)
 	}
 	r.work.awaitShares()
-	r.orders.wantOnce(early + r.orders.read(group...))
-}
-
-// releaseLatePod lets muster-0 come when the two empty pods, which are a majority, have had 45 s to find each other.
-func (r *reader) releaseLatePod(start *terminal) {
-	const late = 45 * time.Second // DNS may keep "no such name" for 30 s.
-	for _, pod := range []string{"muster-1", "muster-2"} {
-		r.await(pod+" waits for muster-0", func() bool {
-			log, _ := r.try("", "logs", pod) // It may not run yet.
-			return strings.Contains(log, "waits for") && strings.Contains(log, "muster-0")
-		})
-	}
-	time.Sleep(late) // The delay is the fault.
-	if ready := r.kubectl("get", "statefulset", "muster", "-o", "jsonpath={.status.readyReplicas}"); ready != "" {
-		r.t.Fatalf("%s empty pods are ready without the restored one", ready)
-	}
-	r.kubectl("patch", "pod", "muster-0", "-p", `{"metadata": {"finalizers": null}}`)
-	start.finish()
 }
 
 func (r *reader) replaceClaim() {
@@ -220,14 +198,43 @@ func (r *reader) recoverFromOneClaim() {
 	r.orders.wantOnce(r.orders.read())
 }
 
-// startOver ends with the claim that a restore needs after the loss of all.
-func (r *reader) startOver() {
+// restoreWithLatePod follows the loss of all claims. The two empty pods are a majority, and could found a second cluster.
+func (r *reader) restoreWithLatePod() {
 	r.paste(r.blocks["Stop the daemons"]...)
 	r.paste(r.blocks["Start over"]...)
 	r.paste(r.blocks["Restore a backup"][1])
 	if claims := r.kubectl("get", "pvc", "-l", "app.kubernetes.io/name=muster", "-o", "name"); claims != "persistentvolumeclaim/data-muster-0\n" {
 		r.t.Errorf("want only the claim of muster-0:\n%s", claims)
 	}
+	r.wantRecovered(r.paste(r.blocks["Restore a backup"][2]))
+
+	// The StatefulSet adopts and deletes this pod, but its finalizer keeps the name muster-0 taken.
+	_, err := r.try(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "muster-0",
+		"labels": {"app.kubernetes.io/name": "muster"}, "finalizers": ["example.com/late"]}, "spec": {"schedulingGates": [{"name": "late"}],
+		"securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+		"containers": [{"name": "late", "image": "localhost/never", "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}}`,
+		"create", "-f", "-")
+	must(r.t, err)
+	r.kubectl("wait", "--for=jsonpath={.metadata.deletionTimestamp}", "pod/muster-0", "--timeout", "5m")
+	r.releaseLatePod(r.begin(r.blocks["Start the daemons"][0]))
+	r.wantRestored()
+}
+
+// releaseLatePod lets muster-0 come when the two empty pods have had 45 s to find each other.
+func (r *reader) releaseLatePod(start *terminal) {
+	const late = 45 * time.Second // DNS may keep "no such name" for 30 s.
+	for _, pod := range []string{"muster-1", "muster-2"} {
+		r.await(pod+" waits for muster-0", func() bool {
+			log, _ := r.try("", "logs", pod) // It may not run yet.
+			return strings.Contains(log, "waits for") && strings.Contains(log, "muster-0")
+		})
+	}
+	time.Sleep(late) // The delay is the fault.
+	if ready := r.kubectl("get", "statefulset", "muster", "-o", "jsonpath={.status.readyReplicas}"); ready != "" {
+		r.t.Fatalf("%s empty pods are ready without the restored one", ready)
+	}
+	r.kubectl("patch", "pod", "muster-0", "-p", `{"metadata": {"finalizers": null}}`)
+	start.finish()
 }
 
 func (r *reader) wantRecovered(output string) {
