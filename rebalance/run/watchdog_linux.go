@@ -46,7 +46,7 @@ type watchdog struct {
 	timer    *os.File // timerFD; unlike Go's timers, it runs while the machine is suspended
 	pause    time.Duration
 	look     time.Duration // the time of the next scan; 0 if no child is ending
-	asked    []*watched    // sent their signal; their processes outside the group have not got it yet
+	asked    []*watched    // are to get their signal in this turn
 	copier   *copier
 }
 
@@ -57,7 +57,7 @@ type watched struct {
 	until   time.Duration
 	signal  unix.Signal   // asks it to stop
 	notice  time.Duration // how long before until it is asked; 0 for never
-	asked   bool          // has been sent its signal
+	asked   bool          // gets its signal, or has got it
 	exited  bool          // has exited, but is not reaped yet
 	dying   bool          // all its processes must be killed
 	overdue bool
@@ -156,7 +156,7 @@ func (w *watchdog) serve(commands <-chan command, exits <-chan os.Signal) error 
 func (w *watchdog) turn(now time.Duration) error {
 	w.endOverdue(now)
 	w.askBeforeDeadlines(now)
-	return cmp.Or(w.askStrays(), w.lookAfter(now), w.setTimer())
+	return cmp.Or(w.signalAsked(), w.lookAfter(now), w.setTimer())
 }
 
 // tick sends on ticks each time that the timer fires.
@@ -185,9 +185,7 @@ func (w *watchdog) obey(c *command) {
 		w.askToStop(p)
 	}
 	if p := w.children[c.Kill]; p != nil {
-		p.dying = true
-		w.pause = 0
-		_ = unix.Kill(-p.pid, unix.SIGKILL)
+		w.condemn(p)
 	}
 	if c.Lease != 0 {
 		w.lease = c.Lease
@@ -204,15 +202,21 @@ func (w *watchdog) obey(c *command) {
 	}
 }
 
-// askToStop sends a child its signal, but only once: many programs take a second one as the order to
+// condemn halts a child's group at once, and has lookAfter kill it in the same turn. A parent that died before
+// that scan could leave a process which nothing leads to the child.
+func (w *watchdog) condemn(p *watched) {
+	p.dying = true
+	w.pause = 0
+	_ = unix.Kill(-p.pid, unix.SIGSTOP)
+}
+
+// askToStop has signalAsked send a child its signal, but only once: many programs take a second one as the order to
 // exit at once.
 func (w *watchdog) askToStop(p *watched) {
 	if p.asked {
 		return
 	}
 	p.asked = true
-	_ = unix.Kill(-p.pid, p.signal)
-	_ = unix.Kill(-p.pid, unix.SIGCONT) // a stopped process would not handle the signal
 	w.asked = append(w.asked, p)
 }
 
@@ -271,13 +275,18 @@ func (w *watchdog) fork(s *startCommand, stdin *os.File, extra ...uintptr) {
 		Late: errors.Is(err, errBacklog)}})
 }
 
-// askStrays sends the stop signal to the processes that have left the group of a stopping child.
-func (w *watchdog) askStrays() error {
+// signalAsked sends the stop signal to all processes of the children that are to stop. It looks for those that
+// have left the group first, while their parents still live.
+func (w *watchdog) signalAsked() error {
 	if len(w.asked) == 0 {
 		return nil
 	}
 	left, _, err := w.find()
 	for _, p := range w.asked {
+		_ = unix.Kill(-p.pid, p.signal)
+		if !p.dying {
+			_ = unix.Kill(-p.pid, unix.SIGCONT) // a stopped process would not handle the signal
+		}
 		for _, stray := range left[p.id] {
 			if stray.group != p.pid {
 				stray.signal(p.signal)
@@ -292,9 +301,8 @@ func (w *watchdog) askStrays() error {
 func (w *watchdog) endOverdue(now time.Duration) {
 	for _, p := range w.children {
 		if now >= p.until && !p.dying {
-			p.dying, p.overdue = true, !p.exited
-			w.pause = 0
-			_ = unix.Kill(-p.pid, unix.SIGKILL)
+			p.overdue = !p.exited
+			w.condemn(p)
 		}
 	}
 }

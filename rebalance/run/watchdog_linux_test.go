@@ -286,6 +286,20 @@ func TestWatchdogRemembersWhoseAProcessWas(t *testing.T) {
 	}
 }
 
+// A process that su has started has no mark, and only its parent leads to the child. That parent dies at the first signal.
+func TestWatchdogLooksBeforeItEndsAParent(t *testing.T) {
+	for round := range 20 {
+		k := newKennel(t)
+		id, _ := k.start(`setsid `+unmarkLimit+` env -i A=b sh -c "echo \$\$ >$D/stray; exec /bin/sleep 1000" & `+sleeper, 10*patience)
+		stray := k.pid("stray")
+		k.send([]command{{Term: id}, {Kill: id}, {Until: map[uint64]time.Duration{id: 1}}}[round%3])
+		k.gone(id)
+		if running(stray) {
+			t.Fatalf("round %d: it runs on", round)
+		}
+	}
+}
+
 // SIGTERM reaches all processes of a child, also the one that left its group.
 func TestWatchdogAsksAllToStop(t *testing.T) {
 	k := newKennel(t)
