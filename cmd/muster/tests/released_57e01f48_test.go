@@ -41,6 +41,11 @@ func TestReleasedScheduledBackup(t *testing.T) {
 	mustCall(t, 0, "offsets delete shop --etcd-endpoints "+a.etcd)
 	mustCall(t, 0, "offsets import "+released+" --group shop --etcd-endpoints "+a.etcd, "2 offsets written")
 
+	// A second recovery so soon jumps beyond the clock.
+	younger := filepath.Join(a.dir, "younger.backup")
+	mustCall(t, 0, "registry backup "+younger+" --etcd-endpoints "+a.etcd)
+	mustCall(t, 0, "recover --wait 0 --data-dir "+t.TempDir()+" --backup "+younger, "fencing tokens are now ahead of the clock")
+
 	// The schedule goes on with the release's serial numbers.
 	wait.Until(t, "another backup", func() bool { return a.newestBackup() != released })
 	mustCall(t, 0, "registry restore --check "+a.newestBackup())

@@ -62,8 +62,8 @@ func TestManualOnKubelets(t *testing.T) {
 	})
 	r.restoreBesideRecords()
 	r.replaceClaim()
-	r.recoverFromOneClaim()
 	r.restoreWithLatePod()
+	r.recoverFromOneClaim() // It puts the tokens ahead of the clock, so no restore may follow soon; see docs/limits.md.
 
 	for heading, blocks := range r.blocks {
 		for _, b := range blocks {
@@ -190,6 +190,7 @@ func (r *reader) replaceClaim() {
 
 func (r *reader) recoverFromOneClaim() {
 	r.orders.lose(0)
+	r.orders.lose(2)
 	r.paste(r.blocks["Stop the daemons"]...)
 	r.wantRecovered(r.paste(r.blocks["Recover from one claim"]...))
 	r.paste(r.blocks["Start the daemons"]...)
@@ -218,6 +219,8 @@ func (r *reader) restoreWithLatePod() {
 	r.kubectl("wait", "--for=jsonpath={.metadata.deletionTimestamp}", "pod/muster-0", "--timeout", "5m")
 	r.releaseLatePod(r.begin(r.blocks["Start the daemons"][0]))
 	r.wantRestored()
+	r.orders.acknowledged = [partitions][]string{}
+	r.orders.writeToEach()
 }
 
 // releaseLatePod lets muster-0 come when the two empty pods have had 45 s to find each other.

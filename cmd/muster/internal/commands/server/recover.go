@@ -63,6 +63,10 @@ func recoverNode(c *cli.Context) error {
 		output.Say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
 	}
 	output.Say(w, "recovered %s at revision %d: start this node, and then any others without their etcd data", cfg.DataDir, r.Revision)
+	// A restore knows only the clock and its backup, so it cannot stay above these revisions.
+	if caughtUp := time.UnixMicro(r.Revision); caughtUp.After(time.Now()) {
+		output.Notice(c, "fencing tokens are now ahead of the clock; if you restore a backup before %s, reset the systems that remember tokens", caughtUp.UTC().Format(time.RFC3339))
+	}
 	if r.Warning != "" {
 		output.Notice(c, "%s", r.Warning)
 	}
