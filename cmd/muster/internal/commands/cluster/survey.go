@@ -31,7 +31,7 @@ type survey struct {
 
 func (s survey) noticeUnchecked(c *cli.Context) {
 	if len(s.unforwarded) > 0 {
-		output.Notice(c, "the CAs of daemon %s are not checked, since no forward leads there; the cluster's status reports CAs that differ", safetext.Ranges(s.unforwarded))
+		output.Notice(c, "the CAs of daemon %s are not checked, since no forward leads there; if they should differ, the cluster's status says so", safetext.Ranges(s.unforwarded))
 	}
 	if len(s.down) > 0 {
 		output.Notice(c, "daemon %s is down, so its CAs are not checked", safetext.Ranges(s.down))
