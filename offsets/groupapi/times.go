@@ -249,7 +249,7 @@ func (c *Client) rewind(ctx context.Context, l *timedLog, answer int64, at time.
 	case err != nil:
 		return TimedStart{}, err
 	case offset < found:
-		return TimedStart{offset, "the records from there on have no timestamps, so some may be older than that time"}, nil
+		return TimedStart{offset, "some records have no timestamps, so those from there on may be older than that time"}, nil
 	}
 	return TimedStart{Offset: answer}, nil
 }

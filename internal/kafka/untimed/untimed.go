@@ -3,6 +3,9 @@
 // Producers of Kafka 0.8 and 0.9 send no timestamps, and a broker's search by time passes over their
 // records. Such a record counts as older than a time only if a record with an earlier timestamp than
 // that time follows it.
+//
+// Kafka searches only the first segment whose time is not too early, and takes the file's time for a segment
+// without timestamps. So it may find nothing although later segments have records from that time on.
 package untimed
 
 import (
@@ -24,15 +27,15 @@ const (
 // A Log is one partition.
 type Log struct {
 	Start int64
-	// FirstTimed returns the offset of the first record that has a timestamp, or -1.
+	// FirstTimed returns the offset of the first record that has a timestamp, or -1 if the broker finds none.
 	FirstTimed func() (int64, error)
 	// Read returns the records of one uncommitted fetch at an offset, in any format.
 	Read func(offset int64) ([]byte, error)
 }
 
 // Rewind returns the offset at which a reader misses no record that may be from a time on. found is
-// the first record whose timestamp says so, or else the end of the log. The result is found, unless
-// records without a timestamp precede that.
+// the broker's answer for that time, or else the end of the log. The result is found, unless the log has
+// records without a timestamp before that.
 //
 // A log with timestamps costs one fetch, and any other a few for each doubling of its length. Where
 // both kinds of records alternate, the result may therefore be earlier than it has to be.
@@ -40,58 +43,85 @@ func (l Log) Rewind(found int64, at, now time.Time) (int64, error) {
 	if found <= l.Start || !at.Before(now) { // each record has arrived before now
 		return found, nil
 	}
-	var scanner recordbatch.Scanner
-	last, err := l.probe(&scanner, found-1, found)
-	if err != nil || last.timed == found-1 {
+	s := search{Log: l, time: at.UnixMilli()}
+	last, err := s.probe(found-1, found)
+	if err != nil || last.older == found-1 {
 		return found, err
 	}
-	older, err := l.FirstTimed()
-	if err != nil {
+	older, err := s.findOlder(found)
+	switch {
+	case err != nil:
 		return found, err
-	}
-	if older < 0 || older >= found {
-		first, err := l.probe(&scanner, l.Start, found)
-		return min(first.untimed, found), err
+	case older >= 0:
+	case last.newer < found: // the broker has missed records, so it may have missed older ones too
+		older = l.Start - 1
+	default:
+		first, err := s.probe(l.Start, found)
+		return min(first.doubtful, found), err
 	}
 	// The record at older has an earlier timestamp, and no probe has shown another from limit on.
 	limit, result := found, found
 	for step := int64(1); older+1 < limit; step = min(4*step, limit-older) {
 		from := max(limit-step, older+(limit-older)/2)
-		p, err := l.probe(&scanner, from, limit)
+		p, err := s.probe(from, limit)
 		switch {
 		case err != nil:
 			return found, err
-		case p.timed >= 0:
-			older = p.timed
+		case p.older >= 0:
+			older = p.older
+			if p.newer < limit {
+				limit, result = p.newer, p.newer
+			}
 			continue
-		case p.untimed < limit:
-			result = p.untimed
+		case p.doubtful < limit:
+			result = p.doubtful
 		}
 		limit = from
 	}
 	return result, nil
 }
 
+// A search looks for the records from a time on.
+type search struct {
+	Log
+	time    int64
+	scanner recordbatch.Scanner
+}
+
+// findOlder returns an offset before limit whose record has an earlier timestamp, or -1.
+func (s *search) findOlder(limit int64) (int64, error) {
+	first, err := s.FirstTimed()
+	if err != nil || first < 0 || first >= limit {
+		return -1, err
+	}
+	p, err := s.probe(first, limit)
+	return p.older, err
+}
+
 // A sample is what one fetch shows of a range of offsets.
 type sample struct {
-	timed   int64 // the last record with a timestamp, or -1
-	untimed int64 // the first offset that has a record without one, or that the fetch has not reached
+	older    int64 // the last record with an earlier timestamp, or -1; none counts after newer
+	newer    int64 // the first record whose timestamp is not earlier, or the limit
+	doubtful int64 // the first offset that has such a record or one without a timestamp, or that the fetch has not reached
 }
 
 // probe samples the offsets from one up to a limit.
-func (l Log) probe(scanner *recordbatch.Scanner, from, limit int64) (sample, error) {
-	entries, err := l.Read(from)
+func (s *search) probe(from, limit int64) (sample, error) {
+	entries, err := s.Read(from)
 	if err != nil {
 		return sample{}, fmt.Errorf("read offset %d: %w", from, err)
 	}
-	s, reached := sample{timed: -1, untimed: limit}, from
+	p, reached := sample{older: -1, newer: limit, doubtful: limit}, from
 	visit := func(offset, timestamp int64) {
 		switch {
-		case offset < from || offset >= limit:
-		case timestamp >= 0:
-			s.timed = offset
+		case offset < from || offset >= p.newer:
+		case timestamp < 0:
+			p.doubtful = min(p.doubtful, offset)
+		case timestamp < s.time:
+			p.older = offset
 		default:
-			s.untimed = min(s.untimed, offset)
+			p.newer = offset
+			p.doubtful = min(p.doubtful, offset)
 		}
 	}
 	for len(entries) >= oldHeaderSize+8 && reached < limit {
@@ -99,17 +129,17 @@ func (l Log) probe(scanner *recordbatch.Scanner, from, limit int64) (sample, err
 		if size > int64(len(entries)) || size < oldHeaderSize+8 { // a fetch may end within an entry
 			break
 		}
-		next, err := visitEntry(scanner, entries[:size], reached, visit)
+		next, err := visitEntry(&s.scanner, entries[:size], reached, visit)
 		if err != nil {
-			return s, fmt.Errorf("read offset %d: %w", reached, err)
+			return p, fmt.Errorf("read offset %d: %w", reached, err)
 		}
 		entries, reached = entries[size:], max(reached, next)
 	}
 	if reached == from {
-		return s, fmt.Errorf("read offset %d: %w", from, lasting.ErrEmpty)
+		return p, fmt.Errorf("read offset %d: %w", from, lasting.ErrEmpty)
 	}
-	s.untimed = min(s.untimed, reached)
-	return s, nil
+	p.doubtful = min(p.doubtful, reached)
+	return p, nil
 }
 
 // visitEntry visits the records of a batch or an old message, and returns the offset after them. from is

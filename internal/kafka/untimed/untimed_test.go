@@ -74,6 +74,76 @@ func TestRewindSkipsNoRecordOfUnknownAge(t *testing.T) {
 	}
 }
 
+// searchAsKafka plays Kafka's search in segments of logOf's letters, and returns the offset or -1. Kafka looks only
+// into the first segment whose latest timestamp, or else whose file's time, is not too early. conformance confirms that.
+func searchAsKafka(segments []string, fileIsLate func(segment int) bool, late string) int64 {
+	base := 0
+	for i, s := range segments {
+		at := strings.IndexAny(s, late)
+		if at >= 0 {
+			return int64(base + at)
+		}
+		if !strings.ContainsAny(s, "on") && fileIsLate(i) {
+			break
+		}
+		base += len(s)
+	}
+	return -1
+}
+
+func TestSearchSkipsNoRecordThatWasWrittenAfterTheTime(t *testing.T) {
+	rng := rand.New(rand.NewPCG(soak.Seed(t), 0))
+	missed := 0
+	for range 5000 {
+		// The records from the offset boundary on are written after the time.
+		segments, text, boundary := make([]string, 1+rng.IntN(6)), "", rng.IntN(100)
+		var late []bool
+		for i := range segments {
+			for range 1 + rng.IntN(2) {
+				kind := rng.IntN(5)
+				if i == len(segments)-1 {
+					kind %= 4 // the last segment is never compacted
+				}
+				for range 1 + rng.IntN(20) {
+					letter := string("uuoo_"[kind])
+					if letter == "o" && len(text) >= boundary {
+						letter = "n"
+					}
+					segments[i] += letter
+					text += letter
+				}
+			}
+			copied := rng.IntN(10) == 0 // as after a reassignment
+			late = append(late, len(text) > boundary || copied)
+		}
+		l, first := logOf(text, 1+rng.IntN(30), new(int))
+		l.FirstTimed = func() (int64, error) { return searchAsKafka(segments, func(int) bool { return true }, "on"), nil }
+		found := searchAsKafka(segments, func(i int) bool { return late[i] }, "n")
+		if found < 0 {
+			found = int64(len(text))
+		}
+		if found > first {
+			missed++
+		}
+		got, err := l.Rewind(found, asked, now)
+		if err != nil || int(got) > boundary && strings.Trim(text[boundary:got], "_") != "" {
+			t.Fatalf("segments %q, written after the time from %d on: Kafka finds %d, and the result is %d and %v", segments, boundary, found, got, err)
+		}
+	}
+	if missed == 0 {
+		t.Error("Kafka has never missed a record")
+	}
+}
+
+func TestRewindFindsTheRecordThatKafkaHasMissed(t *testing.T) {
+	text := strings.Repeat("u", 1000) + strings.Repeat("o", 1000) + strings.Repeat("n", 1000)
+	l, want := logOf(text, 10, new(int))
+	l.FirstTimed = func() (int64, error) { return -1, nil }
+	if got, err := l.Rewind(int64(len(text)), asked, now); got != want || err != nil {
+		t.Errorf("got %d and %v, want %d", got, err, want)
+	}
+}
+
 func TestRewindNeedsFewFetches(t *testing.T) {
 	const n = 1 << 20
 	o, u := strings.Repeat("o", n), strings.Repeat("u", n)
