@@ -32,6 +32,9 @@ const (
 	// With gcCrowd new goroutines in gcLook, many clients are connecting. They get no GCRoom:
 	// their state would be scattered among garbage, and keep all of it in use for good.
 	gcCrowd = 200
+	// With as many in gcCrowdLooks, the daemon is not calm either. It allocates little only because it lacks
+	// processor time, and more collections would take a fifth of that.
+	gcCrowdLooks = 5
 
 	// A large heap that changes little need not double between collections. It may grow by
 	// the most of gcLeanPercent, gcLeanRoom, and what it allocates in gcLeanLooks.
@@ -85,12 +88,16 @@ func PaceGC(ctx context.Context, room uint64) {
 	paced, percent, before := gcPercent, gcPercent, readHeap()
 	burst := true // the start
 	var released time.Time
+	var arrivals crowd
 	for pause.UntilTick(ctx, gcLook) {
 		now := readHeap()
 		allocated := now.allocated - before.allocated
 		paced = pacedPercent(paced, now.cycles-before.cycles, allocated, now.live, room)
 		if now.goroutines > before.goroutines+gcCrowd {
 			paced = gcPercent
+		}
+		if arrivals.step(now.goroutines) {
+			allocated = max(allocated, now.live+now.stacks)
 		}
 		next := paced
 		if paced == gcPercent {
@@ -108,6 +115,15 @@ func PaceGC(ctx context.Context, room uint64) {
 		}
 		before = now
 	}
+}
+
+// A crowd has the numbers of goroutines at the latest looks, the oldest first.
+type crowd []uint64
+
+// step takes in a look, and reports whether clients keep arriving.
+func (c *crowd) step(goroutines uint64) bool {
+	*c = append((*c)[max(len(*c)-gcCrowdLooks, 0):], goroutines)
+	return goroutines > (*c)[0]+gcCrowd
 }
 
 type heapStats struct {

@@ -78,3 +78,12 @@ func TestGCOfALargeHeap(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowCrowdIsNoCalm(t *testing.T) {
+	var c crowd
+	for i, goroutines := range []uint64{500, 550, 600, 650, 700, 750, 800, 800, 800, 300} {
+		if got, want := c.step(goroutines), i == 5 || i == 6; got != want {
+			t.Errorf("look %d: clients keep arriving: %v", i, got)
+		}
+	}
+}
