@@ -59,8 +59,8 @@ func (d *Daemon) assembleHolds() {
 		Subscribed: func(ctx context.Context, group string) ([]string, error) {
 			return d.coordinator.SubscribedTopics(ctx, group)
 		},
-		WithoutEncodedMarks: func(ctx context.Context) ([]int32, error) {
-			return daemons.WithoutEncodedMarks(ctx, d.store, d.cfg.Root)
+		Misreaders: func(ctx context.Context) (daemons.Misreaders, error) {
+			return daemons.FindMisreaders(ctx, d.store, d.cfg.Root)
 		},
 	})
 }

@@ -39,11 +39,21 @@ type Enrollment struct {
 	KnowsCopies bool `json:"knows_copies,omitempty"`
 	// KnowsEncodedMarks means that the daemon can read the marks of private.EncodeMark.
 	KnowsEncodedMarks bool `json:"knows_encoded_marks,omitempty"`
+	// KnowsEpochMarks means that the daemon can read the marks of private.EpochMark.
+	KnowsEpochMarks bool `json:"knows_epoch_marks,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
 func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32, listeners *registry.Listeners) error {
-	value, err := registry.Encode(Enrollment{Version: 1, Host: host, Port: port, ListenerHosts: otherHosts(listeners, host), KnowsCopies: true, KnowsEncodedMarks: true})
+	value, err := registry.Encode(Enrollment{
+		Version:           1,
+		Host:              host,
+		Port:              port,
+		ListenerHosts:     otherHosts(listeners, host),
+		KnowsCopies:       true,
+		KnowsEncodedMarks: true,
+		KnowsEpochMarks:   true,
+	})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
 	}
@@ -118,19 +128,29 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, err
 	return Parse(root, all, nil), nil
 }
 
-// WithoutEncodedMarks returns the sorted ids of the daemons that would misread an encoded mark. It includes
-// the daemons that are down, because they may start again with their release.
-func WithoutEncodedMarks(ctx context.Context, st registry.Store, root registry.Root) ([]int32, error) {
+// Misreaders has the sorted ids of the daemons that would misread each kind of mark.
+type Misreaders struct{ Encoded, Epoch []int32 }
+
+// FindMisreaders includes the daemons that are down, because they may start again with their release.
+func FindMisreaders(ctx context.Context, st registry.Store, root registry.Root) (Misreaders, error) {
 	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{
 		{Kind: registry.OpGet, Key: root.Brokers(), Prefix: true},
 		{Kind: registry.OpGet, Key: Prefix(root), Prefix: true},
 	}})
 	if err != nil {
-		return nil, fmt.Errorf("list the daemons: %w", err)
+		return Misreaders{}, fmt.Errorf("list the daemons: %w", err)
 	}
 	expected := Parse(root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected
-	maps.DeleteFunc(expected, func(_ int32, d Daemon) bool { return d.KnowsEncodedMarks })
-	return slices.Sorted(maps.Keys(expected)), nil
+	var found Misreaders
+	for _, id := range slices.Sorted(maps.Keys(expected)) {
+		if !expected[id].KnowsEncodedMarks {
+			found.Encoded = append(found.Encoded, id)
+		}
+		if !expected[id].KnowsEpochMarks {
+			found.Epoch = append(found.Epoch, id)
+		}
+	}
+	return found, nil
 }
 
 // Parse returns the Map of the keys, and skips those that it cannot read. It reuses the

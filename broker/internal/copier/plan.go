@@ -131,6 +131,7 @@ func (r row) commitOf(w write) holds.Offset {
 	o := holds.Offset{
 		Partition: holds.Partition(r.Partition),
 		Offset:    r.here,
+		Epoch:     -1,
 		Lasting:   true,
 		Expected:  r.there(),
 	}

@@ -58,3 +58,16 @@ func IsCopy(metadata string, offset int64) bool {
 
 // LastingMark returns the metadata of any other offset that does not expire.
 func LastingMark(offset int64) string { return "muster:" + strconv.FormatInt(offset, 10) }
+
+// EpochMark returns a LastingMark that also has the offset's leader epoch. The request that stores a lasting
+// offset has no field for the epoch.
+func EpochMark(offset int64, epoch int32) string {
+	return LastingMark(offset) + "@" + strconv.Itoa(int(epoch))
+}
+
+// MarkedEpoch returns the epoch of metadata that is an EpochMark of the offset, in either form.
+func MarkedEpoch(metadata string, offset int64) (epoch int32, ok bool) {
+	digits, ok := strings.CutPrefix(DecodeMark(metadata), LastingMark(offset)+"@")
+	n, err := strconv.ParseUint(digits, 10, 31)
+	return int32(n), ok && err == nil
+}

@@ -6,6 +6,7 @@ import "testing"
 func TestFormsOfMarks(t *testing.T) {
 	for _, c := range []struct{ mark, plain, encoded string }{
 		{LastingMark(50), "muster:50", "bAAAbXVzdGVyOjUw"},
+		{EpochMark(50, 0), "muster:50@0", "bAAAbXVzdGVyOjUwQDA="},
 		{CopyMark("abc_-", 50), "muster-copy:abc_-:50", "bAAAbXVzdGVyLWNvcHk6YWJjXy06NTA="},
 	} {
 		if c.mark != c.plain || EncodeMark(c.mark) != c.encoded {
@@ -13,6 +14,22 @@ func TestFormsOfMarks(t *testing.T) {
 		}
 		if DecodeMark(c.encoded) != c.plain || DecodeMark(c.plain) != c.plain {
 			t.Errorf("the forms of %q are decoded as %q and %q", c.plain, DecodeMark(c.encoded), DecodeMark(c.plain))
+		}
+	}
+}
+
+func TestMarkedEpoch(t *testing.T) {
+	for metadata, want := range map[string]int32{
+		EncodeMark(EpochMark(50, 0)): 0,
+		EpochMark(50, 7):             7,
+		EpochMark(150, 7):            -1, // a client has echoed it with another offset
+		LastingMark(50):              -1,
+		"muster:50@-2":               -1,
+		"muster:50@2147483648":       -1,
+		"7":                          -1,
+	} {
+		if got, ok := MarkedEpoch(metadata, 50); ok != (want >= 0) || ok && got != want {
+			t.Errorf("MarkedEpoch(%q, 50) = %d, %v; want %d", metadata, got, ok, want)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -42,8 +43,8 @@ type Options struct {
 	Confirm func(ctx context.Context, shard int32) error
 	// Subscribed returns the topics of a group's members at the daemons.
 	Subscribed func(ctx context.Context, group string) ([]string, error)
-	// WithoutEncodedMarks returns the daemons that would misread an encoded mark.
-	WithoutEncodedMarks func(context.Context) ([]int32, error)
+	// Misreaders returns the daemons that would misread the newer marks.
+	Misreaders func(context.Context) (daemons.Misreaders, error)
 
 	Timeout time.Duration // of a request
 	Metrics prometheus.Registerer
@@ -60,7 +61,9 @@ type Holds struct {
 	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
 
 	encodes     atomic.Bool // see EncodesMarks
+	marksEpochs atomic.Bool // all daemons are known to read private.EpochMark
 	plainNotice sync.Once   // logs why marks are not encoded yet
+	epochNotice sync.Once
 
 	ctx     context.Context // of the actions
 	cancel  context.CancelFunc

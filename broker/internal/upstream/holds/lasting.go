@@ -18,8 +18,8 @@ import (
 
 // ZooKeeper and the registry never forget an offset, but Kafka does after offsets.retention.minutes.
 // Committing again does not prevent that once a group has had members. Version 4 of OffsetCommit is
-// the last that names its own retention, so Muster's own commits use it. Those of Kafka's clients are
-// relayed unchanged, because that version has no leader epoch.
+// the last that names its own retention, so Muster's own commits use it. That version has no leader epoch,
+// so their mark carries the epoch. The commits of Kafka's clients are relayed unchanged.
 //
 // A lasting offset keeps its group alive. If the group has had members, and none for the retention,
 // Kafka drops each ordinary commit at its next sweep. Only a member or Recreate ends that.

@@ -15,7 +15,8 @@ import (
 
 // A daemon reads both forms of a mark; see package private. It writes the plain form while the cluster has
 // a daemon that would take an encoded copy for a commit. Once it has begun to encode marks it does not go
-// back, because Kafka has such marks by then.
+// back, because Kafka has such marks by then. In the same way it puts leader epochs into marks only once
+// no daemon would take such an offset for one that expires.
 
 // upgradePause is how often a daemon that writes plain marks looks whether the others have been upgraded.
 const upgradePause = time.Second
@@ -28,23 +29,31 @@ func (h *Holds) EncodesMarks() bool { return h.encodes.Load() }
 func (h *Holds) ChooseMarks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
 	defer cancel()
-	earlier, err := h.opts.WithoutEncodedMarks(ctx)
+	earlier, err := h.opts.Misreaders(ctx)
 	h.opts.Kafka.NoteAttempt(lasting.Work("checking whether all daemons read encoded marks"), err)
 	if err != nil {
 		return
 	}
-	if len(earlier) > 0 {
+	if len(earlier.Encoded) > 0 {
 		h.plainNotice.Do(func() {
 			h.opts.Logger.Info("offsets in Kafka get plain marks until these daemons are upgraded or forgotten; Kafka Streams up to 3.1 fails on such marks",
-				"daemons", safetext.Ranges(earlier))
+				"daemons", safetext.Ranges(earlier.Encoded))
 		})
 		return
 	}
 	h.encodes.Store(true)
+	if len(earlier.Epoch) > 0 {
+		h.epochNotice.Do(func() {
+			h.opts.Logger.Info("Muster's consumers store no leader epochs in Kafka until these daemons are upgraded or forgotten",
+				"daemons", safetext.Ranges(earlier.Epoch))
+		})
+		return
+	}
+	h.marksEpochs.Store(true)
 }
 
 func (h *Holds) awaitUpgrade(ctx context.Context) {
-	for !h.EncodesMarks() && pause.Sleep(ctx, upgradePause) {
+	for !h.marksEpochs.Load() && pause.Sleep(ctx, upgradePause) {
 		h.ChooseMarks(ctx)
 	}
 }
@@ -68,10 +77,15 @@ func (h *Holds) withMarks(req kmsg.OffsetCommitRequest) *kmsg.OffsetCommitReques
 	for i := range req.Topics {
 		partitions := slices.Clone(req.Topics[i].Partitions)
 		for j, p := range partitions {
-			// An import from Kafka brings the plain mark along as metadata.
-			if mark := private.LastingMark(p.Offset); *p.Metadata == "" || *p.Metadata == mark {
-				partitions[j].Metadata = new(h.inCurrentForm(mark))
+			// An import from Kafka brings a mark along as metadata, and the epoch in it may be another log's.
+			mark := private.LastingMark(p.Offset)
+			if _, imported := private.MarkedEpoch(*p.Metadata, p.Offset); *p.Metadata != "" && *p.Metadata != mark && !imported {
+				continue
 			}
+			if p.LeaderEpoch >= 0 && h.marksEpochs.Load() {
+				mark = private.EpochMark(p.Offset, p.LeaderEpoch)
+			}
+			partitions[j].Metadata = new(h.inCurrentForm(mark))
 		}
 		req.Topics[i].Partitions = partitions
 	}
@@ -85,7 +99,11 @@ func (h *Holds) isCopy(o Offset) bool {
 // readMark turns the mark of an offset from Kafka into its fields.
 func (h *Holds) readMark(o Offset) Offset {
 	plain := private.DecodeMark(o.Metadata)
-	lastingMark := plain == private.LastingMark(o.Offset)
+	epoch, epochMark := private.MarkedEpoch(o.Metadata, o.Offset)
+	if epochMark && o.Epoch < 0 {
+		o.Epoch = epoch
+	}
+	lastingMark := epochMark || plain == private.LastingMark(o.Offset)
 	o.Copy = h.isCopy(o)
 	o.Lasting = lastingMark || private.IsCopy(plain, o.Offset)
 	// The mark of another cluster's copy stays as it is, because that cluster may have an earlier release.
@@ -102,6 +120,7 @@ func Renewal(o Offset) Offset {
 	renewal := Offset{
 		Partition: o.Partition,
 		Offset:    o.Offset,
+		Epoch:     -1,
 		Lasting:   true,
 		Copy:      o.Copy,
 		Expects:   true,
