@@ -56,7 +56,7 @@ var layers = []layer{
 	// These have tests of their own, which link quickly without the daemon and etcd.
 	{from: cli + `(cmdline|member|output|process|records|terminal)`, to: `broker|registry/etcd`, example: cli + "output " + cli + "connect"},
 	// State machines do no I/O.
-	{from: `rebalance|rebalance/internal/lag|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
+	{from: `rebalance|rebalance/internal/(lag|turns)|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
 }
 

@@ -1,0 +1,35 @@
+// Package turns decides which partitions of a consumer get memory and the handler.
+//
+// A [Machine] takes the events of the workers and of the fetcher, and says what to fetch, open, run and
+// drop. It does no I/O, reads no clock, and is not safe for concurrent use.
+//
+// # Terms
+//
+// A stream delivers one record at a time. A run is a few records that one partition delivers in a row.
+// A partition's turn begins with a fetch, and ends when the partition holds nothing, or only its share.
+// A partition is aside while it waits for something other than its stream, such as the end of a pause.
+//
+// # Promises
+//
+// Memory. Fetched and decompressed batches together take at most [Limits.Total], however many partitions there
+// are. A broker sends at least one whole batch, and the streams may depend on each other. So each stream
+// may add one poll and one decompressed batch, and the consumer one huge batch. Paused partitions may fill
+// [Limits.Pool] once more. A partition that is aside for another reason keeps what it has fetched.
+//
+// Wait. While a partition waits for a fetch, for memory or for the handler, no other partition of its
+// stream gets that same thing twice. While it waits for a fetch or for memory, a slow turn lasts at most
+// as long as turnLimit says, and one run. No stream waits for another, except for a huge batch.
+//
+// Cost. A fast stream drops nothing and copies nothing. A slow stream drops only as much as its
+// handler's time pays for.
+//
+// # Rules
+//
+//  1. Pool. Batches may be fetched and opened freely until they fill the pool. Memory is then scarce until a
+//     quarter of the pool is free again.
+//  2. Allowance. While memory is scarce, a stream fetches only for partitions that hold nothing, and only up to
+//     its allowance. It opens one batch beyond the pool. What is aside does not count for the stream.
+//  3. Order. The partition whose last run is the oldest gets memory and the handler first. Likewise for fetches.
+//  4. Cut. A slow turn ends early while others wait. The partition keeps a copy of its next records, up to
+//     its share, and fetches the rest again after those.
+package turns

@@ -1,0 +1,116 @@
+package turns
+
+import "slices"
+
+// The size of a batch is known only after it was decompressed, and one that must then wait is decompressed again.
+// So a partition joins a line before it measures its batch, and only the first few of a line may measure.
+const (
+	unmeasured, measuring = -1, -2 // values of Partition.wants
+	measuredAhead         = 2
+)
+
+// AskToMeasure reports whether the partition may decompress a batch to learn its size. Otherwise it is woken when it may.
+func (m *Machine[O]) AskToMeasure(p *Partition[O]) bool {
+	if len(p.stream.memory.line) == 0 {
+		return true
+	}
+	p.wants = unmeasured
+	p.stream.memory.join(p)
+	m.admitWaiting()
+	return m.takeWoken(p)
+}
+
+// AskToOpen reports whether the partition may keep a decompressed batch of that size. Otherwise it is woken when it may.
+func (m *Machine[O]) AskToOpen(p *Partition[O], size int64) bool {
+	s := p.stream
+	inLine := p.wants == measuring
+	p.wants = size
+	switch {
+	case size > m.limits.Huge && !m.fits(p):
+		s.memory.leave(p)
+		m.count(p, -1)
+		p.awaitsHuge = true // another stream may have that gate
+		m.count(p, 1)
+		m.huge.join(p)
+	case len(s.memory.line) == 0 && m.mayPass(&s.memory, p):
+		m.pass(&s.memory, p)
+		return true
+	case !inLine:
+		s.memory.join(p)
+		if !slices.Contains(m.crowded, s) {
+			m.crowded = append(m.crowded, s)
+		}
+	}
+	m.admitWaiting()
+	m.updateFetching(p)
+	return m.takeWoken(p)
+}
+
+// Close says that the partition has no decompressed batch any more, and waits for none. With early, it will
+// decompress the same batch again.
+func (m *Machine[O]) Close(p *Partition[O], early bool) {
+	if p.wants != 0 || p.open > 0 {
+		m.leaveMemoryGates(p)
+	}
+	m.count(p, -1)
+	p.open = 0
+	p.wants = 0
+	p.awaitsHuge = false
+	p.reopens = p.reopens || early
+	m.recount(p)
+}
+
+// HoldsHuge reports whether the partition has the consumer's one huge batch, and another waits for that place.
+func (m *Machine[O]) HoldsHuge(p *Partition[O]) bool {
+	return m.huge.holder == p && len(m.huge.line) > 0
+}
+
+func (m *Machine[O]) leaveMemoryGates(p *Partition[O]) {
+	p.stream.memory.leave(p)
+	m.huge.leave(p)
+}
+
+// admitWaiting opens the batches that may now be opened.
+func (m *Machine[O]) admitWaiting() {
+	m.admitLine(&m.huge)
+	if len(m.crowded) == 0 {
+		return
+	}
+	for _, s := range m.crowded {
+		m.admitLine(&s.memory)
+		for _, p := range s.memory.line[:min(len(s.memory.line), measuredAhead)] {
+			if p.wants == unmeasured {
+				p.wants = measuring
+				m.wake(p)
+			}
+		}
+	}
+	m.crowded = slices.DeleteFunc(m.crowded, func(s *stream[O]) bool { return len(s.memory.line) == 0 })
+}
+
+func (m *Machine[O]) admitLine(g *gate[O]) {
+	for len(g.line) > 0 && m.mayPass(g, g.line[0]) {
+		p := g.line[0]
+		g.line = g.line[1:]
+		m.pass(g, p)
+		m.wake(p)
+	}
+}
+
+func (m *Machine[O]) fits(p *Partition[O]) bool { return m.bytes+p.wants <= m.limits.Pool }
+
+func (m *Machine[O]) mayPass(g *gate[O], p *Partition[O]) bool {
+	hasRoom := g.holder == nil || m.fits(p)
+	return p.wants >= 0 && hasRoom
+}
+
+func (m *Machine[O]) pass(g *gate[O], p *Partition[O]) {
+	if p.wants > 0 && !m.fits(p) {
+		g.holder = p
+	}
+	m.count(p, -1)
+	p.open, p.wants = p.wants, 0
+	p.awaitsHuge = false
+	m.count(p, 1)
+	m.updateFetching(p)
+}
