@@ -63,7 +63,7 @@ func anyAhead(inRegistry, inTopic []Fetched) bool {
 }
 
 // Larger combines a partition's positions in the two stores. The result has the larger
-// offset, the registry's revision, and the errors of both.
+// offset, the registry's revision, and the errors of both. The topic's epoch stays with the topic's offset.
 func Larger(inRegistry, inTopic Fetched) Fetched {
 	f := inRegistry
 	f.Offset, _ = position.Choose(position.Member, position.Facts{Own: string(InBoth)}, inRegistry.Offset, inTopic.Offset)
@@ -73,6 +73,10 @@ func Larger(inRegistry, inTopic Fetched) Fetched {
 	}
 	if f.Err != nil {
 		f.Offset, f.Smaller = None, nil
+	} else if f.Offset == inTopic.Offset {
+		f.Epoch = inTopic.Epoch
+	} else if f.Smaller != nil {
+		f.SmallerEpoch = inTopic.Epoch
 	}
 	return f
 }

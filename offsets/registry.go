@@ -46,6 +46,8 @@ type Fetched struct {
 	// reader falls back to it if the higher offset is outside the partition's log.
 	Smaller *int64
 	Err     error
+	// Epoch was committed with Offset, and SmallerEpoch with Smaller.
+	Epoch, SmallerEpoch Epoch
 }
 
 // Close implements Store; there is nothing to release.
@@ -88,6 +90,7 @@ type Commit struct {
 	// unconditionally, whoever owns the partition.
 	Token    int64
 	Previous int64 // the last Position.Revision that the owner has seen
+	Epoch    Epoch // of the record before Offset; a [Registry] ignores it
 }
 
 // An Outcome is the result of a [Commit]. If Stored is false, there are three cases. Fenced is

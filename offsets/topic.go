@@ -213,7 +213,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		offset, err := found[n].Offset, found[n].Err
 		switch {
 		case err == nil && offset >= None:
-			list[i] = Fetched{Position: Position{Offset: offset}}
+			list[i] = Fetched{Position: Position{Offset: offset}, Epoch: EpochOf(found[n].Epoch)}
 			continue
 		case err == nil:
 			err = fmt.Errorf("%d is no offset", offset)
@@ -246,6 +246,7 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 		list := make([]client.Offset, len(commits))
 		for i, c := range commits {
 			list[i] = client.NewOffset(c.Partition.Topic, c.Partition.Number, c.Offset)
+			list[i].Epoch = c.Epoch.Number()
 			if c.Token > 0 {
 				SetFences(&list[i].Tags, Fence{Token: c.Token, Sequence: t.sequence})
 			}

@@ -48,7 +48,7 @@ func (d *driver) deliverFetched(o *delivery, q queued) bool {
 			if o.awaitRoom(d.c.cfg.MaxBufferedBytes, q.number, nil) == stop {
 				return false
 			}
-			v, err = d.deliverBatch(o, b, q.number)
+			v, err = d.deliverBatch(o, b, rest, q.number)
 		}
 		switch {
 		case v == stop:
@@ -62,12 +62,13 @@ func (d *driver) deliverFetched(o *delivery, q queued) bool {
 }
 
 // deliverBatch opens a batch and delivers its remaining records. It returns wait if it has
-// closed the batch during a long pause, to free the memory for other partitions.
-func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verdict, error) {
-	if o.superseded(fetch) {
+// closed the batch during a long pause, to free the memory for other partitions. rest has the batches after b.
+func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, rest []byte, fetch uint64) (verdict, error) {
+	position, wanted := o.beginBatch(fetch, b)
+	if !wanted {
 		return skip, nil
 	}
-	memory := reservation{all: &d.buffered, o: o}
+	memory := reservation{o: o}
 	defer memory.release()
 	cursor, err := d.opener.Open(o.Context(), b, &memory)
 	switch {
@@ -79,15 +80,22 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 		return skip, err
 	}
 	records := &opened{Cursor: cursor, fetch: fetch}
+	for records.Valid && records.Offset < position { // these must not use up the partition's runs
+		records.Advance()
+	}
 	for records.Valid {
-		// The worker waits without the turn, so that the stream's other partitions continue.
+		// The worker waits without the handler, so that the stream's other partitions continue.
 		if o.room(d.c.cfg.MaxBufferedBytes) != nil {
 			if v := o.awaitRoom(d.c.cfg.MaxBufferedBytes, fetch, time.After(idleBatchTime)); v != handOver {
+				memory.early = v == wait
 				return v, nil
 			}
 		}
 		if !o.outlet.deliverRun(records) {
 			return stop, nil
+		}
+		if records.cut {
+			return o.cutTurn(records, rest), nil
 		}
 	}
 	if !o.outlet.closeBatch(max(memory.bytes, int64(len(b)))) {
@@ -171,7 +179,7 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 		case <-changed:
 		case <-retry:
 			o.mu.Lock()
-			o.floor = max(o.floor, d.fetch.add(o, o.position))
+			o.fetchOn()
 			o.mu.Unlock()
 		case <-o.Revoked():
 			return false
@@ -191,7 +199,5 @@ func (o *delivery) abandonFetch(fetch uint64) (parked uint64, ok bool) {
 	}
 	o.floor = max(o.floor, o.d.fetch.park(o))
 	o.queue.dropBefore(o.floor)
-	o.queue.setInHand(0)
-	o.d.fetch.wakeIfLow(o.queue.intake)
 	return o.floor, true
 }

@@ -47,10 +47,24 @@ func (b *bench) startAt(n int32, from int64) *delivery {
 	return o
 }
 
+// held returns the bytes of all batches.
+func (b *bench) held() int64 {
+	defer b.d.turns.lock().unlock()
+	return b.d.turns.Bytes()
+}
+
+// occupy takes the handler of a stream as another partition would, until release.
+func (b *bench) occupy(stream int32) (release func()) {
+	other := &delivery{d: b.d}
+	b.d.turns.add(other, streamID{"t", stream})
+	other.beginRun()
+	return func() { other.endRun(0, 0) }
+}
+
 // push queues batches for the fetch that is under way, and lets the workers run.
 func (b *bench) push(o *delivery, batches ...[]byte) {
 	synctest.Wait()
-	o.queue.push(queued{number: b.d.fetch.want[o.number()].number, batches: slices.Concat(batches...)}, 1<<20)
+	o.queue.push(queued{number: b.d.fetch.want[o.number()].number, batches: slices.Concat(batches...)})
 	synctest.Wait()
 }
 
@@ -86,7 +100,7 @@ func TestMalformedBatchStopsItsPartition(t *testing.T) {
 					t.Errorf("consumed to %d and fetching again from %d, want 1", next, from)
 				}
 				b.push(o, encodeBatch(1, 1, kgo.CodecSnappy, xerial.Encode(nil, one)))
-				if next, held := o.next.Load(), b.d.buffered.bytes.Load(); next != 2 || held != 0 {
+				if next, held := o.next.Load(), b.held(); next != 2 || held != 0 {
 					t.Errorf("after a good batch: consumed to %d, holding %d bytes", next, held)
 				}
 			})
@@ -109,7 +123,7 @@ func TestOpenBatchesShareTheBudget(t *testing.T) {
 		for n := range int32(4) {
 			b.push(b.startAt(n, 0), encodeBatch(0, 2, kgo.CodecSnappy, packed), encodeBatch(2, 2, kgo.CodecSnappy, packed))
 		}
-		if got := b.d.buffered.bytes.Load(); got != int64(len(records)) {
+		if got := b.held(); got != int64(len(records)) {
 			t.Errorf("%d bytes are open, want one batch of %d", got, len(records))
 		}
 		// A pause in the middle of the open batch must not block the other partitions.
@@ -258,8 +272,8 @@ func waitCompressed(t *testing.T, partitions, size int) {
 				t.Errorf("a value of %d bytes, want %d", got, size)
 			}
 		}
-		if synctest.Wait(); b.d.buffered.bytes.Load() != 0 {
-			t.Errorf("%d bytes are still reserved", b.d.buffered.bytes.Load())
+		if synctest.Wait(); b.held() != 0 {
+			t.Errorf("%d bytes are still reserved", b.held())
 		}
 	})
 }

@@ -202,8 +202,8 @@ func (g *gatherer) flush() bool {
 	}
 	defer g.forgetBatch()
 	// While the handlers are blocked, their batches take the place of fetched ones.
-	o.d.buffered.bytes.Add(g.charged)
-	defer o.d.buffered.bytes.Add(-g.charged)
+	o.setGathered(g.charged)
+	defer o.setGathered(0)
 	done := g.passGate()
 	if done == nil {
 		b.end(false)

@@ -119,7 +119,7 @@ func TestWaitingBatchObeysSeekPauseAndReset(t *testing.T) {
 		}
 		b.must(c.Resume(part(0)))
 		b.fetched(o, 10, 17)
-		o.queue.push(queued{number: b.d.fetch.adds, reset: true, offset: 50}, 1<<20)
+		o.queue.push(queued{number: b.d.fetch.adds, reset: true, offset: 50})
 		h.is(t, "[0@10+3 0@13+3 0@16+1]")
 	})
 }

@@ -150,20 +150,30 @@ func (c *committer) last(o *delivery) bool {
 // dirty reports whether the finished offset differs from the committed one. An offset that
 // the application has committed itself stays until it finishes another record.
 func (o *delivery) dirty() bool {
-	next, ordered := o.nextSince(o.ordered)
-	return next != offsets.None && next != o.committed.Offset && !ordered
+	next, epoch, ordered := o.nextSince(o.ordered)
+	if next == offsets.None || ordered {
+		return false
+	}
+	// After a loss, the same offset may follow another record.
+	epochChanged := epoch != o.committedEpoch && o.d.storage.remote()
+	return next != o.committed.Offset || epochChanged
 }
 
-// due returns the offset to commit for a delivery, if there is one. With ManualCommit it only
+// due returns the commit for a delivery, if one is due. With ManualCommit it only
 // copies the application's last commit to a store that lacks it.
-func (c *committer) due(o *delivery) (offset int64, is bool) {
+func (c *committer) due(o *delivery) (_ offsets.Commit, is bool) {
 	switch {
 	case !c.d.c.cfg.ManualCommit && o.dirty():
-		return o.next.Load(), true
+		next, epoch, _ := o.nextSince(o.ordered)
+		return o.commitOf(next, epoch), true
 	case c.owed(o):
-		return c.toCarry(o), true
+		return o.commitOf(c.toCarry(o)), true
 	}
-	return 0, false
+	return offsets.Commit{}, false
+}
+
+func (o *delivery) commitOf(offset int64, epoch offsets.Epoch) offsets.Commit {
+	return offsets.Commit{Partition: o.Partition, Offset: offset, Token: o.Token, Previous: o.committed.Revision, Epoch: epoch}
 }
 
 // commit tries once to commit the deliveries that are due and still owned. It returns the errors
@@ -172,9 +182,9 @@ func (c *committer) commit(list []*delivery) map[*delivery]error {
 	var commits []offsets.Commit
 	var owners []*delivery
 	for _, o := range list {
-		if offset, due := c.due(o); due && o.Alive() {
+		if commit, due := c.due(o); due && o.Alive() {
 			owners = append(owners, o)
-			commits = append(commits, offsets.Commit{Partition: o.Partition, Offset: offset, Token: o.Token, Previous: o.committed.Revision})
+			commits = append(commits, commit)
 		}
 	}
 	outcomes, err := c.attempt(owners, commits)
@@ -220,6 +230,7 @@ func (c *committer) enter(o *delivery, commit offsets.Commit, out offsets.Outcom
 	switch {
 	case out.Stored:
 		o.committed, o.ordered, o.carried = out.Now, offsets.None, switches
+		o.committedEpoch = commit.Epoch
 		if f := c.d.c.cfg.Listener.Committed; f != nil {
 			f(o.Partition, commit.Offset)
 		}
@@ -328,7 +339,7 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 			continue
 		}
 		alive, owners = append(alive, l), append(owners, l.o)
-		commits = append(commits, offsets.Commit{Partition: l.o.Partition, Offset: l.offset, Token: l.o.Token, Previous: l.o.committed.Revision})
+		commits = append(commits, l.o.commitOf(l.offset, l.o.epochBefore(l.offset)))
 	}
 	next := make([]int64, len(owners))
 	for i, o := range owners {

@@ -145,10 +145,10 @@ type Config struct {
 	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int
-	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. From three
-	// quarters of it, only the streams that run short of records are fetched, and each stream decompresses one
-	// batch at a time. So a blocked stream does not grow with its partitions. A slow one may slowly exceed it by one fetch
-	// for each partition. So may a consumer from [NewBatch], where each partition decompresses one batch. Zero means 64 MiB.
+	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. Each stream may
+	// exceed it by one fetch and one decompressed batch; with [NewBatch], each partition may. If a slow
+	// stream's backlog does not fit, its partitions keep only their next records and fetch the rest
+	// again, so that all get their turn. A higher value saves those fetches. Zero means 64 MiB.
 	MaxTotalBytes int
 	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
 	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the

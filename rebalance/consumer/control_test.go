@@ -102,7 +102,7 @@ func TestSeek(t *testing.T) {
 		}
 		o.feedFor(old.number, 15, 20) // on its way when the place changed
 		b.d.fetch.again(old, 100)     // likewise
-		o.queue.push(queued{number: old.number, reset: true, offset: 100}, 1<<20)
+		o.queue.push(queued{number: old.number, reset: true, offset: 100})
 		if s := b.d.fetch.want[o.number()]; s.offset != 3 {
 			t.Errorf("after a restart from before it is read from %d", s.offset)
 		}

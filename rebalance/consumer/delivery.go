@@ -2,17 +2,16 @@ package consumer
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/rebalance/internal/turns"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -30,12 +29,15 @@ type delivery struct {
 	// all earlier ones of the partition. earlier is the previous delivery's settled, or nil.
 	settled chan struct{}
 	earlier <-chan struct{}
-	turn    chan struct{} // held while a record is with the handler
 	queue   *queue
 	progress
 	activity
 
-	overdraft   chan struct{}                // of the stream; held while a batch exceeds the budget
+	// The scheduler's lock guards what seat points to, and leaving.
+	seat     *turns.Partition[*delivery]
+	leaving  bool
+	admitted chan struct{} // holds a token when the worker has what it has asked the scheduler for
+
 	unreadable  atomic.Pointer[BatchError]   // set while the worker is stopped at it
 	denial      atomic.Pointer[error]        // set while the last commit lacks a right
 	losses      atomic.Int64                 // how often the broker has lost records
@@ -43,18 +45,18 @@ type delivery struct {
 	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
 	awaited     atomic.Int64                 // the end that WaitEnd has learned last, or None
 	logEnd      atomic.Int64                 // for the lag; None while it is unknown
-	servedAt    atomic.Uint64                // fetcher.served when the partition last got batches
 	endFetched  atomic.Bool                  // a fetch has set logEnd since followEnds last looked
 	consumed    prometheus.Counter           // nil without Config.Metrics
 	lateError   sync.Once                    // logs the first error after the partition was lost
 	startFailed bool                         // an attempt to find the start has failed
 	warnedFull  time.Time                    // when the worker last warned of too many held records
 
-	// The committer owns the next four fields. ordered is the value that next had at the
+	// The committer owns the next five fields. ordered is the value that next had at the
 	// application's last Commit, or None if there was a later automatic commit or none at
 	// all.
-	committed offsets.Position
-	ordered   int64
+	committed      offsets.Position
+	committedEpoch offsets.Epoch
+	ordered        int64
 	// carried is storage.switches at the last commit. sought is the revision of the last
 	// reset request that moved the position.
 	carried uint64
@@ -65,9 +67,11 @@ type delivery struct {
 	warnAt time.Time // when start next warns of a pending offset
 }
 
-func newDelivery(d *driver, own *membership.Ownership, turn chan struct{}, former <-chan struct{}) *delivery {
-	o := &delivery{Ownership: own, d: d, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, turn: turn, queue: newQueue(&d.buffered),
+func newDelivery(d *driver, own *membership.Ownership, former <-chan struct{}) *delivery {
+	o := &delivery{Ownership: own, d: d, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former,
 		committed: offsets.Position{Offset: offsets.None}, ordered: offsets.None, bounds: map[int64]logOffset{}}
+	o.admitted = make(chan struct{}, 1)
+	o.queue = newQueue(o)
 	o.progress.init()
 	o.movedTo.Store(offsets.None)
 	o.awaited.Store(offsets.None)
@@ -146,9 +150,9 @@ func (d *driver) deliverAll(o *delivery) {
 	if !o.Alive() {
 		return
 	}
-	o.committed = at.committed // before next is set: the committer looks at next first
+	o.committed, o.committedEpoch = at.committed, at.committedEpoch // before next is set: the committer looks at next first
 	o.mu.Lock()
-	o.moveTo(at.from)
+	o.moveAfter(at.from, at.after.Number())
 	o.noteMove(at.from, at.outside)
 	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
@@ -194,45 +198,47 @@ func (d *driver) deliverQueued(o *delivery) {
 				o.restart(b)
 				continue
 			}
-			o.queue.setInHand(b.bytes)
-			d.fetch.drained(o)
 			goesOn := d.deliverFetched(o, b)
-			o.queue.setInHand(0)
+			o.queue.endFetch()
 			if !goesOn {
 				return
 			}
-			d.fetch.drained(o)
+			if b.last {
+				o.endExcerpt(b.number)
+			}
 		}
 	}
 }
 
-// A worker keeps its turn for up to turnRecords records or turnTime. Passing the turn on
-// after each record would cost more than the delivery.
+// A run lasts for up to runRecords records or runTime. Passing the handler on after each record would cost
+// more than the delivery.
 const (
-	turnRecords = 64
-	turnTime    = 5 * time.Millisecond
+	runRecords = 64
+	runTime    = 5 * time.Millisecond
 )
 
-// deliverRun delivers the next records while it holds the turn.
-func (s singly) deliverRun(records *opened) bool {
+// deliverRun delivers the next records while it has the stream's handler.
+func (s singly) deliverRun(records *opened) (goesOn bool) {
 	o, d := s.o, s.o.d
-	if !o.awaitTurn(o.turn) {
+	var delivered int
+	var took time.Duration
+	defer func() {
+		o.endCall()
+		records.keep, records.cut = o.endRun(delivered, took)
+	}()
+	if records.copies, goesOn = o.beginRun(); !goesOn {
 		return false
 	}
 	o.calling.Store(true)
-	defer func() {
-		o.endCall()
-		<-o.turn
-	}()
 	began := time.Now()
-	for range turnRecords {
+	for range runRecords {
 		select {
 		case <-o.Revoked():
 			return false
 		default:
 		}
-		t := records.tickets.next(records.Left())
-		v := o.begin(t, records.Offset, records.Size()+recordOverhead, d.c.cfg.MaxBufferedBytes, records.fetch)
+		t, size := records.tickets.next(records.Left()), records.Size()+recordOverhead
+		v := o.begin(t, records.Offset, size, d.c.cfg.MaxBufferedBytes, records.fetch)
 		if v == handOver {
 			v = d.deliverOne(o, records, t)
 		}
@@ -240,11 +246,11 @@ func (s singly) deliverRun(records *opened) bool {
 			return v == wait
 		}
 		records.Advance()
-		if !records.Valid || time.Since(began) >= turnTime {
+		delivered += size
+		if took = time.Since(began); !records.Valid || took >= runTime {
 			break
 		}
 	}
-	o.queue.intake.delivered.Store(true)
 	return true
 }
 
@@ -253,6 +259,9 @@ func (s singly) deliverRun(records *opened) bool {
 func (d *driver) deliverOne(o *delivery, from *opened, t *ticket) verdict {
 	rec := from.records.next(from.Left())
 	rec.decode(o.Partition, &from.Cursor, t)
+	if from.copies {
+		rec.detach()
+	}
 	// Check the ownership once more, right before the delivery. Alive reads the session's
 	// clock, so a process that was suspended past its deadline delivers no buffered record.
 	if !o.Alive() {
@@ -325,167 +334,6 @@ func (o *delivery) restart(b queued) {
 		o.moveTo(b.offset)
 		o.noteMove(b.offset, true)
 	}
-}
-
-// queue holds the fetched batches that await delivery. The fetcher pauses the partition when
-// the queue, or all queues together, exceed their limit.
-type queue struct {
-	ready  chan struct{}
-	all    *budget
-	intake *intake // of the stream
-
-	mu     sync.Mutex
-	list   []queued
-	bytes  int
-	inHand int  // the bytes of the fetch that the worker is delivering
-	aside  bool // bytes and inHand count in budget.aside instead of the intake
-	paused bool
-	closed bool
-}
-
-type queued struct {
-	batches []byte // still encoded
-	bytes   int
-	number  uint64 // of the fetcher.add that requested the batches
-	corrupt bool   // no batches: the broker cannot read the next one
-	reset   bool   // no batches: continue at offset
-	offset  int64
-}
-
-// newQueue returns a queue that is set aside until its worker delivers.
-func newQueue(all *budget) *queue {
-	return &queue{all: all, intake: new(intake), aside: true, ready: make(chan struct{}, 1)}
-}
-
-// push appends b, and reports whether the caller must pause the partition's fetches.
-func (q *queue) push(b queued, limit int) (full bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
-		return false
-	}
-	q.list = append(q.list, b)
-	q.add(b.bytes)
-	full = (q.bytes > limit || q.all.over()) && !q.paused
-	q.paused = q.paused || full
-	pause.Signal(q.ready)
-	return full
-}
-
-func (q *queue) add(bytes int) {
-	q.bytes += bytes
-	q.charge(bytes)
-}
-
-// charge adds bytes to the counters that the queue shares with others; mu must be held.
-func (q *queue) charge(bytes int) {
-	q.all.bytes.Add(int64(bytes))
-	q.account().Add(int64(bytes))
-}
-
-func (q *queue) account() *atomic.Int64 {
-	if q.aside {
-		return &q.all.aside
-	}
-	return &q.intake.bytes
-}
-
-func (q *queue) setAside(aside bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	bytes := int64(q.bytes + q.inHand)
-	q.account().Add(-bytes)
-	q.aside = aside
-	q.account().Add(bytes)
-}
-
-// dropBefore drops the batches of the fetches that precede a number.
-func (q *queue) dropBefore(number uint64) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.list = slices.DeleteFunc(q.list, func(b queued) bool {
-		if b.number < number {
-			q.add(-b.bytes)
-		}
-		return b.number < number
-	})
-}
-
-func (q *queue) isPaused() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.paused
-}
-
-func (q *queue) isEmpty() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes+q.inHand == 0
-}
-
-func (q *queue) pop() (queued, bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.list) == 0 {
-		return queued{}, false
-	}
-	b := q.list[0]
-	q.list[0] = queued{}
-	q.list = q.list[1:]
-	q.add(-b.bytes)
-	return b, true
-}
-
-// setInHand keeps a popped fetch in the budget while the worker delivers it.
-func (q *queue) setInHand(bytes int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.charge(bytes - q.inHand)
-	q.inHand = bytes
-}
-
-// low reports whether the partition is paused and could resume.
-func (q *queue) low(limit int) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.paused && q.lowNow(limit)
-}
-
-// lowNow reports whether the queue has room; mu must be held. A worker without records may fetch
-// even if the total is over the limit, because the other partitions' handlers may be waiting for
-// its records. The fetcher may still ration it.
-func (q *queue) lowNow(limit int) bool {
-	if q.bytes+q.inHand == 0 {
-		return true
-	}
-	return q.bytes <= limit/2 && !q.all.over()
-}
-
-// resume ends the pause if the queue is low, and reports whether it did.
-func (q *queue) resume(limit int) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if !q.paused || !q.lowNow(limit) {
-		return false
-	}
-	q.paused = false
-	return true
-}
-
-// fetchBegins clears the pause, because the client starts reading a partition unpaused,
-// whatever was pushed before.
-func (q *queue) fetchBegins() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.paused = false
-}
-
-// close empties the queue and makes it drop later pushes.
-func (q *queue) close() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.add(-q.bytes)
-	q.list, q.closed = nil, true
 }
 
 // table holds the current deliveries.

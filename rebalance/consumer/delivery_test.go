@@ -42,7 +42,7 @@ func (o *delivery) feedFor(number uint64, from, to int64) {
 	for n := from; n < to; n++ {
 		records = appendRecord(records, kmsg.Record{OffsetDelta: int32(n - from), Value: []byte(fmt.Sprint(n))})
 	}
-	o.queue.push(queued{number: number, batches: encodeBatch(from, int32(to-from), 0, records), bytes: int(to - from)}, 1<<20)
+	o.queue.push(queued{number: number, batches: encodeBatch(from, int32(to-from), 0, records), bytes: int(to - from)})
 }
 
 func (o *delivery) ended() bool {
@@ -181,7 +181,7 @@ func TestNothingIsHandedOverAfterWaitingForTheStream(t *testing.T) {
 				b := newBench(t, time.Hour, h.handle, nil)
 				defer b.close()
 				o := b.own(0, 0)
-				o.turn <- struct{}{} // another partition's handler
+				release := b.occupy(0)
 				o.starts <- startAt{from: 0}
 				o.feed(0, 5)
 				synctest.Wait()
@@ -194,7 +194,7 @@ func TestNothingIsHandedOverAfterWaitingForTheStream(t *testing.T) {
 				if !o.ended() {
 					t.Error("the worker waits on")
 				}
-				<-o.turn
+				release()
 				h.is(t, "[]")
 			})
 		})
@@ -240,9 +240,9 @@ func TestRestartInTheQueue(t *testing.T) {
 		o := b.own(0, 0)
 		o.starts <- startAt{from: 3}
 		o.feed(1, 5)
-		o.queue.push(queued{reset: true, offset: 10}, 100)
+		o.queue.push(queued{reset: true, offset: 10})
 		o.feed(8, 12)
-		o.queue.push(queued{reset: true, offset: 0}, 100)
+		o.queue.push(queued{reset: true, offset: 0})
 		o.feed(0, 1)
 		h.is(t, "[0@3 0@4 0@10 0@11 0@0]")
 	})
@@ -311,20 +311,20 @@ func TestStreamIsPassedOn(t *testing.T) {
 				b := newBench(t, time.Hour, h, nil)
 				defer b.close()
 				busy, other := b.own(0, 0), b.own(1, 0)
-				busy.turn <- struct{}{}
+				release := b.occupy(0)
 				busy.starts <- startAt{from: 0}
 				busy.feed(0, 1000)
 				synctest.Wait() // first in line
 				other.starts <- startAt{from: 0}
 				other.feed(0, 1)
 				synctest.Wait()
-				<-busy.turn
+				release()
 				for other.next.Load() < 1 || busy.next.Load() < 1000 {
 					time.Sleep(time.Millisecond)
 				}
-				want := int64(turnRecords)
+				want := int64(runRecords)
 				if slow {
-					want = int64(turnTime/(2*time.Millisecond)) + 1
+					want = int64(runTime/(2*time.Millisecond)) + 1
 				}
 				if got := before.Load(); got != want {
 					t.Errorf("%d records of the other partition came first, want %d", got, want)

@@ -45,25 +45,22 @@ type driver struct {
 	// those of lost partitions, whose handlers may still block a stream.
 	callAges sync.Map
 
-	view       atomic.Pointer[registry.Snapshot] // the newest
-	requests   atomic.Pointer[registry.View]     // nil before the first prepare
-	tenure     atomic.Pointer[tenure]            // the newest
-	prepared   atomic.Int64                      // the lease that prepare has seen last
-	table      *table                            // safe for concurrent use
-	fetch      *fetcher                          // likewise
-	commits    *committer                        // likewise
-	buffered   budget                            // likewise
-	opener     *rawfetch.Opener                  // likewise
-	share      atomic.Pointer[share]             // nil before the first rebalance
-	shared     chan struct{}                     // holds a token when share has changed
-	group      rebalance.Snapshot                // the newest
-	ignored    atomic.Int64                      // how many are owned and not read
-	turns      map[streamID]chan struct{}
-	overdrafts map[streamID]chan struct{}
-	intakes    map[streamID]*intake
-	workers    map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
-	starting   map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
-	reported   map[string]bool                        // bad records that were complained about
+	view     atomic.Pointer[registry.Snapshot]      // the newest
+	requests atomic.Pointer[registry.View]          // nil before the first prepare
+	tenure   atomic.Pointer[tenure]                 // the newest
+	prepared atomic.Int64                           // the lease that prepare has seen last
+	table    *table                                 // safe for concurrent use
+	fetch    *fetcher                               // likewise
+	commits  *committer                             // likewise
+	turns    *scheduler                             // likewise
+	opener   *rawfetch.Opener                       // likewise
+	share    atomic.Pointer[share]                  // nil before the first rebalance
+	shared   chan struct{}                          // holds a token when share has changed
+	group    rebalance.Snapshot                     // the newest
+	ignored  atomic.Int64                           // how many are owned and not read
+	workers  map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
+	starting map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
+	reported map[string]bool                        // bad records that were complained about
 }
 
 // streamID identifies one stream. The handler has at most one record of each stream.
@@ -81,19 +78,18 @@ func (d *driver) streamOf(own *membership.Ownership) streamID {
 
 func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
-		stop: stop, table: newTable(), turns: map[streamID]chan struct{}{}, overdrafts: map[streamID]chan struct{}{},
+		stop: stop, table: newTable(),
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
-	d.intakes = map[streamID]*intake{}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
 	d.failures = lasting.NewTracker(d.log)
 	d.failing = retry.NewBoard()
-	d.buffered.limit, d.buffered.huge = c.budgetLimit(), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.beginTenure()
 	d.fetch = newFetcher(d)
+	d.turns = newScheduler(c, d.fetch.wake)
 	d.commits = newCommitter(d)
 	d.storage, d.resets = newStorage(d), newResets(d)
 	return d
@@ -256,22 +252,18 @@ func (d *driver) ignore(own *membership.Ownership) {
 }
 
 func (d *driver) deliver(own *membership.Ownership) *delivery {
-	l := d.streamOf(own)
-	if d.turns[l] == nil {
-		d.turns[l], d.overdrafts[l] = make(chan struct{}, 1), make(chan struct{}, 1)
-		d.intakes[l] = new(intake)
-	}
 	former := d.workers[own.Partition]
 	if former == nil {
 		former = closedChannel()
 	}
-	o := newDelivery(d, own, d.turns[l], former)
-	o.earlier, o.overdraft = d.starting[own.Partition], d.overdrafts[l]
-	o.queue.intake = d.intakes[l]
-	o.outlet = singly{o}
+	o := newDelivery(d, own, former)
+	o.earlier = d.starting[own.Partition]
 	if b := d.c.batcher; b != nil {
 		o.outlet = &gatherer{batcher: b, o: o}
-		o.overdraft = make(chan struct{}, 1) // its partitions do not wait for each other
+		d.turns.add(o, o) // its partitions do not wait for each other
+	} else {
+		o.outlet = singly{o}
+		d.turns.add(o, d.streamOf(own))
 	}
 	d.starting[own.Partition] = o.settled
 	left := make(chan struct{})
@@ -280,6 +272,7 @@ func (d *driver) deliver(own *membership.Ownership) *delivery {
 	d.work.Go(func() {
 		defer close(left)
 		d.workOn(o)
+		d.turns.leave(o)
 		<-former // it may outlast this one
 	})
 	return o
@@ -356,7 +349,7 @@ func (d *driver) end(o *delivery) {
 	d.table.remove(o)
 	d.fetch.remove(o)
 	o.queue.close()
-	d.fetch.wakeIfLow(o.queue.intake)
+	d.turns.leave(o)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.endRetries()

@@ -27,8 +27,12 @@ func (c *Consumer) Releasing(p registry.Partition) bool {
 
 // BufferFull reports whether the consumer has stopped fetching p, which it must own.
 func (c *Consumer) BufferFull(p registry.Partition) bool {
-	q := c.driver.Load().table.get(p).queue
-	return q.isPaused() || q.intake.full.Load()
+	return c.driver.Load().table.get(p).halted()
+}
+
+func (o *delivery) halted() bool {
+	defer o.d.turns.lock().unlock()
+	return o.seat.Halted()
 }
 
 // BufferedBytes returns the size of the undelivered fetches of partitions that the consumer owns.

@@ -16,81 +16,86 @@ import (
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
+// idleQueues returns the queues of partitions that the client reads, and that have no worker. plan follows the scheduler.
+func idleQueues(b *bench, n int) (queues []*queue, plan func() (halted, resumed int)) {
+	for range n {
+		o := &delivery{d: b.d}
+		b.d.turns.add(o, o)
+		o.setAside(false)
+		b.d.turns.Reads(o.seat, true)
+		queues = append(queues, newQueue(o))
+	}
+	return queues, func() (int, int) {
+		p := b.d.turns.Plan()
+		return len(p.Halt), len(p.Resume)
+	}
+}
+
 // The fetch is paused once more than the limit is queued, and goes on when half of
 // it is left, each said once.
 func TestQueuePausesAndResumes(t *testing.T) {
 	const limit = 100
-	q := newQueue(&budget{limit: 1 << 30})
-	if q.push(queued{bytes: 60}, limit) || q.push(queued{bytes: 40}, limit) {
-		t.Error("paused at the limit")
-	}
-	if q.low(limit) || q.resume(limit) {
-		t.Error("goes on without having been paused")
-	}
-	if !q.push(queued{bytes: 10}, limit) {
-		t.Error("not paused past the limit")
-	}
-	if q.push(queued{bytes: 40}, limit) {
-		t.Error("paused twice")
-	}
-	for _, want := range []struct {
-		bytes, left int
-		low         bool
-	}{{60, 90, false}, {40, 50, true}, {10, 40, true}} {
-		b, ok := q.pop()
-		if !ok || b.bytes != want.bytes || q.bytes != want.left || q.low(limit) != want.low {
-			t.Errorf("popped %d, %d left, low %v; want %+v", b.bytes, q.bytes, q.low(limit), want)
+	b := newBenchOf(t, Config{MaxBufferedBytes: limit}, quiet, nil)
+	defer b.close()
+	queues, plan := idleQueues(b, 1)
+	q := queues[0]
+	for i, step := range []struct{ push, pop, halted, resumed int }{
+		{push: 60}, {push: 40}, {push: 10, halted: 1}, {push: 40},
+		{pop: 60}, {pop: 40, resumed: 1}, {pop: 10}, {pop: 40},
+		{push: limit + 1, halted: 1}, {push: 1},
+	} {
+		if step.push > 0 {
+			q.push(queued{bytes: step.push})
+		} else if got, ok := q.pop(); !ok || got.bytes != step.pop {
+			t.Errorf("step %d: popped %d, want %d", i, got.bytes, step.pop)
 		}
-	}
-	if !q.resume(limit) || q.resume(limit) || q.low(limit) {
-		t.Error("want to go on, once")
-	}
-	if _, ok := q.pop(); !ok {
-		t.Error("one is left")
-	}
-	if _, ok := q.pop(); ok {
-		t.Error("none is left")
-	}
-	if !q.push(queued{bytes: limit + 1}, limit) || q.resume(limit) {
-		t.Error("a second pause: want it said, and that it lasts")
+		if halted, resumed := plan(); halted != step.halted || resumed != step.resumed {
+			t.Errorf("step %d: halted %d and resumed %d, want %+v", i, halted, resumed, step)
+		}
 	}
 }
 
 // Past what all queues may hold together only an empty one goes on, so that none waits
 // for another for ever.
 func TestQueuesShareABudget(t *testing.T) {
-	const limit = 100
-	all := &budget{limit: 150}
-	a, b, c := newQueue(all), newQueue(all), newQueue(all)
-	if a.push(queued{bytes: 90}, limit) {
+	b := newBenchOf(t, Config{MaxBufferedBytes: 100, MaxTotalBytes: 200}, quiet, nil)
+	defer b.close()
+	queues, plan := idleQueues(b, 3)
+	queues[0].push(queued{bytes: 90})
+	if halted, _ := plan(); halted != 0 {
 		t.Error("paused within both limits")
 	}
-	if !b.push(queued{bytes: 70}, limit) || !c.push(queued{bytes: 10}, limit) {
+	queues[1].push(queued{bytes: 70})
+	queues[2].push(queued{bytes: 10})
+	if halted, _ := plan(); halted != 3 {
 		t.Error("not paused past the limit of all")
 	}
-	if c.low(limit) || c.resume(limit) {
+	queues[2].pop()
+	if _, resumed := plan(); resumed != 0 {
 		t.Error("goes on past the limit of all")
 	}
-	c.pop()
-	if !c.low(limit) || !c.resume(limit) {
+	queues[2].endFetch()
+	if _, resumed := plan(); resumed != 1 {
 		t.Error("an empty queue does not go on")
 	}
-	b.close()
-	if all.bytes.Load() != 90 {
-		t.Errorf("%d bytes in all", all.bytes.Load())
+	queues[1].close()
+	if b.held() != 90 {
+		t.Errorf("%d bytes in all", b.held())
 	}
-	if b.push(queued{bytes: 500}, limit); all.bytes.Load() != 90 {
+	if queues[1].push(queued{bytes: 500}); b.held() != 90 {
 		t.Error("a closed queue takes more")
 	}
 }
 
 // However much is pushed before anybody looks, there is word of it.
 func TestQueueSaysThatThereIsSomething(t *testing.T) {
-	q := newQueue(&budget{limit: 1 << 30})
-	q.push(queued{}, 1)
-	q.push(queued{}, 1)
+	b := newBench(t, time.Hour, quiet, nil)
+	defer b.close()
+	queues, _ := idleQueues(b, 1)
+	queues[0].push(queued{})
+	queues[0].push(queued{})
 	select {
-	case <-q.ready:
+	case <-queues[0].ready:
 	default:
 		t.Error("no word")
 	}
@@ -102,7 +107,7 @@ func TestTable(t *testing.T) {
 		defer b.close()
 		fresh := func() (*delivery, func()) {
 			own, _, end := membership.NewOwnership(b.s, rebalance.Want{Partition: part(3)}, 5, nil)
-			return newDelivery(b.d, own, nil, nil), end
+			return newDelivery(b.d, own, nil), end
 		}
 		old, endOld := fresh()
 		defer endOld()
@@ -172,18 +177,20 @@ func TestDrainedWakesTheFetcher(t *testing.T) {
 		defer b.close()
 		f, limit := b.d.fetch, b.d.c.cfg.MaxBufferedBytes
 		o := b.own(0, 0)
-		o.queue.push(queued{bytes: limit / 2}, limit)
-		f.drained(o)
-		o.queue.push(queued{bytes: limit}, limit)
-		f.drained(o)
-		if len(f.resume) != 0 || len(f.wake) != 0 {
-			t.Error("woken while too much is queued")
+		r := newReading(f, &pantry{next: map[int32]int64{}, halted: map[int32]bool{}})
+		f.add(o, 0)
+		<-f.wake
+		o.queue.push(queued{bytes: limit / 2})
+		o.queue.push(queued{bytes: limit})
+		r.reconcile()
+		o.queue.pop()
+		if !o.halted() || len(f.wake) != 0 {
+			t.Error("fetched or woken while too much is queued")
 		}
 		o.queue.pop()
-		o.queue.pop()
-		f.drained(o)
-		if len(f.resume) != 1 || f.resume[0] != o || len(f.wake) != 1 {
-			t.Errorf("to be resumed are %d, woken %d", len(f.resume), len(f.wake))
+		woken := len(f.wake)
+		if r.reconcile(); o.halted() || woken != 1 {
+			t.Errorf("halted %v, woken %d", o.halted(), woken)
 		}
 	})
 }
@@ -268,21 +275,20 @@ func TestReconcile(t *testing.T) {
 	if at := read(); at != 5 {
 		t.Errorf("read from %d", at)
 	}
-	o.queue.push(queued{bytes: limit + 1}, limit)
+	paused := func() bool { return len(client.PauseFetchPartitions(nil)["t"]) > 0 }
+	o.queue.push(queued{bytes: limit + 1})
+	if read(); !paused() {
+		t.Error("not paused")
+	}
 	o.queue.pop()
-	f.drained(o)
-	read()
-	if o.queue.paused || len(f.resume) != 0 {
+	if read(); paused() {
 		t.Error("not resumed")
 	}
-	o.queue.push(queued{bytes: limit + 1}, limit)
-	o.queue.pop()
-	f.drained(o)
+	o.queue.push(queued{bytes: limit + 1})
 	b.d.table.remove(o)
 	f.remove(o)
-	read()
-	if !o.queue.paused || len(r.active) != 0 {
-		t.Error("resumed though it is not read any more")
+	if read(); paused() || len(r.active) != 0 {
+		t.Error("paused or read though it is not wanted any more")
 	}
 }
 
@@ -300,8 +306,8 @@ func TestRestartedFetchCanBePaused(t *testing.T) {
 	f.add(o, 3)
 	r.reconcile()
 	was := r.active[o.number()]
-	o.queue.push(queued{bytes: limit + 1}, limit)
-	client.PauseFetchPartitions(map[string][]int32{"t": {0}})
+	o.queue.push(queued{bytes: limit + 1})
+	r.reconcile()
 	r.restart(o.number(), was)
 	r.reconcile()
 	if paused := client.PauseFetchPartitions(nil); len(paused["t"]) != 0 {
@@ -312,7 +318,7 @@ func TestRestartedFetchCanBePaused(t *testing.T) {
 	if r.active[o.number()].offset != 1 {
 		t.Fatalf("read is %+v", r.active[o.number()])
 	}
-	if !o.queue.push(queued{bytes: limit + 1}, limit) {
+	if paused := client.PauseFetchPartitions(nil); len(paused["t"]) != 1 {
 		t.Error("a full queue does not pause the fetch")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,7 +15,9 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -137,6 +140,61 @@ func TestConsumersGoBackAfterLostRecords(t *testing.T) {
 		}
 		mu.Unlock()
 	}
+}
+
+// The log is shorter than the offset at one start, and has passed it again at another.
+func TestStoppedGroupsGoBackAfterLostRecords(t *testing.T) {
+	t.Parallel()
+	l := newLossyCluster(t)
+	configs := map[string]consumer.Config{
+		"topic":  {Storage: offsets.InTopic, Dual: new(false)},
+		"dual":   {Storage: offsets.InBoth},
+		"manual": {Storage: offsets.InTopic, Dual: new(false), ManualCommit: true},
+	}
+	read := func(group, kind string, reset consumer.Reset) string {
+		cfg := configs[kind]
+		cfg.Root, cfg.Group, cfg.Topics, cfg.Reset = l.cfg.Root, group+kind, map[string]int32{"t": 1}, reset
+		var text locked.Buffer
+		var next atomic.Int64
+		c := start(t, cfg, func(_ context.Context, r *consumer.Record) error {
+			next.Store(r.Offset + 1)
+			_, err := text.Write(r.Value)
+			return err
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		must(t, c.WaitEnd(ctx))
+		if cfg.ManualCommit && next.Load() > 0 {
+			must(t, c.Commit(ctx, map[registry.Partition]int64{l.p: next.Load()})[l.p])
+		}
+		c.stop(t)
+		return text.String()
+	}
+	want := func(group string, reset consumer.Reset, records string) {
+		t.Helper()
+		for kind := range configs {
+			if got := read(group, kind, reset); got != records {
+				t.Errorf("group %s%s got %q, want %q", group, kind, got, records)
+			}
+		}
+	}
+	l.write("a")
+	l.write("bcd")
+	for _, group := range []string{"short", "same", "long"} {
+		want(group, consumer.Smallest, "abcd")
+	}
+	l.keepFirstBatch()
+	l.write("v")
+	want("short", consumer.Largest, "v")
+	l.write("wx")
+	want("same", consumer.Largest, "vwx")
+	want("same", consumer.Largest, "") // the same offset has a new epoch
+	l.write("yz")
+	want("long", consumer.Largest, "vwxyz")
+
+	must(t, l.daemon.Close())
+	l.startDaemon()
+	want("long", consumer.Largest, "")
 }
 
 // A restored registry may have an older leader epoch than the log. Nothing is lost then.

@@ -22,6 +22,6 @@ func (g *gatherer) cutBatch(n int) {
 	if g.batch.listed { // otherwise a seek has already moved the position
 		o.position = next
 		o.passed = min(o.passed, next)
-		o.floor = max(o.floor, o.d.fetch.add(o, next))
+		o.fetchOn()
 	}
 }

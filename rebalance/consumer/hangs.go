@@ -47,10 +47,8 @@ type call struct {
 
 // activity says what a worker waits for.
 type activity struct {
-	call      call         // the latest; progress.mu guards it
-	calling   atomic.Bool  // the worker is in that call, or between two calls of one turn
-	wanted    atomic.Value // the chan struct{} of the turn that the worker waits for, or a nil one
-	holdsHuge atomic.Bool  // the worker holds budget.huge
+	call    call        // the latest; progress.mu guards it
+	calling atomic.Bool // the worker is in that call, or between two calls of one run
 }
 
 // numberCall notes the next call; progress.mu must be held.
@@ -79,19 +77,6 @@ func (o *delivery) currentCall() call {
 	return o.call
 }
 
-// awaitTurn takes a turn that partitions share. It returns false if the partition is revoked or lost first.
-func (o *delivery) awaitTurn(turn chan struct{}) bool {
-	o.wanted.Store(turn)
-	defer o.wanted.Store((chan struct{})(nil))
-	select {
-	case turn <- struct{}{}:
-		return true
-	case <-o.Revoked():
-	case <-o.Context().Done():
-	}
-	return false
-}
-
 // batchAttrs returns what the log adds to the first offset of a batch.
 func batchAttrs(b keys.Batch) []any {
 	if b == (keys.Batch{}) {
@@ -116,11 +101,6 @@ func (d *driver) watchCalls() {
 
 // findHangs logs the slow calls, and describes those that have blocked others for hangAfter.
 func (d *driver) findHangs() map[registry.Partition]string {
-	wanted := map[chan struct{}]bool{}
-	for o := range d.callAges.Range {
-		turn, _ := o.(*delivery).wanted.Load().(chan struct{})
-		wanted[turn] = true
-	}
 	found := map[registry.Partition]string{}
 	for key, value := range d.callAges.Range {
 		o, age := key.(*delivery), value.(*callAge)
@@ -138,7 +118,7 @@ func (d *driver) findHangs() map[registry.Partition]string {
 			where := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", age.offset, "for", age.lasted}
 			d.warnings.Waiting(fmt.Sprint(age.callee, keys.SlowCall), append(where, batchAttrs(age.batch)...)...)
 		}
-		victim := o.blocks(age.callee, wanted)
+		victim := o.blocks(age.callee)
 		if victim == "" {
 			age.blocked = 0
 			continue
@@ -151,10 +131,10 @@ func (d *driver) findHangs() map[registry.Partition]string {
 	return found
 }
 
-// blocks names what waits for the worker's call, or returns "". wanted has the turns that workers wait for.
-func (o *delivery) blocks(c callee, wanted map[chan struct{}]bool) string {
-	blocksStream := c == calleeHandler && (wanted[o.turn] || wanted[o.overdraft])
-	blocksMemory := o.holdsHuge.Load() && wanted[o.d.buffered.huge]
+// blocks names what waits for the worker's call, or returns "".
+func (o *delivery) blocks(c callee) string {
+	blocksStream := c == calleeHandler && o.ask(o.d.turns.BlocksStream)
+	blocksMemory := o.ask(o.d.turns.HoldsHuge)
 	switch current := o.d.table.get(o.Partition); {
 	case blocksStream || blocksMemory:
 		return "other partitions"

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 )
 
 // progress tracks a delivery: the next record to deliver, the records that the application
@@ -28,6 +29,7 @@ type progress struct {
 	paused         bool   // by the application
 	held           bool   // paused by a reset request
 	failed         bool   // paused for good, so that no later record follows one that has failed
+	epochs         epochs
 	lastReset      appliedReset
 	retrying       *retrying     // nil unless a record is to be tried again
 	changed        chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
@@ -37,12 +39,16 @@ func (p *progress) init() { p.next.Store(offsets.None) }
 
 // moveTo sets the position; mu must be held. Finishing a record that was delivered earlier no
 // longer advances next.
-func (p *progress) moveTo(offset int64) {
+func (p *progress) moveTo(offset int64) { p.moveAfter(offset, noEpoch) }
+
+// moveAfter is moveTo for a caller that knows the epoch of the record before offset.
+func (p *progress) moveAfter(offset int64, epoch int32) {
 	for p.oldest != nil {
 		p.unlink(p.oldest)
 	}
 	p.position = offset
 	p.seeks++
+	p.epochs = epochs{{offset - 1, epoch}}
 	p.next.Store(offset)
 	p.passed, p.skipped = offset, 0
 	p.endRetries()
@@ -54,6 +60,19 @@ func (p *progress) superseded(fetch uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return fetch < p.floor
+}
+
+// beginBatch returns the position, and false if the partition has been fetched anew since that fetch began.
+func (p *progress) beginBatch(fetch uint64, b rawfetch.Batch) (position int64, wanted bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if fetch < p.floor {
+		return 0, false
+	}
+	if b.Next() > p.position {
+		p.epochs.note(b.First(), b.Epoch())
+	}
+	return p.position, true
 }
 
 // passBatch notes that the batch before next is delivered. The offset to commit moves past
@@ -71,12 +90,12 @@ func (p *progress) passBatch(fetch uint64, next int64) {
 	}
 }
 
-// nextSince returns next, and whether it has passed only offsets without a record since it was at was.
-func (p *progress) nextSince(was int64) (next int64, idle bool) {
+// nextSince returns next with its epoch, and whether it has passed only offsets without a record since it was at was.
+func (p *progress) nextSince(was int64) (next int64, _ offsets.Epoch, idle bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	next = p.next.Load()
-	return next, next-p.skipped <= was && was <= next
+	return next, offsets.EpochOf(p.epochs.before(next)), next-p.skipped <= was && was <= next
 }
 
 // reached reports whether all records before end are finished.
@@ -239,7 +258,7 @@ func (t *ticket) putBack(refetch bool) {
 	o.position = t.offset
 	if refetch {
 		o.passed = min(o.passed, t.offset)
-		o.floor = max(o.floor, o.d.fetch.add(o, t.offset))
+		o.fetchOn()
 	}
 }
 

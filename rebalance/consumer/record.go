@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"time"
@@ -112,6 +113,15 @@ func (r *Record) decode(p registry.Partition, c *rawfetch.Cursor, from origin) {
 	}
 }
 
+// detach copies what the record has of its batch.
+func (r *Record) detach() {
+	r.Key = bytes.Clone(r.Key)
+	r.Value = bytes.Clone(r.Value)
+	for i := range r.Headers {
+		r.Headers[i].Value = bytes.Clone(r.Headers[i].Value)
+	}
+}
+
 // A slab allocates values in groups. It reuses none, because the application may keep its records.
 type slab[T any] struct {
 	values []T
@@ -133,6 +143,9 @@ func (s *slab[T]) next(left int) *T {
 type opened struct {
 	rawfetch.Cursor
 	fetch   uint64 // the number of the fetcher.add that requested it
+	copies  bool   // the records of this run must not point into the batch
+	cut     bool   // the last run has ended the partition's turn
+	keep    int64  // the most that it keeps after that cut
 	records slab[Record]
 	tickets slab[ticket]
 }

@@ -152,7 +152,7 @@ func (c *committer) obeyOne(o *delivery, req reset) error {
 		o.sought = req.revision
 		o.noteReset(req.offset)
 	}
-	commit := offsets.Commit{Partition: o.Partition, Offset: req.offset, Token: o.Token, Previous: o.committed.Revision}
+	commit := o.commitOf(req.offset, offsets.Epoch{})
 	store, switches, record := c.d.storage.forReset()
 	outcomes, err := c.attemptIn(store, switches, []*delivery{o}, []offsets.Commit{commit})
 	switch {

@@ -57,7 +57,7 @@ func (d *driver) retryLater(t *ticket, failure *HandlerError) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.floor == parked {
-			o.floor = max(o.floor, d.fetch.add(o, o.position))
+			o.fetchOn()
 		}
 	})
 }

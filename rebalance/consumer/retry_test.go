@@ -42,7 +42,7 @@ func TestRetryRepeatsTheFailedRecord(t *testing.T) {
 		h.is(t, "[0@0 0@1]")
 		b.fetched(good, 0, 1) // it shares the stream
 		h.is(t, "[0@0 0@1 1@0]")
-		if n := b.d.buffered.bytes.Load(); n != 0 {
+		if n := b.held(); n != 0 {
 			t.Errorf("the failing partition keeps %d bytes", n)
 		}
 		for i, delay := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second} {

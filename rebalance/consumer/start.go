@@ -122,12 +122,14 @@ func (d *driver) noteStart(o *delivery, warning string, err error) {
 // startAt is where a delivery begins, and what is committed for it.
 type startAt struct {
 	from      int64
-	epoch     int32 // of the leader when from was compared with the log
+	epoch     int32 // in which the log had reached from
 	committed offsets.Position
 	outside   bool // the committed offset is not in the log
+	// These are the epochs of the records before from, and before the committed offset.
+	after, committedEpoch offsets.Epoch
 }
 
-// startOld starts partitions at their committed offsets. It first compares each offset with
+// startOld starts partitions at their committed offsets. It first compares each offset and its epoch with
 // the log, because the client would silently start at the nearer end of a log that does not
 // contain it. With fallback, the offsets come from the other store, and the next commit
 // copies them.
@@ -136,19 +138,31 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 		return nil
 	}
 	d.askBounds(list)
+	checks := d.checkEpochs(list, positions)
 	d.askStableEnds(list, positions)
 	for i, o := range list {
 		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
-		err := cmp.Or(first.err, last.err, o.bounds[boundStable].err)
+		err := cmp.Or(first.err, last.err, o.bounds[boundStable].err, checks[i].err)
 		d.noteStart(o, "cannot compare the offset with the log, trying again", err)
 		if err != nil {
 			again = append(again, o)
 			continue
 		}
-		at := startAt{epoch: last.epoch, committed: positions[i].Position}
+		at := startAt{epoch: last.epoch, committed: positions[i].Position, committedEpoch: positions[i].Epoch}
 		var kept bool
 		at.from, kept = startOffset(at.committed.Offset, first.offset, last.offset, d.c.cfg.Reset)
-		switch smaller := positions[i].Smaller; {
+		switch smaller, check := positions[i].Smaller, checks[i]; {
+		case check.diverges():
+			// New records have the lost offsets, so it does not matter where the log ends now.
+			at.from, kept = max(check.end, first.offset), false
+			if at.from == check.end {
+				at.after = check.epoch
+			}
+			d.noteLoss(o, at.committed.Offset, at.from)
+		case check.confirms(at.committed.Offset) && check.offset >= first.offset:
+			// The leader has the record, even if its high watermark lags after an election.
+			at.from, kept = check.offset, true
+			at.after = check.asked
 		case kept:
 		case o.inLog(smaller):
 			at.from = *smaller
@@ -160,6 +174,9 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 			}
 			d.warnings.Happened("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
+		}
+		if check := checks[i]; at.from == check.offset && check.asked != (offsets.Epoch{}) {
+			at.epoch = check.asked.Number() // The client asks again, and unlike checkEpochs it refuses a deposed leader.
 		}
 		at.outside = !kept
 		if fallback {

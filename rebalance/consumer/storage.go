@@ -377,13 +377,15 @@ func (c *committer) carried() bool {
 // copied there even if the partition is idle, which Kafka 0.8 failed to do.
 func (c *committer) owed(o *delivery) bool {
 	_, switches := c.d.storage.now()
-	return o.carried != switches && c.d.storage.remote() && c.toCarry(o) != offsets.None
+	offset, _ := c.toCarry(o)
+	return o.carried != switches && c.d.storage.remote() && offset != offsets.None
 }
 
 // toCarry returns the offset to copy for a delivery that has nothing new to commit.
-func (c *committer) toCarry(o *delivery) int64 {
-	if next, ordered := o.nextSince(o.ordered); next == offsets.None || !c.d.c.cfg.ManualCommit && !ordered {
-		return next
+func (c *committer) toCarry(o *delivery) (int64, offsets.Epoch) {
+	next, epoch, ordered := o.nextSince(o.ordered)
+	if automatic := !c.d.c.cfg.ManualCommit && !ordered; automatic || next == offsets.None {
+		return next, epoch
 	}
-	return o.committed.Offset
+	return o.committed.Offset, o.committedEpoch
 }

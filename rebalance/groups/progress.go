@@ -97,6 +97,9 @@ func (r *Row) sample(inTopic groupapi.Offset) lag.Partition {
 		Paused:       r.Standing == StandingPaused,
 		Reserved:     r.Standing == StandingReserved,
 	}
+	if r.Owner != nil && r.interval > 0 && !p.Batches { // only Muster's consumer states its interval
+		p.Stream = *r.Owner
+	}
 	switch {
 	case r.Share != nil:
 		p.Finished = r.Share.Finished

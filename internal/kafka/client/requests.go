@@ -90,6 +90,7 @@ func Commit(ctx context.Context, r kmsg.Requestor, c CommitRequest) ([]error, er
 type Fetched struct {
 	Partition
 	Offset   int64 // -1 if nothing is committed
+	Epoch    int32 // the leader epoch that was committed with it, or -1
 	Metadata string
 	Err      error
 }
@@ -133,7 +134,7 @@ func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Par
 	}
 	list := make([]Fetched, len(partitions))
 	for i, p := range partitions {
-		list[i] = cmp.Or(found[p], Fetched{Partition: p, Offset: -1, Err: ErrNoAnswer})
+		list[i] = cmp.Or(found[p], Fetched{Partition: p, Offset: -1, Epoch: -1, Err: ErrNoAnswer})
 	}
 	return list, nil
 }
@@ -245,7 +246,7 @@ func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics 
 		for i, t := range g.Topics {
 			list[i].Tags = t.UnknownTags
 			for _, p := range t.Partitions {
-				f := Fetched{Partition{t.Topic, p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
+				f := Fetched{Partition{t.Topic, p.Partition}, p.Offset, p.LeaderEpoch, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
 				list[i].Partitions = append(list[i].Partitions, f)
 				if f.Err == kerr.UnstableOffsetCommit {
 					unstable = append(unstable, f.Partition)

@@ -61,7 +61,7 @@ func TestCommitMatchesAnswersByPartition(t *testing.T) {
 func fetchStub(groupCode, partitionCode int16) *stub {
 	return &stub{res: &kmsg.OffsetFetchResponse{Groups: []kmsg.OffsetFetchResponseGroup{{
 		Group: "g", ErrorCode: groupCode, Topics: []kmsg.OffsetFetchResponseGroupTopic{{
-			Topic: "a", Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{{Partition: 1, Offset: 5, ErrorCode: partitionCode}},
+			Topic: "a", Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{{Partition: 1, Offset: 5, LeaderEpoch: 3, ErrorCode: partitionCode}},
 		}},
 	}, {Group: "empty"}}}}
 }
@@ -70,7 +70,7 @@ func TestFetchMatchesAnswersByPartition(t *testing.T) {
 	asked := []Partition{{"a", 0}, {"b", 1}, {"a", 1}}
 	var tagged [][]int
 	got, err := Fetch(t.Context(), fetchStub(0, 0), "g", asked, func(_ *kmsg.Tags, indexes []int) { tagged = append(tagged, indexes) })
-	want := []Fetched{{asked[0], -1, "", ErrNoAnswer}, {asked[1], -1, "", ErrNoAnswer}, {asked[2], 5, "", nil}}
+	want := []Fetched{{asked[0], -1, -1, "", ErrNoAnswer}, {asked[1], -1, -1, "", ErrNoAnswer}, {asked[2], 5, 3, "", nil}}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("Fetch = %v, %v, want %v", got, err, want)
 	}

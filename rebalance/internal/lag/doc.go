@@ -21,7 +21,7 @@
 //     owner's commit interval. An owner that has not stated or shown its interval may need a minute. In a
 //     share group, two lock durations take the place of that interval. The time for which the owner says that it
 //     waits for a batch comes on top. While such an owner commits its other partitions in turn, none stalls
-//     until it is passed over.
+//     until it is passed over. Nor does one whose stream commits others, for as long as a round of turns may take (streams.go).
 //  6. Trend (trend.go). Lag grows between any two commits, so the trend compares the backlogs that the commits of
 //     the last 20 s have left. It changes when they differ by a tenth of the records that were read.
 //     A group with lag stands still after [StillAfter] without a commit, if no partition has patience left.

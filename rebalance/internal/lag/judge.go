@@ -14,6 +14,7 @@ type Judge struct {
 
 	partitions map[registry.Partition]*pace
 	cadence    cadence
+	streams    streams
 	habit      habit
 	sum        sum
 	silence    Silence
@@ -29,6 +30,7 @@ func (j *Judge) Step(now time.Time, s *Sample) {
 		j.partitions = map[registry.Partition]*pace{}
 	}
 	j.cadence.follow(now, s)
+	j.streams.follow(now, s, j.partitions)
 	mayCommitLastRecord := j.habit.step(s, j.partitions)
 
 	var t tally
@@ -49,7 +51,7 @@ func (j *Judge) Step(now time.Time, s *Sample) {
 		if moved && r.Batches {
 			j.cadence.lap(r.Member, movedBefore)
 		}
-		p.judgeStall(r, &j.cadence)
+		p.judgeStall(r, &j.cadence, j.streams[r.Stream])
 		t.shift += p.countBacklog(now, r, moved)
 		p.followLag(now, j.at, r, s.Share, p.offset-before)
 		if p.counts {

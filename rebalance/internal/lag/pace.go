@@ -39,6 +39,7 @@ type pace struct {
 
 	since     time.Time       // when it began to wait, after the last commit
 	waited    time.Duration   // for how long it has waited in all, so that a crash loop counts too
+	overtaken int             // how many commits its stream has made since it began to wait
 	waits     []time.Duration // before each of the last commits
 	stall     *Stall          // as it was last seen; it outlasts its owner
 	idleSince time.Time       // when it last ceased to wait, or was taken after it was vacated
@@ -106,6 +107,7 @@ func (p *pace) step(now, previous time.Time, r *Partition) (moved bool) {
 	if moved || caughtUp || r.Paused { // a pause is the cure of a stall, but a restart is none
 		p.since = time.Time{}
 		p.waited = 0
+		p.overtaken = 0
 		p.stall = nil
 	}
 	if waiting && p.since.IsZero() {
@@ -139,12 +141,15 @@ func (p *pace) usual() time.Duration {
 }
 
 // judgeStall begins or renews the partition's stall, after its step.
-func (p *pace) judgeStall(r *Partition, c *cadence) {
+func (p *pace) judgeStall(r *Partition, c *cadence, s *stream) {
 	if !p.waiting {
 		return
 	}
+	if s != nil {
+		p.overtaken += s.commits
+	}
 	waitedTooLong := p.waited >= p.batchWait+StallAfter && p.waited >= p.patience(c)
-	begins := waitedTooLong && !p.awaitsTurn(r, c)
+	begins := waitedTooLong && !p.awaitsTurn(r, c) && !p.awaitsStream(r, c, s)
 	if begins || p.stall != nil {
 		p.stall = p.stallOf(r)
 	}

@@ -266,6 +266,37 @@ func TestRule5AWaitForItsTurnIsNoStall(t *testing.T) {
 	}
 }
 
+func TestRule5AWaitForItsStreamIsNoStall(t *testing.T) {
+	oneStream := func(partitions, seconds int) (*group, func(int)) {
+		g, work := inTurns(t, partitions, seconds)
+		for _, f := range g.flows {
+			f.Batches, f.Stream = false, "a-0"
+		}
+		return g, work
+	}
+	g, work := oneStream(100, 1)
+	work(250)
+	if v := g.run(31); len(v.Stalls) != 0 {
+		t.Errorf("the partitions' usual wait does not count: %d stalls", len(v.Stalls))
+	}
+	g, work = oneStream(100, 1)
+	work(60)
+	if v := g.run(31); len(v.Stalls) == 0 {
+		t.Errorf("a handler that hangs is not found: %+v", v)
+	}
+
+	// The other partitions have many turns, while the first waits for its fetch or is paused.
+	for partitions, patience := range map[int]int{2: 30, 200: 100} {
+		g, _ = oneStream(partitions, 0)
+		for _, f := range g.flows[1:] {
+			f.consume = 1
+		}
+		if v := g.first(patience, stalled); len(v.Stalls) != 1 || v.Stalls[0].Partition != 0 {
+			t.Errorf("the stalls are %+v, want the partition that is passed over", v.Stalls)
+		}
+	}
+}
+
 func TestRule6AFailingPartitionHasNoPatience(t *testing.T) {
 	f := owned("a", 0, 10)
 	f.commitEvery, f.end = 60, 10_000

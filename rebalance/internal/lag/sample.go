@@ -57,6 +57,7 @@ type Partition struct {
 	Interval   time.Duration // between its commits, if it has stated that
 	BatchWait  time.Duration // for which it may gather records before it works on them
 	Batches    bool          // it works on batches, for which its partitions may have to take turns
+	Stream     string        // the owner's stream, if its partitions take turns for one handler
 	Failing    bool          // it reports that its work on the partition keeps failing or hangs
 	Lock       time.Duration // of a share group's records
 

@@ -45,6 +45,9 @@ func (b Batch) Next() int64 {
 	return h.Next()
 }
 
+// Epoch returns the leader epoch in which the batch was written, or -1.
+func (b Batch) Epoch() int32 { return max(b.header().LeaderEpoch, -1) }
+
 // Verify reports damage on the disk or on the way.
 func (b Batch) Verify() error {
 	if magic := recordbatch.MagicOf(b); magic != recordbatch.Magic {
@@ -68,6 +71,7 @@ type Cursor struct {
 
 	header recordbatch.Header
 	data   []byte // all records
+	at     int    // where the current record begins in data
 	next   int    // where the next record begins in data
 	passed int    // how many records precede next
 }
@@ -123,7 +127,7 @@ func (c *Cursor) Advance() {
 	if !c.Valid {
 		return
 	}
-	c.next = record.end()
+	c.at, c.next = c.next, record.end()
 	c.passed++
 	data := c.data[:c.next]
 	timeDelta, at := varintAt(data, record.at+1, 64) // after the attributes
@@ -138,6 +142,32 @@ func (c *Cursor) Advance() {
 		at = fieldAt(data, fieldAt(data, at).end()).end()
 	}
 	c.Valid = at <= len(data)
+}
+
+// Excerpt returns a copy of the records from the current one on, as a batch without compression. If they
+// all fit into limit bytes, it adds the batches of rest that do too. The result may be empty.
+func (c Cursor) Excerpt(rest []byte, limit int) []byte {
+	h, from, to := c.header, c.at, c.at
+	h.Attributes &^= recordbatch.CodecMask
+	h.NumRecords = 0
+	for ; c.Valid && recordbatch.HeaderSize+c.next-from <= limit; c.Advance() {
+		h.NumRecords++
+		h.LastOffsetDelta = int32(c.Offset - h.BaseOffset)
+		to = c.next
+	}
+	size, following := 0, 0
+	if h.NumRecords > 0 {
+		size = recordbatch.HeaderSize + to - from
+	}
+	for b, after := Cut(rest); !c.Valid && b != nil && size+following+len(b) <= limit; b, after = Cut(after) {
+		following += len(b)
+	}
+	out := make([]byte, size, size+following)
+	if size > 0 {
+		copy(out[recordbatch.HeaderSize:], c.data[from:to])
+		h.Seal(out)
+	}
+	return append(out, rest[:following]...)
 }
 
 // varintAt decodes a number of so many bits at data[at:], and returns where it ends. After an error

@@ -49,6 +49,7 @@ func NewOpener(limit int) *Opener {
 
 // Memory grants the space for one decompressed batch.
 type Memory interface {
+	AwaitTurn() error // waits until the batch may be decompressed at all
 	TryReserve(size int) bool
 	Reserve(size int) error // waits
 }
@@ -60,7 +61,13 @@ func (o *Opener) Open(ctx context.Context, b Batch, memory Memory) (c Cursor, er
 	if c.header.Attributes&recordbatch.Control != 0 {
 		return c, nil
 	}
-	switch body, codec := b[recordbatch.HeaderSize:], c.header.Codec(); codec {
+	body, codec := b[recordbatch.HeaderSize:], c.header.Codec()
+	if codec != recordbatch.None {
+		if err := memory.AwaitTurn(); err != nil {
+			return Cursor{}, err
+		}
+	}
+	switch codec {
 	case recordbatch.None:
 		c.data = body
 	case recordbatch.Snappy:

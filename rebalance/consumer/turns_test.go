@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unsafe"
 
 	"github.com/klauspost/compress/snappy/xerial"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -21,7 +22,7 @@ import (
 
 const (
 	rationBudget = 90_000
-	// perBatch is how many records each batch of a pantry has.
+	// perBatch is how many records each batch of a pantry has, unless the test says otherwise.
 	perBatch = 2
 )
 
@@ -32,21 +33,22 @@ type pantry struct {
 	loop    *reading
 	batch   func(partition int32, first int64) []byte
 	batches int64 // in each partition
+	records int64 // in each batch
 	owned   []*delivery
 	next    map[int32]int64 // the offset that the client fetches
 	halted  map[int32]bool
 	served  []int32
 	peak    int64 // of the budget
-	credits int   // fetches for streams that were full, but slow
 
 	mu       sync.Mutex
 	handled  map[int32]int64
 	blocked  map[int32]chan struct{} // by stream
 	pauseAll bool                    // the handler pauses each partition that it sees
+	look     func(*Record)           // may be nil
 }
 
 func newPantry(t *testing.T, partitions, streams int32, batch func(int32, int64) []byte) *pantry {
-	p := &pantry{batch: batch, batches: 3, next: map[int32]int64{}, halted: map[int32]bool{}, handled: map[int32]int64{}, blocked: map[int32]chan struct{}{}}
+	p := &pantry{batch: batch, batches: 3, records: perBatch, next: map[int32]int64{}, halted: map[int32]bool{}, handled: map[int32]int64{}, blocked: map[int32]chan struct{}{}}
 	p.bench = newBenchOf(t, Config{MaxTotalBytes: rationBudget / 3 * 4}, func(ctx context.Context, r *Record) error {
 		p.handle(ctx, r, r.Partition.Number%streams)
 		return nil
@@ -63,14 +65,18 @@ func newPantry(t *testing.T, partitions, streams int32, batch func(int32, int64)
 
 // batchesOf returns batches with values of one size.
 func batchesOf(size int, codec kgo.CompressionCodecType) func(int32, int64) []byte {
+	return longBatchesOf(size, perBatch, codec)
+}
+
+func longBatchesOf(size int, count int32, codec kgo.CompressionCodecType) func(int32, int64) []byte {
 	var records []byte
-	for i := range int32(perBatch) {
-		records = appendRecord(records, kmsg.Record{OffsetDelta: i, Value: make([]byte, size/perBatch)})
+	for i := range count {
+		records = appendRecord(records, kmsg.Record{OffsetDelta: i, Value: make([]byte, size/int(count))})
 	}
 	if codec == kgo.CodecSnappy {
 		records = xerial.Encode(nil, records)
 	}
-	return func(_ int32, first int64) []byte { return encodeBatch(first, perBatch, codec, records) }
+	return func(_ int32, first int64) []byte { return encodeBatch(first, count, codec, records) }
 }
 
 func (p *pantry) handle(ctx context.Context, r *Record, stream int32) {
@@ -80,6 +86,9 @@ func (p *pantry) handle(ctx context.Context, r *Record, stream int32) {
 		p.t.Errorf("partition %d delivers offset %d, want %d", number, r.Offset, p.handled[number])
 	}
 	p.handled[number]++
+	if p.look != nil {
+		p.look(r)
+	}
 	if p.pauseAll {
 		p.owned[number].pause(true)
 	}
@@ -135,26 +144,23 @@ func (*pantry) UpdateFetchMaxBytes(_, _ int32)     {}
 // step lets the loop react once, and reports whether there was anything to react to.
 func (p *pantry) step() bool {
 	synctest.Wait()
-	p.peak = max(p.peak, p.d.buffered.bytes.Load())
+	p.peak = max(p.peak, p.held())
 	select {
 	case <-p.d.fetch.wake:
 		p.loop.reconcile()
 		return true
 	default:
 	}
-	numbers := slices.DeleteFunc(slices.Sorted(maps.Keys(p.next)), func(n int32) bool { return p.halted[n] || p.next[n] >= p.batches*perBatch })
+	numbers := slices.DeleteFunc(slices.Sorted(maps.Keys(p.next)), func(n int32) bool { return p.halted[n] || p.next[n] >= p.batches*p.records })
 	if len(numbers) == 0 {
 		return false
 	}
 	p.d.fetch.orderFetch(nil, []string{"t"}, map[string][]int32{"t": numbers})
 	number := numbers[0]
-	first := p.next[number] / perBatch * perBatch
-	p.next[number] = first + perBatch
+	first := p.next[number] / p.records * p.records
+	p.next[number] = first + p.records
 	p.served = append(p.served, number)
-	if in := p.owned[number].queue.intake; in.full.Load() && in.ceiling > 0 {
-		p.credits++
-	}
-	envelope := &kgo.Record{Offset: first + perBatch - 1, Value: p.batch(number, first)}
+	envelope := &kgo.Record{Offset: first + p.records - 1, Value: p.batch(number, first)}
 	p.loop.dispatchAll(p.d.ctx, kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{{Partition: number, Records: []*kgo.Record{envelope}}}}}}})
 	p.loop.reconcile()
 	return true
@@ -193,8 +199,8 @@ func (p *pantry) wantRead(selects func(*delivery) bool) {
 	p.t.Helper()
 	p.settle()
 	for _, o := range p.owned {
-		if selects(o) && o.next.Load() != p.batches*perBatch {
-			p.t.Fatalf("partition %d of stream %d is at offset %d of %d", o.Partition.Number, o.Stream, o.next.Load(), p.batches*perBatch)
+		if selects(o) && o.next.Load() != p.batches*p.records {
+			p.t.Fatalf("partition %d of stream %d is at offset %d of %d", o.Partition.Number, o.Stream, o.next.Load(), p.batches*p.records)
 		}
 	}
 }
@@ -209,9 +215,8 @@ func (p *pantry) wantPeak(most int) {
 func (p *pantry) wantAllReadAndFreed() {
 	p.t.Helper()
 	p.wantRead(func(*delivery) bool { return true })
-	all := &p.d.buffered
-	if left := []int64{all.bytes.Load(), all.aside.Load(), p.owned[0].queue.intake.bytes.Load()}; !slices.Equal(left, []int64{0, 0, 0}) {
-		p.t.Errorf("the budget, its part that is set aside and the first stream still count %d bytes", left)
+	if left := p.held(); left != 0 {
+		p.t.Errorf("the scheduler still counts %d bytes", left)
 	}
 }
 
@@ -281,8 +286,8 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 			p.block(0, true) // lets one record pass
 			for p.step() {   // no time passes, so the stream does not count as slow
 			}
-			if holds := p.d.buffered.bytes.Load() > 0; holds == p.loop.mayPoll() {
-				t.Fatalf("the consumer holds a batch: %v, and a poll would drop the next one: %v", holds, p.loop.mayPoll())
+			if holds := p.held() > 0; holds == p.loop.mayPoll {
+				t.Fatalf("the consumer holds a batch: %v, and a poll would drop the next one: %v", holds, p.loop.mayPoll)
 			}
 		}
 		for round := range slices.Chunk(p.served, partitions) {
@@ -293,40 +298,82 @@ func TestRationedPartitionsTakeTurns(t *testing.T) {
 	})
 }
 
+// workSlowly lets the first stream handle so many records, each in half a second.
+func (p *pantry) workSlowly(records int) {
+	for range records {
+		p.block(0, true) // lets one record pass
+		for p.step() {
+		}
+		time.Sleep(time.Second / 2)
+	}
+}
+
 // A slow stream would need many minutes for what it holds, and its other partitions would count as stalled.
 func TestSlowStreamServesAllItsPartitionsSoon(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const partitions, size, records = 30, rationBudget / 10, 100
-		var content []byte
-		for i := range int32(records) {
-			content = appendRecord(content, kmsg.Record{OffsetDelta: i, Value: make([]byte, size/records)})
-		}
-		p := newPantry(t, partitions, 1, func(int32, int64) []byte { return encodeBatch(0, records, kgo.CodecNone, content) })
-		p.batches = 1
-		work := func(seconds int) {
-			for range 2 * seconds {
-				p.block(0, true) // lets one record pass
-				for p.step() {
+	for _, codec := range []kgo.CompressionCodecType{kgo.CodecNone, kgo.CodecSnappy} {
+		t.Run(fmt.Sprint("codec ", codec), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				const partitions, size, records = 30, rationBudget / 10, 100
+				p := newPantry(t, partitions, 1, longBatchesOf(size, records, codec))
+				p.batches, p.records = 2, records
+				p.workSlowly(6)
+				served := len(p.served)
+				for range 60 { // the stream is blocked
+					for p.step() {
+					}
+					time.Sleep(time.Second)
 				}
-				time.Sleep(time.Second / 2)
+				if more := len(p.served) - served; more > 0 {
+					t.Errorf("%d more fetches while the stream was blocked", more)
+				}
+				p.workSlowly(50)
+				if len(p.handled) != partitions {
+					t.Errorf("after %d records, only these partitions are served: %v", p.total(), p.handled)
+				}
+				p.workSlowly(1000) // The records that the cuts have kept come to an end.
+				p.wantPeak(rationBudget/3*4 + 2*(size+1000))
+				p.block(0, false)
+				p.wantAllReadAndFreed()
+			})
+		})
+	}
+}
+
+// adjoin reports whether two values lie in one batch, with only a record's framing between them.
+func adjoin(a, b []byte) bool {
+	gap := int(uintptr(unsafe.Pointer(&b[0]))-uintptr(unsafe.Pointer(&a[0]))) - len(a)
+	return gap > 0 && gap < 12
+}
+
+func TestOnlyASlowStreamCopiesAndFetchesAgain(t *testing.T) {
+	for _, slow := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			const partitions, records = 20, 200
+			// A copy of such a value has no room for the framing behind it.
+			p := newPantry(t, partitions, 1, longBatchesOf(records*128, records, kgo.CodecSnappy))
+			p.batches, p.records = 1, records
+			previous, inBatch := map[int32][]byte{}, 0
+			p.look = func(r *Record) {
+				if r.Offset > 0 && adjoin(previous[r.Partition.Number], r.Value) {
+					inBatch++
+				}
+				previous[r.Partition.Number] = r.Value
 			}
-		}
-		work(3)
-		served := len(p.served)
-		for range 60 { // the stream is blocked
-			for p.step() {
+			if slow {
+				p.workSlowly(partitions * records)
+				p.block(0, false)
 			}
-			time.Sleep(time.Second)
-		}
-		// The last review has granted a quarter of the budget, which is three batches.
-		if more := len(p.served) - served; more > 3 || served >= partitions-3 {
-			t.Errorf("%d partitions were served before the stream was blocked, and %d more since", served, more)
-		}
-		work(25)
-		if len(p.served) != partitions {
-			t.Errorf("after %d records, only these partitions are served: %v", p.total(), p.served)
-		}
-	})
+			p.wantAllReadAndFreed()
+			refetches := len(p.served) - partitions
+			if slow && (inBatch > 0 || refetches == 0) {
+				t.Errorf("a slow stream has left %d records in their batches, and has fetched %d batches again", inBatch, refetches)
+			}
+			// The stream's first run does not know its speed.
+			if !slow && (inBatch < partitions*(records-1)-runRecords || refetches > 0) {
+				t.Errorf("a fast stream has left only %d records in their batches, and has fetched %d batches again", inBatch, refetches)
+			}
+		})
+	}
 }
 
 func TestRationingUnderRandomEvents(t *testing.T) {
@@ -364,7 +411,7 @@ func rationRandomly(t *testing.T, r *rand.Rand) {
 		}
 	}
 	// Paused partitions may fill the budget once more. Each stream may add a fetch, and a decompressed batch.
-	p.wantPeak(2*rationBudget + rationBudget/8 + (int(2*streams+1)+p.credits)*(largest+1000))
+	p.wantPeak(2*rationBudget + rationBudget/8 + int(2*streams+1)*(largest+1000))
 	for stream := range streams {
 		p.block(stream, false)
 	}
