@@ -40,6 +40,7 @@
 //	topics.go      the topics of both servers for that
 //	children.go    the rate of muster consume --exec, and the transactions of checkpoints
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
+//	consumer_turns.go  how a slow handler serves 200 partitions with a backlog
 //	baseline.go    take-over, commits, produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests
 //	transactions_load.go  their producers and their reader
@@ -224,6 +225,10 @@
 // The section backlog reads 300 MB in records of 200 B, from 200 partitions and from 8. It has the peak
 // resident memory of a consumer whose handler blocks, and the rate and processor time of one whose handler
 // counts. With -baseline-source, the consumer of that source takes turns with this one at the same daemon.
+//
+// The section turns has the same figures for 380 MB in records of 1 kB, in 200 partitions and batches of 1 MB. zstd
+// leaves about a fifteenth of that. A handler that takes 10 ms then reads for 60 s. From 15 s to 45 s, one more partition
+// gets a record every 3 s. Its wait is the median time from the write to the handler, or else to the end of the run.
 //
 // # Share groups
 //

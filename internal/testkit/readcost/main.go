@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/pprof"
@@ -28,7 +29,8 @@ type reading struct {
 	kafka, etcd, topic, group string
 	records                   int64
 
-	blocked bool // the handler never returns
+	blocked     bool // the handler never returns
+	zstd, quiet bool
 
 	started time.Time // of the assignment
 	seen    atomic.Int64
@@ -57,7 +59,9 @@ func run() error {
 	flag.BoolVar(&r.blocked, "blocked", false, "block the handler, print a line, and run until killed")
 	size := flag.Int("size", 100, "bytes of a value, for fill")
 	batch := flag.Int("batch", 0, "records that fill writes to one partition at once; 0 spreads them as they come")
-	way := flag.String("way", "", "fill, franz-go, batches, singly or held")
+	flag.BoolVar(&r.zstd, "zstd", false, "fill compresses its batches")
+	flag.BoolVar(&r.quiet, "quiet", false, "with -batch, fill leaves partition 0 empty, and writes values that compress as logs do")
+	way := flag.String("way", "", "fill, franz-go, batches, singly, held or slowly")
 	profile := flag.String("cpuprofile", "", "write a profile to this file")
 	flag.Parse()
 	if *profile != "" {
@@ -78,6 +82,8 @@ func run() error {
 	switch *way {
 	case "fill":
 		return r.fill(ctx, *size, *batch)
+	case "slowly":
+		return r.readSlowly(ctx)
 	case "franz-go":
 		err = r.readWithFranz(ctx)
 	default:
@@ -96,7 +102,10 @@ func (r *reading) fill(ctx context.Context, size, batch int) error {
 	options := []kgo.Opt{kgo.SeedBrokers(r.kafka), kgo.DefaultProduceTopic(r.topic),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression())}
 	if batch > 0 {
-		options = append(options, kgo.RecordPartitioner(inRuns(batch)), kgo.ProducerLinger(time.Minute))
+		options = append(options, kgo.RecordPartitioner(inRuns(batch, r.quiet)), kgo.ProducerLinger(time.Minute))
+	}
+	if r.zstd {
+		options = append(options, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	}
 	client, err := kgo.NewClient(options...)
 	if err != nil {
@@ -104,7 +113,12 @@ func (r *reading) fill(ctx context.Context, size, batch int) error {
 	}
 	defer client.Close()
 	value, results := make([]byte, size), kgo.AbortingFirstErrPromise(client)
+	noise := rand.NewChaCha8([32]byte{})
 	for n := range r.records {
+		if r.quiet {
+			value = make([]byte, size)
+			_, _ = noise.Read(value[:size/16]) // it never fails
+		}
 		client.Produce(ctx, kgo.SliceRecord(value), results.Promise())
 		endsBatch := batch > 0 && (n+1)%int64(batch) == 0
 		if endsBatch || n+1 == r.records {
@@ -116,12 +130,15 @@ func (r *reading) fill(ctx context.Context, size, batch int) error {
 	return results.Err()
 }
 
-// inRuns gives each partition in turn so many records.
-func inRuns(records int) kgo.Partitioner {
+// inRuns gives each partition in turn so many records. With quiet, partition 0 gets none.
+func inRuns(records int, quiet bool) kgo.Partitioner {
 	return kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
 		written := -1
 		return func(_ *kgo.Record, partitions int) int {
 			written++
+			if quiet {
+				return 1 + written/records%(partitions-1)
+			}
 			return written / records % partitions
 		}
 	})
@@ -202,7 +219,7 @@ func (r *reading) readWithMuster(ctx context.Context, way string) error {
 			return nil
 		})
 	default:
-		err = errors.New("-way: want fill, franz-go, batches, singly or held")
+		err = errors.New("-way: want fill, franz-go, batches, singly, held or slowly")
 	}
 	if err != nil {
 		return err
