@@ -43,6 +43,7 @@ type partitionRef struct {
 type fetchPoint struct {
 	offset   int64 // of the next fetch
 	maxBytes int32 // likewise
+	inAll    int32 // the limit of the whole response
 	end      int64 // of what the client may read
 	code     int16 // of the latest response
 	filled   bool  // the latest response had batches
@@ -146,6 +147,9 @@ func (o *outcomes) noteRequest(broker string, req *kmsg.FetchRequest) {
 			session[ref].maxBytes = p.PartitionMaxBytes
 		}
 	}
+	for _, at := range session {
+		at.inAll = req.MaxBytes
+	}
 }
 
 // noteResponse judges each partition of a broker's fetch session. It returns the pause before the
@@ -165,7 +169,8 @@ func (o *outcomes) noteResponse(broker string, res *kmsg.FetchResponse, committe
 			topic = o.names[ref.id]
 		}
 		// A broker sends no batch that does not fit behind the others, and none at all while it throttles.
-		hadRoom := size < int(at.maxBytes) && res.ThrottleMillis == 0
+		fits := size == 0 || size < int(min(at.maxBytes, at.inAll-at.maxBytes))
+		hadRoom := fits && res.ThrottleMillis == 0
 		switch subject := fetching(topic, ref.number); {
 		case !o.read[topic][ref.number]:
 		case at.code == kerr.OffsetOutOfRange.Code, at.code == kerr.InvalidRecord.Code: // the consumer stops fetching

@@ -201,6 +201,25 @@ func TestShortFailuresAreNotReported(t *testing.T) {
 	})
 }
 
+// A slow consumer asks for small responses, which have room for only one batch.
+func TestSmallResponsesAreNotReported(t *testing.T) {
+	for limit, reported := range map[int32]bool{4 << 10: false, 8 << 20: true} {
+		var log locked.Buffer
+		links, now := NewLinks(slog.New(slog.NewTextHandler(&log, nil))), time.Now()
+		links.Add("t", 0)
+		links.Add("t", 1)
+		links.outcomes.noteRequest("b", &kmsg.FetchRequest{MaxBytes: limit, Topics: []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{
+			{Partition: 0, PartitionMaxBytes: 1 << 20}, {Partition: 1, PartitionMaxBytes: 1 << 20}}}}})
+		res := &kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Topic: "t", Partitions: []kmsg.FetchResponseTopicPartition{
+			{Partition: 0, HighWatermark: 100, RecordBatches: batchOf(90, 0, 0)}, {Partition: 1, HighWatermark: 100}}}}}
+		links.outcomes.noteResponse("b", res, false, now)
+		links.outcomes.noteResponse("b", res, false, now.Add(lasting.Limit))
+		if log.Contains(lasting.ErrEmpty.Error()) != reported {
+			t.Errorf("with responses of %d bytes, the log is:\n%s", limit, log.String())
+		}
+	}
+}
+
 // A compacted log has gaps, and a response that is full has no room for the batches of all partitions.
 func TestGapsAndFullResponsesAreNotReported(t *testing.T) {
 	var log locked.Buffer
