@@ -36,7 +36,7 @@ var ErrSlowReader = errors.New("the reader is too slow for the changes")
 // Follow gives each line to emit, with the time at which it was learned, until ctx
 // ends, which is no error, or emit returns false. History that is lost to a
 // compaction is told by a line, after the difference that it made. The loss of the
-// right to watch is an error.
+// right to watch is an error, and so is a store that is closed.
 func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) bool) error {
 	q := &queue{root: f.Root, path: strings.TrimSuffix(f.Path, "/"), kick: make(chan struct{}, 1)}
 	prefix := f.Root.Key(q.path)
@@ -139,7 +139,7 @@ func (q *queue) within(key string) bool {
 // viewEvent queues a line when the View falls silent, recovers or has missed changes.
 func (q *queue) viewEvent(e registry.ViewEvent) {
 	switch {
-	case e.Kind == registry.ViewTrouble && errors.Is(e.Err, registry.ErrPermission):
+	case e.Kind == registry.ViewTrouble && errors.Is(e.Err, registry.ErrPermission), errors.Is(e.Err, registry.ErrStoreClosed):
 		q.deny(e.Err)
 	case e.Kind == registry.ViewTrouble:
 		q.add(0, Line{Revision: e.Revision, Kind: KindSilent,

@@ -179,7 +179,8 @@ func passing(err error) bool {
 	if errors.As(err, &code) {
 		return errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.NotCoordinator)
 	}
-	return !errors.Is(err, errClosed) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
+	closed := errors.Is(err, errClosed) || errors.Is(err, registry.ErrStoreClosed)
+	return !closed && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
 
 // fetchOnce fetches the offset of claims[i] into list[i] for each i in indexes. Either all of

@@ -44,13 +44,14 @@ const (
 	// Registration.Revision.
 	AnnounceRegistered AnnounceEventKind = iota
 	// AnnounceLost reports that the registration has ended, for the reason in Err. The
-	// announcement tries to register again until it succeeds or is closed.
+	// announcement tries to register again until it succeeds or is closed, unless Err is
+	// [ErrStoreClosed].
 	AnnounceLost
 	// AnnounceHeld reports that another process has taken the key. The announcement waits
 	// until the key is free.
 	AnnounceHeld
 	// AnnounceFailed reports that an attempt failed with Err. The next one follows after
-	// Pause.
+	// Pause, unless Err is [ErrStoreClosed].
 	AnnounceFailed
 	// AnnounceClosed reports that Close has deleted the key. It is the last event.
 	AnnounceClosed
@@ -76,6 +77,9 @@ func (e AnnounceEvent) String() string {
 	case AnnounceHeld:
 		return "cannot register: " + e.Held.Error()
 	case AnnounceFailed:
+		if errors.Is(e.Err, ErrStoreClosed) {
+			return fmt.Sprintf("cannot register: %v", e.Err)
+		}
 		return fmt.Sprintf("cannot register, trying again in %s: %v", e.Pause, e.Err)
 	}
 	return "registration closed"
@@ -83,7 +87,7 @@ func (e AnnounceEvent) String() string {
 
 // An Announcement keeps one key registered. If the session expires, or someone revokes the
 // lease or deletes the key, the Announcement revokes the old lease, opens a new session and
-// creates the key again. It retries until it succeeds or is closed.
+// creates the key again. It retries until it succeeds, or until it or its store is closed.
 type Announcement struct {
 	store   Store
 	o       AnnounceOptions
@@ -188,7 +192,11 @@ func (a *Announcement) notifyListener(e AnnounceEvent) {
 	case AnnounceHeld:
 		a.o.Logger.Warn("cannot register, waiting for the key", "error", e.Held)
 	case AnnounceFailed:
-		a.o.Logger.Warn("cannot register, trying again", "pause", e.Pause, "error", e.Err)
+		if errors.Is(e.Err, ErrStoreClosed) {
+			a.o.Logger.Warn("cannot register", "error", e.Err)
+		} else {
+			a.o.Logger.Warn("cannot register, trying again", "pause", e.Pause, "error", e.Err)
+		}
 	}
 	if a.o.Listener != nil {
 		a.o.Listener(e)
@@ -270,6 +278,10 @@ func (a *Announcement) run(s *Session, reg Registration) {
 		}
 		a.set(nil, Registration{})
 		a.notifyListener(AnnounceEvent{Kind: AnnounceLost, Registration: reg, Lease: s.Lease(), TTL: s.TTL(), Err: err})
+		if errors.Is(err, ErrStoreClosed) {
+			a.last = s
+			return
+		}
 		var ok bool
 		if s, reg, ok = a.registerAgain(s); !ok {
 			a.last = s
@@ -284,6 +296,9 @@ func (a *Announcement) awaitLoss(s *Session, reg Registration) error {
 	ctx, cancel := s.Context(a.ctx)
 	defer cancel()
 	err := watchHeld(ctx, a.store, reg.Key, reg.Revision, s.Lease())
+	if errors.Is(err, ErrStoreClosed) {
+		s.Abandon(err)
+	}
 	if a.ctx.Err() == nil && errors.Is(err, ErrTakenAway) {
 		// The key may have vanished because its lease was revoked, which the session would
 		// notice only at its next renewal. Check the lease, to report the real reason.
@@ -296,8 +311,8 @@ func (a *Announcement) awaitLoss(s *Session, reg Registration) error {
 	return err
 }
 
-// registerAgain retries the registration until it succeeds, or returns false after Close. In both
-// cases it returns the session that is still open, if any.
+// registerAgain retries the registration until it succeeds, or returns false once the
+// Announcement or its store is closed. In both cases it returns the session that is still open, if any.
 func (a *Announcement) registerAgain(s *Session) (*Session, Registration, bool) {
 	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause, Jitter: true}
 	var limit pause.Limit
@@ -313,6 +328,9 @@ func (a *Announcement) registerAgain(s *Session) (*Session, Registration, bool) 
 			return s, reg, false
 		case err == nil:
 			return s, reg, true
+		case errors.Is(err, ErrStoreClosed):
+			a.notifyListener(AnnounceEvent{Kind: AnnounceFailed, Err: err})
+			return s, reg, false
 		case isHeld:
 			a.notifyListener(AnnounceEvent{Kind: AnnounceHeld, Held: held})
 			a.waitHeld(s, held)

@@ -117,7 +117,7 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 		case errors.Is(err, ErrLeaseNotFound):
 			s.Abandon(ErrLeaseGone)
 			return 0, ErrLeaseGone
-		case errors.Is(err, ErrGroupProtocol):
+		case errors.Is(err, ErrGroupProtocol), errors.Is(err, ErrStoreClosed):
 			return 0, err
 		case err != nil:
 			if waiting.Err() == nil && s.store.Now()-began < ownPatience {
@@ -168,7 +168,7 @@ func (s *Session) giveBack(key string, token int64) {
 		if err == nil {
 			return
 		}
-		if !backoff.Wait(ctx) {
+		if errors.Is(err, ErrStoreClosed) || !backoff.Wait(ctx) {
 			s.log.Warn("cannot delete an abandoned claim; it may stay until the session ends", "key", key, "error", err)
 			return
 		}
@@ -179,6 +179,9 @@ func (s *Session) giveBack(key string, token int64) {
 // another lease.
 func (o *Ownership) watch() {
 	err := watchHeld(o.ctx, o.session.store, o.Key, o.Token, o.session.lease)
+	if errors.Is(err, ErrStoreClosed) {
+		o.session.Abandon(err)
+	}
 	if !errors.Is(err, ErrTakenAway) {
 		return
 	}

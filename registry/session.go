@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
-// The reasons why a [Session] ends.
+// The reasons why a [Session] ends, besides [ErrStoreClosed].
 var (
 	// ErrSessionExpired means that no renewal was answered before the session's deadline.
 	ErrSessionExpired = errors.New("session passed its deadline")
@@ -290,6 +290,9 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 		case <-s.checks:
 			in = renewalInput{check: true}
 		case a := <-d.answers:
+			if errors.Is(a.err, ErrStoreClosed) {
+				return a.err
+			}
 			late := a.stream != d.current
 			if late {
 				a.stream.cancel()

@@ -146,6 +146,9 @@ var (
 	// ErrPermission means that the store's user lacks a permission. A retry fails too until
 	// someone grants it.
 	ErrPermission = errors.New("the store's user lacks a permission")
+	// ErrStoreClosed means that the store's owner has closed it, so no retry can succeed. A write
+	// that was under way may have been applied.
+	ErrStoreClosed = errors.New("the registry's store is closed: close it only after all that uses it has stopped")
 	// ErrNoSpace means that the store has reached its quota. It still reads, deletes and
 	// renews leases. The write that got this error may have been applied.
 	ErrNoSpace = errors.New("etcd is full and rejects writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")

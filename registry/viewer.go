@@ -48,6 +48,8 @@ const (
 	// ViewTrouble reports that the store has been silent for ViewOptions.Stall, so the View
 	// may be out of date. It is sent once, and ViewRecovered follows when the trouble ends. A
 	// session on the same store is probably affected too; see [Session.Check].
+	//
+	// If the store is closed, ViewTrouble comes at once with [ErrStoreClosed], and is the last event.
 	ViewTrouble ViewEventKind = iota
 	// ViewRecovered reports that the View is up to date again.
 	ViewRecovered
@@ -67,6 +69,9 @@ type ViewEvent struct {
 func (e ViewEvent) String() string {
 	switch e.Kind {
 	case ViewTrouble:
+		if errors.Is(e.Err, ErrStoreClosed) {
+			return fmt.Sprintf("view has ended: %v", e.Err)
+		}
 		return fmt.Sprintf("view is stale: the registry has been silent for %.1f s: %v", e.Silent.Seconds(), e.Err)
 	case ViewRecovered:
 		return fmt.Sprintf("view has recovered at revision %d after %.1f s", e.Revision, e.Silent.Seconds())
@@ -84,6 +89,7 @@ type View struct {
 	o        ViewOptions
 	cancel   context.CancelFunc
 	stopped  chan struct{}
+	ended    error         // why calls fail once stopped is closed
 	changed  chan struct{} // signaled after a change; holds the signal until someone receives it
 	trouble  chan struct{} // signaled while the store has been silent for o.Stall
 	heard    atomic.Int64  // when every watch had last received a response
@@ -136,7 +142,7 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest),
+	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest), ended: errViewClosed,
 		urged: make(chan struct{}, 1), awaited: map[chan struct{}]int64{},
 		stopped: make(chan struct{}), changed: make(chan struct{}, 1), trouble: make(chan struct{}, 1), watching: make(chan struct{})}
 	if n := o.Narrow; n != nil {
@@ -246,7 +252,7 @@ func (v *View) request(ctx context.Context, r viewRequest) error {
 		case <-r.done:
 			return nil
 		case <-v.stopped:
-			return errViewClosed
+			return v.ended
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -279,7 +285,7 @@ func (v *View) CatchUp(ctx context.Context, revision int64) error {
 		case <-lastTry:
 			_ = v.store.RequestProgress(ctx) // ctx is about to end anyway
 		case <-v.stopped:
-			err = errViewClosed
+			err = v.ended
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -419,6 +425,10 @@ func (v *View) followAndRepair(ctx context.Context, backoff *pause.Backoff) {
 // repairUntilDone repeats repair until it succeeds or ctx ends. A success answers the waiting calls.
 func (v *View) repairUntilDone(ctx context.Context, need remedy, backoff *pause.Backoff) {
 	for {
+		if errors.Is(v.failure, ErrStoreClosed) {
+			v.endWithStore()
+			return
+		}
 		if v.failure != nil && !backoff.Wait(ctx) {
 			return
 		}
@@ -440,6 +450,14 @@ func (v *View) repairUntilDone(ctx context.Context, need remedy, backoff *pause.
 		close(r.done)
 	}
 	v.waiting = nil
+}
+
+// endWithStore ends a View whose store is closed. The View keeps its snapshot.
+func (v *View) endWithStore() {
+	v.ended = v.failure
+	v.tell(ViewEvent{Kind: ViewTrouble, Silent: v.Heard(), Err: v.failure})
+	pause.Signal(v.trouble)
+	v.cancel()
 }
 
 // accept takes a call of Reload or Include. It reports whether that needs a repair; if not, the
@@ -507,7 +525,7 @@ func (v *View) checkSilence() {
 	if v.silence() < v.o.Stall {
 		return
 	}
-	if !v.troubled {
+	if !v.troubled && !errors.Is(v.failure, ErrStoreClosed) { // endWithStore reports that
 		v.troubled = true
 		v.tell(ViewEvent{Kind: ViewTrouble, Silent: v.Heard(), Err: cmp.Or(v.failure, errSilent)})
 	}

@@ -40,7 +40,7 @@ func waitFree(ctx context.Context, st Store, seen KV) {
 }
 
 // watchHeld waits until the key no longer has the given create revision and lease, and then
-// returns an error that wraps ErrTakenAway. If ctx ends first, it returns the cause.
+// returns an error that wraps ErrTakenAway. If ctx ends or the store closes first, it returns the cause.
 func watchHeld(ctx context.Context, st Store, key string, created int64, lease LeaseID) error {
 	from := created + 1
 	lost := func(kv KV) error {
@@ -71,6 +71,9 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 		limited, cancel := context.WithTimeout(ctx, watchCallLimit)
 		kv, revision, err := GetKey(limited, st, key)
 		cancel()
+		if errors.Is(err, ErrStoreClosed) {
+			return err
+		}
 		if err != nil {
 			continue
 		}

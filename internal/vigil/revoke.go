@@ -171,7 +171,7 @@ func (s *Server) settle(list []Session, who ...any) {
 			if list, err = s.revokeAll(list, who, noticed); len(list) == 0 {
 				return
 			}
-			if time.Since(noticed) > revokeLimit || !backoff.Wait(s.ctx) {
+			if errors.Is(err, registry.ErrStoreClosed) || time.Since(noticed) > revokeLimit || !backoff.Wait(s.ctx) {
 				for _, a := range list {
 					s.settled(a, who, DeathFailed, noticed, err)
 				}

@@ -118,11 +118,7 @@ func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 	}
 	failures := c.commit(deliveries)
 	for _, w := range list {
-		if err := failures[w.o]; isDenial(err) {
-			w.o.denial.Store(&err)
-		} else {
-			w.o.denial.Store(nil)
-		}
+		w.o.lastCommit.Store(new(failures[w.o]))
 		switch {
 		case !w.o.Alive():
 			w.done <- false
@@ -138,6 +134,7 @@ func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 // last makes the final commit of a delivery whose worker has ended, and retries until it is
 // stored. It returns false if the ownership ends first.
 func (c *committer) last(o *delivery) bool {
+	o.lastCommit.Store(new(error))
 	ask := lastCommit{o, make(chan bool, 1)}
 	select {
 	case c.asks <- ask:
@@ -197,7 +194,9 @@ func (c *committer) commit(list []*delivery) map[*delivery]error {
 		}
 		err = cmp.Or(err, failures[o])
 	}
-	if len(failures) > 0 && c.d.sessionContext().Err() == nil {
+	if errors.Is(err, registry.ErrStoreClosed) {
+		c.d.log.Warn("commit failed", "partitions", len(failures), "error", err)
+	} else if len(failures) > 0 && c.d.sessionContext().Err() == nil {
 		c.d.log.Warn("commit failed, trying again", "partitions", len(failures), "error", err)
 	}
 	c.clearLostLogs(list)
@@ -384,6 +383,9 @@ func isDenial(err error) bool {
 
 // mayPass reports whether a retry may succeed.
 func mayPass(err error) bool {
+	if errors.Is(err, registry.ErrStoreClosed) {
+		return false
+	}
 	var code *kerr.Error
 	return !errors.As(err, &code) || code.Retriable
 }

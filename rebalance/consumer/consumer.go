@@ -403,7 +403,8 @@ func (c *Consumer) Standing(ctx context.Context) (membership.Standing, error) {
 // records, commits, releases its partitions, leaves the group, and returns nil. If a handler
 // fails, Run leaves in the same way and returns a [*HandlerError]. It also returns an error
 // if it cannot join or cannot leave cleanly; the consumer's keys then disappear with its
-// lease.
+// lease. If the store is closed, it returns [registry.ErrStoreClosed], and the records since the
+// latest commit will repeat.
 //
 // A handler that does not return blocks Run and its stream. It also keeps its partition from
 // the next owner, until Config.ReleaseTimeout or, in a stop, Config.LeaveTimeout. The consumer

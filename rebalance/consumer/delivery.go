@@ -39,7 +39,7 @@ type delivery struct {
 	admitted chan struct{} // holds a token when the worker has what it has asked the scheduler for
 
 	unreadable  atomic.Pointer[BatchError]   // set while the worker is stopped at it
-	denial      atomic.Pointer[error]        // set while the last commit lacks a right
+	lastCommit  atomic.Pointer[error]        // nil until the last commit is due; then the result of its latest attempt
 	losses      atomic.Int64                 // how often the broker has lost records
 	mark        atomic.Pointer[keys.LostLog] // of the partition, or nil
 	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None

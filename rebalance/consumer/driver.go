@@ -140,12 +140,20 @@ func (d *driver) Failure() []history.Cause {
 
 // Denial implements reporting.Reader.
 func (d *driver) Denial(p registry.Partition) error {
-	if o := d.table.get(p); o != nil {
-		if err := o.denial.Load(); err != nil {
-			return *err
-		}
+	if _, err := d.LastCommit(p); isDenial(err) {
+		return err
 	}
 	return nil
+}
+
+// LastCommit implements reporting.Reader.
+func (d *driver) LastCommit(p registry.Partition) (due bool, _ error) {
+	if o := d.table.get(p); o != nil {
+		if err := o.lastCommit.Load(); err != nil {
+			return true, *err
+		}
+	}
+	return false, nil
 }
 
 // Unfinished implements reporting.Reader.

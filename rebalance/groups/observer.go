@@ -161,10 +161,13 @@ func (o *Observer) store(latest *Observation) {
 	}
 }
 
-// Run observes until ctx ends. It tries again after failures, which the Observations report.
+// Run observes until ctx ends or the store is closed. It tries again after other failures. The
+// Observations report each failure.
 // A panic of any of its goroutines continues in the caller's, which may then call Run again.
 // Otherwise call it once.
 func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	defer func() {
 		if ctx.Err() == nil { // a panic: what it knew would pass for current
 			o.publish(&Observation{Err: errPanicked})
@@ -172,7 +175,9 @@ func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
 	}()
 	log := cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	for ok := true; ok; ok = pause.Sleep(ctx, tooManyPause) {
-		o.observe(ctx, opts, log)
+		if err := o.observe(ctx, opts, log); errors.Is(err, registry.ErrStoreClosed) {
+			stop()
+		}
 		if ctx.Err() == nil {
 			log.Info("too many groups to observe; their trends and stalls are unknown", "max_groups", MaxObserved, "max_partitions", MaxObservedPartitions)
 			o.publish(&Observation{Err: errTooMany})
@@ -185,8 +190,8 @@ var (
 	errPanicked = errors.New("the observer has failed and starts again; see the daemon's log")
 )
 
-// observe returns when ctx ends or there are too many groups.
-func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.Logger) {
+// observe returns when ctx ends, the store is closed, or there are too many groups.
+func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.Logger) error {
 	w := newWatcher(o, opts)
 	defer w.poller.close()
 	defer o.changeHealth(func(h *health) { *h = health{} }) // nothing keeps it current
@@ -201,11 +206,16 @@ func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
 		err := w.run(ctx)
 		if ctx.Err() != nil || errors.Is(err, errTooMany) {
-			return
+			return err
+		}
+		if errors.Is(err, registry.ErrStoreClosed) {
+			w.fail(err)
+			return err
 		}
 		log.Debug("cannot observe groups, trying again", "error", err)
 		if !errors.Is(err, registry.ErrCompacted) {
 			w.fail(err)
 		}
 	}
+	return ctx.Err()
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -162,7 +163,13 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	}
 	painter, paths := newPlainPainter(root, group), root.Group(group)
 	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol(), paths.Mixed()}
-	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
+	closed := make(chan struct{}, 1)
+	listener := func(e registry.ViewEvent) {
+		if errors.Is(e.Err, registry.ErrStoreClosed) {
+			pause.Signal(closed)
+		}
+	}
+	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{Listener: listener}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), err)
 	}
@@ -211,6 +218,8 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 				return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), ctx.Err())
 			}
 			return v, l.bad, err
+		case <-closed:
+			return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), registry.ErrStoreClosed)
 		case <-view.Changed():
 		case <-poll:
 		}

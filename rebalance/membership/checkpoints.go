@@ -35,10 +35,11 @@ type checkpoint struct {
 	incarnation int64 // the create revision of the topic's key
 	revision    int64 // of the offset key's last write that the member knows of
 
-	mu     sync.Mutex
-	latest int64
-	stored int64
-	final  chan error // receives the result of the last write; nil until the work has ended
+	mu      sync.Mutex
+	latest  int64
+	stored  int64
+	final   chan error // receives the result of the last write; nil until the work has ended
+	failure error      // of the latest write
 }
 
 func newCheckpoint(changed func()) *checkpoint {
@@ -90,6 +91,7 @@ func (c *checkpoint) unstored() (n int64, due bool) {
 func (c *checkpoint) noteWrite(n int64, denial error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.failure = denial
 	if denial == nil {
 		c.stored = n
 	}
@@ -99,6 +101,20 @@ func (c *checkpoint) noteWrite(n int64, denial error) {
 		default:
 		}
 	}
+}
+
+// noteFailure records why a write has failed that will be tried again.
+func (c *checkpoint) noteFailure(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failure = err
+}
+
+// lastWrite reports whether the work has ended, and returns the error of the latest write.
+func (c *checkpoint) lastWrite() (due bool, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.final != nil, c.failure
 }
 
 // seal refuses further numbers. It returns the channel for the result of the last write, or nil if none is due.
@@ -263,6 +279,7 @@ func (m *Membership) writeCheckpoints() {
 				m.takeCheckpointResult(r, item.Txn)
 				return
 			}
+			r.o.checkpoint.noteFailure(err)
 			if errors.Is(err, registry.ErrPermission) {
 				r.o.checkpoint.noteWrite(r.n, err)
 			}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -254,5 +255,31 @@ func TestPanicWithoutRetryNamesThePartition(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "work on t:0: bad row") || !strings.Contains(string(out), "checkpoints_test.go") {
 		t.Errorf("ended with %v:\n%s", err, out)
+	}
+}
+
+func TestLastCheckpointThatFailsIsNotCalledUnfinishedWork(t *testing.T) {
+	for _, releaseTimeout := range []time.Duration{0, 10 * time.Second} {
+		bubble.Test(t, func(t *testing.T) {
+			a := newCheckpointArena(t, 1)
+			var log locked.Buffer
+			stop := a.runWork(func(_ context.Context, o *membership.Ownership) error { a.begun <- o; return nil },
+				a.configure, loggingTo(&log), func(c *membership.Config) { c.ReleaseTimeout = releaseTimeout })
+			o := <-a.begun
+			var fail func(context.Context, registry.Txn) error
+			fail = func(context.Context, registry.Txn) error {
+				a.intercept.Store(&fail)
+				return registry.ErrNoSpace
+			}
+			a.beforeNext(fail)
+			a.must(o.SetCheckpoint(1))
+			if err := stop(); !errors.Is(err, membership.ErrLeftBehind) {
+				t.Errorf("Run returned %v", err)
+			}
+			blamesWork := log.HasLine("unfinished work") || log.HasLine("work did not finish")
+			if blamesWork || !log.HasLine("the last commit delays", "NOSPACE") || !log.HasLine("not stored") {
+				t.Errorf("the log:\n%s", log.String())
+			}
+		})
 	}
 }

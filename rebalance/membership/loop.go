@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,7 +64,11 @@ func (m *Membership) run(ctx context.Context) error {
 		case <-changed:
 			m.takeSnapshot()
 		case <-trouble:
-			m.warnOfSilence()
+			if m.seat.storeClosed.Load() {
+				m.advance(registration.StoreClosed{})
+			} else {
+				m.warnOfSilence()
+			}
 		case <-lost:
 			m.advance(registration.SessionEnded{})
 		case <-m.timer.C:
@@ -79,7 +84,7 @@ func (m *Membership) run(ctx context.Context) error {
 			stop = nil
 			m.advance(registration.Stop{WorkFailed: m.workFailed()})
 		case <-patience:
-			m.log.Warn("work did not finish in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
+			m.warnOfLateStop()
 			m.advance(registration.GiveUp{Err: ErrLeftBehind})
 		}
 		if m.registration.Stopping() && m.registration.Entered() && patience == nil {
@@ -87,6 +92,40 @@ func (m *Membership) run(ctx context.Context) error {
 		}
 	}
 	return m.registration.Err()
+}
+
+// warnOfLateStop says what has used up the LeaveTimeout.
+func (m *Membership) warnOfLateStop() {
+	attrs := []any{"timeout", m.cfg.LeaveTimeout}
+	var failure error
+	for _, o := range m.owned {
+		due, err := m.lastCommit(o)
+		if !due {
+			m.log.Warn("work did not finish in time; leaving without it", attrs...)
+			return
+		}
+		failure = cmp.Or(failure, err)
+	}
+	m.log.Warn("the last commits or releases were not stored in time; leaving without them", withError(attrs, failure)...)
+}
+
+// lastCommit reports whether the work on a partition is finished, so that only its last commit or
+// checkpoint is due. The error is that of the latest attempt, if one has failed.
+func (m *Membership) lastCommit(o *Ownership) (due bool, _ error) {
+	if r, reads := m.work.(reporting.Reader); reads {
+		return r.LastCommit(o.Partition)
+	}
+	if o.checkpoint != nil {
+		return o.checkpoint.lastWrite()
+	}
+	return false, nil
+}
+
+func withError(attrs []any, err error) []any {
+	if err == nil {
+		return attrs
+	}
+	return append(attrs, "error", err)
 }
 
 func (m *Membership) workFailed() bool {
@@ -319,7 +358,12 @@ func (m *Membership) superviseDrain(o *Ownership) {
 		case <-o.ctx.Done():
 			return
 		case <-warning:
-			m.warnings.Waiting("unfinished work delays the release of the partition", append(m.attrsOf(o), "since", time.Since(began).Round(time.Second))...)
+			attrs := append(m.attrsOf(o), "since", time.Since(began).Round(time.Second))
+			if due, err := m.lastCommit(o); due {
+				m.warnings.Waiting("the last commit delays the release of the partition", withError(attrs, err)...)
+			} else {
+				m.warnings.Waiting("unfinished work delays the release of the partition", attrs...)
+			}
 			warning = time.After(m.cfg.ComplaintPause)
 		case <-checks:
 			if err := reader.Denial(o.Partition); err != nil {
@@ -329,6 +373,9 @@ func (m *Membership) superviseDrain(o *Ownership) {
 			}
 		case <-timeout:
 			reason := fmt.Sprintf("work did not finish within the release timeout of %s", m.cfg.ReleaseTimeout)
+			if due, _ := m.lastCommit(o); due {
+				reason = fmt.Sprintf("the last commit was not stored within the release timeout of %s", m.cfg.ReleaseTimeout)
+			}
 			m.post(func() { m.forceRelease(o, reason, ErrLeftBehind) })
 			return
 		}

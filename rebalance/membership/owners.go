@@ -43,6 +43,7 @@ type Owners struct {
 	partitions map[int32]registry.Partition
 	owners     map[int32]Owner
 	changed    chan struct{} // closed and replaced at each change; nil after Close
+	failure    error         // why the owners are followed no more; nil unless the store is closed
 }
 
 // The prefixes of the view of an Owners, in order.
@@ -63,7 +64,7 @@ func OpenOwners(ctx context.Context, st registry.Store, root registry.Root, grou
 	}
 	o := &Owners{root: root, group: root.Group(group), topic: topic, owners: map[int32]Owner{}, changed: make(chan struct{})}
 	prefixes := []string{ownersIDs: o.group.IDs(), ownersTopic: root.Topic(topic), ownersKeys: o.group.TopicOwners(topic)}
-	view, err := registry.OpenView(ctx, st, prefixes, registry.ViewOptions{}, o.update)
+	view, err := registry.OpenView(ctx, st, prefixes, registry.ViewOptions{Listener: o.noteEvent}, o.update)
 	if err != nil {
 		return nil, fmt.Errorf("open the owners of topic %s in group %s: %w", topic, group, err)
 	}
@@ -97,12 +98,12 @@ func (o *Owners) Lookup(partition int32) (Owner, bool) {
 }
 
 // Await waits until the partition has an owner whose token is above token, and returns that owner.
-// With a token of 0 any owner will do. Await fails if ctx ends or o is closed.
+// With a token of 0 any owner will do. Await fails if ctx ends, or if o or its store is closed.
 func (o *Owners) Await(ctx context.Context, partition int32, token int64) (Owner, error) {
 	for {
 		o.mu.RLock()
 		owner, owned := o.owners[partition]
-		changed := o.changed
+		changed, failure := o.changed, o.failure
 		o.mu.RUnlock()
 		if owned && owner.Token > token {
 			return owner, nil
@@ -110,12 +111,27 @@ func (o *Owners) Await(ctx context.Context, partition int32, token int64) (Owner
 		if changed == nil {
 			return Owner{}, fmt.Errorf("await the owner of %s: the Owners is closed", safetext.Partition(o.topic, partition))
 		}
+		if failure != nil {
+			return Owner{}, fmt.Errorf("await the owner of %s: %w", safetext.Partition(o.topic, partition), failure)
+		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return Owner{}, fmt.Errorf("await the owner of %s: %w", safetext.Partition(o.topic, partition), context.Cause(ctx))
 		}
 	}
+}
+
+// noteEvent ends the calls of Await if the view has ended with its store.
+func (o *Owners) noteEvent(e registry.ViewEvent) {
+	if !errors.Is(e.Err, registry.ErrStoreClosed) {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.failure = e.Err
+	close(o.changed)
+	o.changed = make(chan struct{})
 }
 
 // update applies the changes of the view. A claim or release costs only its own key.

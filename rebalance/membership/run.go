@@ -39,6 +39,7 @@ import (
 // Two calls for one partition never overlap within a Run, and Run returns only after all
 // calls have. It returns nil if ctx has ended and the member has left cleanly. If that takes
 // longer than [Config.LeaveTimeout], the partitions are lost and it returns [ErrLeftBehind].
+// If the store is closed, they are lost at once, and it returns [registry.ErrStoreClosed].
 func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Ownership) error) error {
 	m, err := New(cfg)
 	if err != nil {

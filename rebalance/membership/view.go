@@ -55,6 +55,8 @@ type View struct {
 
 	denial   atomic.Pointer[error] // set while the registry refuses the view
 	troubled atomic.Bool           // set while the registry is silent or refuses the view
+	// storeClosed is set for good when the view has ended with its store.
+	storeClosed atomic.Bool
 }
 
 // seat connects one membership to a View. Its channels hold a token after a change or
@@ -88,6 +90,7 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 		} else {
 			v.denial.Store(nil)
 		}
+		v.storeClosed.Store(errors.Is(e.Err, registry.ErrStoreClosed))
 		v.troubled.Store(e.Kind == registry.ViewTrouble)
 		if e.Kind == registry.ViewTrouble {
 			v.tell(func(s *seat) chan struct{} { return s.trouble })
@@ -256,6 +259,9 @@ func (v *View) sit(id string) *seat {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.seats[s] = struct{}{}
+	if v.storeClosed.Load() { // the view will not say so again
+		pause.Signal(s.trouble)
+	}
 	return s
 }
 

@@ -107,6 +107,9 @@ func (m *conns) close() {
 	m.work.Wait()
 }
 
+// closed reports whether close has begun. That precedes each failure that close causes.
+func (m *conns) closed() bool { return m.ctx.Err() != nil }
+
 // use returns the connection to make a call on, with the context that a call on it
 // must end with. While the member in use is in doubt it waits for a better one, but
 // not for long.
@@ -195,7 +198,7 @@ func (m *conns) keepAsking() (stop func()) {
 }
 
 // left tells whether the Store has turned away from a connection, and to another.
-func (m *conns) left(c *conn) bool { return c.ctx.Err() != nil && m.ctx.Err() == nil }
+func (m *conns) left(c *conn) bool { return c.ctx.Err() != nil && !m.closed() }
 
 // doubt returns why no member is known that can serve; empty if one is.
 func (m *conns) doubt() string {

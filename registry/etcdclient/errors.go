@@ -36,7 +36,7 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 		ctx, cancel = context.WithTimeout(ctx, s.callLimit)
 		defer cancel()
 	}
-	for {
+	for !s.conns.closed() {
 		c, term := s.conns.use(ctx)
 		bound, release := bind(ctx, term)
 		stop := func() bool { return false }
@@ -54,6 +54,9 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 		}
 		stop()
 		release()
+		if err != nil && s.conns.closed() {
+			break
+		}
 		if refusedByLearner(err) { // gRPC has reconnected, and the address has led to another member
 			s.conns.tellAndWait(connEvent{conn: c, lost: true})
 			if pause.Sleep(ctx, askAgain) { // a learner refuses a call before it has any effect
@@ -70,7 +73,7 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 			return fmt.Errorf("%w (asked of %s): %w", ErrUnknown, c.endpoint, err)
 		}
 		cut := term.Err() != nil || r == again && c.ctx.Err() != nil
-		if err == nil || ctx.Err() != nil || !cut || s.conns.ctx.Err() != nil {
+		if err == nil || ctx.Err() != nil || !cut {
 			return s.explain(err)
 		}
 		if r == once {
@@ -80,6 +83,7 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 			return fmt.Errorf("%w (asked of %s)", ErrUnknown, c.endpoint)
 		}
 	}
+	return registry.ErrStoreClosed
 }
 
 // rejected reports whether err proves that a call did nothing. "No space" does not:
@@ -96,10 +100,13 @@ func rejected(err error) bool {
 	return !errors.Is(err, rpctypes.ErrNoSpace)
 }
 
-// txnError makes err match ErrUnknown if t may have changed something. It leaves the
-// error of an ended context or a closed Store alone, so that retry loops end.
+// txnError makes err match ErrUnknown if t may have changed something. After the end of
+// the context or the Store it does not, so that retry loops end.
 func (s *Store) txnError(ctx context.Context, t registry.Txn, err error) error {
-	if rejected(err) || errors.Is(err, ErrUnknown) || !writes(t) || ctx.Err() != nil || s.conns.ctx.Err() != nil {
+	if s.conns.closed() {
+		return registry.ErrStoreClosed
+	}
+	if rejected(err) || errors.Is(err, ErrUnknown) || !writes(t) || ctx.Err() != nil {
 		return err
 	}
 	return matching{fmt.Errorf("%w (this write may have been applied)", err), ErrUnknown}
@@ -177,6 +184,8 @@ func (s *Store) explain(err error) error {
 		return nil
 	}
 	switch {
+	case s.conns.closed():
+		return registry.ErrStoreClosed
 	case errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded:
 		return s.conns.explainLate(err)
 	case timedOutInEtcd(err):

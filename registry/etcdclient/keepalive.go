@@ -131,6 +131,9 @@ func (k *keepAliver) fail(err error) error {
 		k.conns.tell(connEvent{late: true})
 		k.conns.use(k.ctx)
 	}
+	if k.conns.closed() {
+		return registry.ErrStoreClosed
+	}
 	return convert(err)
 }
 

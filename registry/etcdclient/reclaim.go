@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 // Reclaimed is what [Store.Reclaim] did to one member.
@@ -60,6 +61,9 @@ func (s *Store) Reclaim(ctx context.Context) ([]Reclaimed, error) {
 		if err == nil {
 			done = append(done, r)
 			continue
+		}
+		if s.conns.closed() {
+			return done, registry.ErrStoreClosed
 		}
 		failures = append(failures, fmt.Errorf("compact etcd member %x: %w", m.id, convert(err)))
 		if denied(err) || ctx.Err() != nil {

@@ -42,7 +42,8 @@ func (s *Store) Client() *clientv3.Client {
 	return c.client
 }
 
-// Close closes the connection. It waits for the goroutines of the Store.
+// Close closes the connection. It waits for the goroutines of the Store. All calls and watches, including
+// those under way, then fail with [registry.ErrStoreClosed].
 func (s *Store) Close() error {
 	s.conns.close()
 	return nil

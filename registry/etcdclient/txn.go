@@ -50,6 +50,9 @@ func (c *conn) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, er
 // TxnVia is Txn through kv instead of the Store's connection, and so without failover.
 // The embedded server uses it for transactions within its process.
 func (s *Store) TxnVia(ctx context.Context, kv pb.KVClient, t registry.Txn) (registry.TxnResult, error) {
+	if s.conns.closed() {
+		return registry.TxnResult{}, registry.ErrStoreClosed
+	}
 	res, err := kv.Txn(ctx, txnRequest(t))
 	if err != nil {
 		return registry.TxnResult{}, s.txnError(ctx, t, s.explain(clientv3.ContextError(ctx, err)))

@@ -132,6 +132,10 @@ func (w *watch) run(ctx context.Context) {
 		if over || ctx.Err() != nil {
 			return
 		}
+		if w.s.conns.closed() {
+			w.pass(ctx, registry.WatchResponse{Err: registry.ErrStoreClosed})
+			return
+		}
 		// A stream keeps the token that it was opened with, and etcd forgets tokens.
 		if errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) {
 			if time.Since(began) > renewalPause*maxRenewals {
@@ -241,6 +245,9 @@ func watchResponse(res clientv3.WatchResponse, from int64) registry.WatchRespons
 // RequestProgress implements registry.Store. A view asks only its own stream; any other
 // caller asks all.
 func (s *Store) RequestProgress(ctx context.Context) error {
+	if s.conns.closed() {
+		return registry.ErrStoreClosed
+	}
 	c, _ := s.conns.use(ctx)
 	ctx, release := bind(ctx, c.ctx)
 	defer release()

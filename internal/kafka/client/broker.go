@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 // silenceLimit is how long a broker may take for its first response. Requests to a silent
@@ -64,7 +65,7 @@ func (c *Cluster) Connect(ctx context.Context, n Node) (*Broker, error) {
 }
 
 func (b *Broker) unreachable(cause error) error {
-	if errors.Is(cause, context.Canceled) || errors.Is(cause, kgo.ErrClientClosed) {
+	if errors.Is(cause, context.Canceled) || errors.Is(cause, kgo.ErrClientClosed) || errors.Is(cause, registry.ErrStoreClosed) {
 		return cause
 	}
 	err := fmt.Errorf("%s %w: %w", b.Node, ErrUnreachable, cause)

@@ -52,6 +52,10 @@ type Stop struct {
 // GiveUp ends a stop that takes too long, with Err. The remaining partitions are lost.
 type GiveUp struct{ Err error }
 
+// StoreClosed reports that the store is closed. An [Answer] with registry.ErrStoreClosed says so too.
+type StoreClosed struct{}
+
+func (StoreClosed) event()  {}
 func (Tick) event()         {}
 func (Answer) event()       {}
 func (Seen) event()         {}

@@ -96,6 +96,27 @@ func (m *Machine) giveUp(err error) {
 	}
 }
 
+// departs reports whether the member's last request is due, or answered.
+func (m *Machine) departs() bool {
+	return m.state == Unregistering || m.state == Closing || m.state == Left
+}
+
+// loseStore ends the member at once, since it can neither store nor release anything. If its last
+// request is under way, the answer shows whether the member has left in time.
+func (m *Machine) loseStore() {
+	if m.departs() {
+		return
+	}
+	m.stopping = true
+	m.err = errors.Join(m.err, registry.ErrStoreClosed)
+	if m.session == nil {
+		m.become(Left)
+		return
+	}
+	m.endSession(registry.ErrStoreClosed, "")
+	m.become(Closing) // the request also waits for the session's goroutines
+}
+
 // close ends the session, and revokes its lease.
 func (m *Machine) close(departure string) {
 	m.endSession(registry.ErrSessionClosed, departure)

@@ -1,6 +1,7 @@
 package registration
 
 import (
+	"errors"
 	"iter"
 	"log/slog"
 	"math/rand/v2"
@@ -178,6 +179,8 @@ func (m *Machine) Step(now time.Duration, e Event) iter.Seq[Action] {
 		m.stop(e)
 	case GiveUp:
 		m.giveUp(e.Err)
+	case StoreClosed:
+		m.loseStore()
 	case Tick:
 	}
 	if at, due := m.Wake(); due && now >= at {
@@ -228,6 +231,8 @@ func (m *Machine) takeAnswer(a Answer) {
 	p := m.pending
 	m.pending = nil
 	switch {
+	case errors.Is(a.Err, registry.ErrStoreClosed) && !m.departs():
+		m.loseStore()
 	case !p.canceled:
 		states[m.state].answered(m, a)
 	case p.call == OpenSession && a.Err == nil:

@@ -225,3 +225,38 @@ func TestRandomEvents(t *testing.T) {
 		}
 	}
 }
+
+// In every state, a closed store ends the member without a pause.
+func TestClosedStoreEndsTheMemberAtOnce(t *testing.T) {
+	first := soak.Seed(t)
+	for i := range uint64(2000) {
+		r := rand.New(rand.NewPCG(first+i, 2))
+		d := newDriver(t, Config{Group: "g", RestartWindow: time.Duration(r.IntN(2)) * time.Minute, Seed: first + i})
+		for n := r.IntN(150); n > 0 && !d.Done(); n-- {
+			d.disturb(r)
+		}
+		if d.State() == Left {
+			continue
+		}
+		if d.request == nil || r.IntN(2) == 0 { // or else only the answer tells
+			d.step(StoreClosed{})
+		}
+		earlier := d.departs() && d.Err() != nil
+		for n := 0; d.request != nil; n++ {
+			d.check(n < 2, "only the revocation follows the pending request")
+			d.answer(0, Answer{Err: registry.ErrStoreClosed})
+		}
+		d.check(d.Done() && !d.owns && !d.live, "the member has ended")
+		d.check(earlier || errors.Is(d.Err(), registry.ErrStoreClosed), "the error names the store")
+	}
+}
+
+func TestStoreThatClosesAfterTheDepartureIsNoError(t *testing.T) {
+	d := newDriver(t, Config{Group: "g"})
+	d.settle()
+	d.step(Stop{})
+	d.release()
+	d.step(StoreClosed{})
+	d.answer(0, Answer{})
+	d.check(d.Done() && d.Err() == nil, "a member that has left in time ends without an error")
+}

@@ -47,6 +47,8 @@ type Requester interface {
 type Reader interface {
 	// Unfinished returns the offset of the partition's first unfinished record, if the application has any.
 	Unfinished(p registry.Partition) (offset int64, ok bool)
+	// LastCommit reports whether only the partition's last commit is left to do, and why its latest attempt has failed.
+	LastCommit(p registry.Partition) (due bool, _ error)
 	// Denial returns an error if only a missing right keeps the partition's last commit from being stored.
 	Denial(p registry.Partition) error
 	// Count is called before the first ownership, if the member has metrics. The label of
