@@ -62,6 +62,7 @@ import (
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -86,8 +87,9 @@ type Daemon struct {
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
-	agents  *agent.Desk // nil with noVigil
-	noVigil bool        // simulations have no sockets
+	agents  *agent.Desk   // nil with noVigil
+	vigil   *vigil.Server // likewise, and until the daemon serves it
+	noVigil bool          // simulations have no sockets
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS

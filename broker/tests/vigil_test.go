@@ -113,3 +113,20 @@ func TestConsumerThatIsKilled(t *testing.T) {
 		})
 	}
 }
+
+func TestDaemonIsUnreadyWithoutItsSocketFile(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "s")
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.LocalSocket = path }))
+	must(t, os.WriteFile(path+"2", nil, 0o600))
+	must(t, os.Rename(path+"2", path))
+	wait.Until(t, "the daemon says why it is not ready", func() bool {
+		ready, checks := d.Ready()
+		return !ready && strings.Contains(fmt.Sprint(checks), path+": it exists and is not a socket")
+	})
+	must(t, os.Remove(path))
+	wait.Until(t, "the daemon is ready", func() bool { ready, _ := d.Ready(); return ready })
+	if info, err := os.Lstat(path); err != nil || info.Mode().Type() != os.ModeSocket {
+		t.Errorf("the file is %v: %v", info, err)
+	}
+}

@@ -98,7 +98,10 @@ func (a *Agent) Close() error { return a.closed() }
 // Sessions is how many sessions are watched.
 func (a *Agent) Sessions() int { return a.server.Sessions() }
 
-// Problem returns why the agent cannot watch, or nil.
+// SocketError returns why further members cannot reach the agent, or nil.
+func (a *Agent) SocketError() error { return a.server.SocketError() }
+
+// Problem returns why no daemon takes the agent, or nil.
 func (a *Agent) Problem() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

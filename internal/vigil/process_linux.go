@@ -1,15 +1,18 @@
 package vigil
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/forksafe"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const supported = true
@@ -135,21 +138,28 @@ func (p *process) close() {
 	_ = p.file.Close()
 }
 
+// lockPoll is the pause between two attempts to lock a directory. A flock that waits cannot be interrupted.
+const lockPoll = 5 * time.Millisecond
+
 // lockDir keeps other daemons from looking at the sockets of a directory, until
-// unlock.
-func lockDir(dir string) (unlock func(), err error) {
+// unlock. It waits for the lock until ctx ends.
+func lockDir(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return nil, err
 	}
 	for {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX)
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if err == nil {
 			return func() { _ = forksafe.Unlock(f) }, nil
 		}
-		if !errors.Is(err, unix.EINTR) {
-			_ = f.Close()
-			return nil, fmt.Errorf("lock %s: %w", dir, err)
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			if pause.Sleep(ctx, lockPoll) {
+				continue
+			}
+			err = errors.New("another process holds the lock")
 		}
+		_ = f.Close()
+		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
 }

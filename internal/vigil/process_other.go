@@ -3,6 +3,7 @@
 package vigil
 
 import (
+	"context"
 	"errors"
 	"net"
 )
@@ -22,4 +23,4 @@ func (p *process) cgroupID() uint64 { return 0 }
 
 func (p *process) close() {}
 
-func lockDir(string) (func(), error) { return nil, errors.ErrUnsupported }
+func lockDir(context.Context, string) (func(), error) { return nil, errors.ErrUnsupported }

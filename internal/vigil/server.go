@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/muster-io/muster/internal/base/forksafe"
@@ -28,7 +24,7 @@ type ServerOptions struct {
 	Broker    int32
 	// Path is a socket file to listen on besides the abstract socket, which is seen only
 	// in the daemon's own network namespace: for containers. Empty for none. It is made
-	// with mode 0660; that of a daemon that is gone is replaced.
+	// with mode 0660; that of a daemon that is gone is replaced. If the file disappears, it is made again.
 	Path string
 	// MaxConnections bounds the processes that are watched, each of which costs up to three open
 	// files. 0 is DefaultMaxConnections.
@@ -40,8 +36,8 @@ type ServerOptions struct {
 	Relay Relay
 
 	// For tests: how a process is found, and times in place of the limits below.
-	peer               func(*net.UnixConn) (*process, error)
-	idle, linger, call time.Duration
+	peer                     func(*net.UnixConn) (*process, error)
+	idle, linger, call, look time.Duration
 }
 
 // Limits. A consumer that is refused loses nothing but that its death is noticed by
@@ -89,14 +85,17 @@ var RefusalReasons = []RefusalReason{RefusedLimit, RefusedPeer, RefusedMessage, 
 
 // Server watches the processes that ask for it. Use Serve, and Close it.
 type Server struct {
-	o         ServerOptions
-	log       *slog.Logger
-	listeners []*net.UnixListener
-	ctx       context.Context
-	cancel    context.CancelFunc
-	work      sync.WaitGroup
-	calls     chan struct{} // a place for each revocation under way
-	sessions  atomic.Int64
+	o        ServerOptions
+	log      *slog.Logger
+	abstract *net.UnixListener // nil for an agent, or if somebody else has the name
+	ctx      context.Context
+	cancel   context.CancelFunc
+	work     sync.WaitGroup
+	calls    chan struct{} // a place for each revocation under way
+	sessions atomic.Int64
+
+	stopKeeping func() error          // closes the socket file; nil without a Path
+	fileLoss    atomic.Pointer[error] // see SocketError
 
 	mu       sync.Mutex
 	watches  map[*watch]struct{}
@@ -123,6 +122,9 @@ func newServer(o ServerOptions) *Server {
 	if o.call == 0 {
 		o.call = callLimit
 	}
+	if o.look == 0 {
+		o.look = lookPause
+	}
 	s := &Server{o: o, log: o.Logger.With("part", "vigil"), watches: map[*watch]struct{}{}, reported: map[claim]*revocation{}, calls: make(chan struct{}, maxCalls)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -134,16 +136,12 @@ func newServer(o ServerOptions) *Server {
 func Serve(o ServerOptions) (*Server, error) {
 	s := newServer(o)
 	if o.Path != "" {
-		mode := fs.FileMode(0o660)
-		if o.Relay != nil {
-			mode = 0o666
-		}
-		ln, err := listenPath(o.Path, mode)
+		f, err := listenPath(s.ctx, o.Path, s.fileMode())
 		if err != nil {
 			s.cancel()
 			return nil, err
 		}
-		s.listeners = append(s.listeners, ln)
+		s.stopKeeping = s.keepFile(f)
 	}
 	if supported && o.Relay == nil {
 		name := SocketName(o.ClusterID, o.Broker)
@@ -152,58 +150,16 @@ func Serve(o ServerOptions) (*Server, error) {
 			// It is worth a warning: who has that name is asked to watch in our place.
 			s.log.Warn("consumers on this host are not watched by the usual socket", "socket", name, "error", err)
 		} else {
-			s.listeners = append(s.listeners, ln)
+			s.abstract = ln
+			s.serve(ln)
 		}
-	}
-	for _, ln := range s.listeners {
-		s.log.Info("watching consumers on this host", "socket", ln.Addr().String())
-		s.work.Go(func() { s.accept(ln) })
 	}
 	return s, nil
 }
 
-// listenPath makes a socket file. One that nobody listens on is replaced: its daemon
-// is gone. The directory is locked meanwhile, so that of two daemons that find such a
-// file the second does not take away what the first has just made.
-func listenPath(path string, mode fs.FileMode) (_ *net.UnixListener, err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("listen on the local socket %s: %w", path, err)
-		}
-	}()
-	unlock, err := lockDir(filepath.Dir(path))
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-	info, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return nil, err
-	case info.Mode().Type() != fs.ModeSocket:
-		return nil, errors.New("it exists and is not a socket: choose another")
-	default:
-		c, err := net.Dial("unix", path) // which waits for nobody
-		if err == nil {
-			_ = c.Close()
-		}
-		if !errors.Is(err, syscall.ECONNREFUSED) {
-			return nil, errors.New("it is in use: stop what listens there, or choose another")
-		}
-		if err := os.Remove(path); err != nil {
-			return nil, err
-		}
-	}
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Chmod(path, mode); err != nil {
-		_ = ln.Close()
-		return nil, err
-	}
-	return ln, nil
+func (s *Server) serve(ln *net.UnixListener) {
+	s.log.Info("watching consumers on this host", "socket", ln.Addr().String())
+	s.work.Go(func() { s.accept(ln) })
 }
 
 // acceptPause is the pause after a failure to accept, such as having no file left.
@@ -291,12 +247,15 @@ func (s *Server) Leases(prefix string) (leases []registry.LeaseID) {
 // is waited for. Consumers look for another daemon.
 func (s *Server) Close() error {
 	var errs []error
-	for _, ln := range s.listeners {
+	if s.stopKeeping != nil {
+		errs = append(errs, s.stopKeeping())
+	}
+	if ln := s.abstract; ln != nil {
 		if err := ln.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("close a local socket: %w", err))
-			continue
+		} else {
+			forksafe.AwaitClosed(ln.Addr())
 		}
-		forksafe.AwaitClosed(ln.Addr())
 	}
 	s.mu.Lock()
 	s.cancel()

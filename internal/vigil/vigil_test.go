@@ -393,11 +393,11 @@ func TestSocketFile(t *testing.T) {
 	for range 100 {
 		stale()
 		var mu sync.Mutex
-		var got []*net.UnixListener
+		var got []*socketFile
 		var work sync.WaitGroup
 		for range 8 {
 			work.Go(func() {
-				if ln, err := listenPath(path, 0o660); err == nil {
+				if ln, err := listenPath(t.Context(), path, 0o660); err == nil {
 					mu.Lock()
 					defer mu.Unlock()
 					got = append(got, ln)

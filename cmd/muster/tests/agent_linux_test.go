@@ -4,6 +4,7 @@ package tests
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -275,4 +276,17 @@ func TestAgentRefusesWrongSettings(t *testing.T) {
 	h, away := newAgentHost(t), " --etcd-endpoints http://"+daemontest.Address(t)
 	h.startAgent("watching consumers", away)
 	mustCall(t, 1, "agent --local-socket "+h.socket+away, "it is in use")
+}
+
+func TestAgentIsUnreadyWithoutItsSocketFile(t *testing.T) {
+	parallel(t)
+	h, address := newAgentHost(t), daemontest.Address(t)
+	h.startAgent("cannot watch members", "--http "+address+" --etcd-endpoints http://"+daemontest.Address(t))
+	if err := errors.Join(os.WriteFile(h.socket+"2", nil, 0o600), os.Rename(h.socket+"2", h.socket)); err != nil {
+		t.Fatal(err)
+	}
+	wait.For(t, func() string {
+		status, page := getPage(t, address, "/readyz")
+		return unless(status == 503 && strings.Contains(page, "it exists and is not a socket"), page)
+	})
 }

@@ -21,15 +21,19 @@ func (h health) Healthy() (bool, []monitor.Check) {
 }
 
 func (h health) Ready() (bool, []monitor.Check) {
+	checks := []monitor.Check{{Name: "daemon", OK: true, Reason: "takes reports"}}
 	if err := h.a.Problem(); err != nil {
-		return false, []monitor.Check{{Name: "daemon", Reason: err.Error()}}
+		checks[0] = monitor.Check{Name: "daemon", Reason: err.Error()}
 	}
-	return true, []monitor.Check{{Name: "daemon", OK: true, Reason: "takes reports"}}
+	if err := h.a.SocketError(); err != nil {
+		checks = append(checks, monitor.Check{Name: "socket", Reason: err.Error()})
+	}
+	return monitor.Summary(checks) == "", checks
 }
 
 func (h health) endpoint(m metrics) member.Endpoint {
-	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_agent_ready", Help: "1 while a daemon takes the agent's reports, else 0."}, func() float64 {
-		if h.a.Problem() != nil {
+	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_agent_ready", Help: "1 while the agent has its socket and a daemon takes its reports, else 0."}, func() float64 {
+		if ready, _ := h.Ready(); !ready {
 			return 0
 		}
 		return 1
