@@ -11,6 +11,7 @@ type Hooks struct {
 	// CheckCluster gets the id that the other members have, before this one joins them. An error refuses the start.
 	CheckCluster func(id string) error
 	// WaitsToJoin gets the reason after each attempt of an empty member to join, or "" once the wait is over.
+	// etcd.StartServer calls it too, if a proxy is in the way to the other members.
 	WaitsToJoin func(reason string)
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/proxytest"
 )
 
 func TestRenewal(t *testing.T) {
@@ -160,6 +161,16 @@ func TestTokenEndpoint(t *testing.T) {
 	}
 	_, err := config("http://issuer.invalid/token", "").Dialer(false) // which sends nothing
 	wantError(t, err, "unencrypted")
+}
+
+func TestTokenEndpointBehindAProxy(t *testing.T) {
+	if !proxytest.InChild(t) {
+		return
+	}
+	proxy := proxytest.Start(t, "HTTPS_PROXY", proxytest.Refuses)
+	_, err := firstMessage(t, Kafka{Config: file(t, saslOAuth+"\nsasl.oauthbearer.token.endpoint.url="+proxytest.Hide("https://127.0.0.1:1/token")+
+		"\nsasl.jaas.config=x.OAuthBearerLoginModule required clientId=muster clientSecret=hush;")})()
+	proxy.Check(t, fmt.Sprint(err))
 }
 
 func TestTokenStaysOnLoopback(t *testing.T) {

@@ -23,9 +23,11 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
+	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/etcdstart"
 )
 
 // Server is an etcd server inside this process.
@@ -103,6 +105,11 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		return errors.Is(err, syscall.EADDRINUSE)
 	})
 	if err != nil {
+		if _, others, _ := founders(cfg); cfg.ClusterState == embed.ClusterStateFlagExisting { // a member that joins has asked them
+			if _, failure := askThroughProxy(ctx, cfg, others); failure != nil {
+				err = fmt.Errorf("%w; %v", err, failure)
+			}
+		}
 		return nil, explainStart(o, err)
 	}
 	s.etcd = e
@@ -144,6 +151,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		return nil, err
 	}
 	s.work.Go(func() { s.compact(o.compaction) })
+	if envproxy.IsSet() {
+		s.work.Go(s.watchProxy)
+	}
 	if cfg.ElectionMs == aloneElectionMS {
 		s.work.Go(s.watchGrowth)
 	}
@@ -170,6 +180,7 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 	defer said.Stop()
 	began := time.Now()
 	removed := "if the cluster has removed this member, move " + o.Dir + " away and start again"
+	proxy := "" // the latest result of describeProxy
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
@@ -179,6 +190,9 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 		case <-s.etcd.Server.StopNotify():
 			return errors.New("start embedded etcd: it stopped while starting; " + removed)
 		case <-ctx.Done():
+			if proxy != "" {
+				return fmt.Errorf("embedded etcd %s has not reached its cluster: %s: %w", o.Name, proxy, ctx.Err())
+			}
 			if o.InitialCluster != "" {
 				return fmt.Errorf("embedded etcd %s has timed out waiting for most of %s: %w", o.Name, o.InitialCluster, ctx.Err())
 			}
@@ -190,6 +204,17 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 			}
 			if refusal := s.askForRefusals(ctx); refusal != "" {
 				s.log.log.Warn("etcd cannot reach its cluster", "reason", refusal)
+				continue
+			}
+			latest := s.describeProxy(ctx)
+			if ctx.Err() != nil {
+				continue
+			}
+			if proxy = latest; proxy != "" {
+				s.log.log.Warn("etcd cannot reach its cluster", "reason", proxy)
+				if waits := etcdstart.From(ctx).WaitsToJoin; waits != nil {
+					waits("etcd cannot reach its cluster: " + proxy)
+				}
 				continue
 			}
 			s.log.log.Warn("waiting for most members of the etcd cluster: start them, and see that they reach each other; if their data is lost, stop this node and run muster recover",

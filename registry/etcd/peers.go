@@ -35,6 +35,7 @@ type peer struct {
 	listens bool  // it has taken the connection
 	silent  bool  // and has kept it without an answer
 	err     error // why the question failed
+	status  int   // of the answer
 	cluster types.ID
 	members []*membership.Member // nil without an answer
 	waiter  *waiter              // nil unless it waits in Admit
@@ -76,7 +77,12 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.
 	if err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, max(limit, peerAnswerLimit))
+	peers := askPeersBy(ctx, transport, urls, max(limit, peerAnswerLimit))
+	return peers, ctx.Err()
+}
+
+func askPeersBy(ctx context.Context, transport http.RoundTripper, urls []string, limit time.Duration) []peer {
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	peers := make([]peer, len(urls))
 	var asking sync.WaitGroup
@@ -84,7 +90,17 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.
 		asking.Go(func() { peers[i] = askPeer(limited, transport, url) })
 	}
 	asking.Wait()
-	return peers, ctx.Err()
+	return peers
+}
+
+// otherPeerURLs returns the peer URLs of all members but this one.
+func (s *Server) otherPeerURLs() (urls []string) {
+	for _, m := range s.etcd.Server.Cluster().Members() {
+		if m.ID != s.etcd.Server.MemberID() {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return urls
 }
 
 func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer {
@@ -101,7 +117,7 @@ func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer 
 		return peer{url: url, listens: connected.Load(), silent: connected.Load() && ctx.Err() != nil, err: err}
 	}
 	defer res.Body.Close()
-	p := peer{url: url, listens: true, waiter: waiterOf(res.Header)}
+	p := peer{url: url, listens: true, status: res.StatusCode, waiter: waiterOf(res.Header)}
 	if p.cluster, err = types.IDFromString(res.Header.Get(headerCluster)); err != nil {
 		return p
 	}

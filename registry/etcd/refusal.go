@@ -35,12 +35,6 @@ func (s *Server) askForRefusals(ctx context.Context) string {
 	if cfg.PeerTLSInfo.Empty() {
 		return ""
 	}
-	var others []string
-	for _, m := range s.etcd.Server.Cluster().Members() {
-		if m.ID != s.etcd.Server.MemberID() {
-			others = append(others, m.PeerURLs...)
-		}
-	}
-	peers, _ := askPeers(ctx, &cfg, others, peerLimit) // without answers, nothing is known of a refusal
+	peers, _ := askPeers(ctx, &cfg, s.otherPeerURLs(), peerLimit) // without answers, nothing is known of a refusal
 	return describeRefusals(peers)
 }

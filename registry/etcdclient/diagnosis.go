@@ -145,14 +145,16 @@ func (m *conns) explainLate(err error) error {
 		if found[endpoint] == errNoQuorum {
 			members, leaderless = append(members, endpoint+": no leader"), true
 		} else if found[endpoint] != nil {
-			members = append(members, endpoint+": "+reason(found[endpoint]))
+			members = append(members, endpoint+": "+m.proxyOf(endpoint).Note(reason(found[endpoint])))
 		}
 	}
 	switch {
 	case leaderless && !hasLeader:
 		return matching{fmt.Errorf("%w (%s): %w", ErrNoQuorum, strings.Join(members, "; "), err), registry.ErrNoLeader}
 	case own != nil && own != errNoQuorum:
-		err = matching{unreachable(c.endpoint, own), err}
+		err = matching{c.unreachable(own), err}
+	case c.proxy.Used() && !hasLeader && !timedOutInEtcd(err): // nothing shows that the call has passed the proxy
+		err = matching{c.proxy.Wrap(fmt.Errorf("no answer from etcd in time: %w", err)), registry.ErrSlow}
 	default:
 		err = slowError(err)
 	}
@@ -167,10 +169,10 @@ func slowError(err error) error {
 }
 
 // unreachable words the failure of a connection that has worked before.
-func unreachable(endpoint string, err error) error {
-	why := reason(err)
-	if strings.Contains(why, "connection refused") {
+func (c *conn) unreachable(err error) error {
+	why := c.proxy.Note(reason(err))
+	if !c.proxy.Used() && strings.Contains(why, "connection refused") {
 		why = "connection refused: start the daemon or etcd member at that address"
 	}
-	return fmt.Errorf("%w at %s: %s", registry.ErrUnreachable, endpoint, why)
+	return fmt.Errorf("%w at %s: %s", registry.ErrUnreachable, c.endpoint, why)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
@@ -48,7 +48,9 @@ func (c *conn) networkOptions(dialTimeout time.Duration) (_ []grpc.DialOption, p
 		MinConnectTimeout: connectTimeout,
 	}
 	pingTimeout = ackTimeout
-	if c.address != "" || reachedDirectly(c.endpoint) {
+	// Only gRPC's own dialer provides Unix sockets and HTTP proxies.
+	direct := strings.HasPrefix(c.endpoint, "http") && !c.proxy.Used()
+	if c.address != "" || direct {
 		params.MinConnectTimeout = greetTimeout
 		pingTimeout = min(max(dialTimeout/3, ackTimeout), maxPingTimeout)
 		options = append(options, grpc.WithContextDialer(c.dialTCP))
@@ -56,15 +58,13 @@ func (c *conn) networkOptions(dialTimeout time.Duration) (_ []grpc.DialOption, p
 	return append(options, grpc.WithConnectParams(params)), pingTimeout
 }
 
-// reachedDirectly reports whether the endpoint needs neither a Unix socket nor an HTTP proxy, which only
-// gRPC's own dialer provides.
-func reachedDirectly(endpoint string) bool {
+// proxyOf returns the HTTP proxy through which gRPC reaches an endpoint.
+func (o *Options) proxyOf(endpoint string) envproxy.Proxy {
 	u, err := url.Parse(endpoint)
-	if err != nil || !strings.HasPrefix(u.Scheme, "http") {
-		return false
+	if err != nil || !strings.HasPrefix(u.Scheme, "http") || o.Addresses[endpoint] != "" {
+		return envproxy.Proxy{}
 	}
-	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: u.Host}})
-	return proxy == nil && err == nil
+	return envproxy.For("https", u.Host) // gRPC takes that proxy without TLS too
 }
 
 func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {

@@ -32,7 +32,11 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 	limit := o.DialTimeout
 	o.DialTimeout = outwaitTimeout
 	notice := time.AfterFunc(slowNotice, func() {
-		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(o.Endpoints, ","))
+		var endpoints []string
+		for _, e := range o.Endpoints {
+			endpoints = append(endpoints, o.proxyOf(e).Note(e))
+		}
+		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(endpoints, ","))
 	})
 	defer notice.Stop()
 	for {
@@ -123,7 +127,8 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 	var found result
 	var final error
 	var failed []string
-	var answers bool // some member does, but cannot serve
+	var direct []string // the failures that no proxy can have caused
+	var answers bool    // some member does, but cannot serve
 	cause := registry.ErrUnreachable
 	for range o.Endpoints {
 		switch r := <-results; {
@@ -138,13 +143,17 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 			final = fmt.Errorf("etcd at %s: %w", r.endpoint, o.advise(r.err))
 			cancel()
 		default:
-			failed = append(failed, r.endpoint+": "+reason(r.err))
+			failure, proxied := o.describeFailure(r)
+			failed = append(failed, failure)
+			if !proxied {
+				direct = append(direct, failure)
+			}
 			if r.err == errNoQuorum {
 				cause = registry.ErrNoLeader
 			} else if errors.Is(r.err, registry.ErrSlow) && cause != registry.ErrNoLeader {
 				cause = registry.ErrSlow
 			}
-			answers = answers || r.err == errNoQuorum || r.err == errSlow || errors.Is(r.err, errCannotServe)
+			answers = answers || cannotServe(r.err)
 		}
 	}
 	// A caller that gave up has learned nothing of them.
@@ -156,10 +165,10 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		if cause == registry.ErrSlow {
 			final = fmt.Errorf("no answer in time from etcd at %s", strings.Join(failed, "; "))
 		}
-		if slices.ContainsFunc(failed, nothingListens) {
+		if slices.ContainsFunc(direct, nothingListens) {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
-		if hungUp.MatchString(final.Error()) {
+		if slices.ContainsFunc(direct, hungUp.MatchString) {
 			final = fmt.Errorf("%w (the connection was taken and closed, as by a load balancer that has no healthy member: check etcd's members)", final)
 		}
 		final = matching{final, cause}
@@ -168,6 +177,23 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		final = matching{final, ErrNoQuorum}
 	}
 	return found.conn, found.answer, final
+}
+
+// cannotServe reports whether a member has answered, and has not passed the question whether it can serve.
+func cannotServe(err error) bool {
+	return err == errNoQuorum || err == errSlow || errors.Is(err, errCannotServe)
+}
+
+// describeFailure words what a search has found at an endpoint, and reports whether a proxy may be the cause.
+func (o *search) describeFailure(r result) (_ string, proxied bool) {
+	proxy, why := o.proxyOf(r.endpoint), reason(r.err)
+	if !proxy.Used() || cannotServe(r.err) || r.err == errLoginLate {
+		return r.endpoint + ": " + why, false
+	}
+	if r.err == errSilent {
+		why = noAnswer // without the advice for a slow etcd
+	}
+	return r.endpoint + ": " + proxy.Note(why), true
 }
 
 // hungUp matches the ways in which gRPC reports a connection that is closed before the server's first bytes.

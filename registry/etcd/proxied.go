@@ -1,0 +1,77 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/muster-io/muster/internal/base/envproxy"
+	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/pause"
+)
+
+// etcd reaches its other members through the proxy of the environment. It has no setting against that,
+// and a member behind a proxy that fails looks like one that is down. So this file asks the members by
+// the same way, and names the proxy.
+
+// proxyLookPause is the time between two questions of a running member through a proxy.
+const proxyLookPause = 10 * time.Second
+
+// askThroughProxy asks those peer URLs that etcd reaches through a proxy. It returns them, and the
+// failure of the first from which no member answers.
+func askThroughProxy(ctx context.Context, cfg *embed.Config, urls []string) (proxied []string, _ error) {
+	proxied = slices.DeleteFunc(slices.Clone(urls), func(url string) bool { return !envproxy.ForURL(url).Used() })
+	if len(proxied) == 0 {
+		return nil, nil
+	}
+	transport, err := peerTransport(cfg, peerLimit)
+	if err != nil {
+		return proxied, err
+	}
+	transport.Proxy = http.ProxyFromEnvironment
+	for _, p := range askPeersBy(ctx, transport, proxied, peerAnswerLimit) {
+		if p.cluster != 0 || p.waiter != nil {
+			continue
+		}
+		cause := p.err
+		if cause == nil {
+			cause = fmt.Errorf("the answer has HTTP status %d, and is not etcd's", p.status)
+		} else if errors.Is(cause, context.DeadlineExceeded) {
+			cause = errors.New("no answer")
+		}
+		return proxied, envproxy.ForURL(p.url).Wrap(fmt.Errorf("reach %s: %w", p.url, cause))
+	}
+	return proxied, nil
+}
+
+// describeProxy words the wait for a cluster that this member reaches through a proxy. It returns "" if it uses none.
+func (s *Server) describeProxy(ctx context.Context) string {
+	proxied, err := askThroughProxy(ctx, new(s.etcd.Config()), s.otherPeerURLs())
+	if err != nil {
+		return err.Error()
+	}
+	if len(proxied) == 0 {
+		return ""
+	}
+	// A proxy that holds responses back passes questions, but not Raft's streams.
+	return envproxy.ForURL(proxied[0]).Note(proxied[0] + " answers, but the members have no leader")
+}
+
+// watchProxy reports a proxy that fails after the start, until the server closes.
+func (s *Server) watchProxy() {
+	failures := lasting.NewTracker(s.log.log)
+	for pause.UntilTick(s.ctx, proxyLookPause) {
+		s.noteProxy(failures, time.Now())
+	}
+}
+
+func (s *Server) noteProxy(failures *lasting.Tracker, now time.Time) {
+	if _, err := askThroughProxy(s.ctx, new(s.etcd.Config()), s.otherPeerURLs()); s.ctx.Err() == nil {
+		failures.Note(lasting.Work("reaching the other members of etcd"), err, now)
+	}
+}
