@@ -70,3 +70,10 @@ func TestWhatAProfileMayWriteInAGroup(t *testing.T) {
 		}
 	}
 }
+
+// etcd has one code for all denials, so the tools of each release know a revocation by this text.
+func TestRevocationKeepsItsReleasedText(t *testing.T) {
+	if got := ErrRevoked.Error(); got != "has been revoked, or is newer than a restored backup" {
+		t.Errorf("the text is now %q", got)
+	}
+}

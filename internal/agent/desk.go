@@ -94,8 +94,8 @@ func (d *Desk) serve(ctx context.Context, c Caller, value []byte) (res response,
 	if res.Denied, err = d.revoke(ctx, c, req); err != nil {
 		return res, err
 	}
-	var watched map[registry.LeaseID]string
-	if watched, res.Refused, err = d.check(ctx, c, req.Watch); err != nil {
+	watched, err := d.check(ctx, c, req.Watch, &res)
+	if err != nil {
 		return res, err
 	}
 	return res, d.note(c, req, watched)
@@ -146,34 +146,34 @@ func (d *Desk) revoke(ctx context.Context, c Caller, req request) (denied map[in
 	return denied, d.vigil.Revoke(ctx, list, req.Agent.Host)
 }
 
-// check returns the groups of the claims that are true, and the reasons against the others.
-func (d *Desk) check(ctx context.Context, c Caller, claims []claim) (watched map[registry.LeaseID]string, refused map[int]string, _ error) {
-	watched, refused = map[registry.LeaseID]string{}, map[int]string{}
+// check returns the groups of the claims that are true, and refuses the others in res.
+func (d *Desk) check(ctx context.Context, c Caller, claims []claim, res *response) (map[registry.LeaseID]string, error) {
+	watched := map[registry.LeaseID]string{}
 	var list []vigil.Session
 	for i, w := range claims {
 		if _, err := d.checkKey(c, w.Key); err != nil {
-			refused[i] = err.Error()
+			res.refuse(i, err)
 		} else {
 			list = append(list, vigil.Session{Lease: w.Lease, Key: w.Key, Notice: w.Notice})
 		}
 	}
 	if len(list) == 0 {
-		return watched, refused, nil
+		return watched, nil
 	}
 	list, err := d.vigil.Standing(ctx, list)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the registrations: %w", err)
+		return nil, fmt.Errorf("read the registrations: %w", err)
 	}
 	stands := map[claim]bool{}
 	for _, s := range list {
 		stands[claim{s.Lease, s.Key, s.Notice}], watched[s.Lease] = true, d.o.Root.Locate(s.Key).Group
 	}
 	for i, w := range claims {
-		if !stands[w] && refused[i] == "" {
-			refused[i] = vigil.ErrProof.Error()
+		if !stands[w] && res.refusalOf(i) == nil {
+			res.refuse(i, vigil.ErrProof)
 		}
 	}
-	return watched, refused, nil
+	return watched, nil
 }
 
 // note remembers what an agent watches. It returns an error if the agent has lost its right to any of

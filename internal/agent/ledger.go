@@ -116,16 +116,14 @@ func (l *ledger) apply(b batch, res response) (verdicts []verdict) {
 		delete(l.told, lease)
 	}
 	for i, e := range b.watch {
-		reason, refused := res.Refused[i]
-		if !refused {
+		refusal := res.refusalOf(i)
+		if refusal == nil {
 			l.told[e.Lease] = true
 		}
 		switch _, wanted := l.entries[e]; {
 		case !wanted:
-		case refused && reason == vigil.ErrProof.Error():
-			verdicts = append(verdicts, l.refuse(e, vigil.ErrProof))
-		case refused:
-			verdicts = append(verdicts, l.refuse(e, errors.New(reason)))
+		case refusal != nil:
+			verdicts = append(verdicts, l.refuse(e, refusal))
 		case !e.answered:
 			verdicts = append(verdicts, verdict{entry: e})
 			fallthrough

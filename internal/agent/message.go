@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"time"
 
 	"github.com/muster-io/muster/internal/vigil"
@@ -53,6 +54,43 @@ type response struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Refused has the reasons for which items of Watch were refused, by their index.
 	Refused map[int]string `json:"refused,omitempty"`
-	// Denied has the same for Dead.
+	// Codes has a code for each of those reasons. The daemons of release 0.8 send none.
+	Codes map[int]refusalCode `json:"codes,omitempty"`
+	// Denied has the reasons for the items of Dead.
 	Denied map[int]string `json:"denied,omitempty"`
+}
+
+// A refusalCode says why an item of Watch was refused. An agent passes on the reason of one that it does not know.
+type refusalCode string
+
+const (
+	codeProof refusalCode = "proof" // vigil.ErrProof
+	codeRight refusalCode = "right" // the agent may not report the deaths of that group
+)
+
+// proofText is the reason for codeProof. Release 0.8 knows that refusal only by this text, so it must not change.
+const proofText = "no such registration under that lease with that secret"
+
+// refuse notes why an item of Watch is refused.
+func (r *response) refuse(i int, reason error) {
+	if r.Refused == nil {
+		r.Refused, r.Codes = map[int]string{}, map[int]refusalCode{}
+	}
+	if errors.Is(reason, vigil.ErrProof) {
+		r.Refused[i], r.Codes[i] = proofText, codeProof
+	} else {
+		r.Refused[i], r.Codes[i] = reason.Error(), codeRight
+	}
+}
+
+// refusalOf returns why an item of Watch was refused, or nil.
+func (r *response) refusalOf(i int) error {
+	reason, refused := r.Refused[i]
+	switch code := r.Codes[i]; {
+	case !refused:
+		return nil
+	case code == codeProof, code == "" && reason == proofText:
+		return vigil.ErrProof
+	}
+	return errors.New(reason)
 }

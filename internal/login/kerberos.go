@@ -16,6 +16,7 @@ import (
 	krb5 "github.com/jcmturner/gokrb5/v8/client"
 	"github.com/jcmturner/gokrb5/v8/config"
 	"github.com/jcmturner/gokrb5/v8/credentials"
+	"github.com/jcmturner/gokrb5/v8/iana/errorcode"
 	"github.com/jcmturner/gokrb5/v8/iana/etypeID"
 	"github.com/jcmturner/gokrb5/v8/iana/nametype"
 	"github.com/jcmturner/gokrb5/v8/keytab"
@@ -287,29 +288,30 @@ func credentialOf(reply messages.KDCRepFields) (c *credentials.Credential, err e
 	return c, err
 }
 
-// kdcCode finds the name of a KDC's refusal in its text.
-var kdcCode = regexp.MustCompile(`\b(KDC_ERR|KRB_AP_ERR|KRB_ERR)_[A-Z_]+`)
+// kdcCode finds the name of a KDC's refusal in its description, for display.
+var kdcCode = regexp.MustCompile(`\b(KDC|KRB)_[A-Z_]+`)
 
 // explain words the failure to get a ticket for server, or to log in if that is empty.
 func (id identity) explain(err error, server string) error {
 	var cause string
-	switch code := kdcCode.FindString(err.Error()); {
-	case code == "KDC_ERR_C_PRINCIPAL_UNKNOWN":
+	refusal, refused := errors.AsType[messages.KRBError](err)
+	switch code := refusal.ErrorCode; {
+	case code == errorcode.KDC_ERR_C_PRINCIPAL_UNKNOWN:
 		cause = "the KDC does not know the principal " + id.principal
-	case code == "KDC_ERR_S_PRINCIPAL_UNKNOWN" && server != "":
+	case code == errorcode.KDC_ERR_S_PRINCIPAL_UNKNOWN && server != "":
 		cause = fmt.Sprintf("the KDC does not know the principal %s; check the broker's host name, and --kafka-service or sasl.kerberos.service.name", server)
 	case errors.Is(err, errNoTrust):
 		cause = fmt.Sprintf("%s gets no ticket for %s, because %v; check [domain_realm] and [capaths] in krb5.conf", id.principal, server, err)
-	case code == "KDC_ERR_ETYPE_NOSUPP":
+	case code == errorcode.KDC_ERR_ETYPE_NOSUPP:
 		cause = fmt.Sprintf("the KDC has no AES key of %s, and Muster uses no weaker one; enable AES for that account", cmp.Or(server, id.principal))
 	case err == errWrongKey:
 		cause = fmt.Sprintf("%s is not the one that the KDC has for %s", id.secret, id.principal)
-	case code == "KRB_AP_ERR_SKEW":
+	case code == errorcode.KRB_AP_ERR_SKEW:
 		cause = "the clocks of this host and the KDC differ too much"
-	case code == "", code == "KDC_ERR_SVC_UNAVAILABLE", code == "KRB_ERR_GENERIC":
+	case !refused, code == errorcode.KDC_ERR_SVC_UNAVAILABLE, code == errorcode.KRB_ERR_GENERIC:
 		return fmt.Errorf("get a Kerberos ticket for %s: %w", id.principal, err)
 	default:
-		cause = fmt.Sprintf("the KDC refuses %s with %s", id.principal, code)
+		cause = fmt.Sprintf("the KDC refuses %s with %s", id.principal, cmp.Or(kdcCode.FindString(errorcode.Lookup(code)), fmt.Sprint("code ", code)))
 	}
 	return fmt.Errorf("%w: %s", client.ErrRefused, cause)
 }

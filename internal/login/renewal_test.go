@@ -15,8 +15,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jcmturner/gokrb5/v8/iana/errorcode"
 	"github.com/jcmturner/gokrb5/v8/iana/etypeID"
 	"github.com/jcmturner/gokrb5/v8/keytab"
+	"github.com/jcmturner/gokrb5/v8/messages"
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -221,5 +223,22 @@ func TestKerberosWithoutKDC(t *testing.T) {
 		t.Setenv("KRB5CCNAME", cache)
 		_, err = Kafka{SASL: "gssapi"}.Dialer(false)
 		wantError(t, err, want, "run kinit")
+	}
+}
+
+func TestRefusalOfAKDCGoesByItsCode(t *testing.T) {
+	id := identity{principal: "ann"}
+	for code, want := range map[int32]string{
+		errorcode.KDC_ERR_C_PRINCIPAL_UNKNOWN: "does not know the principal ann",
+		errorcode.KRB_AP_ERR_SKEW:             "clocks",
+		errorcode.KDC_ERR_CLIENT_REVOKED:      "with KDC_ERR_CLIENT_REVOKED",
+		999:                                   "with code 999",
+	} {
+		wantError(t, id.explain(fmt.Errorf("ask: %w", messages.KRBError{ErrorCode: code}), ""), want)
+	}
+	for _, passing := range []error{messages.KRBError{ErrorCode: errorcode.KDC_ERR_SVC_UNAVAILABLE}, errors.New("no KDC of realm KDC_ERR_A serves")} {
+		if err := id.explain(passing, ""); errors.Is(err, client.ErrRefused) {
+			t.Errorf("an outage counts as a refusal: %v", err)
+		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
 	"software.sslmate.com/src/go-pkcs12"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/textfile"
 )
 
@@ -109,7 +110,7 @@ func (s store) readJKS(data []byte, withKeys bool) (c content, err error) {
 	// library has all entries by then, and no type for this error.
 	switch err := jks.Load(bytes.NewReader(data), jksPassword(s.password.value)); {
 	case err == nil:
-	case !strings.Contains(err.Error(), "invalid digest"):
+	case !strings.Contains(err.Error(), libtext.InvalidDigest):
 		return c, fmt.Errorf("is a damaged JKS store: %w", err)
 	case s.password.value != "":
 		return c, s.wrongPassword()
@@ -156,7 +157,7 @@ func (s store) readPKCS12(data []byte) (c content, err error) {
 	if c.trusted, err = pkcs12.DecodeTrustStore(data, s.password.value); err == nil {
 		return c, nil
 	}
-	if s.password.value != "" && strings.Contains(err.Error(), "no MAC") { // as cacerts since Java 18, which takes any password
+	if s.password.value != "" && strings.Contains(err.Error(), libtext.NoMAC) { // as cacerts since Java 18, which takes any password
 		s.password.value = ""
 		if c, err = s.readPKCS12(data); err != nil {
 			err = errors.New("is encrypted but has no MAC; copy it with keytool -importkeystore")
@@ -167,7 +168,7 @@ func (s store) readPKCS12(data []byte) (c content, err error) {
 	switch {
 	case errors.Is(err, pkcs12.ErrIncorrectPassword):
 		return c, s.wrongPassword()
-	case err != nil && strings.Contains(err.Error(), "private key missing"):
+	case err != nil && strings.Contains(err.Error(), libtext.NoPrivateKey):
 		return c, errors.New("has no key, and certificates that Java does not trust; import them with keytool -importcert, or use PEM")
 	case err != nil:
 		return c, fmt.Errorf("is not a PKCS#12 store with at most one key, which has the store's password: %w; if Java reads it, convert it with keytool -importkeystore -deststoretype JKS", err)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pemfile"
 )
@@ -146,7 +147,7 @@ func (s tlsSettings) verifyServer(state tls.ConnectionState, roots *x509.CertPoo
 		options.Intermediates.AddCert(cert)
 	}
 	chains, err := leaf.Verify(options)
-	if err != nil && strings.Contains(err.Error(), "insecure algorithm") { // the error does not wrap its cause
+	if err != nil && strings.Contains(err.Error(), libtext.InsecureAlgorithm) { // the error does not wrap its cause
 		err = errors.New("its chain is signed with SHA-1 or MD5, which Go refuses as unsafe: have it signed with SHA-256, or trust the server's own certificate")
 	}
 	if err == nil && s.verify != verifyChain {

@@ -17,6 +17,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/base/hedge"
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -192,7 +193,7 @@ func (l Login) explainFailure(err error) (final bool, _ error) {
 		return true, fmt.Errorf("its certificate is not accepted (%w); check the server's host name; --zookeeper-tls-verify chain skips this check", unverified.Err)
 	case unverified != nil:
 		return true, fmt.Errorf("its certificate is not accepted (%w); check --zookeeper-cacert", unverified.Err)
-	case alert != nil && alert.Op == "remote error":
+	case alert != nil && alert.Op == libtext.RemoteAlert:
 		return true, fmt.Errorf("it ended the TLS handshake (%w); check --zookeeper-cert and --zookeeper-key", alert.Err)
 	case closed && l.TLS == nil:
 		return false, errors.New("it closed the connection, and may require --zookeeper-tls; " + crowded)

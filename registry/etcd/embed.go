@@ -339,19 +339,18 @@ func (s *Server) cut() {
 }
 
 func explainStart(o ServerOptions, err error) error {
-	text := err.Error()
-	if strings.Contains(text, "address already in use") {
+	if errors.Is(err, syscall.EADDRINUSE) {
 		where, flags := o.ListenClient+" or "+o.ListenPeer, "--etcd-listen-client or --etcd-listen-peer"
+		failed, _ := errors.AsType[*net.OpError](err)
 		for flag, listen := range map[string]string{"--etcd-listen-client": o.ListenClient, "--etcd-listen-peer": o.ListenPeer} {
-			// The text names an address, such as 127.0.0.1:2380, and goes on with a colon.
-			if u, err := url.Parse(listen); err == nil && strings.Contains(text, " "+u.Host+":") {
+			if u, err := url.Parse(listen); err == nil && failed != nil && fmt.Sprint(failed.Addr) == u.Host {
 				where, flags = listen, flag
 			}
 		}
 		return fmt.Errorf("embedded etcd: %s is in use: stop what listens there, or choose another %s, or use that etcd with --etcd-external",
 			where, flags)
 	}
-	if strings.Contains(text, syscall.ENOSPC.Error()) {
+	if strings.Contains(err.Error(), syscall.ENOSPC.Error()) { // a panic has left only its text
 		return fmt.Errorf("start embedded etcd in %s: %w: free at least 32 MiB on that disk", o.Dir, err)
 	}
 	return fmt.Errorf("start embedded etcd in %s: %w", o.Dir, err)

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/muster-io/muster/internal/base/libtext"
 )
 
 // describeRefusals says what to do if peers and this member refuse each other's certificates, or returns "".
@@ -17,7 +19,7 @@ func describeRefusals(peers []peer) string {
 		distrust, _ := errors.AsType[*tls.CertificateVerificationError](p.err)
 		invalid, _ := errors.AsType[x509.CertificateInvalidError](p.err)
 		switch {
-		case alert != nil && alert.Op == "remote error":
+		case alert != nil && alert.Op == libtext.RemoteAlert:
 			return fmt.Sprintf("the other nodes refuse this node's certificate (%s: %v): install its current folder, "+
 				"or renew an expired certificate with muster cluster renew; if the folder is current, install theirs and restart them", p.url, alert)
 		case distrust != nil && invalid.Cert != nil && invalid.Reason == x509.Expired:

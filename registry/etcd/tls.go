@@ -7,13 +7,16 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -279,7 +282,7 @@ func (h handshakeLog) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	}
 	// A probe of the port, or a client that stops, only hangs up.
 	cause := fmt.Sprint(enc.Fields["error"])
-	hungUp := strings.Contains(cause, "EOF") || strings.Contains(cause, "connection reset") || strings.Contains(cause, "closed network")
+	hungUp := slices.ContainsFunc([]error{io.EOF, syscall.ECONNRESET, net.ErrClosed}, func(e error) bool { return strings.Contains(cause, e.Error()) })
 	if !hungUp && h.limit.Allow() {
 		h.log.Warn("TLS handshake with etcd failed", "port", strings.Fields(e.Message)[3], "remote", enc.Fields["remote-addr"], "error", cause)
 	}

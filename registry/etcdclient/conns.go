@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/base/envproxy"
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -444,7 +445,7 @@ func reason(err error) string {
 		text = s.Message()
 	}
 	// gRPC wraps what happened in how it came to know.
-	text = strings.TrimPrefix(text, "connection error: desc = ")
+	text = strings.TrimPrefix(text, libtext.ConnectionPrefix)
 	if inner, err := strconv.Unquote(text); err == nil {
 		text = inner
 	}
@@ -452,7 +453,7 @@ func reason(err error) string {
 	if status, _, cut := strings.Cut(text, `\r\n`); cut {
 		text = status + `"`
 	}
-	return strings.TrimPrefix(text, "transport: ")
+	return strings.TrimPrefix(text, libtext.TransportPrefix)
 }
 
 // watch reports when the connection is lost, as it is at once if the member's

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -60,9 +63,7 @@ func (c *conn) examine(ctx context.Context) error {
 // greetedLate reports whether a member has taken a connection, and gRPC has given up waiting for its
 // first bytes. The kernel takes connections for a process that is busy or stands still.
 func greetedLate(err error) bool {
-	text := err.Error()
-	return transportFailed(err) && !strings.Contains(text, "while dialing") && slices.ContainsFunc(
-		[]string{"use of closed network connection", "context deadline exceeded", "i/o timeout"}, func(s string) bool { return strings.Contains(text, s) })
+	return failedAfterDial(err) && mentions(err.Error(), net.ErrClosed, context.DeadlineExceeded, os.ErrDeadlineExceeded)
 }
 
 // askAndExamine is ask. If the answer takes longer than first, it passes the results of examine to found.
@@ -171,7 +172,7 @@ func slowError(err error) error {
 // unreachable words the failure of a connection that has worked before.
 func (c *conn) unreachable(err error) error {
 	why := c.proxy.Note(reason(err))
-	if !c.proxy.Used() && strings.Contains(why, "connection refused") {
+	if !c.proxy.Used() && mentions(why, syscall.ECONNREFUSED) {
 		why = "connection refused: start the daemon or etcd member at that address"
 	}
 	return fmt.Errorf("%w at %s: %s", registry.ErrUnreachable, c.endpoint, why)

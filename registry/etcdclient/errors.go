@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -126,6 +127,16 @@ func transportFailed(err error) bool {
 	return status.Code(err) == codes.Unavailable
 }
 
+// failedAfterDial reports whether a connection was made, and has failed.
+func failedAfterDial(err error) bool {
+	return transportFailed(err) && !strings.Contains(err.Error(), libtext.DialFailed)
+}
+
+// mentions reports whether a text has that of one of the causes. gRPC keeps only the text of a connection's error.
+func mentions(text string, causes ...error) bool {
+	return slices.ContainsFunc(causes, func(cause error) bool { return strings.Contains(text, cause.Error()) })
+}
+
 // refusedByLearner goes by the text, because the code differs between versions of etcd.
 func refusedByLearner(err error) bool {
 	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner))
@@ -134,7 +145,7 @@ func refusedByLearner(err error) bool {
 // sentInVain tells whether the connection was lost between question and answer. gRPC
 // says the same of one that could not be had, but for the text.
 func sentInVain(err error) bool {
-	return transportFailed(err) && strings.Contains(err.Error(), "error reading from server")
+	return transportFailed(err) && strings.Contains(err.Error(), libtext.ReadFailed)
 }
 
 // Errors of a Store that say what to do.

@@ -82,3 +82,10 @@ func TestOutcomeOfAFailedWrite(t *testing.T) {
 		t.Errorf("after Close: %v", err)
 	}
 }
+
+// The servers of all versions of etcd send this text, so it must outlast a rewording in the library.
+func TestLearnersRefusalIsKnownByItsReleasedText(t *testing.T) {
+	if !refusedByLearner(status.Error(codes.Unavailable, "etcdserver: rpc not supported for learner")) {
+		t.Errorf("the library now says %q", rpctypes.ErrGRPCNotSupportedForLearner)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -64,7 +65,7 @@ func exceededFlag(err error) string {
 	case errors.Is(known, rpctypes.ErrTooManyOps):
 		return fmt.Sprintf("--max-txn-ops=%d", registry.MaxTxnOps)
 	case errors.Is(known, rpctypes.ErrRequestTooLarge),
-		status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "larger than max"): // gRPC's own limit
+		status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), libtext.TooLarge): // gRPC's own limit
 		return fmt.Sprintf("--max-request-bytes=%d", registry.MaxTxnBytes)
 	}
 	return ""

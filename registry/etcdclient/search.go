@@ -6,17 +6,19 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
@@ -168,7 +170,7 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		if slices.ContainsFunc(direct, nothingListens) {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
-		if slices.ContainsFunc(direct, hungUp.MatchString) {
+		if slices.ContainsFunc(direct, hungUp) {
 			final = fmt.Errorf("%w (the connection was taken and closed, as by a load balancer that has no healthy member: check etcd's members)", final)
 		}
 		final = matching{final, cause}
@@ -196,17 +198,19 @@ func (o *search) describeFailure(r result) (_ string, proxied bool) {
 	return r.endpoint + ": " + proxy.Note(why), true
 }
 
-// hungUp matches the ways in which gRPC reports a connection that is closed before the server's first bytes.
-var hungUp = regexp.MustCompile(`(?m)(: EOF|broken pipe|connection reset by peer)(;|$)`)
+// hungUp reports whether a failure is that of a connection that was closed before the server's first bytes.
+func hungUp(failure string) bool {
+	causes := []error{io.EOF, syscall.EPIPE, syscall.ECONNRESET}
+	return slices.ContainsFunc(causes, func(cause error) bool { return strings.HasSuffix(failure, ": "+cause.Error()) })
+}
 
-// lookupText marks a failure to resolve the name of an endpoint. gRPC keeps only the text of the dialer's error.
-const lookupText = "dial tcp: lookup "
-
-func lookupFailed(err error) bool { return err != nil && strings.Contains(err.Error(), lookupText) }
+func lookupFailed(err error) bool {
+	return err != nil && strings.Contains(err.Error(), libtext.LookupFailed)
+}
 
 // nothingListens reports whether an endpoint has refused the connection, and not the DNS server that was asked for its name.
 func nothingListens(failure string) bool {
-	return strings.Contains(failure, "connection refused") && !strings.Contains(failure, lookupText)
+	return mentions(failure, syscall.ECONNREFUSED) && !strings.Contains(failure, libtext.LookupFailed)
 }
 
 // adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
@@ -333,7 +337,7 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stal
 		if ctx.Err() == nil {
 			last = err
 		}
-		if o.FailFast && strings.Contains(err.Error(), "connection refused") {
+		if o.FailFast && mentions(err.Error(), syscall.ECONNREFUSED) {
 			refusals++
 		}
 		delay := retryOpen

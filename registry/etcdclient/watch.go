@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/registry"
@@ -197,7 +198,7 @@ func watchError(err error) error {
 	if deniedProfile(err) { // it has ended the whole stream, and has its code
 		return err
 	}
-	if _, text, ok := strings.Cut(err.Error(), " desc = "); ok {
+	if _, text, ok := strings.Cut(err.Error(), libtext.StatusText); ok {
 		return rpctypes.Error(status.Error(codes.Unknown, text))
 	}
 	return err

@@ -7,6 +7,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/base/libtext"
 )
 
 var (
@@ -17,11 +19,10 @@ var (
 // wrongPort names the service at an endpoint whose handshake failed with err. It
 // returns nil if that may still be etcd.
 func wrongPort(ctx context.Context, endpoint string, err error) error {
-	text := err.Error()
 	switch {
-	case strings.Contains(text, "looked like an HTTP/1.1 header"):
+	case strings.Contains(err.Error(), libtext.GotHTTP1):
 		return errHTTPPort
-	case transportFailed(err) && !strings.Contains(text, "while dialing") && speaksKafka(ctx, endpoint):
+	case failedAfterDial(err) && speaksKafka(ctx, endpoint):
 		return errKafkaPort
 	}
 	return nil

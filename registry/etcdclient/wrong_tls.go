@@ -10,6 +10,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/base/libtext"
 )
 
 // tlsProbeLimit bounds each look at a port whose handshake has failed.
@@ -22,7 +24,7 @@ const tlsFlags = "--etcd-cacert, --etcd-cert and --etcd-key"
 // tell: it is often only that the connection has ended.
 func tlsMismatch(ctx context.Context, endpoint string, secrets *tls.Config, err error) error {
 	scheme, address, _ := strings.Cut(endpoint, "://")
-	if !transportFailed(err) || strings.Contains(err.Error(), "while dialing") || scheme != "http" && scheme != "https" {
+	if !failedAfterDial(err) || scheme != "http" && scheme != "https" {
 		return nil
 	}
 	if scheme == "http" {
@@ -41,7 +43,7 @@ func tlsMismatch(ctx context.Context, endpoint string, secrets *tls.Config, err 
 	wantsCert, err := tryTLS(ctx, address, secrets)
 	_, distrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	alert, _ := errors.AsType[*net.OpError](err)
-	rejected := alert != nil && alert.Op == "remote error"
+	rejected := alert != nil && alert.Op == libtext.RemoteAlert
 	hasCert := secrets.GetClientCertificate != nil || len(secrets.Certificates) > 0
 	switch {
 	case err == nil:
@@ -66,8 +68,8 @@ func tlsMismatch(ctx context.Context, endpoint string, secrets *tls.Config, err 
 // hasExpired reads the text of a failed verification, because only the text tells of an expired CA, and
 // only the text tells an expired certificate from one that is not valid yet.
 func hasExpired(err error) bool {
-	_, dates, _ := strings.Cut(err.Error(), "certificate has expired")
-	return strings.Contains(dates, " is after ")
+	_, dates, _ := strings.Cut(err.Error(), libtext.OutOfDate)
+	return strings.Contains(dates, libtext.PastItsEnd)
 }
 
 // tryTLS makes a handshake, and reports whether the server has asked for a certificate.

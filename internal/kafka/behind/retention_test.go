@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -33,6 +34,20 @@ func TestRetentionIsTheSmallestOfAllBrokers(t *testing.T) {
 		})
 		if got != c.want {
 			t.Errorf("%q: got %+v, want %+v", c.values, got, c.want)
+		}
+	}
+}
+
+// A daemon reports the text of franz-go's error, and the tools of each release read it.
+func TestTopicErrorsKeepTheirReleasedTexts(t *testing.T) {
+	for _, text := range []string{kerr.TopicAuthorizationFailed.Error(), "TOPIC_AUTHORIZATION_FAILED: Not authorized to access topics"} {
+		if topic := (Topic{Error: text}); !topic.Hidden() || topic.Absent() {
+			t.Errorf("%q does not hide a topic", text)
+		}
+	}
+	for _, text := range []string{kerr.UnknownTopicOrPartition.Error(), "UNKNOWN_TOPIC_OR_PARTITION: This server does not host this topic-partition."} {
+		if topic := (Topic{Error: text}); topic.Hidden() || !topic.Absent() {
+			t.Errorf("%q does not say that a topic is absent", text)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -189,7 +190,7 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	}
 	// franz-go reports a failure before it drops the connection, so the second attempt may have got
 	// the same one. It has no type for that error.
-	if err != nil && strings.Contains(err.Error(), "connection has died") {
+	if err != nil && strings.Contains(err.Error(), libtext.ConnectionDied) {
 		res, err = b.link.send(ctx, req, Patience(ctx))
 	}
 	if errors.Is(err, errSilent) {

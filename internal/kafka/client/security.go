@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/muster-io/muster/internal/base/libtext"
 )
 
 // Security says how to log in to a Kafka cluster. Package login makes it from the user's settings,
@@ -127,9 +129,9 @@ func (d Dialer) Explain(err error) error {
 		return fmt.Errorf("%w: it does not offer SASL mechanism %s; check %s", ErrRefused, s.SASL.Name(), cmp.Or(s.MechanismSetting, "--kafka-sasl"))
 	case errors.Is(err, kerr.IllegalSaslState):
 		return fmt.Errorf("%w: this listener does not use SASL; %s", ErrRefused, s.advise("leave out --kafka-sasl"))
-	case alert != nil && alert.Op == "remote error":
+	case alert != nil && alert.Op == libtext.RemoteAlert:
 		return fmt.Errorf("%w: it ended the TLS handshake (%w); check %s", ErrRefused, alert.Err, cmp.Or(s.CertificateSetting, "--kafka-cert and --kafka-key"))
-	case s.TLS == nil && err != nil && strings.Contains(err.Error(), "tls alert"): // franz-go has no type for it
+	case s.TLS == nil && err != nil && strings.Contains(err.Error(), libtext.GotTLSAlert): // franz-go has no type for it
 		return fmt.Errorf("%w: this listener uses TLS; %s", ErrRefused, s.advise("add --kafka-tls"))
 	case closed && s.TLS == nil && s.SASL == nil:
 		return s.mayRequire("--kafka-tls or --kafka-sasl")

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
+	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/pemfile"
 )
@@ -60,7 +61,7 @@ func noticeExpiringProfile(c *cli.Context) {
 // explainExpiry names the one command that works without the daemons. The errors of gRPC have only the text of their cause.
 func explainExpiry(c *cli.Context, err error) error {
 	chain := profileChain(c)
-	if len(chain) == 0 || !clusterdir.HasIssued(chain[0]) || !strings.Contains(err.Error(), "x509: certificate has expired") {
+	if len(chain) == 0 || !clusterdir.HasIssued(chain[0]) || !strings.Contains(err.Error(), libtext.OutOfDate) {
 		return err
 	}
 	return fmt.Errorf("%w; if a node's certificate has expired, run: %s", err, renewCommand(c))

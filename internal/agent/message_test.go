@@ -1,0 +1,43 @@
+package agent
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/muster-io/muster/internal/vigil"
+)
+
+// released is how release 0.8 refuses a claim without a proof.
+const released = `"refused":{"0":"no such registration under that lease with that secret"}`
+
+func TestRefusalGoesByItsCode(t *testing.T) {
+	for text, lacksProof := range map[string]bool{
+		released: true,
+		`"refused":{"0":"other words"},"codes":{"0":"proof"}`: true,
+		`"refused":{"0":"other words"}`:                       false,
+		released + `,"codes":{"0":"of a later release"}`:      false,
+	} {
+		var res response
+		if err := json.Unmarshal([]byte("{"+text+"}"), &res); err != nil {
+			t.Fatal(err)
+		}
+		l := newLedger(nil)
+		if err := l.add(&entry{}); err != nil {
+			t.Fatal(err)
+		}
+		verdicts := l.apply(l.next(), res)
+		if len(verdicts) != 1 || verdicts[0].err == nil || errors.Is(verdicts[0].err, vigil.ErrProof) != lacksProof {
+			t.Errorf("%s: the verdicts are %v", text, verdicts)
+		}
+	}
+}
+
+func TestRefusalKeepsTheReleasedTextBesideItsCode(t *testing.T) {
+	var res response
+	res.refuse(0, fmt.Errorf("other words: %w", vigil.ErrProof))
+	if text, err := json.Marshal(res); string(text) != "{"+released+`,"codes":{"0":"proof"}}` {
+		t.Errorf("the response is %s: %v", text, err)
+	}
+}
