@@ -84,6 +84,7 @@ type Daemon struct {
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 	dialer    groupapi.Dialer
+	askProxy  func(context.Context) error                     // nil unless the embedded etcd may use a proxy
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
@@ -309,7 +310,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		d.work.Go(func() {
 			select {
 			case <-server.Stopped():
-				d.fail(fmt.Errorf("embedded etcd has stopped; if the cluster has removed this member, it can join again once %s is moved away", d.dir.Etcd()))
+				d.fail(d.explainEtcdStop())
 			case err, failed := <-server.Err():
 				if failed {
 					d.fail(fmt.Errorf("embedded etcd failed: %w", err))
@@ -344,6 +345,16 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	return nil
 }
 
+// explainEtcdStop looks at the proxy first, because etcd takes its refusal for a removal from the cluster.
+func (d *Daemon) explainEtcdStop() error {
+	if d.askProxy != nil {
+		if err := d.askProxy(d.ctx); err != nil {
+			return fmt.Errorf("embedded etcd has stopped: %w", err)
+		}
+	}
+	return fmt.Errorf("embedded etcd has stopped; if the cluster has removed this member, it can join again once %s is moved away", d.dir.Etcd())
+}
+
 // startEtcdWithHooks keeps the directory of one cluster from joining the etcd of another. It also
 // reports the wait for the other members, so that a supervisor does not end a start that only they delay.
 func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
@@ -353,6 +364,7 @@ func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
 	}
 	hasOthers := strings.Contains(d.cfg.EtcdInitialCluster, ",")
 	hooks.WaitsToJoin = d.phase.explain
+	hooks.MayUseProxy = func(ask func(context.Context) error) { d.askProxy = ask }
 	if hasOthers && d.cfg.Waiting != nil {
 		stop := d.reportQuorumWait(ctx)
 		defer stop()

@@ -13,6 +13,9 @@ type Hooks struct {
 	// WaitsToJoin gets the reason after each attempt of an empty member to join, or "" once the wait is over.
 	// etcd.StartServer calls it too, if a proxy is in the way to the other members.
 	WaitsToJoin func(reason string)
+	// MayUseProxy is called by etcd.StartServer if the environment has a proxy. From then on, ask returns the
+	// failure of that proxy on the way to another member, or nil.
+	MayUseProxy func(ask func(context.Context) error)
 }
 
 type key struct{}

@@ -153,6 +153,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.work.Go(func() { s.compact(o.compaction) })
 	if envproxy.IsSet() {
 		s.work.Go(s.watchProxy)
+		if uses := etcdstart.From(ctx).MayUseProxy; uses != nil {
+			uses(s.askProxy)
+		}
 	}
 	if cfg.ElectionMs == aloneElectionMS {
 		s.work.Go(s.watchGrowth)
@@ -179,16 +182,21 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 	said := time.NewTicker(waitSaid)
 	defer said.Stop()
 	began := time.Now()
-	removed := "if the cluster has removed this member, move " + o.Dir + " away and start again"
+	advice := func() string {
+		if err := s.askProxy(ctx); err != nil {
+			return err.Error()
+		}
+		return "if the cluster has removed this member, move " + o.Dir + " away and start again"
+	}
 	proxy := "" // the latest result of describeProxy
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
 			return nil
 		case err := <-s.etcd.Err():
-			return fmt.Errorf("start embedded etcd: %w; %s", err, removed)
+			return fmt.Errorf("start embedded etcd: %w; %s", err, advice())
 		case <-s.etcd.Server.StopNotify():
-			return errors.New("start embedded etcd: it stopped while starting; " + removed)
+			return errors.New("start embedded etcd: it stopped while starting; " + advice())
 		case <-ctx.Done():
 			if proxy != "" {
 				return fmt.Errorf("embedded etcd %s has not reached its cluster: %s: %w", o.Name, proxy, ctx.Err())

@@ -18,6 +18,8 @@ import (
 // etcd reaches its other members through the proxy of the environment. It has no setting against that,
 // and a member behind a proxy that fails looks like one that is down. So this file asks the members by
 // the same way, and names the proxy.
+//
+// Without TLS, etcd even takes a proxy's status 403 for the news that its cluster has removed it, and stops.
 
 // proxyLookPause is the time between two questions of a running member through a proxy.
 const proxyLookPause = 10 * time.Second
@@ -49,6 +51,12 @@ func askThroughProxy(ctx context.Context, cfg *embed.Config, urls []string) (pro
 	return proxied, nil
 }
 
+// askProxy returns the failure of a proxy between this member and another, or nil. It works after a stop too.
+func (s *Server) askProxy(ctx context.Context) error {
+	_, err := askThroughProxy(ctx, new(s.etcd.Config()), s.otherPeerURLs())
+	return err
+}
+
 // describeProxy words the wait for a cluster that this member reaches through a proxy. It returns "" if it uses none.
 func (s *Server) describeProxy(ctx context.Context) string {
 	proxied, err := askThroughProxy(ctx, new(s.etcd.Config()), s.otherPeerURLs())
@@ -71,7 +79,7 @@ func (s *Server) watchProxy() {
 }
 
 func (s *Server) noteProxy(failures *lasting.Tracker, now time.Time) {
-	if _, err := askThroughProxy(s.ctx, new(s.etcd.Config()), s.otherPeerURLs()); s.ctx.Err() == nil {
+	if err := s.askProxy(s.ctx); s.ctx.Err() == nil {
 		failures.Note(lasting.Work("reaching the other members of etcd"), err, now)
 	}
 }

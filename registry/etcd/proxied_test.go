@@ -42,6 +42,10 @@ func TestMemberThatWaitsNamesTheProxy(t *testing.T) {
 				_, err := StartServer(ctx, o)
 				failed <- err
 			}()
+			if mode == proxytest.Refuses { // etcd stops
+				proxy.Check(t, fmt.Sprint(<-failed))
+				return
+			}
 			wait.Until(t, "the member says why it waits", func() bool { return said.String() != "" || log.Contains("waiting for most") })
 			proxy.Set(proxytest.IsDown) // etcd's stop would wait for its requests
 			cancel()

@@ -147,7 +147,7 @@ func (p *Proxy) Check(t *testing.T, message string) {
 			fault = cmp.Or(fault, "lacks "+wanted)
 		}
 	}
-	for _, unwanted := range []string{password, login, "recover", "start the daemon", "load balancer", "processors"} {
+	for _, unwanted := range []string{password, login, "recover", "has removed", "start the daemon", "load balancer", "processors"} {
 		if strings.Contains(message, unwanted) {
 			fault = cmp.Or(fault, "has "+unwanted)
 		}

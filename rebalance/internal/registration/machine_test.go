@@ -241,12 +241,13 @@ func TestClosedStoreEndsTheMemberAtOnce(t *testing.T) {
 		if d.request == nil || r.IntN(2) == 0 { // or else only the answer tells
 			d.step(StoreClosed{})
 		}
+		unregisters := d.State() == Unregistering // that request ends the session itself
 		earlier := d.departs() && d.Err() != nil
 		for n := 0; d.request != nil; n++ {
 			d.check(n < 2, "only the revocation follows the pending request")
 			d.answer(0, Answer{Err: registry.ErrStoreClosed})
 		}
-		d.check(d.Done() && !d.owns && !d.live, "the member has ended")
+		d.check(d.Done() && !d.owns && (!d.live || unregisters), "the member has ended")
 		d.check(earlier || errors.Is(d.Err(), registry.ErrStoreClosed), "the error names the store")
 	}
 }
