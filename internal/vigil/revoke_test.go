@@ -62,7 +62,7 @@ func TestCloseDoesNotWaitLongForASilentRegistry(t *testing.T) {
 // An agent gives up after a few seconds, and repeats its report.
 func TestRepeatedReportsOfADeathShareOneRevocation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s, dead, calls, death := slowServer(t, 15*time.Second)
+		s, dead, calls, death := slowServer(t, 15*time.Second+time.Millisecond) // no call ends at the same instant as a report
 		report := func(a Session) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
