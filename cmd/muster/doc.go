@@ -79,8 +79,10 @@
 //     then shows >5m00s.
 //   - last_move: The time and the cause of the newest change of ownership.
 //   - stalls: The partitions that are stalled.
-//   - troubles: Why the group needs an operator: "kind", "what", "why" and "since"; in a share
-//     group also the "record".
+//   - troubles: Why the group needs an operator: "kind", "what", "why" and "since". A trouble
+//     about a record also has the "record", with "topic", "partition" and "offset".
+//   - batch (records and stalls): The offset is the first of a batch, of which any record may be at
+//     fault. It has last_offset and "records". A member reports the batch of only one partition.
 //   - waits_for: The daemons, or Kafka, whose problem blocks the group. It is omitted if there are
 //     none.
 //
