@@ -30,7 +30,8 @@
 //
 // To learn how Muster works, read these files in order:
 //
-//	registry/doc.go               the keys, and the leases that end them
+//	docs/registry.md              the keys
+//	registry/doc.go               the sessions whose leases end them
 //	rebalance/doc.go              the steps of registration and of the rebalance
 //	rebalance/strategy_range.go   the rule by which each member computes its share
 //	registry/claim.go             how an owner key fences a partition
