@@ -43,8 +43,8 @@
 //	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
-//	workers_test.go   the examples of docs/workers.md in shell and Python go through faults
-//	service_test.go   the batch service of docs/workers.md writes to PostgreSQL through faults
+//	workers_test.go   the examples of the manual in shell and Python go through faults
+//	service_test.go   the batch service of docs/records.md writes to PostgreSQL through faults
 //	counter_test.go   the sharded counter of docs/_examples is called through rolls, faults, a drain and growth
 //	streams_test.go   a word count on Kafka Streams
 //	transactions_test.go  jobs process each input once through faults; transactions_jobs_test.go has the jobs, transactions_run_test.go

@@ -21,7 +21,7 @@ const (
 	serviceDriver     = "github.com/jackc/pgx/v5@v5.7.5"
 )
 
-// The batch service of docs/workers.md, as it is printed, applies each record once.
+// The batch service of docs/records.md, as it is printed, applies each record once.
 func TestBatchService(t *testing.T) {
 	soakOnly(t, "it builds a program, and starts PostgreSQL and Kafka")
 	program := buildService(t)
@@ -40,7 +40,7 @@ func TestBatchService(t *testing.T) {
 
 // serviceBlock returns the first block in that language of the guide's section on the service.
 func serviceBlock(t testing.TB, language string) string {
-	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/workers.md") })
+	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/records.md") })
 	block := regexp.MustCompile("(?s)# Write batches to a database.*?```" + language + "\n(.*?)```").FindSubmatch(page)
 	if block == nil {
 		t.Fatalf("the guide has no %s for the service", language)

@@ -14,9 +14,9 @@ import (
 
 const examplePartitions = 4
 
-// A workerExample is a program of docs/workers.md. For each item, it prints the partition and the item's number.
+// A workerExample is a program of the manual. For each item, it prints the partition and the item's number.
 type workerExample struct {
-	heading, file, group string
+	page, heading, file, group string
 	words                int    // how many of the command line's last words are the program
 	timeout              string // the format of the flag for a session timeout in ms
 	prepare              func(*exampleRun)
@@ -31,8 +31,8 @@ func TestWorkerExamples(t *testing.T) {
 		}
 	}
 	for name, e := range map[string]workerExample{
-		"shell":  {"Process records with a command", "ship-all", "shop", 1, "--set=zookeeper.session.timeout.ms=%d", (*exampleRun).prepareOrders},
-		"Python": {"Resume at a checkpoint", "crawl.py", "crawl", 2, "--session-timeout=%dms", (*exampleRun).prepareShards},
+		"shell":  {"records.md", "Process records with a command", "ship-all", "shop", 1, "--set=zookeeper.session.timeout.ms=%d", (*exampleRun).prepareOrders},
+		"Python": {"workers.md", "Resume at a checkpoint", "crawl.py", "crawl", 2, "--session-timeout=%dms", (*exampleRun).prepareShards},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -76,7 +76,7 @@ echo $$ >pid.$MUSTER_PARTITION
 exec `
 
 func newExampleRun(t *testing.T, e workerExample) *exampleRun {
-	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/workers.md") })
+	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/" + e.page) })
 	blocks := regexp.MustCompile("(?s)# " + e.heading + "\n.*?```\\w+\n(.*?)```\\s*```sh\nmuster (.*?)```").FindStringSubmatch(string(page))
 	if blocks == nil {
 		t.Fatalf("the manual has no example under %q", e.heading)

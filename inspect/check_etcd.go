@@ -99,6 +99,7 @@ func (d *Doctor) checkRoot(ctx context.Context, open bool) (list []Finding, _ er
 	return list, nil
 }
 
+// misspellings returns the roots to look under. The check misses a registry whose keys the caller may not read.
 func misspellings(root registry.Root) []registry.Root {
 	if parsed, _ := registry.ParseRoot(root.String()); parsed != root {
 		return []registry.Root{root}

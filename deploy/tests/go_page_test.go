@@ -20,11 +20,9 @@ func goPageSources(t *testing.T) (sources []string) {
 		t.Fatal(err)
 	}
 	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
-		// TestBatchService in conformance/ builds the program that needs PostgreSQL.
-		if source := string(block[1]); strings.Contains(source, "package main\n") && !strings.Contains(source, "/pgx/") {
+		if source := string(block[1]); strings.Contains(source, "package main\n") {
 			sources = append(sources, source)
 		}
-
 	}
 	for _, link := range regexp.MustCompile(`_examples/\w+/main\.go`).FindAllString(string(page), -1) {
 		sources = append(sources, run(t, toolLimit, "cat", filepath.Join(in.Repo, "docs", link)))

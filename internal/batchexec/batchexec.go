@@ -1,5 +1,7 @@
 // Package batchexec joins the three parts of muster consume --exec: the consumer gathers the batches,
 // the command line decides which may start, and package run starts their commands under its watchdog.
+//
+// A partition that waits for a free stream does not count as blocked, so only the log says "the handler is slow".
 package batchexec
 
 import (

@@ -5,7 +5,7 @@
 // # Usage
 //
 // Add the module with "go get github.com/muster-io/muster". Whole programs are in
-// docs/workers.md.
+// docs/records.md.
 //
 //  1. Open a registry.Store with package registry/etcdclient. The consumer finds the daemons
 //     through it.

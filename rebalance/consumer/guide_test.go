@@ -16,7 +16,9 @@ import (
 
 // aroundFragments declares what the guide's single functions leave to the reader.
 const aroundFragments = `package fragment
-import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/rebalance/membership"; "github.com/muster-io/muster/registry")
+import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/rebalance/membership"; "github.com/muster-io/muster/registry"; "github.com/muster-io/muster/rebalance")
+var _ rebalance.Want
+var crawl func(ctx context.Context, shard int32, token int64) error
 var _ registry.Store
 var _ membership.Config
 var save func(context.Context, int64, []*consumer.Record) error
@@ -28,15 +30,14 @@ var setAside func(context.Context, *consumer.Record, error) error
 // The programs of the guide compile as they are printed.
 func TestProgramsOfTheGuide(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/workers.md")
-	if err != nil {
-		t.Fatal(err)
+	var page []byte
+	for _, file := range []string{"docs/workers.md", "docs/records.md", "README.md"} {
+		text, err := os.ReadFile("../../" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page = append(page, text...)
 	}
-	readme, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page = append(page, readme...)
 	dir := t.TempDir()
 	write := func(name string, data []byte) string {
 		path := filepath.Join(dir, name)

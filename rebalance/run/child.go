@@ -7,7 +7,8 @@ import (
 	"github.com/muster-io/muster/rebalance/internal/retry"
 )
 
-// A Policy says what to do when a child exits while its partition is still owned.
+// A Policy says what to do when a child exits while its partition is still owned. No policy releases
+// that one partition, because the strategy would assign it to the same member again.
 type Policy string
 
 const (

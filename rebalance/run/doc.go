@@ -29,6 +29,18 @@
 // Set a Logger in [Config.Membership]. Without one, nothing reports that children fail. Its
 // handler must not block.
 //
+// # Output
+//
+// A blocked stdout makes the children wait. A closed one gives them SIGPIPE, which ends Run under the policy
+// Stop. With [Config.Prefix] it drops their lines instead. Prefix splits a line that is longer than 64 KiB.
+//
+// Lines for a blocked stderr wait in a buffer of 4 MiB. When that is full and nothing has been read for 1 s,
+// further lines are dropped, with a warning. So are the lines for a closed stderr. Without Prefix, the children
+// write directly and wait if stderr is a terminal, a file, or the same as stdout. If that shared destination
+// closes, they restart with /dev/null. A warning says so, and that output is not counted as dropped.
+//
+// With checkpoints, output that a reader has left in the pipe causes a warning, because the checkpoints stay.
+//
 // # The watchdog
 //
 // The children's parent is the watchdog, a second process in its own session. It kills them

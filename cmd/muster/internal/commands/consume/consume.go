@@ -60,7 +60,13 @@ func Command() *cli.Command {
 		Name:      "consume",
 		Usage:     "print the records of topics, alone or as a member of a group",
 		ArgsUsage: "[TOPIC...]",
-		Flags:     slices.Concat(flags, execFlags(), settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
+		Description: `With --exec, nothing is replaced in the command's text. At a hand-over or a stop, no further batch starts,
+and a running command gets no signal during --grace; a second signal kills it. Background processes get SIGTERM, and
+SIGKILL after --grace. If the reader of stdout exits, the member stops and warns of unread output. Finished batches
+stay committed.
+
+A member waits for a slow etcd without a limit, but with -e or --timeout for at most 10 s.`,
+		Flags: slices.Concat(flags, execFlags(), settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
 		Action: func(c *cli.Context) error {
 			if c.IsSet("exec") {
 				return children.StopAtQuit(cmdline.UntilStopped(consume))(c)

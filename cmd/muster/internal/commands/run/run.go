@@ -49,8 +49,13 @@ func Command() *cli.Command {
 		Name:      "run",
 		Usage:     "join a group and run a command for each owned partition",
 		ArgsUsage: "-- COMMAND [ARGUMENT...]; {partition}, {partitions}, {topic}, {group} and {fence} are replaced",
-		Flags:     slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
-		Action:    children.StopAtQuit(cmdline.UntilStopped(runChildren)),
+		Description: `${partition} is left for the shell. A muster command in a child ignores the inherited MUSTER_GROUP; pass
+--group "$MUSTER_GROUP" to use it.
+
+Signals within 500 ms count as one. SIGHUP never counts as a second signal, and stays ignored under nohup.
+SIGUSR1, SIGUSR2 and SIGWINCH are not forwarded; the log has each child's pid.`,
+		Flags:  slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
+		Action: children.StopAtQuit(cmdline.UntilStopped(runChildren)),
 	}
 }
 
