@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap/zapcore"
 )
@@ -23,6 +24,16 @@ const revokesExpired = "revokeExpiredLeases"
 type expiryHook struct {
 	zapcore.Core
 	server atomic.Pointer[Server] // nil until etcd has started
+	// aloneAt is when the member last saw that it has no peers. Enabled must not ask etcd, which logs under that lock.
+	aloneAt atomic.Pointer[time.Time]
+}
+
+// aloneLasts is too short for a lone member to gain two peers and be deposed by them.
+const aloneLasts = time.Second
+
+func (h *expiryHook) wasAlone() bool {
+	at := h.aloneAt.Load()
+	return at != nil && time.Since(*at) < aloneLasts
 }
 
 // Enabled is true only within a round, because etcd's debug messages are costly.
@@ -30,7 +41,8 @@ func (h *expiryHook) Enabled(l zapcore.Level) bool {
 	if l != zapcore.DebugLevel {
 		return false
 	}
-	return h.server.Load() != nil && calledToRevoke()
+	s := h.server.Load()
+	return s != nil && !h.wasAlone() && calledToRevoke()
 }
 
 func (h *expiryHook) With([]zapcore.Field) zapcore.Core { return h }

@@ -181,7 +181,14 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 }
 
 // Alone reports whether this is the only member of its cluster.
-func (s *Server) Alone() bool { return s.Members() == 1 }
+func (s *Server) Alone() bool {
+	now := time.Now()
+	if s.Members() != 1 {
+		return false
+	}
+	s.expiry.aloneAt.Store(&now)
+	return true
+}
 
 // Members returns the size of the cluster.
 func (s *Server) Members() int { return len(s.etcd.Server.Cluster().Members()) }

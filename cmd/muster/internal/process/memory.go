@@ -33,8 +33,10 @@ const (
 	// their state would be scattered among garbage, and keep all of it in use for good.
 	gcCrowd = 200
 	// With as many in gcCrowdLooks, the daemon is not calm either. It allocates little only because it lacks
-	// processor time, and more collections would take a fifth of that.
-	gcCrowdLooks = 5
+	// processor time, and collections would take a fifth of that. So a small heap gets some room after all.
+	gcCrowdLooks   = 20
+	gcCrowdRoom    = 64 << 20
+	gcCrowdPercent = 400
 
 	// A large heap that changes little need not double between collections. It may grow by
 	// the most of gcLeanPercent, gcLeanRoom, and what it allocates in gcLeanLooks.
@@ -96,18 +98,20 @@ func PaceGC(ctx context.Context, room uint64) {
 		if now.goroutines > before.goroutines+gcCrowd {
 			paced = gcPercent
 		}
-		if arrivals.step(now.goroutines) {
-			allocated = max(allocated, now.live+now.stacks)
-		}
+		crowded := arrivals.step(now.goroutines)
 		next := paced
-		if paced == gcPercent {
-			next = leanPercent(allocated, now.live+now.stacks) // the percent applies to both
+		switch {
+		case paced != gcPercent:
+		case crowded:
+			next = crowdPercent(allocated, now.live+now.stacks, room) // the percent applies to both
+		default:
+			next = leanPercent(allocated, now.live+now.stacks)
 		}
 		if next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
-		if allocated > now.live/4 {
+		if crowded || allocated > now.live/4 {
 			burst = true
 		} else if burst && percent <= gcPercent/2 && time.Since(released) >= gcReleasePause {
 			debug.FreeOSMemory()
@@ -143,6 +147,16 @@ func readHeap() heapStats {
 func leanPercent(allocated, live uint64) int {
 	room := max(gcLeanRoom, min(gcLeanLooks*allocated, max(GCRoom, live/2)))
 	return int(min(max(room*100/max(live, 1), gcLeanPercent), gcPercent))
+}
+
+// crowdPercent is like leanPercent while clients keep arriving. A quick crowd gets no more than Go's own
+// percent, because it could outgrow its room several times before the next look.
+func crowdPercent(allocated, live, roomBytes uint64) int {
+	room := min(roomBytes, gcCrowdRoom)
+	if allocated > room/4 {
+		return gcPercent
+	}
+	return int(min(max(room*100/max(live, 1), gcPercent), gcCrowdPercent))
 }
 
 // pacedPercent is the GC percent after a second with so many collections and allocated bytes, for

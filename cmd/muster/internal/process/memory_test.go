@@ -81,9 +81,29 @@ func TestGCOfALargeHeap(t *testing.T) {
 
 func TestSlowCrowdIsNoCalm(t *testing.T) {
 	var c crowd
-	for i, goroutines := range []uint64{500, 550, 600, 650, 700, 750, 800, 800, 800, 300} {
-		if got, want := c.step(goroutines), i == 5 || i == 6; got != want {
-			t.Errorf("look %d: clients keep arriving: %v", i, got)
+	for look := range 3 * gcCrowdLooks {
+		// 25 goroutines arrive in each of the first 20 looks.
+		goroutines := uint64(500 + 25*min(look, 20))
+		if got, want := c.step(goroutines), look > 8 && look < 12+gcCrowdLooks; got != want {
+			t.Errorf("look %d: got %v", look, got)
+		}
+	}
+}
+
+func TestRoomOfACrowdIsBounded(t *testing.T) {
+	const MiB = 1 << 20
+	for _, c := range []struct {
+		allocated, live, room uint64
+		want                  int
+	}{
+		{MiB, 4 * MiB, GCRoom, 400},
+		{MiB, 32 * MiB, GCRoom, 200},
+		{MiB, 500 * MiB, GCRoom, 100},
+		{MiB, 12 * MiB, GCKafkaRoom, 200},
+		{50 * MiB, 4 * MiB, GCRoom, 100},
+	} {
+		if got := crowdPercent(c.allocated, c.live, c.room); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }
