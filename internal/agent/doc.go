@@ -12,5 +12,9 @@
 // its members that they are not watched, and they ask again by themselves.
 //
 // Each agent also keeps one key, so that the operator sees it while no daemon takes it. Nothing else
-// depends on that key. [List] and [AskWatched] serve the tools.
+// depends on that key. Clones with the same host name and /etc/machine-id share a key, so muster status
+// counts them as one agent. [List] and [AskWatched] serve the tools.
+//
+// An agent may need 15 s to notice that its daemon is frozen, or that an ACL no longer admits it. A report
+// does not wait for that, and goes to the next daemon after 1 s.
 package agent
