@@ -16,6 +16,11 @@ import (
 
 // A reader that commits through Kafka's protocol or straight to etcd leaves no mark on its offsets.
 // So its daemon, or the reader itself, keeps an ephemeral key below Committers while it is at work.
+//
+// Such a reader is at work from its third commit over one connection, if the commits are at least 2 s
+// apart. An owner that commits with its fencing token is at work from its first commit. Both are at work
+// until they close the connection, or have been silent for twice their last pause and for at least 30 s.
+// [FindUnregistered] has the rule for a reader at the ZooKeeper port.
 
 const (
 	// A reader differs from a tool by steadyCommits commits, each at least commitSpacing after the last.

@@ -63,7 +63,14 @@ func Command() *cli.Command {
 		Description: `With --exec, nothing is replaced in the command's text. At a hand-over or a stop, no further batch starts,
 and a running command gets no signal during --grace; a second signal kills it. Background processes get SIGTERM, and
 SIGKILL after --grace. If the reader of stdout exits, the member stops and warns of unread output. Finished batches
-stay committed.
+stay committed. If stdout is blocked, the command waits 30 s after a signal, and then exits with 1 without
+committing the record that it could not write.
+
+A past --until ends the command as -e does, also at an open transaction. With a future --until, the command reads until
+that time by its own clock, and misses a record that is still on its way. With --tail N, it prints the last N records
+before that time. All records between the two places are printed, whatever their timestamps; to select by timestamp,
+filter the output of -e -o json. Records without timestamps are printed if they may lie between the times, so adjoining
+ranges can both print such a record.
 
 A member waits for a slow etcd without a limit, but with -e or --timeout for at most 10 s.`,
 		Flags: slices.Concat(flags, execFlags(), settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),

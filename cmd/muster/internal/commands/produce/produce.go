@@ -43,8 +43,19 @@ func Command() *cli.Command {
 		Name:      "produce",
 		Usage:     "write each line of stdin as a record",
 		ArgsUsage: "TOPIC",
-		Flags:     append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...),
-		Action:    produce,
+		Description: `A broker applies max.message.bytes after compression, but the command refuses a record that exceeds both
+that limit and 999,936 bytes. The command needs no right but write.
+
+With --input json, each line has one object, and blank lines are skipped. A bad line ends the command. The fields are:
+  value           required; a string is stored as its characters, null as null, and all else as its JSON text
+  key             read as value is; without it, the key is null
+  key_encoding    base64 if the string is in Base64; value_encoding says the same of the value
+  headers         a list of objects with the fields above, or one object such as {"source":"test"}
+  timestamp       milliseconds since 1970, or -1 for none; without it, the current time
+  partition       read only with --keep-partition
+  topic, offset   ignored; any other field is an error`,
+		Flags:  append(flags, profile.RegistryFlags(profile.DefaultEndpoint)...),
+		Action: produce,
 	}
 }
 
