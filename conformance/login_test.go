@@ -240,12 +240,12 @@ func TestLoginWithPassword(t *testing.T) {
 }
 
 func TestClientsPageOnLogins(t *testing.T) {
-	page := readText(t, "../docs/compatibility.md")
+	page := readText(t, "../docs/testdata/clients.txt")
 	for _, c := range copiers {
 		client := strings.TrimSuffix(strings.TrimSuffix(c.name, "-consumer"), "-v0")
 		cells := fmt.Sprintf("| %s | `%s` | `%s` |", map[bool]string{true: "yes", false: "no"}[c.renews], c.says.password, c.says.topic)
 		if !slices.ContainsFunc(strings.Split(page, "\n"), func(row string) bool { return strings.HasPrefix(row, "| "+client) && strings.HasSuffix(row, cells) }) {
-			t.Errorf("docs/compatibility.md has no row of %s that ends with %q", client, cells)
+			t.Errorf("docs/testdata/clients.txt has no row of %s that ends with %q", client, cells)
 		}
 	}
 }

@@ -270,15 +270,15 @@ func TestOutsiders(t *testing.T) {
 	})
 }
 
-// The page for users has a row for each client.
+// The table to which docs/compatibility.md links has a row for each client.
 func TestClientsPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/compatibility.md")
+	page, err := os.ReadFile("../docs/testdata/clients.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range outsiders {
 		if row := fmt.Sprintf("\n| %s | %s | %s | ", c.client, c.version, strings.Join(c.codecs, ", ")); !strings.Contains(string(page), row) {
-			t.Errorf("docs/compatibility.md has no row that begins with %q", row[1:])
+			t.Errorf("docs/testdata/clients.txt has no row that begins with %q", row[1:])
 		}
 	}
 }
