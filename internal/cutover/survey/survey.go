@@ -32,6 +32,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// A survey is bounded. Beside the limits below, it reads at most 10,000 other znodes in search of Storm's
+// spouts, and reads for at most 10 minutes. Through the daemons it counts at most 100 members at Kafka.
 const (
 	// DefaultIdleAfter is how long a group must go without a commit to count as idle, by default. It is
 	// longer than the interval at which a running job commits.
