@@ -120,16 +120,6 @@ func (b *bench) measureBaseline(ctx context.Context) error {
 			return err
 		}
 		defer stores[i].server.Kill()
-		if err := stores[i].create(ctx, txnTopic, txnPartitions, flushNever); err != nil {
-			return err
-		}
-	}
-	err = b.compareBuilds(stores, "small requests", "1/s", func(s *store) (float64, error) {
-		r, err := txnLoad{standIn, txnPartitions, false}.measure(ctx, s, b.runLength())
-		return r.rate, err
-	})
-	if err != nil {
-		return err
 	}
 	prepared := transfer{100, 10, "1", true}
 	for _, row := range []struct {
@@ -150,6 +140,20 @@ func (b *bench) measureBaseline(ctx context.Context) error {
 			return r.thousands(), err
 		})
 	})
+}
+
+// startStore starts a daemon with its defaults.
+func (b *bench) startStore(ctx context.Context, name, dir string) (*store, error) {
+	p, err := freePorts()
+	if err != nil {
+		return nil, err
+	}
+	data := filepath.Join(b.dir, dir)
+	d, err := b.startDaemon(ctx, data, p)
+	if err != nil {
+		return nil, err
+	}
+	return &store{name: name, address: d.kafka, server: d.process, logs: filepath.Join(data, "logs")}, nil
 }
 
 func (b *bench) compareBuilds(stores []*store, name, unit string, turn func(*store) (float64, error)) error {

@@ -9,26 +9,12 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
-	"time"
 )
 
 // cluster is three daemons with embedded etcd.
 type cluster struct {
 	b       *bench
 	daemons []*daemon
-	victim  atomic.Pointer[daemon] // the one that is about to end, or has ended
-}
-
-// withCluster runs f on a new cluster that has commitTopic. A daemon that was restarted
-// coordinates nothing for its first 30 s, so a new cluster is the quicker way to the next fault.
-func (b *bench) withCluster(ctx context.Context, f func(context.Context, *cluster) error) error {
-	return b.withEmptyCluster(ctx, nil, func(ctx context.Context, c *cluster) error {
-		if err := c.createTopics(ctx); err != nil {
-			return err
-		}
-		return f(ctx, c)
-	})
 }
 
 // withEmptyCluster runs f on a new cluster whose daemons have these flags.
@@ -47,9 +33,7 @@ func (b *bench) withDaemons(ctx context.Context, flags func(ports) []string, f f
 	c := &cluster{b: b}
 	defer func() {
 		for _, d := range c.daemons {
-			if d != c.victim.Load() {
-				err = errors.Join(err, d.Alive())
-			}
+			err = errors.Join(err, d.Alive())
 			d.Kill()
 		}
 		if !b.keep {
@@ -88,62 +72,20 @@ func nodeFlags(all []*ports, index int) []string {
 
 // createTopics returns when all 50 partitions of __consumer_offsets take commits, in etcd.
 func (c *cluster) createTopics(ctx context.Context) error {
-	if err := c.survivor().createTopic(ctx, commitTopic, commitOf); err != nil {
+	if err := c.daemons[0].createTopic(ctx, commitTopic, commitOf); err != nil {
 		return err
 	}
 	if err := c.newRouter().awaitCoordinators(ctx); err != nil {
 		return err
 	}
 	var states struct{ Kvs []struct{ Value []byte } }
-	if err := c.etcdctl(ctx, c.survivor(), &states, "get", "--prefix", "/brokers/topics/__consumer_offsets/partitions/"); err != nil {
+	if err := c.etcdctl(ctx, c.daemons[0], &states, "get", "--prefix", "/brokers/topics/__consumer_offsets/partitions/"); err != nil {
 		return err
 	}
 	if len(states.Kvs) == 0 || !strings.Contains(string(states.Kvs[0].Value), `"store":"etcd"`) {
 		return errors.New("this build does not store __consumer_offsets in etcd")
 	}
 	return nil
-}
-
-// survivor returns a daemon that is not the victim.
-func (c *cluster) survivor() *daemon {
-	if c.victim.Load() == c.daemons[0] {
-		return c.daemons[1]
-	}
-	return c.daemons[0]
-}
-
-// chooseVictim picks the daemon that leads etcd, or one that does not.
-func (c *cluster) chooseVictim(ctx context.Context, leadsEtcd bool) (*daemon, error) {
-	err := until(ctx, 100*time.Millisecond, startLimit, "find the leader of etcd", func() (bool, error) {
-		for _, d := range c.daemons {
-			var members []struct {
-				Status struct {
-					Leader uint64
-					Header struct {
-						ID uint64 `json:"member_id"`
-					}
-				}
-			}
-			if err := c.etcdctl(ctx, d, &members, "endpoint", "status"); err != nil {
-				return false, err
-			}
-			for _, m := range members {
-				if s := m.Status; s.Leader != 0 && (s.Leader == s.Header.ID) == leadsEtcd {
-					c.victim.Store(d)
-					return true, nil
-				}
-			}
-		}
-		return false, nil
-	})
-	return c.victim.Load(), err
-}
-
-// revision returns the revision of etcd, which each write raises by one.
-func (c *cluster) revision(ctx context.Context) (int64, error) {
-	var r struct{ Header struct{ Revision int64 } }
-	err := c.etcdctl(ctx, c.survivor(), &r, "get", "/")
-	return r.Header.Revision, err
 }
 
 // etcdctl runs a command against the etcd of one daemon and decodes its output.

@@ -23,7 +23,7 @@ const (
 // measureCompact counts the sessions that muster registry compact costs three daemons and three workers.
 func (b *bench) measureCompact(ctx context.Context) error {
 	return b.withEmptyCluster(ctx, nil, func(ctx context.Context, c *cluster) error {
-		d := c.survivor()
+		d := c.daemons[0]
 		if err := c.storeBallast(ctx); err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (c *cluster) runTxn(ctx context.Context, script string) error {
 	if _, err := f.WriteAt([]byte(script), 0); err != nil {
 		return err
 	}
-	p, err := c.b.start(spec{name: "etcdctl-txn", stdin: f, args: []string{"etcdctl", "--endpoints", c.survivor().etcd, "--command-timeout", startLimit.String(), "txn"}})
+	p, err := c.b.start(spec{name: "etcdctl-txn", stdin: f, args: []string{"etcdctl", "--endpoints", c.daemons[0].etcd, "--command-timeout", startLimit.String(), "txn"}})
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (c *cluster) runTxn(ctx context.Context, script string) error {
 
 // compactOnce watches the registrations, each of which is deleted when its session ends.
 func (c *cluster) compactOnce(ctx context.Context, children *atomic.Int64) error {
-	b, d := c.b, c.survivor()
+	b, d := c.b, c.daemons[0]
 	if err := c.awaitWorkers(ctx); err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (c *cluster) compactOnce(ctx context.Context, children *atomic.Int64) error
 func (c *cluster) awaitWorkers(ctx context.Context) error {
 	return until(ctx, 200*time.Millisecond, startLimit, "the workers share the shards", func() (bool, error) {
 		var owners struct{ Kvs []struct{ Lease int64 } }
-		err := c.etcdctl(ctx, c.survivor(), &owners, "get", "--prefix", "/consumers/work/owners/")
+		err := c.etcdctl(ctx, c.daemons[0], &owners, "get", "--prefix", "/consumers/work/owners/")
 		sessions := map[int64]bool{}
 		for _, kv := range owners.Kvs {
 			sessions[kv.Lease] = true

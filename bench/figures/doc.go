@@ -1,4 +1,4 @@
-// Command figures measures the figures in docs/performance.md, and many that only it prints. It uses
+// Command figures measures the figures in docs/performance.md and docs/limits.md, and compares two builds. It uses
 // Muster as its users do, through processes, sockets and signals, and links none of its code.
 //
 //	main.go        flags, order, output
@@ -13,47 +13,35 @@
 //	agents_idle.go the memory and the requests of idle agents
 //	deploys.go     rolling restarts, a partition that keeps failing, and lookups of owners
 //	deploys_kafka.go  the same restarts of static members at Kafka 4.4
-//	leaves.go      leaves and joins in a large group, by the probe of package rebalance
 //	offsets.go     commits of offsets, in the topic and in the registry
-//	reload.go      a million offsets: until they are there again, and their memory
 //	groups.go      classic groups: rebalances and commits
 //	groups_many.go 100,000 of them: memory, heartbeats and restarts
 //	member.go      their members, on raw connections
 //	groups_consumer.go  consumer groups (KIP-848): joins, cold starts, heartbeats, assignors
 //	readers.go     their franz-go members
-//	coordinators.go  three daemons: commits, loading offsets, idle groups
-//	coordinators_commits.go  their commits beside three brokers of Kafka 4.4
-//	backup.go      commits during a daemon's own backup
 //	dual.go        commits to both stores beside those to one
-//	coordinators_failover.go  the wait for a commit when one of them ends
-//	restart.go     how long its partitions are away when it restarts
 //	compact.go     the sessions that muster registry compact costs
-//	cluster.go     these daemons and their etcd
+//	cluster.go     three daemons and their etcd
 //	router.go      a client that follows a group's coordinator
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
 //	zookeeper_three.go  writes at three daemons beside an ensemble of three ZooKeepers
 //	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
 //	zookeeper_client.go  a session on a raw connection
-//	replacement.go      how long partitions go unread while consumers are replaced one by one
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
 //	children.go    the rate of muster consume --exec, and the transactions of checkpoints
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
+//	consumer_backlog.go  its memory with a backlog
 //	consumer_turns.go  how a slow handler serves 200 partitions with a backlog
 //	baseline.go    take-over, commits, produce and fetch beside an earlier build
-//	transactions.go  transactions beside Kafka 4.4 and beside plain requests
-//	transactions_load.go  their producers and their reader
-//	share.go       share groups beside Kafka 4.4: the loads, and their rates
-//	share_group.go their members, waits and single requests
 //	upstream.go      a daemon with --kafka beside direct clients: throughput
 //	upstream_clients.go  producers that wait, many readers, and the death of a leader
 //	cutover.go     Kafka 3.9 on ZooKeeper 3.8, which groups leave
+//	cutover_roll.go  how long partitions go unread while a deploy moves a group
+//	replacement.go its console consumers
 //	cutover_status.go  muster cutover status for 200 and 2,000 groups
 //	cutover_estate.go  dead groups under a cap, the blocker of a wide group, restarts after a take
-//	security.go    what 10,000 ACLs cost, and how soon a revocation holds
-//	security_tls.go  records over TLS beside Kafka 4.4
-//	security_login.go  logins among silent connections
 //	scale.go       a registry that is large, busy or both: the list of parts
 //	scale_members.go  what Muster's own members ask of it
 //	scale_fleet.go  fleets beside the floor: flags, plans, the throttle, targets
@@ -81,6 +69,22 @@
 //	go test -tags=integration ./cmd/muster/tests -run '^$' -bench 'WatchOfHistory|WorkerCommits' -benchtime 5x
 //	go test -C conformance -run '^$' -bench 'Page$|PageAtScale|Observer$' -benchtime 5x -timeout 30m -binary FILE
 //
+// # Rounds
+//
+// The servers in a comparison take turns, and a ratio is the median of the rounds' ratios. So it can differ from
+// the quotient of the two rates beside it. A figure on the page is the median of three rounds, with these exceptions:
+//
+//   - One round: memory, idle costs, the fleets of 2,000 and those on three nodes, and the section lag.
+//   - Five to nine rounds: the ZooKeeper port, and muster consume --exec.
+//   - Take-overs: 15 kills that a daemon or an agent sees, and 6 of each other kind. The section agents has
+//     21 crashes of each kind on three daemons, and its ratios are quotients of the medians.
+//   - Deploys: six restarts with each of three strategies. Kafka's static members use the classic protocol.
+//
+// The role of etcd is measured at one etcd member of version 3.7.5, which does not sync. For the part roll, three
+// console consumers with their default settings read 12 partitions from Kafka 3.9. Each old one stops 5 to 8 s after
+// a new one has started, and the new ones at Kafka are those of 4.4 with the classic protocol. Dual commits are
+// those of eight consumers that do not pause.
+//
 // # Warm peers
 //
 // A JVM is slow until it has compiled the code of a load. So before a rate or a latency is compared,
@@ -91,7 +95,7 @@
 // Some waits are set by a timer, and their load is too slow to warm a JVM up. For the joins of real clients,
 // Kafka's coordinator warms up with commits. For the part roll, ZooKeeper warms up with starts and writes, and
 // Kafka with commits and single records. Each console consumer is a new JVM, as it is in a real deploy. Nothing
-// warms up for a wait that a session timeout sets, nor in the section replacement, which feeds no page.
+// warms up for a wait that a session timeout sets.
 //
 // # A large company
 //
@@ -174,25 +178,6 @@
 //   - librdkafka hears of the second round of a cooperative rebalance at once, but waits 2 s before
 //     it joins again.
 //
-// # Replacing consumers
-//
-// The members are the console consumers of Kafka 0.8.2.2 and 4.4 with their default settings. The
-// oldest gets SIGTERM at a random moment, and its successor starts when it has ended, so a figure
-// covers both the leave and the join. Each partition gets a record every 50 ms. A repeated record
-// does not count as a read.
-//
-// # Coordinators in etcd
-//
-//   - Faults. Each run has a new cluster, in which the daemon that ends coordinates about a third
-//     of the groups. A wait runs from the first try of a commit to its acknowledgement. A run lasts
-//     until the daemon has exited and every group has committed again. The groups have no members,
-//     so no rebalance is included. The kernel closes the connections of a killed daemon; if a
-//     machine vanishes, the others wait for its lease instead.
-//   - franz-go commits for 16 more groups in the same runs, each with its own client and a pause of
-//     20 ms. It has default settings, so its backoff starts at 250 ms and doubles.
-//
-// Kafka keeps three replicas and syncs nothing.
-//
 // # Produce and fetch
 //
 //   - Client. transfer is one franz-go client in its own process, because Kafka's tool reaches its
@@ -229,13 +214,6 @@
 // The section turns has the same figures for 380 MB in records of 1 kB, in 200 partitions and batches of 1 MB. zstd
 // leaves about a fifteenth of that. A handler that takes 10 ms then reads for 60 s. From 15 s to 45 s, one more partition
 // gets a record every 3 s. Its wait is the median time from the write to the handler, or else to the end of the run.
-//
-// # Share groups
-//
-// The accepted records are counted by the lag that the server reports. Except for the first record
-// and the 1,000 members, the group gets its start offsets in advance, a heartbeat interval of 500
-// ms and no assignment interval. Otherwise Kafka's rates would include its wait of 5 s for the
-// first assignment.
 //
 // # Members at scale
 //
@@ -313,17 +291,4 @@
 //     gets 10 records a second. Each 5 s, a group commits half of the log on a raw connection; it fetches
 //     nothing. The figures are of the whole daemon, so they include the commits. Resident memory is the
 //     median of a look each second, and the live heap is read at the end.
-//
-// # ACLs
-//
-//   - ACLs. The client is a network user and no super user, so each request looks up both its
-//     address and its rights. Half of the ACLs name that user, and a tenth User:*. Half are
-//     prefixed. Their names branch off the topic's name at each of its first 29 bytes.
-//   - Loads. Commits and single records of 100 B come from 16 connections with prepared frames,
-//     where the check is the largest share of a request. Batches come from franz-go. Records are
-//     not synced, because that would hide the check.
-//   - Rounds. A round is four turns of 0.1 s, or 0.2 s for batches, in the order off, enforce,
-//     enforce, off, or the opposite. Each run has two new daemons. The figure is the geometric mean
-//     of all rounds' ratios, with two standard errors. If the target is within that margin, raise
-//     -runs.
 package main

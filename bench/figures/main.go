@@ -27,7 +27,6 @@ type options struct {
 	runs      int
 	stops     int
 	kills     int
-	leaves    int
 	groups    int
 	joins     int
 	rate      int
@@ -72,30 +71,20 @@ var sections = []part{
 	{"takeover", (*bench).measureTakeover},
 	{"agents", (*bench).measureAgents},
 	{"deploys", (*bench).measureDeploys},
-	{"leaves", (*bench).measureLeaves},
 	{"commits", (*bench).measureCommits},
 	{"dual", (*bench).measureDual},
-	{"reload", (*bench).measureReload},
 	{"groups", (*bench).measureGroups},
-	{"coordinators", (*bench).measureCoordinators},
-	{"restart", (*bench).measureRolling},
 	{"compact", (*bench).measureCompact},
 	{"zookeeper", (*bench).measureZooKeeper},
-	{"replacement", (*bench).measureReplacement},
-	{"backup", (*bench).measureBackup},
 	{"produce", (*bench).measureProduce},
-	{"fetch", (*bench).measureFetch},
 	{"consumer", (*bench).measureConsumer},
 	{"exec", (*bench).measureExec},
 	{"checkpoints", (*bench).measureCheckpoints},
 	{"backlog", (*bench).measureBacklog},
 	{"turns", (*bench).measureTurns},
 	{"baseline", (*bench).measureBaseline},
-	{"transactions", (*bench).measureTransactions},
-	{"share", (*bench).measureShare},
 	{"behind", (*bench).measureBehind},
 	{"cutover", (*bench).measureCutover},
-	{"security", (*bench).measureSecurity},
 	{"scale", (*bench).measureScale},
 	{"lag", (*bench).measureLag},
 }
@@ -116,7 +105,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(takeoverParts, agentParts, dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, cutoverParts, securityParts, scaleParts, lagParts) {
+	for _, p := range slices.Concat(takeoverParts, agentParts, dualParts, groupParts, zooKeeperParts, behindParts, cutoverParts, scaleParts, lagParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -124,23 +113,22 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog, turns and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, compact, zookeeper, replacement (3 at most), produce, fetch, consumer, exec, checkpoints, baseline, transactions, share, behind, cutover and security")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, checkpoints, baseline, behind and cutover")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents, and the noticed ones of the part peers")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2 and of franz-go")
-	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
-	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection; idle groups in coordinators")
+	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
 	flag.DurationVar(&o.failing, "failing", 5*time.Minute, "how long one partition keeps failing in section deploys")
 	flag.DurationVar(&o.slow, "slow", 5*time.Minute, "how long the groups of the part slow run")
 	flag.DurationVar(&o.lagging, "lagging", 216*time.Second, "how long the groups of the part lagging run; the first third is not counted")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in takeover, deploys, commits, dual, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in takeover, deploys, commits, dual, groups and produce, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
-	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
+	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, baseline and behind is counted")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
-	flag.StringVar(&o.transfers, "transfers", "", "in commits, produce, fetch and behind, measure only the rows whose names match this `REGEXP`, such as '1 KB, 100 partitions.*page cache' or '1 connection, at (muster|Kafka 4.4)'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections takeover, agents, dual, groups, coordinators, zookeeper, behind, cutover, security, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.transfers, "transfers", "", "in commits, produce and behind, measure only the rows whose names match this `REGEXP`, such as '1 KB, 100 partitions' or '1 connection, at (muster|Kafka 4.4)'")
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections takeover, agents, dual, groups, zookeeper, behind, cutover, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	o.fleets.defineFlags()
@@ -148,8 +136,8 @@ func parseFlags() (o options, err error) {
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 || o.synced <= 0 {
-		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits, -seconds and -synced more")
+	if min(o.runs, o.stops, o.kills, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 || o.synced <= 0 {
+		return o, errors.New("-runs, -stops, -kills, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits, -seconds and -synced more")
 	}
 	if min(o.slow, o.lagging) < 3*time.Second {
 		return o, errors.New("-slow and -lagging must be at least 3s")
@@ -174,7 +162,6 @@ func parseFlags() (o options, err error) {
 }
 
 func selected(only string) []string {
-	only = strings.ReplaceAll(only, "ladder", "replacement") // the section's former name
 	return strings.FieldsFunc(only, func(r rune) bool { return r == ',' || r == ' ' })
 }
 

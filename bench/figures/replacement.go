@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -12,15 +10,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
-
-	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 const (
 	replacementName       = "replacement" // of the topic and the group
 	replacementPartitions = 12
 	replacementTick       = 50 * time.Millisecond // between two records of a partition
-	targetUnread          = 5 * time.Second
 	// replacementCalm outlasts a classic heartbeat interval and an old consumer's wait between two tries.
 	replacementCalm = 3500 * time.Millisecond
 )
@@ -28,75 +23,7 @@ const (
 // turns name the replacements of a group's three members.
 var turns = []string{"first", "middle", "last"}
 
-// measureReplacement replaces the members of a group one by one, and takes the longest time that a
-// partition goes unread. All members are Kafka's console consumers with their default settings.
-func (b *bench) measureReplacement(ctx context.Context) error {
-	jars, err := rig.Jars(ctx, b.progress, "kafka-4.4")
-	if err != nil {
-		return err
-	}
-	theirs, err := b.replacementOnKafka(ctx)
-	if err != nil {
-		return fmt.Errorf("on Kafka 0.8.2.2: %w", err)
-	}
-	d, zookeeper, err := b.startWire(ctx, replacementName)
-	if err != nil {
-		return err
-	}
-	defer d.Kill()
-	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
-		return err
-	}
-	return b.withReplacement(ctx, d.kafka, zookeeper, func(ctx context.Context, l *replacement) error {
-		if err := b.call(ctx, "migrate", d.client("offsets", "migrate", replacementName)...); err != nil {
-			return err
-		}
-		for _, kind := range slices.Repeat([]struct {
-			name, protocol string
-			heartbeat      time.Duration // by default
-		}{{"classic", "classic", 3 * time.Second}, {"KIP-848", "consumer", 5 * time.Second}}, b.replacementRuns()) {
-			newer := java(jars, nil, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", d.kafka,
-				"--topic", replacementName, "--group", replacementName, "--command-property", "group.protocol="+kind.protocol)
-			row := func(way string) func(string) *figure {
-				return func(turn string) *figure {
-					return b.figure("replacement", "unread, "+way+", "+turn+" member", "s").kafka(theirs).target(min(targetUnread.Seconds(), theirs+kind.heartbeat.Seconds()))
-				}
-			}
-			if err := l.replaceAll(ctx, newer, row("old to "+kind.name)); err != nil {
-				return err
-			}
-			if err := l.replaceAll(ctx, l.old, row(kind.name+" to old")); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
 func (b *bench) replacementRuns() int { return min(b.runs, 3) }
-
-// replacementOnKafka replaces old consumers with old ones, and returns the median in seconds.
-func (b *bench) replacementOnKafka(ctx context.Context) (float64, error) {
-	p, err := b.startKafka082(ctx, replacementPartitions, "")
-	if err != nil {
-		return 0, err
-	}
-	defer p.kill()
-	creator := &load{address: p.address, topic: replacementName, connections: 1, groups: 1, partitions: 1, of: replacementPartitions, prefix: "warm"}
-	if err := creator.warm(ctx); err != nil {
-		return 0, err
-	}
-	f := b.figure("replacement", "Kafka 0.8.2.2: unread, old to old", "s")
-	err = b.withReplacement(ctx, p.address, p.zookeeper, func(ctx context.Context, l *replacement) error {
-		for range b.replacementRuns() {
-			if err := l.replaceAll(ctx, l.old, func(string) *figure { return f }); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return f.Median, err
-}
 
 // replacement is a group of console consumers. The values of its topic count up across the partitions.
 type replacement struct {
@@ -167,27 +94,6 @@ func produceTicks(ctx context.Context, broker string) error {
 		}
 	}
 	return err
-}
-
-// replaceAll stops each member in turn, and starts its successor as soon as it has ended.
-func (l *replacement) replaceAll(ctx context.Context, successor []string, row func(turn string) *figure) error {
-	for _, turn := range turns {
-		// The last hand-over was at a heartbeat, so this spreads the stops over the interval.
-		if err := sleep(ctx, rand.N(3*time.Second)); err != nil {
-			return err
-		}
-		l.takeLongest()
-		if err := l.stopOldest(ctx); err != nil {
-			return err
-		}
-		if err := l.admit(ctx, successor); err != nil {
-			return err
-		}
-		f, longest := row(turn), l.takeLongest()
-		f.addTime(longest)
-		l.b.progress("replacement: %s: %.2f s", f.Name, longest.Seconds())
-	}
-	return nil
 }
 
 // admit starts a member and waits until the group has settled.

@@ -28,7 +28,7 @@ type router struct {
 }
 
 func (c *cluster) newRouter() *router {
-	return newRouter(func() string { return c.survivor().kafka })
+	return newRouter(func() string { return c.daemons[0].kafka })
 }
 
 func newRouter(seed func() string) *router {
@@ -138,4 +138,17 @@ func (r *router) locate(ctx context.Context, members []*member) (map[string][]*m
 		located[address] = append(located[address], m)
 	}
 	return located, nil
+}
+
+// forGroups calls f for each group, at its coordinator, with that many clients at the same time.
+func (c *cluster) forGroups(ctx context.Context, clients int, members []*member, f func(*link, int) error) error {
+	return together(clients, func(client int) error {
+		r := c.newRouter()
+		for i := client; i < len(members); i += clients {
+			if err := r.do(ctx, members[i].group, func(l *link) error { return f(l, i) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

@@ -12,7 +12,6 @@ var scaleParts = []part{
 	{"frozen", (*bench).freezeNodes},
 	{"claims", (*bench).countClaims},
 	{"distant", (*bench).startDistantMember},
-	{"strategies", (*bench).compareStrategies},
 	{"weight", (*bench).weighGroups},
 	{"cap", (*bench).runUnderCap},
 	{"starts", (*bench).compareStarts},

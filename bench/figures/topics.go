@@ -17,39 +17,31 @@ type store struct {
 	name    string
 	address string
 	server  *process
-	logs    string       // the directory that has those of the partitions
-	tls     *tlsListener // if set, the records go through it
+	logs    string // the directory that has those of the partitions
 }
 
-// startStores starts the daemon and, with -kafka, Kafka 4.4. stop ends them in order. With a certificate,
-// each also listens with TLS.
-func (b *bench) startStores(ctx context.Context, dir string, cert *certificate) (stores []*store, stop func() error, err error) {
-	var p, spare ports
-	if err := findPorts(&p, &spare); err != nil {
-		return nil, nil, err
-	}
-	var ours, theirs *tlsListener
-	var flags, settings []string
-	if cert != nil {
-		ours, theirs = &tlsListener{certificate: cert, address: loopback(spare.kafka)}, &tlsListener{certificate: cert, address: loopback(spare.client)}
-		flags, settings = ours.flags("SSL"), theirs.kafkaSettings()
-	}
-	data := filepath.Join(b.dir, dir)
-	d, err := b.startDaemon(ctx, data, p, flags...)
+// startStores starts the daemon and, with -kafka, Kafka 4.4. stop ends them in order.
+func (b *bench) startStores(ctx context.Context, dir string) (stores []*store, stop func() error, err error) {
+	p, err := freePorts()
 	if err != nil {
 		return nil, nil, err
 	}
-	stores = []*store{{name: "Muster", address: d.kafka, server: d.process, logs: filepath.Join(data, "logs"), tls: ours}}
+	data := filepath.Join(b.dir, dir)
+	d, err := b.startDaemon(ctx, data, p)
+	if err != nil {
+		return nil, nil, err
+	}
+	stores = []*store{{name: "Muster", address: d.kafka, server: d.process, logs: filepath.Join(data, "logs")}}
 	if !b.kafkas {
 		return stores, func() error { return d.stop(ctx) }, nil
 	}
 	// Else the files of a deleted topic stay for a minute, and what they have in the page cache is written out.
-	k, err := b.startKafka44(ctx, 1, false, append(settings, "log.segment.delete.delay.ms=100")...)
+	k, err := b.startKafka44(ctx, 1, false, "log.segment.delete.delay.ms=100")
 	if err != nil {
 		d.Kill()
 		return nil, nil, err
 	}
-	stores = append(stores, &store{name: "Kafka 4.4", address: k.address, server: k.server, logs: k.logs, tls: theirs})
+	stores = append(stores, &store{name: "Kafka 4.4", address: k.address, server: k.server, logs: k.logs})
 	return stores, func() error {
 		k.kill()
 		return d.stop(ctx)

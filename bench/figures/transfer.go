@@ -113,14 +113,13 @@ func (b *bench) wanted(name string) bool {
 	return ok && err == nil // the flags were checked
 }
 
+func (b *bench) runLength() time.Duration { return time.Duration(b.seconds * float64(time.Second)) }
+
 // move runs the client once, for -seconds.
 func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, verb string, more ...string) (r transferred, err error) {
 	long := b.runLength()
 	args := []string{filepath.Join(b.dir, "transfer"), "-broker", s.address, "-pid", strconv.Itoa(s.server.Pid()), "-topic", topic,
 		"-partitions", strconv.Itoa(t.partitions), "-size", strconv.Itoa(t.size), "-acks", cmp.Or(t.acks, "all"), "-long", long.String(), fmt.Sprintf("-prepared=%t", t.prepared)}
-	if s.tls != nil {
-		args = append(args, "-broker", s.tls.address, "-cacert", s.tls.file)
-	}
 	text, err := b.capture(ctx, max(long, b.synced)+transferLimit, "transfer", append(append(args, more...), verb)...)
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", s.name, err)
@@ -153,7 +152,7 @@ func (b *bench) warmProduce(ctx context.Context, stores []*store, t transfer, p 
 
 // measureProduce writes records to both servers in turn, each run into a topic of its own.
 func (b *bench) measureProduce(ctx context.Context) error {
-	return b.withStores(ctx, "produce", nil, func(stores []*store) error {
+	return b.withStores(ctx, "produce", func(stores []*store) error {
 		// What a producer has, and what the server could take from one that costs nothing.
 		var failed []error
 		for _, t := range append(transfers(false), transfers(true)...) {
@@ -163,11 +162,11 @@ func (b *bench) measureProduce(ctx context.Context) error {
 	})
 }
 
-func (b *bench) withStores(ctx context.Context, dir string, cert *certificate, f func([]*store) error) error {
+func (b *bench) withStores(ctx context.Context, dir string, f func([]*store) error) error {
 	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
 		return err
 	}
-	stores, stop, err := b.startStores(ctx, dir, cert)
+	stores, stop, err := b.startStores(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -305,63 +304,6 @@ func (b *bench) measureLatency(ctx context.Context, stores []*store) error {
 // stored is how many bytes the topics have that are fetched, again and again.
 const stored = 500_000_000
 
-// measureFetch reads the same records of both servers in turn; they are in the page cache.
-func (b *bench) measureFetch(ctx context.Context) error {
-	return b.withStores(ctx, "fetch", nil, func(stores []*store) error {
-		for _, t := range transfers(false) {
-			if err := b.fetchWanted(ctx, stores, t); err != nil {
-				return fmt.Errorf("%s: %w", t, err)
-			}
-		}
-		return nil
-	})
-}
-
-// fetchWanted reads with the usual client and the prepared one, as far as -transfers has them.
-func (b *bench) fetchWanted(ctx context.Context, stores []*store, t transfer) error {
-	prepared := t
-	prepared.prepared = true
-	var chosen []transfer
-	for _, t := range []transfer{t, prepared} {
-		if b.wanted(t.String()) {
-			chosen = append(chosen, t)
-		}
-	}
-	if len(chosen) == 0 {
-		return nil
-	}
-	return b.fetchAll(ctx, stores, chosen)
-}
-
-// fetchAll reads the same topics with each client.
-func (b *bench) fetchAll(ctx context.Context, stores []*store, clients []transfer) error {
-	return b.filled(ctx, stores, clients[0], func() error {
-		for _, t := range clients {
-			err := b.warmStores(ctx, stores, "fetch "+t.String(), func(s *store) (float64, error) {
-				r, err := b.move(ctx, s, "fetch", t, "fetch")
-				return r.speed(), err
-			})
-			if err != nil {
-				return err
-			}
-		}
-		for range b.runs {
-			for _, t := range clients {
-				var both []transferred
-				for _, s := range stores {
-					r, err := b.move(ctx, s, "fetch", t, "fetch")
-					if err != nil {
-						return err
-					}
-					both = append(both, r)
-				}
-				b.addTransfer(stores, "fetch", t.String(), both)
-			}
-		}
-		return nil
-	})
-}
-
 // filled makes a topic with records at each server for the time of f.
 func (b *bench) filled(ctx context.Context, stores []*store, t transfer, f func() error) error {
 	if len(stores) == 0 {
@@ -391,9 +333,6 @@ func (r transferred) speed() float64 {
 func (b *bench) addTransfer(stores []*store, section, name string, both []transferred) {
 	least, most := targetThroughput, targetTransferCPU
 	throughput, cpu := &judged{Target: &least, Least: true}, &judged{Target: &most}
-	if l := stores[0].tls; l != nil {
-		section, cpu = section+" over "+l.agreed, &judged{}
-	}
 	c := b.comparison(section, name)
 	c.addBoth("MB/s", throughput, both, func(r transferred) float64 { return r.Bytes / r.Seconds / 1e6 })
 	c.addBoth(recordsMeasure, nil, both, transferred.thousands)

@@ -15,8 +15,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -33,7 +31,6 @@ import (
 // options are the flags, which explain them.
 type options struct {
 	broker     string
-	cacert     string
 	topic      string
 	partitions int
 	size       int
@@ -56,7 +53,6 @@ func main() {
 
 func parseFlags() (o options, verb string, err error) {
 	flag.StringVar(&o.broker, "broker", "127.0.0.1:9092", "`HOST:PORT` of the server")
-	flag.StringVar(&o.cacert, "cacert", "", "use TLS, and trust the certificates in this PEM `FILE`")
 	flag.StringVar(&o.topic, "topic", "", "`NAME` of the topic, which must exist")
 	flag.IntVar(&o.partitions, "partitions", 1, "partitions of the topic; all get the same number of records")
 	flag.IntVar(&o.size, "size", 1000, "bytes of a record's value; it has no key")
@@ -111,17 +107,6 @@ func (o options) client(more ...kgo.Opt) (*kgo.Client, error) {
 	opts := append([]kgo.Opt{kgo.SeedBrokers(o.broker), kgo.ClientID("transfer"), kgo.MetadataMinAge(100 * time.Millisecond)}, more...)
 	if versions := map[string]func() *kversion.Versions{"0.8": kversion.V0_8_2, "0.10": kversion.V0_10_0}[o.legacy]; versions != nil {
 		opts = append(opts, kgo.MaxVersions(versions()))
-	}
-	if o.cacert != "" {
-		trusted, err := os.ReadFile(o.cacert)
-		if err != nil {
-			return nil, err
-		}
-		config := &tls.Config{RootCAs: x509.NewCertPool()}
-		if !config.RootCAs.AppendCertsFromPEM(trusted) {
-			return nil, fmt.Errorf("no certificate in %s", o.cacert)
-		}
-		opts = append(opts, kgo.DialTLSConfig(config))
 	}
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
