@@ -17,9 +17,9 @@ const examplePartitions = 4
 // A workerExample is a program of the manual. For each item, it prints the partition and the item's number.
 type workerExample struct {
 	page, heading, file, group string
-	words                int    // how many of the command line's last words are the program
-	timeout              string // the format of the flag for a session timeout in ms
-	prepare              func(*exampleRun)
+	words                      int    // how many of the command line's last words are the program
+	timeout                    string // the format of the flag for a session timeout in ms
+	prepare                    func(*exampleRun)
 }
 
 // The manual's programs and command lines, as they are printed, skip no item and never run twice for a
