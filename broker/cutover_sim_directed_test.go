@@ -654,7 +654,7 @@ var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"the way back skips", "internal/copier/facts.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
 	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
 	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
-	{"marks do not wait for an upgrade", "internal/upstream/holds/marks.go", "if len(earlier) > 0 {", "if len(earlier) < 0 {", "TestCutoverCases"},
+	{"marks do not wait for an upgrade", "internal/upstream/holds/marks.go", "if len(earlier.Encoded) > 0 {", "if len(earlier.Encoded) < 0 {", "TestCutoverCases"},
 	{"a new mark overwrites a commit", "internal/upstream/holds/batch.go", "inBatch || !m.offsets[o.Partition].marked", "inBatch", "TestCutoverCases"},
 	{"a hold ends with ordinary commits", "internal/copier/pass.go", "	observed := f.observe()\n",
 		"for i := range f.Offsets { if f.wasHeld() && !f.Held { f.Offsets[i].Lasting = false; _ = t.opts.Holds.CommitDirectly(ctx, f.name, f.Offsets[i:i+1]) } }\nobserved := f.observe()\n",
