@@ -269,6 +269,7 @@ func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 	dir := t.TempDir()
 	cfg := configIn(t, dir)
 	cfg.FS, cfg.Logger = disk.fs(), slog.New(slog.NewTextHandler(&log, nil))
+	cfg.HTTP = "127.0.0.1:0"
 	d := daemontest.Start(t, cfg)
 	_, err := registry.CreateTopic(t.Context(), openStore(t, d), cfg.Root, registry.TopicSpec{Name: "state", Partitions: 1, ReplicationFactor: 1,
 		Config: map[string]string{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}}, []int32{1})
@@ -280,7 +281,7 @@ func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 		must(t, k.ProduceSync(t.Context(), r).FirstErr())
 	}
 	wait.For(t, func() string {
-		if !strings.Contains(log.String(), "log cannot be compacted") {
+		if n, _ := sample(t, d.HTTPAddress(), "muster_log_compaction_failures_total"); n == 0 {
 			return "no compaction failed"
 		}
 		return ""

@@ -182,7 +182,7 @@ func (c *cleaner) compact(ctx context.Context, j dirtyLog) {
 		"bytes_after", done.BytesAfter, "clean_offset", done.Clean, "without_key", done.Keyless, "undecodable", done.Undecodable, "took", took)
 }
 
-// backOff delays the next compaction of a log. It logs each distinct error once.
+// backOff delays the next compaction of a log.
 func (c *cleaner) backOff(j dirtyLog, err error) {
 	if errors.Is(err, context.Canceled) || errors.Is(err, storage.ErrClosed) || j.log.Failure() != nil {
 		return // closing, or already reported
@@ -192,9 +192,6 @@ func (c *cleaner) backOff(j dirtyLog, err error) {
 		c.logs.reportDiskError(j.id)
 	}
 	f := c.state[j.log]
-	if f.lastError == nil || f.lastError.Error() != err.Error() {
-		c.logs.opts.Logger.Error("log cannot be compacted, trying again", "topic", j.id.Topic, "partition", j.id.Partition, "error", err)
-	}
 	f.lastError = err
 	c.logs.noteUpkeep(compacting, j.id, err)
 	f.pause = pause.Backoff{Min: minCleanRetry, Max: maxCleanRetry}.After(f.pause)

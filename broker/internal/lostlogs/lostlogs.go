@@ -54,26 +54,29 @@ type Marker struct {
 
 // Run marks groups until ctx ends. It asks this daemon's coordinator like any other, so the daemon must serve.
 func (m *Marker) Run(ctx context.Context) {
+	marking := lasting.Work("marking the groups of missing logs")
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.Logs.NewLoss():
 		}
-		backoff, logged := pause.Backoff{Min: 50 * time.Millisecond, Max: 2 * time.Second}, ""
+		backoff := pause.Backoff{Min: 50 * time.Millisecond, Max: 2 * time.Second}
 		for lost := m.Logs.Lost(); len(lost) > 0; lost = m.Logs.Lost() {
 			err := m.mark(ctx, lost)
+			if ctx.Err() != nil {
+				return
+			}
 			if err == nil {
+				m.Failures.Succeed(marking)
 				continue
 			}
-			if err.Error() != logged && ctx.Err() == nil {
-				logged = err.Error()
-				m.Logger.Warn("logs are missing, and are not served until their groups are marked; trying again", "partitions", len(lost), "error", err)
-			}
+			m.Failures.Fail(marking, fmt.Errorf("%w; those logs are not served meanwhile", err), time.Now())
 			if !backoff.Wait(ctx) {
 				return
 			}
 		}
+		m.Failures.Forget(marking)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
@@ -74,22 +75,24 @@ func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
 }
 
 // purge removes a topic's offsets from one partition, retrying until that succeeds or the
-// partition moves. It logs an error when it differs from the previous one.
+// partition moves.
 func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 	drop := func(t *shard, _ time.Time) ([]offsets.Record, bool) {
 		records, more := t.DropTopic(topic, id)
 		pending, morePending := t.pending.DropTopic(topic, id)
 		return append(pending, records...), more || morePending
 	}
-	for logged := ""; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
-		err := m.remove(m.ctx, p, drop)
-		if err == nil || errors.Is(err, coordinator.ErrNotCoordinator) || m.ctx.Err() != nil {
+	subject := lasting.Partition("removing the offsets of the deleted topic "+topic+" from", private.OffsetsTopic, p)
+	defer m.opts.Failures.Forget(subject)
+	for ; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
+		switch err := m.remove(m.ctx, p, drop); {
+		case err == nil:
+			m.opts.Failures.Succeed(subject)
 			return
-		}
-		if !errors.Is(err, coordinator.ErrLoading) && err.Error() != logged {
-			logged = err.Error()
-			m.opts.Logger.Warn("cannot remove the offsets of a deleted topic; retrying, and refusing commits for that name meanwhile",
-				"topic", topic, "partition", p, "error", err)
+		case errors.Is(err, coordinator.ErrNotCoordinator) || m.ctx.Err() != nil:
+			return
+		default:
+			m.opts.Failures.Fail(subject, fmt.Errorf("%w; commits for that name are refused meanwhile", err), time.Now())
 		}
 	}
 }

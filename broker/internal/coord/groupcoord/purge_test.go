@@ -2,46 +2,49 @@ package groupcoord
 
 import (
 	"errors"
-	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 )
 
-type unwritable struct{ partition.Partition }
+type unwritable struct {
+	partition.Partition
+	mended *atomic.Bool
+}
 
-func (unwritable) Append([]byte) (partition.Appended, error) {
+func (u unwritable) Append(batch []byte) (partition.Appended, error) {
+	if u.mended.Load() {
+		return u.Partition.Append(batch)
+	}
 	return partition.Appended{}, errors.New("broken disk")
 }
 
-type logLines chan string
-
-func (l logLines) Write(b []byte) (int, error) {
-	l <- string(b)
-	return len(b), nil
-}
-
-func TestFailedPurgeIsLogged(t *testing.T) {
-	t.Parallel()
-	r := race(t)
-	if err := r.commits("", 10, offsets.Fence{}); err != nil {
-		t.Fatal(err)
-	}
-	lines := make(logLines, 100)
-	r.opts.Logger = slog.New(slog.NewTextHandler(lines, nil))
-	r.runtime.Resign(0)
-	r.runtime.Lead(0, unwritable{r.host.Term(0).Log})
-	r.loaded()
-	r.topic("t", 3)
-	select {
-	case line := <-lines:
-		if !strings.Contains(line, "topic=t") || !strings.Contains(line, "broken disk") {
-			t.Error(line)
+func TestFailedPurgeIsALastingFailure(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := race(t)
+		if err := r.commits("", 10, offsets.Fence{}); err != nil {
+			t.Fatal(err)
 		}
-	case <-time.After(time.Minute):
-		t.Error("nothing was logged")
-	}
+		var mended atomic.Bool
+		r.runtime.Resign(0)
+		r.runtime.Lead(0, unwritable{r.host.Term(0).Log, &mended})
+		r.loaded()
+		r.topic("t", 3)
+		time.Sleep(2 * lasting.Limit)
+		failures := r.opts.Failures.Lasting(time.Now())
+		if len(failures) != 1 || !strings.Contains(failures[0].String(), "deleted topic t ") || !strings.Contains(failures[0].String(), "broken disk") {
+			t.Errorf("the failures are %v", failures)
+		}
+		mended.Store(true)
+		time.Sleep(2 * purgeRetry)
+		if failures := r.opts.Failures.Lasting(time.Now()); len(failures) > 0 {
+			t.Errorf("the failures are still %v", failures)
+		}
+	})
 }

@@ -201,7 +201,7 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 	l.leads[ld.Partition] = ld
 	l.beginHandover(ld.Partition, false)
 	l.work.Go(func() {
-		for logged := ""; ctx.Err() == nil; pause.Sleep(ctx, openRetry) {
+		for ; ctx.Err() == nil; pause.Sleep(ctx, openRetry) {
 			err := l.open(ctx, ld)
 			l.noteAttempt(ctx, "opening", ld.Partition, err)
 			if err == nil {
@@ -209,10 +209,6 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 				pause.Signal(l.wakeLeads) // it may be deposed already
 				pause.Signal(l.wakeMoves)
 				return
-			}
-			if ctx.Err() == nil && err.Error() != logged {
-				logged = err.Error()
-				l.opts.Logger.Warn("cannot read a partition in etcd; retrying", "partition", ld.Partition, "error", err)
 			}
 		}
 	})

@@ -41,7 +41,7 @@ type move struct {
 }
 
 func (l *Leaders) moveLoop(ctx context.Context) {
-	logged, clean := map[int32]string{}, map[int32]bool{}
+	clean := map[int32]bool{}
 	retry := pause.Backoff{Min: minMoveRetry, Max: maxMoveRetry}
 	for ctx.Err() == nil {
 		failed := false
@@ -49,10 +49,6 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 		note := func(p int32, err error) {
 			failed = failed || err != nil
 			l.noteAttempt(ctx, "changing the store of", p, err)
-			if err != nil && ctx.Err() == nil && logged[p] != err.Error() {
-				logged[p] = err.Error()
-				l.opts.Logger.Warn("cannot move a partition to the other store; retrying", "topic", l.opts.Topic, "partition", p, "error", err)
-			}
 		}
 		for _, p := range misplaced {
 			delete(clean, p)
@@ -70,7 +66,6 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 			continue
 		}
 		retry.Reset()
-		clear(logged)
 		select {
 		case <-ctx.Done():
 		case <-l.wakeMoves:

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
@@ -67,12 +68,17 @@ func (w *window) nextLetters(settings *share.Settings) (letters []private.DeadLe
 func (w *window) setProblem(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err == nil || w.machine == nil {
-		w.problem = ""
-	} else if w.problem != err.Error() {
-		w.problem = err.Error()
-		w.service.warn("dead letters cannot be copied, and block their share-partition", w.key.Group, "partition", w.key.Number, "error", err)
+	work := fmt.Sprintf("copying the dead letters of partition %d of topic %v for", w.key.Number, w.key.Topic)
+	subject := lasting.Group(work, fmt.Sprintf("%.256s", w.key.Group))
+	w.problem = ""
+	if w.machine == nil {
+		w.service.copies.Forget(subject)
+		return
 	}
+	if err != nil {
+		w.problem = err.Error()
+	}
+	w.service.copies.Note(subject, err, time.Now())
 }
 
 // copyLetters copies the first n of the letters, durably.

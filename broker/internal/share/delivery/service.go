@@ -84,6 +84,9 @@ type Service struct {
 
 	delivered, accepted, released, rejected, exhausted prometheus.Counter
 
+	// copies only logs. Its failures are not among the daemon's, because they are a problem of their group.
+	copies *lasting.Tracker
+
 	mu      sync.Mutex
 	number  int32               // of this daemon's partition of the state topic, or -1
 	log     partition.Partition // of that partition, or nil while it is not open
@@ -100,6 +103,7 @@ func New(o Options) *Service {
 		sessions: sessions{memory: o.Memory, limit: o.MaxSessions, open: map[sessionKey]*session{}},
 		creating: make(chan struct{}, 1), copiers: make(chan struct{}, maxCopiers), sweepDue: make(chan struct{}, 1),
 		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
+	s.copies = lasting.NewTracker(o.Logger)
 	loading := func(number int32) lasting.Subject {
 		return lasting.Partition("loading", private.ShareStateTopic, number)
 	}

@@ -200,14 +200,12 @@ func (m *Mirror) pass(ctx context.Context, expire time.Time) bool {
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				m.report("", err)
 				m.opts.Kafka.NoteAttempt(syncingAll, err)
 			}
 			return false
 		}
 		settled = settled && !result.pending
 	}
-	m.report("", nil)
 	m.opts.Kafka.NoteAttempt(syncingAll, nil)
 	return settled
 }
@@ -272,7 +270,7 @@ func (m *Mirror) agreed() bool {
 	return true
 }
 
-// report logs a topic's problem unless that was its last one. The name "" stands for all topics.
+// report logs a topic's problem unless that was its last one.
 func (m *Mirror) report(name string, problem error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -281,8 +279,6 @@ func (m *Mirror) report(name string, problem error) {
 		delete(m.problems, name)
 		return
 	case m.problems[name] == problem.Error():
-	case name == "":
-		m.opts.Logger.Warn("cannot sync topic metadata from Kafka, trying again", "error", problem)
 	default:
 		m.opts.Logger.Warn("topic of Kafka is not served; its offsets stay", "topic", name, "error", problem)
 	}
