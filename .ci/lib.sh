@@ -86,6 +86,7 @@ need_for_conformance() {
   if [[ ${CI:-} == true && $(git rev-parse --is-shallow-repository) == true ]]; then git fetch -q --unshallow || true; fi
   need kcat kcat
   need etcdctl etcd-client
+  need jq jq
   need_languages
   need chromium chromium
   need /usr/share/fonts/truetype/liberation fonts-liberation

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -108,5 +109,35 @@ func TestProduceAndConsume(t *testing.T) {
 	got := sortedLines(c.run("kcat", "-m", "60", "-C", "-b", c.kafka, "-t", "ours", "-o", "beginning", "-e", "-q"))
 	if !slices.Equal(got, want) { // its numbers put it in order already
 		t.Errorf("kcat read %d lines that differ from the %d written", len(got), len(want))
+	}
+}
+
+// TestKcatDumpIsConvertedByTheAdvisedFilter runs the jq command of the error as it stands.
+func TestKcatDumpIsConvertedByTheAdvisedFilter(t *testing.T) {
+	t.Parallel()
+	need(t, "kcat", "jq")
+	c := newCluster(newSandbox(t))
+	c.startDaemon()
+	for _, topic := range []string{"from", "to"} {
+		c.tool("topics", "create", topic, "--partitions", "1")
+	}
+	produce := []string{"kcat", "-m", "60", "-P", "-b", c.kafka, "-t", "from", "-K", ":", "-Z"}
+	c.feed([]byte("k:caf\u00e9 \"x\"\ngone:\n"), append(produce, "-H", "a=1", "-H", "a=2", "-H", "null")...)
+	c.feed([]byte("{\"no key\"}\n"), produce...)
+	dump := func(topic string) []byte {
+		return c.run("kcat", "-m", "60", "-C", "-b", c.kafka, "-t", topic, "-e", "-q", "-J")
+	}
+	load := []string{c.muster, "produce", "to", "--input", "json", "--etcd-endpoints", c.etcd}
+	refused := c.start("tool", bytes.NewReader(dump("from")), nil, load...)
+	refused.exits(1, patience)
+	advice := readText(t, refused.stderr)
+	command := regexp.MustCompile(`jq -c '[^']*'`).FindString(advice)
+	if command == "" {
+		t.Fatalf("the error has no filter: %s", advice)
+	}
+	c.feed(c.feed(dump("from"), "sh", "-c", command), load...)
+	want := bytes.ReplaceAll(dump("from"), []byte(`"topic":"from"`), []byte(`"topic":"to"`))
+	if got := dump("to"); !bytes.Equal(got, want) || bytes.Count(got, []byte("\n")) != 3 {
+		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

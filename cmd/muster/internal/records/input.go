@@ -194,7 +194,7 @@ type LineSplitter struct {
 	Lines     int
 	likely    string // a common separator in a line that lacks the given one
 
-	empty, keyless, emptyKey, emptyValue, padded, marked, returns, utf16, envelopes lineTally
+	empty, keyless, emptyKey, emptyValue, padded, marked, returns, utf16, envelopes, kcat lineTally
 }
 
 type lineTally struct{ lines, first int }
@@ -231,6 +231,7 @@ func (s *LineSplitter) Record(line []byte) *kgo.Record {
 		s.returns.add(s.Lines, bytes.IndexByte(line, '\r') >= 0 && utf8.Valid(line))
 		s.utf16.add(s.Lines, bytes.IndexByte(line, 0) >= 0 && unmarkedUTF16.Match(line))
 		s.envelopes.add(s.Lines, bytes.HasPrefix(line, []byte(`{"topic":`)) && envelopeStart.Match(line))
+		s.kcat.add(s.Lines, bytes.HasPrefix(line, []byte(`{"topic":`)) && kcatStart.Match(line))
 	}
 	return r
 }
@@ -267,5 +268,6 @@ func (s *LineSplitter) Warnings(emptyValue func() string) (list []string) {
 	add(s.returns, "a CR is part of the record; only LF and CRLF end a line")
 	add(s.utf16, "looks like UTF-16 without a byte-order mark, and was not converted")
 	add(s.envelopes, "looks like the JSON of muster consume, and was stored whole; --input json reads the record from it")
+	add(s.kcat, "looks like the JSON of kcat -J, and was stored whole; "+kcatAdvice)
 	return list
 }

@@ -123,6 +123,8 @@ func ParseRecordJSON(line []byte, withPartition bool) (*kgo.Record, error) {
 func checkLine(line []byte) error {
 	const want = `want one JSON object on each line, such as {"key":"k","value":"v"}`
 	switch {
+	case kcatStart.Match(line):
+		return errors.New("it is the JSON of kcat -J; " + kcatAdvice)
 	case !utf8.Valid(line): // encoding/json would replace the bytes in silence
 		return errors.New(`not UTF-8; convert the file, or give bytes in Base64 with "value_encoding":"base64"`)
 	case line[0] == '[':
