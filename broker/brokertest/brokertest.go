@@ -8,6 +8,10 @@
 // The daemon and its etcd run inside the test process on free loopback ports, with their data in a
 // temporary directory. Tests in virtual time cannot use it. For an etcd alone, package
 // registry/registrytest is smaller.
+//
+// etcd registers its metrics in Prometheus's default registry, and has no option to prevent that. Among them
+// are gRPC's grpc_server_*, from its first start on. If your program registers those too, let it do so
+// before that start, or use a registry of its own.
 package brokertest
 
 import (

@@ -6,6 +6,10 @@
 // The server runs inside the test process on free loopback ports, with its data in
 // a temporary directory, and is gone when the test ends. Tests in virtual time
 // (testing/synctest) cannot use it: package registry/memory is for those.
+//
+// etcd registers its metrics in Prometheus's default registry, and has no option to prevent that. Among them
+// are gRPC's grpc_server_*, from its first start on. If your program registers those too, let it do so
+// before that start, or use a registry of its own.
 package registrytest
 
 import (
