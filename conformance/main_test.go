@@ -39,6 +39,7 @@
 //	                  refusals, and upstream_handover_test.go and upstream_roll_test.go move groups to Kafka's own clients
 //	upstream_silence_test.go  a group that Kafka hides, remote storage, records without timestamps, and masked ACLs
 //	upstream_skips_test.go    a lost end of a log, and a search by time that Kafka answers wrongly, skip no record
+//	upstream_causes_test.go   a coordinator of Kafka that cannot write is named with its cause
 //	upstream_logins_test.go  Kerberos, tokens and Java's stores towards Kafka, and a ZooKeeper with TLS; upstream_logins_setup_test.go has the servers
 //	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add

@@ -203,8 +203,10 @@ func (c *checker) checkKafkaTopic(name string, t *topicKeys, beingRead bool) {
 			what += " since " + at.UTC().Format(time.RFC3339)
 		}
 		c.find(CodeKafkaTopicGone, *t.record, what)
-	case state.Error != "":
+	case state.Hidden():
 		c.suspect(CodeKafkaRefuses, *t.record, "Kafka does not describe topic "+name+": "+state.Error)
+	case state.Error != "":
+		c.suspect(CodeKafkaFailing, *t.record, "Kafka does not describe topic "+name+": "+state.Error)
 	case beingRead && slices.Contains(state.Lacks, "Read"):
 		c.suspect(CodeKafkaRefuses, *t.record, state.Denial(name)+", which has consumers")
 	case len(leaderless) > 0:
@@ -225,8 +227,10 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 		f = c.suspect(CodeKafkaGroupTaken, kv, why)
 	case conflict == kafkagroup.Kept:
 		f = c.suspect(CodeKafkaGroupKept, kv, why)
-	case conflict == kafkagroup.Refused && !c.anyUnreachable():
+	case conflict == kafkagroup.Refused && hold.Unauthorized:
 		f = c.suspect(CodeKafkaRefuses, kv, "group "+name+": "+why)
+	case conflict == kafkagroup.Refused && !c.anyUnreachable():
+		f = c.suspect(CodeKafkaFailing, kv, "group "+name+": "+why)
 	case !c.unknownToKafka(g) || hold.Taken() || len(readers.FromKafka) > 0:
 		return
 	case hold.Held && len(g.Clients) > 0: // ZooKeeper members with offsets.storage=kafka

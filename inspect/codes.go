@@ -75,6 +75,7 @@ const (
 	CodeGroupTooCostly         Code = "group-too-costly"
 	CodeKafkaUnreachable       Code = "kafka-unreachable"
 	CodeKafkaRefuses           Code = "kafka-refuses"
+	CodeKafkaFailing           Code = "kafka-failing"
 	CodeKafkaNoLeader          Code = "kafka-partition-without-leader"
 	CodeKafkaTopicGone         Code = "kafka-topic-gone"
 	CodeKafkaGroupShared       Code = "kafka-group-shared"

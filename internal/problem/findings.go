@@ -8,15 +8,22 @@ var ofDoctor = []Row{
 	{
 		Code:     "kafka-refuses",
 		Severity: Error,
-		Means:    "Kafka refuses the daemons a topic or a group, usually because their user lacks a permission",
+		Means:    "Kafka refuses the daemons a topic or a group, because their user lacks a permission",
 		Do:       "grant the user of --kafka-user Describe, DescribeConfigs, Read and Write on the topic, or Describe and Read on the group",
+		ToldBy:   []string{"kafka"},
+	},
+	{
+		Code:     "kafka-failing",
+		Severity: Error,
+		Means:    "the daemons cannot use a topic or a group in Kafka, so its clients wait",
+		Do:       "remove the cause that the finding names; if it names none, read the logs of Kafka's brokers",
 		ToldBy:   []string{"kafka"},
 	},
 	{
 		Code:     "kafka-partition-without-leader",
 		Severity: Error,
 		Means:    "a partition has no leader in Kafka, so its producers and consumers wait",
-		Do:       "start the broker of Kafka that has the partition; muster topics describe shows the replicas",
+		Do:       "muster topics describe shows which of its replicas are down; start those, or else read the log of Kafka's controller",
 	},
 	{
 		Code:     "kafka-group-shared",
@@ -56,7 +63,7 @@ var ofDoctor = []Row{
 		Code:     "stand-ins-without-coordinator",
 		Severity: Error,
 		Means:    "the coordinator of a mixed group does not answer, so its Kafka clients cannot commit, and their partitions cannot move",
-		Do:       "start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the Kafka clients and run muster registry repair KEY --delete",
+		Do:       "remove the named cause; if its daemon is down, start it, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the Kafka clients and run muster registry repair KEY --delete",
 		ToldBy:   []string{"daemon_down", "daemon_silent"},
 	},
 	{
@@ -94,8 +101,8 @@ var ofDoctor = []Row{
 	{
 		Code:     "check-timed-out",
 		Severity: Warning,
-		Means:    "a daemon was too slow for some checks, so problems may be missing",
-		Do:       "run the doctor again; if it stays, check the daemons' processors and disks",
+		Means:    "some checks got no answer in time, so problems may be missing",
+		Do:       "run the doctor again; if it stays, remove the other findings, and then check the processors and disks of the daemons and of Kafka",
 	},
 	{
 		Code:     "state-unknown-leader",
@@ -352,7 +359,7 @@ var ofDoctor = []Row{
 		Code:     "members-unknown",
 		Severity: Warning,
 		Means:    "the coordinator of a Kafka group does not answer, so its members cannot commit or rebalance, and no consumer may register",
-		Do:       "start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the members and delete the key by naming the code with --only",
+		Do:       "remove the named cause; if its daemon is down, start it, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the members and delete the key by naming the code with --only",
 		ToldBy:   []string{"unknown", "daemon_down", "daemon_silent"},
 	},
 	{

@@ -30,6 +30,8 @@ type Hold struct {
 	Others []KafkaMember
 	// Problem says why Kafka cannot be asked, or refuses the holder. The other fields may then be zero.
 	Problem string
+	// Unauthorized says that the Problem is a permission that the daemons' user lacks.
+	Unauthorized bool
 	// Passing says that the Problem may pass within seconds, as when Kafka's coordinator moves.
 	Passing bool
 	// Waiting names up to 100 clients at Muster that cannot join or commit until the group is held.
@@ -104,7 +106,7 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
 	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting, Fragile: in.Fragile,
-		Topics: in.Topics, Denied: in.Denied, Joined: in.Joined}
+		Topics: in.Topics, Denied: in.Denied, Joined: in.Joined, Unauthorized: in.IsUnauthorized()}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

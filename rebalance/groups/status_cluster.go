@@ -222,7 +222,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 	}
 	if voters := h.silentVoters(); len(voters) > len(h.outage().away) { // a daemon that is away has its own trouble
 		t := Trouble{Kind: TroubleVoterSilent, What: "has a voter that does not answer", Why: "it survives fewer failures without " + safetext.List(voters, 5) +
-			"; start that member, or remove it with: muster cluster remove " + safetext.ShellWord(voters[0])}
+			"; start that member or repair the network to it, or else remove it with: muster cluster remove " + safetext.ShellWord(voters[0])}
 		list = append(list, suspicion{Report: Report{Subject: subjectEtcd, Trouble: t}})
 	}
 	if alarm != "" {
@@ -288,7 +288,7 @@ func etcdTrouble(since time.Time, err error, noLeader bool, away []int32) Report
 		r.Kind, r.What = TroubleEtcdSlow, "is slow"
 		r.Why = "its answers are late or missing, so joins and commits wait and sessions may end; check the processors and the disks of its members, and the network to them"
 	default:
-		r.What = "does not answer"
+		r.What, r.Why = "does not answer", err.Error() // nothing shows that a member is down
 	}
 	var names []string
 	for _, id := range away {

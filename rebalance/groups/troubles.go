@@ -289,7 +289,7 @@ func findUnknown(f *Facts) (what, why string) {
 		return noCoordinator, *d.TopicError
 	}
 	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && r.inKafka && !r.Unsubscribed }); names != "" {
-		return "reads partitions that Kafka does not serve", "the end of " + names + " is unknown"
+		return "has a lag that is unknown", "Kafka has not told the end of " + names
 	}
 	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && !r.Unsubscribed }); names != "" {
 		return "reads from a daemon that does not answer", "the end of " + names + " is unknown"

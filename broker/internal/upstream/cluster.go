@@ -73,6 +73,8 @@ type Cluster struct {
 	changed chan struct{}
 	next    *question
 	lacking map[string]string // by address, the request versions that a broker lacks
+
+	offsetsTopic []Route // Kafka's own, if the last listing had it
 }
 
 // A question collects what the next Metadata request asks for.
@@ -266,6 +268,9 @@ func (c *Cluster) ask(ctx context.Context, q *question) error {
 		}
 		c.routes.Store(routes)
 		c.notify()
+	}
+	if q.all && !c.view.lagging[got.address] {
+		c.offsetsTopic = findOffsetsTopic(got.resp)
 	}
 	return nil
 }

@@ -104,7 +104,9 @@ func (c *Cluster) noteLookup(ctx context.Context, shard kgo.ResponseShard) {
 	ofLog := func(topic string, number int32) lasting.Subject {
 		return lasting.Partition("looking up offsets in", topic, number)
 	}
-	ofGroup := func(name string) lasting.Subject { return lasting.Group("fetching the offsets of", name) }
+	noteGroup := func(name string, err error) {
+		note(lasting.Group("fetching the offsets of", name), c.ExplainCoordinator(name, err))
+	}
 	answer := any(shard.Resp)
 	if shard.Err != nil {
 		answer = shard.Req
@@ -124,11 +126,11 @@ func (c *Cluster) noteLookup(ctx context.Context, shard kgo.ResponseShard) {
 		}
 	case *kmsg.OffsetFetchRequest:
 		for _, g := range a.Groups {
-			note(ofGroup(g.Group), shard.Err)
+			noteGroup(g.Group, shard.Err)
 		}
 	case *kmsg.OffsetFetchResponse:
 		for _, g := range a.Groups {
-			note(ofGroup(g.Group), kerr.ErrorForCode(g.ErrorCode))
+			noteGroup(g.Group, kerr.ErrorForCode(g.ErrorCode))
 		}
 	}
 }

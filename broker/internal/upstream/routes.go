@@ -136,12 +136,7 @@ func (t *Topic) update(in *kmsg.MetadataResponseTopic, now time.Time) *Topic {
 		next.Err = kerr.LeaderNotAvailable // a controller on ZooKeeper is still assigning the id
 	}
 	if next.Err == nil {
-		next.Partitions = slices.Repeat([]Route{{Leader: -1, Epoch: -1}}, len(in.Partitions))
-	}
-	for _, p := range in.Partitions {
-		if p.Partition >= 0 && int(p.Partition) < len(next.Partitions) {
-			next.Partitions[p.Partition] = Route{p.Leader, p.LeaderEpoch, p.Replicas, p.ISR}
-		}
+		next.Partitions = routesOf(in)
 	}
 	if t == nil {
 		return next
@@ -161,6 +156,17 @@ func (t *Topic) update(in *kmsg.MetadataResponseTopic, now time.Time) *Topic {
 		return t
 	}
 	return next
+}
+
+// routesOf returns the routes of a topic's partitions, by number.
+func routesOf(in *kmsg.MetadataResponseTopic) []Route {
+	routes := slices.Repeat([]Route{{Leader: -1, Epoch: -1}}, len(in.Partitions))
+	for _, p := range in.Partitions {
+		if p.Partition >= 0 && int(p.Partition) < len(routes) {
+			routes[p.Partition] = Route{p.Leader, p.LeaderEpoch, p.Replicas, p.ISR}
+		}
+	}
+	return routes
 }
 
 func (r Route) equal(o Route) bool {

@@ -54,6 +54,15 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 	})
 }
 
+func TestOnlyADenialIsAMissingRight(t *testing.T) {
+	f := newFront(t)
+	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "full", Err: kerr.GroupMaxSizeReached, Count: -1})
+	upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ConsumerGroup("full"), kgo.ConsumeTopics("orders"))
+	if out := f.awaitFindings(inspect.CodeKafkaFailing); !strings.Contains(out, "GROUP_MAX_SIZE_REACHED") || strings.Contains(out, "grant") {
+		t.Errorf("the doctor says:\n%s", out)
+	}
+}
+
 func TestHiddenTopicIsAMissingRight(t *testing.T) {
 	const cause = "lacks the right Describe on topic hr.pay"
 	f := newFront(t)

@@ -155,6 +155,10 @@ func (s subject) findHiddenTopics() string {
 	return some(denials)
 }
 
+func (s subject) readsExcludedTopic() bool {
+	return slices.ContainsFunc(s.topics(), func(topic string) bool { return s.denialOf(topic) != "" && s.facts.kafka.topics[topic].excluded })
+}
+
 func (s subject) findDeniedGroup() string {
 	if s.isAtKafka() {
 		return ""

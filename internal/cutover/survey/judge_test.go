@@ -271,6 +271,10 @@ func kafkaOffset(offset int64) fact {
 func kafkaClient(w *world) { w.kafka.groups["g"].addMember("/10.0.0.1") }
 func held(w *world)        { w.kafka.groups["g"].held, w.kafka.groups["g"].hold.Held = true, true }
 func deniedGroup(w *world) { w.kafka.groups["g"].denial = "no right on g" }
+func excludedTopic(w *world) {
+	w.kafka.topics["t"] = kafkaTopic{partitions: 1, denial: "t is left out", excluded: true}
+}
+
 func deniedTopic(w *world) { w.kafka.topics["t"] = kafkaTopic{partitions: 1, denial: "no right on t"} }
 
 // The stages of an ordinary cut-over.
@@ -364,6 +368,7 @@ var eachObstacle = []verdict{
 	{name: "late commit of a migrating job", given: all(dual, oldCommit(60, 2*time.Hour)), at: AtMuster, kinds: LateCommits, says: "before its next run",
 		next: "start at Muster", needs: zookeeper, moves: "intact"},
 	{name: "denied topic", given: all(resting, deniedTopic), at: AtZooKeeper, kinds: HiddenTopic, says: "no right on t", next: "grant the rights on the topic", needs: zookeeper, idle: true},
+	{name: "excluded topic", given: all(resting, excludedTopic), at: AtZooKeeper, kinds: HiddenTopic, says: "left out", next: "add the topic to --kafka-topics", needs: zookeeper, idle: true},
 	{name: "denied topic at Muster", given: all(taken, deniedTopic), at: AtMuster, kinds: HiddenTopic, says: "Describe and Read", next: "grant the rights on the topic",
 		needs: "has offsets only", idle: true, moves: "intact"},
 	{name: "denied group", given: all(resting, deniedGroup), at: AtZooKeeper, kinds: GroupDenied, says: "no right on g", next: "grant the rights on the group", needs: zookeeper, idle: true},

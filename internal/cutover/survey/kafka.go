@@ -74,6 +74,7 @@ func (g *kafkaGroup) addMember(host string) {
 type kafkaTopic struct {
 	partitions int32  // the number of partitions; 0 if the topic does not exist or this user may not see it
 	denial     string // why the topic may not be read; empty if it may
+	excluded   bool   // by the daemons' --kafka-topics, so no right would help
 }
 
 // openKafka connects to Kafka, through the daemons if o has a Store and directly otherwise. It returns nil if there is no Kafka to ask.

@@ -7,10 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -138,7 +135,7 @@ func (d throughDaemons) describeGroups(ctx context.Context, names []string) (map
 		for _, m := range h.Others {
 			g.addMember(m.Host)
 		}
-		if strings.Contains(h.Problem, kerr.GroupAuthorizationFailed.Message) {
+		if h.Unauthorized {
 			g.denial = "Kafka denies the group to the daemons' user"
 		} else if h.Problem != "" {
 			problem = errors.New(h.Problem)
@@ -165,7 +162,7 @@ func (d throughDaemons) describeTopics(ctx context.Context, names []string) (map
 			t, served := r.Topics[name]
 			switch {
 			case !served && r.Pattern != "":
-				found[name] = kafkaTopic{denial: "the daemons' --kafka-topics leaves out topic " + name}
+				found[name] = kafkaTopic{denial: "the daemons' --kafka-topics leaves out topic " + name, excluded: true}
 			case t.Error == "" || t.Hidden() || t.Absent():
 				found[name] = kafkaTopic{partitions: int32(len(t.Partitions)), denial: t.Denial(name)}
 			}

@@ -82,6 +82,7 @@ var obstacleRules = []obstacleRule{
 		{subject.goesOnHere, "give it Muster's address before its next run, which repeats what it has read there", "start at Muster"},
 		{otherwise, "stop it, run {take}, which copies larger offsets and names the others, and start it at Muster", "stop the reader, then {take}"}}},
 	{HiddenTopic, subject.findHiddenTopics, []cure{
+		{subject.readsExcludedTopic, "add the topic to --kafka-topics on each daemon", "add the topic to --kafka-topics"},
 		{otherwise, "let the daemons serve the topic: they need Describe and Read on it", "grant the rights on the topic"}}},
 	{GroupDenied, subject.findDeniedGroup, []cure{
 		{otherwise, "the daemons' user needs Describe and Read on the group", "grant the rights on the group"}}},

@@ -64,14 +64,14 @@ func (h *Holds) describe(names []string, views []view, errs []error) []client.Ho
 		if errs[i] != nil {
 			h.noteProblem(&list[i], "describe", errs[i])
 		} else if g != nil && g.trouble(now) != nil {
-			list[i].Problem = g.trouble(now).Error()
+			list[i].SetProblem(g.trouble(now))
 		}
 	}
 	return list
 }
 
 func (h *Holds) noteProblem(hold *client.Hold, attempt string, err error) {
-	hold.Problem = attempt + " the upstream group: " + err.Error()
+	hold.SetProblem(fmt.Errorf("%s the upstream group: %w", attempt, err))
 	code, refused := errors.AsType[*kerr.Error](err)
 	hold.Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
 }
@@ -112,7 +112,7 @@ func (h *Holds) look(ctx context.Context, names []string) ([]view, []error) {
 			views[i] = *v
 			views[i].others = slices.Clone(v.others[:min(len(v.others), maxOthers)])
 		} else {
-			errs[i] = cmp.Or(failed[name], err, client.ErrNoAnswer)
+			errs[i] = h.opts.Kafka.ExplainCoordinator(name, cmp.Or(failed[name], err, client.ErrNoAnswer))
 		}
 	}
 	return views, errs
@@ -317,7 +317,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable boo
 		found, err = h.read(ctx, name, list, false)
 	}
 	if err != nil {
-		err = fmt.Errorf("fetch the offsets of the upstream group: %w", err)
+		err = fmt.Errorf("fetch the offsets of the upstream group: %w", h.opts.Kafka.ExplainCoordinator(name, err))
 		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			err = unavailable{err}
 		}

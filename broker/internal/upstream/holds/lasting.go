@@ -107,13 +107,14 @@ func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs 
 		for _, shard := range h.asker.AskSharded(ctx, &kmsg.OffsetFetchRequest{Groups: part}) {
 			if shard.Err != nil {
 				for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
-					at[g.Group].Err = shard.Err
+					at[g.Group].Err = h.opts.Kafka.ExplainCoordinator(g.Group, shard.Err)
 				}
 				continue
 			}
 			for _, g := range shard.Resp.(*kmsg.OffsetFetchResponse).Groups {
 				if u := at[g.Group]; u != nil {
 					u.Offsets, u.Err = h.offsetsOf(&g, nil, func(string) bool { return true })
+					u.Err = h.opts.Kafka.ExplainCoordinator(g.Group, u.Err)
 				}
 			}
 		}

@@ -67,7 +67,7 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		if !isAny(res.err, kerr.RebalanceInProgress) {
 			g.coordinator = -1
 		}
-		res.err = fmt.Errorf("%s the upstream group: %w", attempt, res.err)
+		res.err = fmt.Errorf("%s the upstream group: %w", attempt, h.opts.Kafka.ExplainCoordinator(g.name, res.err))
 	} else if a.confirm {
 		if err := h.opts.Confirm(ctx, g.shard); err != nil {
 			res.err = fmt.Errorf("confirm that this daemon coordinates the group: %w", err)
@@ -88,7 +88,7 @@ func (h *Holds) noteAttempt(g *group, a action, err error) {
 	if isAny(err, kerr.UnknownMemberID, kerr.FencedInstanceID) {
 		err = nil // the membership is over, and the step is not repeated
 	}
-	h.opts.Kafka.NoteAttempt(lasting.Group(work, g.name), err)
+	h.opts.Kafka.NoteAttempt(lasting.Group(work, g.name), h.opts.Kafka.ExplainCoordinator(g.name, err))
 }
 
 // send sends a request once, to the group's coordinator in Kafka. franz-go would repeat a commit

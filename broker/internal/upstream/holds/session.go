@@ -21,7 +21,7 @@ const (
 	guessesPerJoin = 50
 )
 
-var errNoSession = fmt.Errorf("found no session timeout between Kafka's %s and %s; allow %d, or grant DescribeConfigs on the cluster: %w",
+var errNoSession = fmt.Errorf("found no session timeout between Kafka's %s and %s; let them allow %d: %w",
 	minSessionSetting, maxSessionSetting, sessionTimeout.Milliseconds(), kerr.InvalidSessionTimeout)
 
 // sendJoin sends a join with a session timeout that the group's coordinator allows, and leaves that
