@@ -206,6 +206,11 @@ func TestRestoreOfCoordinators(t *testing.T) {
 	w.commitIdleGroups()
 	w.awaitCommits("before the backup", crowdPartitions)
 	c.awaitStore("etcd")
+	// The idle groups have committed offsets of records that are yet to come. A daemon that starts
+	// with a log which ends before a committed offset reports lost records.
+	for p := range crowdPartitions {
+		until(t, patience, "the log reaches the offsets of the idle groups", func() bool { return w.begun[p].Load() > idleGroups })
+	}
 	admin := kadm.NewClient(w.outside.connect())
 	for _, g := range groups {
 		m := w.dismiss(g)
@@ -264,9 +269,5 @@ func TestRestoreOfCoordinators(t *testing.T) {
 		}
 		return true
 	})
-	// The doctor reports an offset past the end of its log.
-	for p := range crowdPartitions {
-		until(t, patience, "the log reaches the offsets of the idle groups", func() bool { return w.begun[p].Load() > idleGroups })
-	}
 	c.tool("registry", "doctor")
 }
