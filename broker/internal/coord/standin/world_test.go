@@ -31,6 +31,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/roster"
@@ -258,7 +259,7 @@ func (w *world) startDaemon(index int) {
 	work.Go(func() { leads.Run(ctx, nil) })
 	work.Go(func() { server.Serve(ctx, kafkaListener) })
 	work.Go(func() { port.Serve(ctx, zooKeeperListener) })
-	marker := &lostlogs.Marker{Logs: local, Store: store, Root: root, Dialer: dialer, Logger: log}
+	marker := &lostlogs.Marker{Logs: local, Store: store, Root: root, Dialer: dialer, Logger: log, Failures: lasting.NewTracker(log)}
 	work.Go(func() { marker.Run(ctx) })
 	w.nodes[id] = &node{p, leads, func() {
 		cancel()
