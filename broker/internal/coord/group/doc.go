@@ -81,6 +81,10 @@
 // After a load, all sessions and deadlines start again. A classic group continues in its last
 // stable generation, and a consumer-protocol group where it was.
 //
+// A classic group counts a JoinGroup that arrives after its own repetition, as Kafka does. That join
+// lacks the partitions which the member has got since, so the leader may give them to others. They
+// have two readers until the member's next heartbeat, and its commits are refused meanwhile.
+//
 // In a consumer-protocol group, every change is in __consumer_offsets before a member learns of it.
 // While a change cannot be written, the group's heartbeats get COORDINATOR_NOT_AVAILABLE, which
 // clients retry, and the coordinator repeats the write every second. These heartbeats still renew

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/testkit/leasecheck"
 	"github.com/muster-io/muster/internal/testkit/locked"
@@ -53,6 +55,29 @@ func TestLedgerNoticesALostCommitInPhaseTopic(t *testing.T) {
 	})
 }
 
+// This is "overtaken-join" with a join whose connection is open. The ledger must not excuse the second reader.
+func TestLedgerNoticesTwoReadersWithoutALateJoin(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		leader := w.add(profile{kind: cooperative, initial: 'a'}, "b")
+		var busy outage
+		var id atomic.Pointer[string]
+		w.add(profile{kind: cooperative, initial: 'z', afterRead: func(c *kafkaClient) {
+			id.Store(new(c.id))
+			time.Sleep(busy.left())
+		}}, "a")
+		var violations locked.Buffer
+		w.excused.Store(&violations)
+		w.rebalanceWithout(&busy, leader)
+		twin := &kafkaClient{holdings: newHoldings(&member{process: w.newProcess("twin")}), id: *id.Load()}
+		_, err := twin.joinGroup(kmsg.ConsumerMemberMetadata{Version: 2, Topics: []string{"a"}, Generation: -1})
+		w.must(err)
+		time.Sleep(time.Second)
+		if got := violations.String(); !strings.Contains(got, "both deliver a/0") {
+			w.t.Errorf("the ledger reports %q", got)
+		}
+	})
+}
+
 func TestClaimsAreShortForALimitedRole(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
 		st := leasecheck.New(w.etcd)
@@ -79,11 +104,19 @@ var (
 
 // catch waits for a transaction and disturbs it. Its delay lasts until open is called.
 func (w *world) catch(fault string, patterns ...pattern) (open func()) {
-	t := &trap{fault, patterns, make(chan struct{})}
-	w.trap.Store(t)
-	for began := time.Now(); w.trap.Load() == t; time.Sleep(latency) {
+	return w.awaitTrap(&w.trap, &trap{fault, patterns, make(chan struct{})})
+}
+
+// catchJoin waits for a JoinGroup with a member id, and breaks its connection. The request arrives when open is called.
+func (w *world) catchJoin() (open func()) {
+	return w.awaitTrap(&w.joinTrap, &trap{opened: make(chan struct{})})
+}
+
+func (w *world) awaitTrap(place *atomic.Pointer[trap], t *trap) (open func()) {
+	place.Store(t)
+	for began := time.Now(); place.Load() == t; time.Sleep(latency) {
 		if time.Since(began) > 2*kafkaSession {
-			w.t.Fatal("the transaction that the schedule needs does not come")
+			w.t.Fatal("the transaction or join that the schedule needs does not come")
 		}
 	}
 	return func() { close(t.opened) }
@@ -201,6 +234,33 @@ func slowZombie(successor profile) func(*world) {
 		defer w.catch(answeredSlowly, readsOwners, has(registry.OpGet, paths.IDs()))()
 		w.leave(guest)
 		time.Sleep(4 * time.Second)
+	}
+}
+
+// rebalanceWithout lets the leader ask for a share of topic a, while that topic's reader is busy and sends nothing.
+// The reader stays busy for 4 s after the call, which is within its session.
+func (w *world) rebalanceWithout(busy *outage, leader *member) {
+	busy.begin(10 * time.Second)
+	time.Sleep(3 * time.Second)
+	leader.subscribe("a", "b")
+	time.Sleep(3 * time.Second)
+}
+
+// overtakenJoin lets a member's first join arrive in a later rebalance, when its repetition has got the
+// member all of topic a. shared is how many partitions then have two readers. meanwhile runs before the arrival.
+func (w *world) overtakenJoin(k kind, shared int, meanwhile func()) {
+	leader := w.add(profile{kind: cooperative, initial: 'a'}, "b")
+	var busy outage
+	w.join(profile{kind: k, initial: 'z', afterRead: func(*kafkaClient) { time.Sleep(busy.left()) }}, "a")
+	open := w.catchJoin()
+	w.settle()
+	w.rebalanceWithout(&busy, leader)
+	meanwhile()
+	open()
+	time.Sleep(busy.left() + 3*time.Second)
+	defer w.ledger.lock()()
+	if got := w.ledger.reached[twoReadersAfterLateJoin]; got != shared {
+		w.violated("%d partitions have had two readers, want %d", got, shared)
 	}
 }
 
@@ -359,6 +419,20 @@ var directed = map[string]func(*world){
 		w.join(profile{kind: kip848}, "a")
 		time.Sleep(2 * time.Second)
 		twin.heartbeat848(nil)
+	},
+	// A classic group cannot tell the order of two joins, as in Kafka. A mixed group refuses the older one.
+	"overtaken-join":       func(w *world) { w.overtakenJoin(cooperative, 2, func() {}) },
+	"overtaken-eager-join": func(w *world) { w.overtakenJoin(eager, 2, func() {}) },
+	"overtaken-join-while-mixed": func(w *world) {
+		w.add(profile{kind: muster}, "c")
+		w.overtakenJoin(cooperative, 0, func() {})
+	},
+	"overtaken-join-after-mix": func(w *world) {
+		old := w.add(profile{kind: muster}, "c")
+		w.overtakenJoin(cooperative, 2, func() {
+			w.leave(old)
+			time.Sleep(3 * time.Second)
+		})
 	},
 	// It stands still beyond its session, and then joins with the partitions that it had.
 	"expired-member-joins": func(w *world) {

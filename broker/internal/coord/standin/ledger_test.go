@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -24,6 +26,8 @@ func (p partition) String() string { return fmt.Sprintf("%s/%d", p.topic, p.numb
 // The states of the group, as the registry shows them.
 const empty, registryOnly, mixed, kafkaOnly = "empty", "registry", "mixed", "Kafka"
 
+const twoReadersAfterLateJoin = "a late join gives a partition two readers"
+
 // The ledger checks the invariants. It learns from the members what they deliver, and from etcd's
 // history what both stores hold. Records are imaginary: each log gets one per millisecond.
 type ledger struct {
@@ -37,6 +41,14 @@ type ledger struct {
 	state    string
 	accounts map[partition]*account
 	reached  map[string]int // how often each situation has occurred
+
+	lateJoins map[string]lateJoin // by member id, until that member's next join arrives
+}
+
+// A lateJoin is a JoinGroup that has reached a Kafka group after its sender had closed the connection.
+type lateJoin struct {
+	sender       *process
+	subscription []byte
 }
 
 // An account is what is known of one partition.
@@ -60,6 +72,8 @@ type tenure struct {
 	position     int64
 	begun, ended bool
 	shared       bool // the other kind of member subscribed to the topic meanwhile, and has not stopped since
+	// overlooked is when a leader took the partition for a free one because of a late join. It is zero otherwise.
+	overlooked time.Time
 }
 
 func (t *tenure) delivering() bool {
@@ -67,7 +81,14 @@ func (t *tenure) delivering() bool {
 }
 
 func newLedger(w *world) *ledger {
-	return &ledger{w: w, state: empty, keys: map[string]registry.KV{}, accounts: map[partition]*account{}, reached: map[string]int{}}
+	return &ledger{
+		w:         w,
+		state:     empty,
+		keys:      map[string]registry.KV{},
+		accounts:  map[partition]*account{},
+		reached:   map[string]int{},
+		lateJoins: map[string]lateJoin{},
+	}
 }
 
 func (l *ledger) account(p partition) *account {
@@ -257,9 +278,13 @@ func (l *ledger) takeOver(a *account, t *tenure) {
 	if t.member.kind == oldKafka { // it may repeat what a registry member has read; see package zookeeper
 		floor = a.ackedToKafka
 	}
+	excused := last.delivering() && !last.overlooked.IsZero()
+	if excused {
+		l.reached[twoReadersAfterLateJoin]++
+	}
 	switch {
 	case last == nil:
-	case last.delivering():
+	case last.delivering() && !excused:
 		l.w.violated("%s and %s both deliver %v", last.member.name, name, t.partition)
 	case t.position < floor:
 		l.w.violated("%s starts %v at %d, but %d was acknowledged to %s or before", name, t.partition, t.position, floor, last.member.name)
@@ -294,7 +319,7 @@ func (l *ledger) deliverLocked(t *tenure) {
 		return
 	case !t.begun:
 		l.takeOver(a, t)
-	case a.reader != t:
+	case a.reader != t && t.overlooked.IsZero():
 		l.w.violated("%s still delivers %v after %s has begun", t.member.name, t.partition, a.reader.member.name)
 	}
 	t.position, a.delivered = l.logEnd(), l.logEnd()
@@ -304,6 +329,43 @@ func (l *ledger) end(t *tenure) {
 	defer l.lock()()
 	t.member.log.Info("stops reading", "partition", t.partition)
 	t.ended = true
+}
+
+// noteJoin takes in a JoinGroup as it arrives. abandoned says that its sender has closed the connection.
+func (l *ledger) noteJoin(sender *process, req *kmsg.JoinGroupRequest, abandoned bool) {
+	defer l.lock()()
+	delete(l.lateJoins, req.MemberID)
+	if abandoned && l.state == kafkaOnly {
+		l.lateJoins[req.MemberID] = lateJoin{sender, req.Protocols[0].Metadata}
+	}
+}
+
+// noteOverlooked takes in what the leader of a classic group is told about a member. If that is from a
+// late join, it lacks the partitions that the member has got since, and the leader may give them to
+// others at once. Kafka's coordinator counts such a join too; see the scenario classic/join-overtaken.
+// So these partitions may have a second reader until the member hears from the coordinator.
+func (l *ledger) noteOverlooked(m kmsg.JoinGroupResponseMember, owned []partition) {
+	defer l.lock()()
+	join, found := l.lateJoins[m.MemberID]
+	if !found || !bytes.Equal(join.subscription, m.ProtocolMetadata) {
+		return
+	}
+	for p, a := range l.accounts {
+		if t := a.reader; t.delivering() && t.member.process == join.sender && !slices.Contains(owned, p) {
+			t.overlooked = time.Now()
+		}
+	}
+}
+
+// confirmTenures takes in a successful heartbeat. The coordinator has then let the member keep its
+// partitions, so an earlier late join excuses no second reader.
+func (l *ledger) confirmTenures(tenures map[partition]*tenure, sent time.Time) {
+	defer l.lock()()
+	for _, t := range tenures {
+		if sent.After(t.overlooked) {
+			t.overlooked = time.Time{}
+		}
+	}
 }
 
 func (l *ledger) noteUnfenced(next map[partition]int64) {

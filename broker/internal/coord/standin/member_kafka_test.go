@@ -21,6 +21,8 @@ const (
 	rebalanceTimeout = 25 * time.Second
 	requestTimeout   = 7 * time.Second
 	retryBackoff     = 200 * time.Millisecond
+
+	joinVersion = 5
 )
 
 // kafkaClient is what all consumers share that talk to the coordinator.
@@ -294,8 +296,16 @@ func (c *classicClient) heartbeat() error {
 		&res, func() int16 { return res.ErrorCode })
 	if err == nil {
 		c.session.begin(kafkaSession - time.Since(sent))
+		c.w.ledger.confirmTenures(c.tenures, sent)
 	}
 	return err
+}
+
+func (c *kafkaClient) joinGroup(subscription kmsg.ConsumerMemberMetadata) (*kmsg.JoinGroupResponse, error) {
+	res := new(kmsg.JoinGroupResponse)
+	return res, c.ask(&kmsg.JoinGroupRequest{Version: joinVersion, Group: groupName, MemberID: c.id, InstanceID: c.instance, ProtocolType: "consumer",
+		SessionTimeoutMillis: int32(kafkaSession.Milliseconds()), RebalanceTimeoutMillis: int32(rebalanceTimeout.Milliseconds()),
+		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}}}, res, func() int16 { return res.ErrorCode })
 }
 
 func (c *classicClient) rebalance() error {
@@ -313,10 +323,7 @@ func (c *classicClient) rebalance() error {
 	}
 	c.log.Info("joins", "generation", c.generation, "owned", c.assigned)
 	was, _ := c.w.ledger.now()
-	var joined kmsg.JoinGroupResponse
-	err := c.ask(&kmsg.JoinGroupRequest{Version: 5, Group: groupName, MemberID: c.id, InstanceID: c.instance, ProtocolType: "consumer",
-		SessionTimeoutMillis: int32(kafkaSession.Milliseconds()), RebalanceTimeoutMillis: int32(rebalanceTimeout.Milliseconds()),
-		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}}}, &joined, func() int16 { return joined.ErrorCode })
+	joined, err := c.joinGroup(subscription)
 	if err == kerr.MemberIDRequired {
 		c.id = joined.MemberID
 	}
@@ -363,11 +370,14 @@ func (c *classicClient) divide(members []kmsg.JoinGroupResponseMember) (result [
 			readers[topic] = append(readers[topic], m.MemberID)
 			slices.Sort(readers[topic])
 		}
+		var owned []partition
 		for _, t := range subscription.OwnedPartitions {
-			for _, p := range inTopic(t.Topic, t.Partitions) {
-				owners[p] = m.MemberID
-			}
+			owned = append(owned, inTopic(t.Topic, t.Partitions)...)
 		}
+		for _, p := range owned {
+			owners[p] = m.MemberID
+		}
+		c.w.ledger.noteOverlooked(m, owned)
 	}
 	for _, m := range members {
 		var assignment kmsg.ConsumerMemberAssignment

@@ -9,6 +9,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -154,7 +157,12 @@ func (s *socket) sendTo(peer *socket) {
 		select {
 		case <-s.ctx.Done():
 		case b := <-s.written:
-			if s.owner.faulty(1) {
+			join := parseJoin(b)
+			if set := w.joinTrap.Load(); set != nil && join != nil && join.MemberID != "" && w.joinTrap.CompareAndSwap(set, nil) {
+				s.owner.log.Info("message is "+late, "to", peer.owner.name)
+				s.Close()
+				set.wait(w.ctx)
+			} else if s.owner.faulty(1) {
 				fault := pick(w, lost, slow, late)
 				s.owner.log.Info("message is "+fault, "to", peer.owner.name)
 				if fault != slow {
@@ -166,7 +174,21 @@ func (s *socket) sendTo(peer *socket) {
 				pause.Sleep(w.ctx, w.while())
 			}
 			w.travel(w.ctx, &s.owner.stalled, &peer.owner.stalled)
+			if join != nil {
+				w.ledger.noteJoin(s.owner, join, s.ctx.Err() != nil)
+			}
 			peer.feed.Write(b)
 		}
 	}
+}
+
+// parseJoin returns nil unless a message is the JoinGroup of a classicClient.
+func parseJoin(message []byte) *kmsg.JoinGroupRequest {
+	r := kbin.Reader{Src: message}
+	_, key, version, _, _ := r.Int32(), r.Int16(), r.Int16(), r.Int32(), r.NullableString()
+	req := &kmsg.JoinGroupRequest{Version: joinVersion}
+	if key != req.Key() || version != joinVersion || req.ReadFrom(r.Src) != nil {
+		return nil
+	}
+	return req
 }

@@ -28,7 +28,7 @@ func TestSimulation(t *testing.T) {
 		count /= fewSeeds
 	}
 	reached := map[string]int{}
-	seeds := soak.Seeds(t, count, 10391752935498)
+	seeds := soak.Seeds(t, count, 10391752935498, 19323236455904)
 	for _, seed := range seeds {
 		passed := t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, seed, func(w *world) {

@@ -75,6 +75,8 @@ type world struct {
 	work   sync.WaitGroup // members, and messages on their way
 	faults atomic.Int32   // how many of a thousand messages are disturbed
 	trap   atomic.Pointer[trap]
+	// joinTrap, if set, makes the next JoinGroup with a member id late.
+	joinTrap atomic.Pointer[trap]
 	// limited, if set, takes the transactions of the stand-ins, as for an etcd user without the role root.
 	limited atomic.Pointer[leasecheck.Store]
 	// excused, if set, gets the violations of a schedule that must fail.
