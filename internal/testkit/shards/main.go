@@ -7,6 +7,8 @@
 //	shards virtual          print a line "PACKAGE PATTERN" for go test -skip, which leaves the tests in virtual time
 //	shards skips            read "go test -json" from stdin, and fail at a skip without a listed reason
 //	shards record FILE SHARD...   print the last run of each shard, beginning with the oldest
+//	shards owed FILE COMMIT HOURS SHARD...   print the shards that have no pass that counts for the commit, and why
+//	shards alone            print the shards that no other may run beside
 //
 // With "--since COMMIT" before them, names, plan and virtual have only the tests that the changes since
 // that commit can affect, and "changes" lists those changes for package mutate.
@@ -29,6 +31,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -77,8 +80,16 @@ func run(args []string, in io.Reader, out, warnings io.Writer) error {
 		return since.print(out, warnings)
 	case words[0] == "record" && len(args) >= 2:
 		return printRecord(out, args[1], args[2:])
+	case words[0] == "owed" && len(args) >= 4:
+		hours, err := strconv.Atoi(args[3])
+		if err != nil {
+			return fmt.Errorf("read the hours: %w", err)
+		}
+		return printOwed(out, args[1], args[2], hours, args[4:])
+	case words[0] == "alone":
+		fmt.Fprintln(out, strings.Join(table.alone, " "))
 	default:
-		return errors.New("usage: shards [--since COMMIT] names [MODULE] | plan SHARD | virtual | changes | record FILE SHARD... | fuzz | skips")
+		return errors.New("usage: shards [--since COMMIT] names [MODULE] | plan SHARD | virtual | changes | record FILE SHARD... | owed FILE COMMIT HOURS SHARD... | alone | fuzz | skips")
 	}
 	return nil
 }
@@ -91,6 +102,7 @@ type rule struct {
 type table struct {
 	rules []rule
 	skips []*regexp.Regexp
+	alone []string
 }
 
 func readTable(path string) (t table, err error) {
@@ -106,10 +118,12 @@ func readTable(path string) (t table, err error) {
 		case len(f) == 0:
 		case f[0] == "skip" && len(f) > 1 && strings.TrimSpace(reason) != "":
 			t.skips = append(t.skips, compile(strings.Join(f[1:], " ")))
-		case f[0] != "skip" && len(f) == 4:
+		case f[0] == "alone" && len(f) == 2 && strings.TrimSpace(reason) != "":
+			t.alone = append(t.alone, f[1])
+		case f[0] != "skip" && f[0] != "alone" && len(f) == 4:
 			t.rules = append(t.rules, rule{f[0], f[1], compile("^(" + f[2] + ")"), compile("^(" + f[3] + ")")})
 		default:
-			return t, fmt.Errorf("%s: %q is neither a shard nor a skip with its reason", path, line)
+			return t, fmt.Errorf("%s: %q is no shard, and no skip or alone with its reason", path, line)
 		}
 	}
 	return t, err
