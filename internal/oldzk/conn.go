@@ -91,7 +91,7 @@ func (c *Conn) connect(ctx context.Context, servers []string, login Login) (err 
 	d := &dialer{login: login, servers: servers, refused: make(chan struct{}, 1)}
 	d.ctx, c.stopDialing = context.WithCancel(context.Background())
 	var events <-chan zk.Event
-	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(d.dial), zk.WithHostProvider(d))
+	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(KeepZxids(d.dial)), zk.WithHostProvider(d))
 	if err != nil {
 		return err
 	}

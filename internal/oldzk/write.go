@@ -109,7 +109,7 @@ func (c *Conn) Touch(path string) (version int32, err error) {
 }
 
 // Watch lists a node's children, of which a missing node has none. Unless it fails, it calls changed
-// once: when they change, or the session ends.
+// once: when they change, or the session ends. A new connection may also cause that call.
 func (c *Conn) Watch(path string, changed func()) (names []string, err error) {
 	var event <-chan zk.Event
 	err = c.read(path, func() (err error) {

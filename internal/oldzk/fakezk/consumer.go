@@ -15,6 +15,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/oldzk"
 )
 
 // A Consumer makes the requests to ZooKeeper that one of Kafka 0.8 makes with one stream and the range
@@ -50,7 +51,7 @@ type member struct {
 // Run consumes until ctx ends, and then commits and leaves. After a failure it starts a new session.
 func (c *Consumer) Run(ctx context.Context) error {
 	for {
-		conn, _, err := zk.Connect([]string{c.Address}, sessionTimeout, zk.WithDialer(c.Dial), zk.WithLogger(slog.NewLogLogger(slog.DiscardHandler, 0)))
+		conn, _, err := zk.Connect([]string{c.Address}, sessionTimeout, zk.WithDialer(oldzk.KeepZxids(c.Dial)), zk.WithLogger(slog.NewLogLogger(slog.DiscardHandler, 0)))
 		if err != nil {
 			return err
 		}
