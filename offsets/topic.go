@@ -158,18 +158,29 @@ func (t *Topic) fetch(ctx context.Context, claims []Claim, peek bool) ([]Fetched
 		}
 	}
 	for _, part := range [][]int{owned, free} {
+		var earlier error
 		for len(part) > 0 {
 			err := t.fetchOnce(ctx, claims, part, list, peek)
 			if err == nil {
 				break
 			}
 			if !passing(err) || !pause.Sleep(ctx, t.o.Backoff) {
-				return nil, fmt.Errorf("fetch offsets of %d partitions of group %s: %w", len(part), t.o.Group, err)
+				return nil, fmt.Errorf("fetch offsets of %d partitions of group %s: %w", len(part), t.o.Group, withEarlier(err, earlier))
 			}
+			earlier = err
 			t.o.Logger.Debug("offset coordinator is unavailable, asking again", "group", t.o.Group, "error", err)
 		}
 	}
 	return list, nil
+}
+
+// withEarlier adds the error of the attempt before, if the caller's deadline has cut the last attempt short.
+// That deadline alone would blame a daemon that has answered each time.
+func withEarlier(err, earlier error) error {
+	if earlier == nil || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	return fmt.Errorf("%w; the attempt before that: %v", err, earlier)
 }
 
 // passing reports whether err is temporary, so that a retry may succeed, with this coordinator

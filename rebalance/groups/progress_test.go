@@ -487,8 +487,8 @@ func TestTroublesOfADescription(t *testing.T) {
 		after time.Duration
 		want  string
 	}{
-		{Description{State: StateUnknown, Classic: &Classic{Error: new("down")}}, 10, "has a coordinator that does not answer: down"},
-		{Description{Members: members, TopicError: new("down"), Partitions: []Row{{OffsetUnknown: true}}}, 10, "has a coordinator that does not answer: down"},
+		{Description{State: StateUnknown, Classic: &Classic{Error: new("down")}}, 10, "cannot be described by its coordinator: down"},
+		{Description{Members: members, TopicError: new("down"), Partitions: []Row{{OffsetUnknown: true}}}, 10, "cannot be described by its coordinator: down"},
 		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a daemon that does not answer: the end of t:0 is unknown"},
 		{Description{State: StateShared, Partitions: row(StandingShared)}, 10, "has partitions with several owners: t:0: because"},
 		{Description{State: StateRefused, Refusal: new("because")}, 0, "cannot assign its partitions: because"},

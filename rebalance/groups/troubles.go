@@ -273,7 +273,7 @@ func stallsText(stalls []Stall) string {
 }
 
 func findUnknown(f *Facts) (what, why string) {
-	const noCoordinator = "has a coordinator that does not answer"
+	const noCoordinator = "cannot be described by its coordinator"
 	switch d := f.Description; {
 	case d.kafkaTrouble != "" && f.Members > 0 && f.LagPartial:
 		return "reads from Kafka, which no daemon reaches", d.kafkaTrouble

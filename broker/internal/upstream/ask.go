@@ -27,6 +27,8 @@ const (
 	minAttemptPause, maxAttemptPause = 20 * time.Millisecond, 500 * time.Millisecond
 	// coordinatorsTime is how long a Client remembers the coordinators of groups.
 	coordinatorsTime = 30 * time.Second
+	// lackTime is how long it remembers a lasting lack of a coordinator that no lookup confirms.
+	lackTime = 15 * time.Second
 )
 
 var errBrokerLeft = fmt.Errorf("it has left Kafka's metadata: %w", kerr.BrokerNotAvailable)
@@ -91,6 +93,9 @@ func (c *Client) askShard(ctx context.Context, s shard, attempt int) []kgo.Respo
 		return last
 	}
 	c.doubtRoutes(s)
+	if s.err == kerr.CoordinatorNotAvailable && c.noteLackOfCoordinator(attempt == maxAttempts) {
+		return last
+	}
 	if attempt == maxAttempts || !pause.Sleep(ctx, min(minAttemptPause<<(attempt-1), maxAttemptPause)) {
 		return last
 	}
@@ -99,6 +104,19 @@ func (c *Client) askShard(ctx context.Context, s shard, attempt int) []kgo.Respo
 		return last // it has the answers for the other partitions or groups
 	}
 	return next
+}
+
+// noteLackOfCoordinator takes in a lookup for which Kafka has named no coordinator, and reports whether that lack
+// has outlasted all attempts of a request. Further requests then fail at once. Otherwise each would take 3 s,
+// and a client with several of them would take the daemon for silent.
+func (c *Client) noteLackOfCoordinator(lastAttempt bool) (lasts bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !lastAttempt && time.Since(c.lackSeen) >= lackTime {
+		return false
+	}
+	c.lackSeen = time.Now()
+	return true
 }
 
 // mayPass reports whether another attempt can mend an error.

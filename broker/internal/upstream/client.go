@@ -39,6 +39,7 @@ type Client struct {
 	coordinators      map[string]int32 // by group
 	coordinatorsSince time.Time
 	coordinatorsAmong map[int32]string // the live brokers at that time
+	lackSeen          time.Time        // when a lookup last confirmed a lasting lack of a coordinator
 }
 
 type link struct {

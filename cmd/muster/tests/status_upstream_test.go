@@ -152,3 +152,21 @@ func TestLastingFailureIsAProblemUntilItEnds(t *testing.T) {
 	fault.Remove()
 	f.await("status", "healthy")
 }
+
+// A new Kafka with fewer brokers than its offsets.topic.replication.factor answers in this way.
+func TestDaemonIsNotBlamedForKafkasMissingCoordinator(t *testing.T) {
+	soak.Only(t, "the consumer tries for 15 s")
+	f := newFront(t)
+	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: kerr.CoordinatorNotAvailable, Count: -1})
+	_, log, _ := f.start("consume", "orders", "--group", "shop")
+	f.awaitText(log, "COORDINATOR_LOAD_IN_PROGRESS") // the daemon's code for all that may pass
+	for _, group := range []string{"a", "b", "c"} {
+		f.putOffset(group, "orders", 0)
+	}
+	for _, command := range []string{"status --settle 1ms", "offsets lag a"} {
+		f.until(func() (bool, string) {
+			_, out := f.call("", command)
+			return strings.Contains(out, "the group's coordinator in Kafka is not available") && !strings.Contains(out, "does not answer"), out
+		})
+	}
+}
