@@ -6,6 +6,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
+	"io"
 	"math/big"
 	"net"
 	"os"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pavlo-v-chernykh/keystore-go/v4"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"software.sslmate.com/src/go-pkcs12"
 
 	"github.com/muster-io/muster/internal/base/textfile"
@@ -192,5 +195,30 @@ func TestSHA1IsNamedWithAWayAround(t *testing.T) {
 	wantError(t, err, "SHA-1", "trust the server's own certificate")
 	if _, err := shake(t, dialerOf(t, Kafka{CACert: server.Cert}), "localhost", server.Server()); err != nil {
 		t.Error(err)
+	}
+}
+
+// franz-go takes an EOF during the handshake for a sign of a missing login.
+func TestPlainListenerIsNotTakenForAMissingLogin(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			conn.(*net.TCPConn).CloseWrite()
+			io.Copy(io.Discard, conn)
+			conn.Close()
+		}
+	}()
+	dialer := dialerOf(t, Kafka{TLS: true})
+	k, err := kgo.NewClient(kgo.SeedBrokers(listener.Addr().String()), kgo.Dialer(dialer.DialContext))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	if got := fmt.Sprint(dialer.Explain(k.Ping(t.Context()))); !strings.Contains(got, "leave out --kafka-tls") || strings.Contains(got, "sasl") {
+		t.Errorf("got %s", got)
 	}
 }

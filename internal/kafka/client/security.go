@@ -82,10 +82,15 @@ func (s Security) secure(ctx context.Context, conn net.Conn, address string) (ne
 	}
 	conn.Close()
 	if _, notTLS := errors.AsType[tls.RecordHeaderError](err); notTLS || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		return nil, fmt.Errorf("the TLS handshake failed (%w): check that this listener uses TLS", err)
+		return nil, handshakeError{fmt.Errorf("the TLS handshake failed (%w): check that this listener uses TLS, or %s", err, s.advise("leave out --kafka-tls"))}
 	}
 	return nil, err
 }
+
+// A handshakeError says that a listener does not seem to use TLS.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
 
 func isLoopback(address net.Addr) bool {
 	parsed, _ := netip.ParseAddrPort(address.String())
@@ -118,6 +123,9 @@ func (d Dialer) Explain(err error) error {
 			advice = "check the broker's host name; --kafka-tls-verify chain skips this check"
 		}
 		return fmt.Errorf("%w: its certificate is not accepted (%w); %s", ErrRefused, unverified.Err, advice)
+	}
+	if failed, ok := errors.AsType[handshakeError](err); ok {
+		return failed // franz-go takes its EOF for a sign of a missing login, and says so instead
 	}
 	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
 	alert, _ := errors.AsType[*net.OpError](err)
