@@ -119,6 +119,9 @@ func TestKafkaDeniesRights(t *testing.T) {
 	f.want(0, "topics describe orders", "lacks the right Read", "lacks the right Write", "its settings in Kafka are unknown: TOPIC_AUTHORIZATION_FAILED")
 	f.want(1, "topics create audit", "AUTHORIZATION_FAILED")
 	f.awaitFindings()
+	if status, out := f.call("a\n", "produce orders"); status != 1 || !strings.Contains(out, "lacks the right Write on topic orders") {
+		t.Errorf("produce exits with %d: %s", status, out)
+	}
 
 	_, log, stop := f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
 	says(t, f.awaitFindings(inspect.CodeKafkaRefuses, inspect.CodeKafkaRefuses), "lacks the right Read on topic orders", "group shop: ", "GROUP_AUTHORIZATION_FAILED")

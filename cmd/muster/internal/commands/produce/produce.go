@@ -3,11 +3,13 @@ package produce
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
@@ -19,6 +21,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/records"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
 	"github.com/muster-io/muster/internal/base/safetext"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -102,6 +105,13 @@ func produce(c *cli.Context) error {
 		copier.client, t.brokers = k, k
 		w.Follow(copier.sent.Stage())
 		err = cl.UntilRevoked(ctx, copier.run)
+		// Kafka denies a producer its id, with the cluster's code, if it may write to no topic.
+		denied := kafkaclient.IsDenial(err) || errors.Is(err, kerr.ClusterAuthorizationFailed)
+		if denied && cl.InKafka(ctx) {
+			for _, text := range cl.KafkaTroubles(ctx, topics, "Write") {
+				err = fmt.Errorf("%w; %s", err, text)
+			}
+		}
 		if before == 0 { // its name may be a typo
 			if now := countPartitions(context.WithoutCancel(ctx), cl, topics[0]); now > 0 {
 				output.Notice(c, "created topic %s with %s", topics[0], safetext.Count(now, "partition"))
