@@ -17,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -429,14 +431,26 @@ func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
 func TestHoldsGoOnWithoutEtcd(t *testing.T) {
 	soak.Only(t, "a daemon takes seconds to stop without etcd")
 	t.Parallel()
-	r, there := holdsPair(t)
-	m := there.joinHere()
-	there.want("commit", there.commit(2, m, "t", 5), int16(0))
-	r.daemon.Stop()
-	there.want("commit", there.commit(2, m, "t", 6), int16(0))
-	there.want("commit to a further topic", there.commit(2, m, "u", 7), int16(0))
-	there.want("fetch", there.fetch(1, "t"), int64(6))
-	there.daemon.Close() // it cannot end its session
+	// The daemon is alone, because it may hand the group to another one at any time after 30 s.
+	toEtcd := relay.Start(t, relay.Options{To: etcdtest.Start(t, nil)})
+	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(2, "t", "u"))
+	cfg := upstreamtest.Config(t, kafka)
+	cfg.Etcd.Endpoints, cfg.SessionTimeout = []string{toEtcd.Endpoint}, upstreamtest.Patience
+	r := (&holdsRig{kafka: kafka, daemon: upstreamtest.Start(t, cfg)}).with(t, "g")
+	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
+	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1})
+	r.must(err)
+	m := r.joinHere()
+	r.want("commit", r.commit(2, m, "t", 5), int16(0))
+	wait.Until(r, "the daemon to know the further topic", func() bool {
+		_, code := r.tryFetch(1, "u")
+		return code == 0
+	})
+	toEtcd.Close()
+	r.want("commit", r.commit(2, m, "t", 6), int16(0))
+	r.want("commit to a further topic", r.commit(2, m, "u", 7), int16(0))
+	r.want("fetch", r.fetch(1, "t"), int64(6))
+	r.daemon.Close() // it cannot end its session
 }
 
 func TestHoldsLeaveADaemonThatIsCutOff(t *testing.T) {

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -117,9 +118,12 @@ func (r *holdsRig) commitRequest(m holdsMember, topic string, offset int64) *kms
 // commit commits partition 0 at the daemon, and returns the first code that does not ask for a retry.
 func (r *holdsRig) commit(version int16, m holdsMember, topic string, offset int64) (code int16) {
 	r.Helper()
-	wait.Until(r, "the outcome of a commit", func() bool {
+	wait.For(r, func() string {
 		code = r.once(version, r.commitRequest(m, topic, offset)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
-		return !kerr.IsRetriable(kerr.ErrorForCode(code))
+		if err := kerr.ErrorForCode(code); kerr.IsRetriable(err) {
+			return fmt.Sprintf("the commit of offset %d to %s still gets %v", offset, topic, err)
+		}
+		return ""
 	})
 	return code
 }
