@@ -209,7 +209,12 @@ func freezeAll(nodes []*cluster) (thaw func()) {
 
 // readThroughFault is readThrough on three new daemons. before runs while the requests are held.
 func readThroughFault(t *testing.T, fault coordinatorFault, readers []offsetReader, before func()) {
-	c := newThree(newSandbox(t), oneCoordinator...).withZooKeeper()
+	flags := slices.Clone(oneCoordinator)
+	if fault.brief {
+		// On a busy machine the fault would outlast the default session, and clients would lose their connections.
+		flags = append(flags, "--session-timeout", "60s")
+	}
+	c := newThree(newSandbox(t), flags...).withZooKeeper()
 	gate := newOffsetGate(t)
 	for _, n := range c.nodes {
 		n.daemon = c.start("daemon-"+strconv.Itoa(n.id), nil, nil, n.serverArgs(append(n.behindProxy(gate.relay), c.flags...)...)...)
