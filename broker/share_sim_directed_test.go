@@ -494,10 +494,13 @@ func (s *shareSim) lettersForDeadDaemon(a, _ *shareMember) {
 
 func (s *shareSim) letterNotDurable(a, _ *shareMember) {
 	s.useDeadLetters()
+	// A log's first append syncs its leader epoch, and would meet the fault in place of the copy.
+	s.must(a.answer(share.Reject, 0))
+	s.awaitStart(1)
 	defer s.fail(0, "file sync dlq.out")()
 	s.must(a.answerAll(share.Reject))
 	time.Sleep(time.Second)
-	s.expect(s.described().Start, int64(0))
+	s.expect(s.described().Start, int64(1))
 }
 
 // A full disk does not repeat a copy. A crash before the archiving does.
