@@ -118,10 +118,14 @@ func (x *world) startFetch(w *worker) {
 	x.replan = true
 }
 
+func (x *world) takeActions() {
+	x.replan = x.m.TakeActions(func(w *worker) { x.woken = append(x.woken, w) }) || x.replan
+}
+
 // settle carries out the Machine's actions, and checks the bound on memory.
 func (x *world) settle() {
 	for {
-		x.replan = x.m.TakeActions(func(w *worker) { x.woken = append(x.woken, w) }) || x.replan
+		x.takeActions()
 		if len(x.woken) == 0 {
 			break
 		}
@@ -262,7 +266,11 @@ func (x *world) admit(w *worker) {
 			x.admit(w)
 		}
 	case forMemory:
-		x.notePass(w, func(other *worker) bool { return other.awaitsMemory() && other.batchRecords*recordBytes <= huge })
+		x.takeActions()
+		x.notePass(w, func(other *worker) bool {
+			granted := other.waits == forMemory && slices.Contains(x.woken, other) // before w, but it has not run since
+			return other.awaitsMemory() && !granted && other.batchRecords*recordBytes <= huge
+		})
 		w.open = w.batchRecords * recordBytes
 		x.proceed(w)
 	case forHandler:
@@ -371,7 +379,7 @@ func (x *world) finish() {
 func TestPromisesUnderRandomEvents(t *testing.T) {
 	speeds := []time.Duration{fastRecord, fastRecord, 100 * time.Microsecond, time.Millisecond, 10 * time.Millisecond, blockedTime}
 	cuts := 0
-	for _, seed := range soak.Seeds(t, soak.Rounds(20, 500)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(20, 500), 21288588202738, 21288588202773, 21288588203015) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			x := newWorld(t, r, speeds)

@@ -52,6 +52,10 @@ func (m *Machine[O]) Close(p *Partition[O], early bool) {
 	if p.wants != 0 || p.open > 0 {
 		m.leaveMemoryGates(p)
 	}
+	if early && p.open > 0 {
+		// It has had its turn for memory. Partitions that are paused before each run could otherwise stay first in line.
+		p.ranAt = m.countEvent()
+	}
 	m.count(p, -1)
 	p.open = 0
 	p.wants = 0
