@@ -65,9 +65,15 @@ func TestTransitBesideMirrorMaker(t *testing.T) {
 		source.commitPlainly(group, 100)
 	}
 	began, witnessed := awaitAbove("billing", 0), awaitAbove("witness", 0)
+	// MirrorMaker compares no offsets for a group in which it has seen members, and counts on the refusal of its
+	// commit. If the last member leaves in between, it sets the group back, also at Kafka. So it must see no member.
+	mirror.freeze()
 	if read := consume(); int64(read) != records-began {
 		t.Fatalf("the consumer has read %d records from offset %d, want %d", read, began, records-began)
 	}
+	mirror.thaw()
+	source.commitPlainly("witness", records-4)
+	witnessed = awaitAbove("witness", witnessed) // the round that the freeze has interrupted is over
 	// The witness shows that MirrorMaker has made two whole rounds since billing went on at the source.
 	source.commitPlainly("billing", records-2)
 	for _, offset := range []int64{records - 2, records} {
