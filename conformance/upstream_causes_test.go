@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,18 +26,24 @@ func TestKafkaWithTooFewReplicasForOffsets(t *testing.T) {
 	})
 	k.brokers[2].terminate()
 	k.write("r", 10, kgo.Record{Value: []byte("after")})
-	var status string
-	defer func() { t.Log(status) }()
-	until(t, 3*javaPatience, "status names the missing broker", func() bool {
-		tool := c.start("tool", nil, nil, c.muster, "status", "--etcd-endpoints", c.etcd)
-		until(t, javaPatience, "status ends", func() bool { return !tool.Running() })
-		status = tool.printed()
-		for _, wrong := range []string{"grant", "kafka-refuses", "does not serve", "broker 1 of Kafka", "broker 2 of Kafka", "does not answer the daemon"} {
-			if strings.Contains(status, wrong) {
-				t.Fatalf("status says %q", wrong)
+	var report string
+	defer func() { t.Log(report) }()
+	awaitCause := func(command string, codes ...string) {
+		until(t, 3*javaPatience, command+" names the missing broker", func() bool {
+			argv := slices.Concat([]string{c.muster}, strings.Fields(command), []string{"--etcd-endpoints", c.etcd})
+			tool := c.start("tool", nil, nil, argv...)
+			until(t, javaPatience, command+" ends", func() bool { return !tool.Running() })
+			report = tool.printed()
+			for _, wrong := range []string{"grant", "kafka-refuses", "does not serve", "broker 1 of Kafka", "broker 2 of Kafka", "does not answer the daemon"} {
+				if strings.Contains(report, wrong) {
+					t.Fatalf("%s says %q", command, wrong)
+				}
 			}
-		}
-		return strings.Contains(status, "work_failing") && strings.Contains(status, "kafka-failing") &&
-			strings.Contains(status, "Kafka's broker 3 is down") && strings.Contains(status, "of __consumer_offsets has 2 of 3 replicas in sync")
-	})
+			wanted := append(codes, "Kafka's broker 3 is down", "of __consumer_offsets has 2 of 3 replicas in sync")
+			return !slices.ContainsFunc(wanted, func(text string) bool { return !strings.Contains(report, text) })
+		})
+	}
+	// Once the group has the problem, status leaves out the finding that says the same.
+	awaitCause("status", "code: work_failing", "code: kafka\n")
+	awaitCause("registry doctor", "kafka-failing")
 }
