@@ -80,6 +80,7 @@ func TestKazooSuite(t *testing.T) {
 		chosen = append(chosen, "not ("+strings.ReplaceAll(name, "::", " and ")+")")
 	}
 	s.runIsolated(t, append(argv, "-m", "pytest", "--pyargs", "kazoo.tests", "-k", strings.Join(chosen, " and "),
+		"-o", "faulthandler_timeout=300", // a test that hangs shows its threads
 		"-v", "--tb=short", "--disable-warnings", "-p", "no:cacheprovider", "--junitxml", s.path("report.xml"))...)
 
 	var report struct {
