@@ -22,7 +22,7 @@
 //   - agents: the number of agents that have a key, or null if that cannot be read.
 //   - groups: the number of groups, or null if they cannot be observed.
 //   - quorum: the number of the embedded etcd's "voters", the names of the "silent" ones, and how many more
-//     may fail, as "reserve". It is null with an external etcd, without a quorum, or if no daemon has told.
+//     may fail, as "reserve". It is null with an external etcd, without a quorum, or until a daemon has told of the present members.
 //   - unknown: a sentence for each thing that cannot be observed.
 //
 // # JSON of cutover status

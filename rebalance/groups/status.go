@@ -28,7 +28,7 @@ type Status struct {
 	// Losses has the groups that may have skipped records within the last hour, the latest first. They are
 	// no troubles.
 	Losses []Loss `json:"losses,omitempty"`
-	// Quorum is nil with an external etcd, without a quorum, and until a daemon has told. It is no trouble.
+	// Quorum is nil with an external etcd, without a quorum, and until a daemon has told of the present members. It is no trouble.
 	Quorum *Quorum `json:"quorum"`
 	// Unknown has a sentence for each thing that cannot be observed.
 	Unknown []string `json:"unknown"`

@@ -257,7 +257,10 @@ func (h *health) quorum() (least *Quorum) {
 		if !known || a.err != nil || a.NoLeader || a.Voters == 0 {
 			continue
 		}
-		// The daemons' numbers differ while a member is added or removed.
+		// The daemons' numbers differ while a member is added or removed. A silent one may then be no voter any more.
+		if least != nil && least.Voters != a.Voters && len(silent) > 0 {
+			return nil
+		}
 		reserve := max((a.Voters-1)/2-len(silent), 0)
 		if least == nil || reserve < least.Reserve {
 			least = &Quorum{Voters: a.Voters, Silent: silent, Reserve: reserve}

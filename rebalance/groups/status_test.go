@@ -110,6 +110,7 @@ func TestReserveOfTheQuorum(t *testing.T) {
 		"each misses another":  {[2]checkup.Report{{Voters: 5, SilentVoters: "d"}, {Voters: 5, SilentVoters: "e"}}, `{"voters":5,"silent":["d","e"],"reserve":0}`},
 		"two miss each other":  {[2]checkup.Report{{Voters: 3, SilentVoters: "b"}, {Voters: 3, SilentVoters: "a"}}, `{"voters":3,"silent":["a","b"],"reserve":0}`},
 		"one is cut off":       {[2]checkup.Report{{Voters: 5, SilentVoters: "b"}, {Voters: 5, SilentVoters: "a c d e", NoLeader: true}}, `{"voters":5,"silent":["b"],"reserve":1}`},
+		"a member is removed":  {[2]checkup.Report{{Voters: 2}, {Voters: 3, SilentVoters: "c"}}, "null"},
 		"a member is promoted": {[2]checkup.Report{{Voters: 5}, {Voters: 4}}, `{"voters":4,"silent":[],"reserve":1}`},
 	} {
 		t.Run(name, func(t *testing.T) {

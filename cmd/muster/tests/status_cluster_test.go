@@ -154,6 +154,10 @@ func TestStatusRemarksOnAQuorumWithoutReserve(t *testing.T) {
 	f.await("status --settle 1ms", "one more failure would cost etcd its quorum: 1 of its 3 voters is down (n3)")
 	f.await("status --settle 1ms", "run: muster cluster remove n3 --etcd-endpoints "+nodes[0].etcd)
 	f.await("status --settle 1ms -o json", `"reserve": 0`)
+	f.want(0, "cluster remove n3")
+	if _, out := f.call("", "status --settle 1ms"); strings.Contains(out, "cost etcd its quorum") {
+		t.Errorf("right after the removal: %s", out)
+	}
 }
 
 // In front of Kafka a daemon has no partitions by which to miss it.

@@ -124,6 +124,9 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 	if n := len(status.Troubles); n > 0 {
 		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
+	if isOutdated(ctx, cl, status.Quorum) {
+		status.Quorum = nil
+	}
 	agents := countAgents(ctx, cl)
 	err = show(c, clusterReport{report, status, profile.ClusterName(c), agents}, func(w io.Writer) {
 		unshown := status
@@ -140,6 +143,18 @@ func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only 
 		}
 	}
 	return errors.Join(err, cmdline.OneLine(failed), verdict)
+}
+
+// isOutdated reports whether the daemons have named silent voters before etcd's last change of members.
+// Their answers are some seconds old, and would advise removing the member that was just removed.
+func isOutdated(ctx context.Context, cl *connect.Client, q *groups.Quorum) bool {
+	if q == nil || len(q.Silent) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	voters, err := cl.Store.Members(ctx)
+	return err == nil && voters != q.Voters
 }
 
 // appendNewTroubles returns the troubles that are printed already, followed by the others of now.
