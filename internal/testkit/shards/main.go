@@ -4,7 +4,7 @@
 //	shards names [MODULE]   print the shards, or those of one module
 //	shards plan SHARD       print a line "MODULE PATTERN PACKAGE..." for each run of go test
 //	shards fuzz             print a line "MODULE PACKAGE TARGET" for each fuzz target
-//	shards virtual          print a line "PACKAGE PATTERN" for go test -skip, which leaves the tests in virtual time
+//	shards virtual          print lines "SHARD PACKAGE PATTERN" for go test -skip, which leaves that shard's tests in virtual time
 //	shards skips            read "go test -json" from stdin, and fail at a skip without a listed reason
 //	shards record FILE SHARD...   print the last run of each shard, beginning with the oldest
 //	shards owed FILE COMMIT HOURS SHARD...   print the shards that have no pass that counts for the commit, and why
@@ -73,7 +73,7 @@ func run(args []string, in io.Reader, out, warnings io.Writer) error {
 			}
 		}
 	case words[0] == "virtual":
-		return printVirtual(out, tests, repeated)
+		return table.printVirtual(out, tests, repeated)
 	case words[0] == "skips":
 		return table.checkSkips(in)
 	case words[0] == "changes" && since != nil:
@@ -100,9 +100,10 @@ type rule struct {
 }
 
 type table struct {
-	rules []rule
-	skips []*regexp.Regexp
-	alone []string
+	rules   []rule
+	virtual []rule // the shards that repeat the tests in virtual time
+	skips   []*regexp.Regexp
+	alone   []string
 }
 
 func readTable(path string) (t table, err error) {
@@ -120,6 +121,8 @@ func readTable(path string) (t table, err error) {
 			t.skips = append(t.skips, compile(strings.Join(f[1:], " ")))
 		case f[0] == "alone" && len(f) == 2 && strings.TrimSpace(reason) != "":
 			t.alone = append(t.alone, f[1])
+		case f[0] == "virtual" && len(f) == 4:
+			t.virtual = append(t.virtual, rule{f[1], ".", compile("^(" + f[2] + ")"), compile("^(" + f[3] + ")")})
 		case f[0] != "skip" && f[0] != "alone" && len(f) == 4:
 			t.rules = append(t.rules, rule{f[0], f[1], compile("^(" + f[2] + ")"), compile("^(" + f[3] + ")")})
 		default:
@@ -177,8 +180,8 @@ func findTests() (tests []test, err error) {
 	return tests, err
 }
 
-func (t table) shardOf(of test) string {
-	for _, r := range t.rules {
+func shardOf(rules []rule, of test) string {
+	for _, r := range rules {
 		if r.module == of.module && r.pkg.MatchString(of.pkg) && r.name.MatchString(of.name) {
 			return r.shard
 		}
@@ -191,7 +194,7 @@ func (t table) printNames(out io.Writer, module string, tests []test, chosen fun
 	used := map[string]bool{}
 	for _, one := range tests {
 		if chosen(one) && cmp.Or(module, one.module) == one.module {
-			used[t.shardOf(one)] = true
+			used[shardOf(t.rules, one)] = true
 		}
 	}
 	for _, r := range t.rules {
@@ -206,7 +209,7 @@ func (t table) printNames(out io.Writer, module string, tests []test, chosen fun
 func (t table) printPlan(out io.Writer, shard string, tests []test, chosen func(test) bool) {
 	names, divided := map[test][]string{}, map[test]bool{}
 	for _, one := range tests {
-		if pkg := (test{module: one.module, pkg: one.pkg}); t.shardOf(one) == shard && chosen(one) {
+		if pkg := (test{module: one.module, pkg: one.pkg}); shardOf(t.rules, one) == shard && chosen(one) {
 			names[pkg] = append(names[pkg], one.name)
 		} else {
 			divided[pkg] = true

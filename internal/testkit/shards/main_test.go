@@ -74,9 +74,23 @@ func TestVirtualTimeIsFoundThroughHelpers(t *testing.T) {
 	if err := os.WriteFile("p_test.go", []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var out strings.Builder
-	err := printVirtual(&out, []test{{".", ".", "TestDirect"}, {".", ".", "TestHelped"}, {".", ".", "TestReal"}, {".", "other", "TestReal"}}, everyTest)
-	if want := "./. ^(TestReal)$\n"; err != nil || out.String() != want {
-		t.Errorf("got %q and %v, want %q", &out, err, want)
+	tests := []test{{".", ".", "TestDirect"}, {".", ".", "TestHelped"}, {".", ".", "TestReal"}, {".", "other", "TestReal"}}
+	for rows, want := range map[string]string{
+		"virtual all .* .*":                             "all ./. ^(TestReal)$\n",
+		"virtual one .* TestHelped\nvirtual rest .* .*": "one ./. ^(TestDirect|TestReal)$\nrest ./. ^(TestHelped|TestReal)$\n",
+		"virtual one .* TestHelped":                     "no virtual shard has TestDirect of .",
+	} {
+		writeFiles(t, map[string]string{"shards": rows})
+		table, err := readTable("shards")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		if err := table.printVirtual(&out, tests, everyTest); err != nil {
+			out.WriteString(err.Error())
+		}
+		if out.String() != want {
+			t.Errorf("%q gives %q, want %q", rows, &out, want)
+		}
 	}
 }

@@ -36,7 +36,7 @@ func enterRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	writeFiles(t, map[string]string{
-		".ci/shards":          "mutants . .* .*Mutants\npackages . .* .*\nclients outside .* .*\n",
+		".ci/shards":          "mutants . .* .*Mutants\npackages . .* .*\nclients outside .* .*\nvirtual again .* .*\n",
 		"go.mod":              "module m",
 		"root_test.go":        "package m\nfunc TestRoot(t T) {}\n",
 		"rule/rule.go":        "package rule",
@@ -76,9 +76,9 @@ func TestSinceChoosesWhatAChangeCanAffect(t *testing.T) {
 		{name: "an embedded file", file: "rule/static/page.js", want: []string{"packages: . . ./rule"}},
 		{name: "a comment among tests", file: "sim/sim_test.go", text: simulationTests + "// new\n", want: []string{wholeSimulation}},
 		{name: "a helper", file: "sim/sim_test.go", text: strings.Replace(simulationTests, "(1)", "(2)", 1),
-			want: []string{mutants, wholeSimulation, "virtual: ./sim ^(TestDirect|TestMutants)$"}},
+			want: []string{mutants, wholeSimulation, "virtual: again ./sim ^(TestDirect|TestMutants)$"}},
 		{name: "a table", file: "sim/sim_test.go", text: strings.Replace(simulationTests, "= 1", "= 2", 1),
-			want: []string{mutants, wholeSimulation, "virtual: ./sim ^(TestHelped|TestMutants)$"}},
+			want: []string{mutants, wholeSimulation, "virtual: again ./sim ^(TestHelped|TestMutants)$"}},
 		{name: "a test of another module", file: "outside/all_test.go", text: strings.Replace(outsideTests, "2", "3", 1),
 			want: []string{"clients: outside ^(TestTwo)$ ./."}},
 		{name: "a package without tests", file: "rule/plain/plain.go", text: "package plain", warning: "rule/plain has changed"},

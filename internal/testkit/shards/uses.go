@@ -13,13 +13,13 @@ import (
 	"strings"
 )
 
-// printVirtual prints each package of the product that has chosen tests in virtual time, with a pattern
-// of its other tests. That is for -skip, because -run would also select the cases of soak.Every.
-func printVirtual(out io.Writer, tests []test, chosen func(test) bool) error {
+// printVirtual prints a line for each package of the product in which a virtual shard has chosen tests. The
+// line's pattern has the other tests. That is for -skip, because -run would also select the cases of soak.Every.
+func (t table) printVirtual(out io.Writer, tests []test, chosen func(test) bool) error {
 	names := map[string][]string{}
-	for _, t := range tests {
-		if t.module == "." {
-			names[t.pkg] = append(names[t.pkg], t.name)
+	for _, one := range tests {
+		if one.module == "." {
+			names[one.pkg] = append(names[one.pkg], one.name)
 		}
 	}
 	for _, pkg := range slices.Sorted(maps.Keys(names)) {
@@ -28,9 +28,18 @@ func printVirtual(out io.Writer, tests []test, chosen func(test) bool) error {
 			return err
 		}
 		virtual := findUsers(declared, "bubble.Test", "synctest.Test")
-		others := slices.DeleteFunc(slices.Clone(names[pkg]), func(name string) bool { return virtual[name] && chosen(test{".", pkg, name}) })
-		if len(others) < len(names[pkg]) {
-			fmt.Fprintf(out, "./%s ^(%s)$\n", pkg, strings.Join(others, "|"))
+		shards := map[string]string{} // by test
+		for _, name := range names[pkg] {
+			if one := (test{".", pkg, name}); virtual[name] && chosen(one) {
+				shards[name] = shardOf(t.virtual, one)
+				if shards[name] == "" {
+					return fmt.Errorf("no virtual shard has %s of %s", name, pkg)
+				}
+			}
+		}
+		for _, shard := range slices.Compact(slices.Sorted(maps.Values(shards))) {
+			others := slices.DeleteFunc(slices.Clone(names[pkg]), func(name string) bool { return shards[name] == shard })
+			fmt.Fprintf(out, "%s ./%s ^(%s)$\n", shard, pkg, strings.Join(others, "|"))
 		}
 	}
 	return nil
