@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -37,6 +38,7 @@ type oldGroup struct {
 	client    *kgo.Client
 	whitelist string              // of new members; if empty, they list mainTopic and extraTopic
 	printed   map[*actor][]string // values, in order
+	slowdown  atomic.Int64        // the time that is added to each pause of the producer
 
 	producing sync.Mutex        // held during each write; guards the fields below
 	produced  map[string]stored // by value
@@ -62,7 +64,7 @@ func newOldGroup(c *cluster) *oldGroup {
 	g.resize(mainTopic, 12)
 	var producer sync.WaitGroup
 	producer.Go(func() {
-		for ctx := c.t.Context(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		for ctx := c.t.Context(); ctx.Err() == nil; time.Sleep(100*time.Millisecond + time.Duration(g.slowdown.Load())) {
 			if err := g.produceRound(ctx); err != nil && ctx.Err() == nil {
 				c.t.Errorf("produce: %v", err)
 				return

@@ -313,6 +313,8 @@ func TestOldConsumerAndClassicGroup(t *testing.T) {
 func TestOldGroupReadsTheWaitForABatch(t *testing.T) {
 	t.Parallel()
 	g := startOldGroup(t)
+	// Each record starts a process, and a busy machine cannot start 360 in a second.
+	g.slowdown.Store(int64(2 * time.Second))
 	g.addMuster("m", longestZooKeeperSession, nil, "--exec", "cat", "--batch", "1", "--batch-wait", "1000h")
 	g.settle("muster consume joins")
 	old := g.addOld(oldConsumer{name: "a", console: true, settings: quickRetries})
