@@ -273,6 +273,7 @@ type Observation struct {
 	Cutover bool      // some daemon has --zookeeper-from
 
 	polled       time.Time // when the latest poll of the stalled groups began
+	unanswered   time.Time // when the registry was first asked in vain since At; zero if that is unknown
 	cluster      clusterStatus
 	behind       backlog
 	kafkaTrouble string // why no daemon reaches Kafka, if that has made a poll fail

@@ -62,6 +62,7 @@ type watcher struct {
 	clusterDue                    time.Time // when those of the cluster may be parsed again
 
 	heard      time.Time // from the registry
+	asked      time.Time // when the oldest unanswered check of the registry began; it is outdated unless it is after heard
 	readAt     time.Time // when it last finished reading groups
 	readTook   time.Duration
 	publishDue time.Time // when it may plan and publish again
@@ -223,6 +224,9 @@ func (w *watcher) logLosses() {
 func (w *watcher) fail(err error) {
 	latest := *w.out.Latest()
 	latest.Err, latest.behind = err, w.state.backlog(time.Now())
+	if w.asked.After(w.heard) {
+		latest.unanswered = w.asked
+	}
 	w.state.interrupt()
 	w.out.publish(&latest)
 }
@@ -314,6 +318,9 @@ func (w *watcher) read(ctx context.Context, subscribed bool) error {
 		return err
 	}
 	if began.Sub(w.heard) >= patience {
+		if !w.asked.After(w.heard) {
+			w.asked = began
+		}
 		ctx, cancel := context.WithTimeout(ctx, registryLimit)
 		defer cancel()
 		_, revision, err := registry.GetKey(ctx, w.store, w.root.ClusterID())

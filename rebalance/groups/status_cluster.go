@@ -215,7 +215,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		}
 	}
 	if o.Err != nil && o.Err != errTooMany && o.Err != errPanicked {
-		list = append(list, suspicion{Report: etcdTrouble(o.At, o.Err, noLeader, h.outage().away), certain: noLeader})
+		list = append(list, suspicion{Report: etcdTrouble(cmp.Or(o.unanswered, o.At), o.Err, noLeader, h.outage().away), certain: noLeader})
 	}
 	if o.behind.groups > 0 && !o.Outdated() {
 		list = append(list, suspicion{Report: o.behind.report()})

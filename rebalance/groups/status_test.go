@@ -131,3 +131,30 @@ func TestReserveOfTheQuorum(t *testing.T) {
 		})
 	}
 }
+
+// The Observer asks the registry only every few seconds, and the time before a question is no part of an outage.
+func TestOutageOfEtcdCountsFromTheFirstUnansweredCall(t *testing.T) {
+	for begins := time.Minute; begins < time.Minute+6*time.Second; begins += 700 * time.Millisecond {
+		bubble.Test(t, func(t *testing.T) {
+			w, o := churn.New(0), groups.NewObserver()
+			var broken atomic.Bool
+			w.Store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
+				if broken.Load() {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			}})
+			runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+			time.Sleep(begins)
+			broken.Store(true)
+			time.Sleep(9900 * time.Millisecond)
+			if got := o.Latest().Status().Troubles; len(got) > 0 {
+				t.Errorf("9.9 s into an outage that began at %v: %v", begins, got)
+			}
+			time.Sleep(10 * time.Second)
+			if got := o.Latest().Status().Troubles; len(got) != 1 || got[0].Kind != groups.TroubleEtcdSlow {
+				t.Errorf("19.9 s into an outage that began at %v: %v", begins, got)
+			}
+		})
+	}
+}
