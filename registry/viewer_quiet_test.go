@@ -120,6 +120,7 @@ func TestSuspendedViewAsksNothingUntilItIsReloaded(t *testing.T) {
 			if err := v.Reload(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+			synctest.Wait() // Like etcd, the wire ignores a request for progress until the new watches are open.
 			put(t, st, "/topics/t", "after")
 			synctest.Wait()
 			want(t, "snapshot", keys(v.Snapshot(), 2), "/ids/a="+rest.String()+" /topics/t=after")
