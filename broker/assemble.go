@@ -174,7 +174,8 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Offsets: d.offsets, Members: d.coordinator, ConnectedMembers: d.coordinator, ShareGroups: d.coordinator.ShareGroups(),
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Rights(), AccessEditor: d.accessEditor(),
-		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
+		Admin: topics, GroupAdmin: topics, StoredTopics: topics,
+		Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	d.zk.admin = options.Admin
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics, d.agents}, options)

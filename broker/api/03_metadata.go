@@ -148,6 +148,7 @@ func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.Meta
 	snap, tried := h.cluster.Snapshot(), 0
 	wait, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
+	var uncreatable []string
 	for i := range req.Topics {
 		name := req.Topics[i].Topic
 		if name == nil || uuid.UUID(req.Topics[i].TopicID) != uuid.Nil || !validTopic(*name) {
@@ -159,11 +160,12 @@ func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.Meta
 		if _, seen := failed[*name]; seen || !may.Sees(*name) {
 			continue
 		}
-		if err := may.needCreate(*name); err != nil {
-			failed[*name] = h.code(err)
+		failed[*name] = kerr.LeaderNotAvailable.Code // if it is still missing afterwards
+		if !may.creates(*name) && may.acls.Binds(may.client) {
+			uncreatable = append(uncreatable, *name)
 			continue
 		}
-		failed[*name] = kerr.LeaderNotAvailable.Code // if it is still missing afterwards
+		_ = may.needCreate(*name) // --acls log reports the lack, and serves the request
 		tried++
 		if tried > maxAutoCreate || wait.Err() != nil {
 			continue
@@ -176,7 +178,26 @@ func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.Meta
 			failed[*name] = h.codeFor(kmsg.Metadata, req.Version, err, "topic", *name, "request", "metadata")
 		}
 	}
+	for _, name := range h.confirmMissing(ctx, uncreatable) {
+		if err := may.needCreate(name); err != nil {
+			failed[name] = h.code(err)
+		}
+	}
 	return failed, nil
+}
+
+// confirmMissing returns those of the first maxAutoCreate names that the registry is known to lack too.
+// A denial ends a client, so it must not come from a snapshot that lacks a new topic.
+func (h *handlers) confirmMissing(ctx context.Context, names []string) []string {
+	if len(names) == 0 || h.opts.StoredTopics == nil {
+		return names
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupWait)
+	defer cancel()
+	return slices.DeleteFunc(names[:min(len(names), maxAutoCreate)], func(name string) bool {
+		stored, err := h.opts.StoredTopics.HasTopic(ctx, name)
+		return stored || err != nil
+	})
 }
 
 // findInKafka looks in Kafka for the topics that the request names. It returns the error code for

@@ -41,6 +41,10 @@ const (
 	// registryWait bounds what a request waits for the registry. It is below the 30 s
 	// after which clients give a request up, so that they get an answer.
 	registryWait = 20 * time.Second
+
+	// lookupWait bounds the wait for the registry before a denial. It is short, because the client's other
+	// requests wait too, and the client asks again.
+	lookupWait = time.Second
 )
 
 // handlers is what the requests share.

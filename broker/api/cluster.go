@@ -46,6 +46,12 @@ type Cluster interface {
 	ProducerID(ctx context.Context) (int64, error)
 }
 
+// StoredTopics knows the topics that a Snapshot does not show yet.
+type StoredTopics interface {
+	// HasTopic reports whether the registry has a topic of that name for clients.
+	HasTopic(ctx context.Context, name string) (bool, error)
+}
+
 // Snapshot is the brokers and topics of one registry revision, immutable.
 type Snapshot struct {
 	ClusterID  string
@@ -166,6 +172,8 @@ type Options struct {
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
+	// StoredTopics is asked before Metadata denies the creation of a topic. Without it the Snapshot decides.
+	StoredTopics StoredTopics
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
 	GroupAdmin GroupAdmin
 	// Quorum serves DescribeQuorum. Without it that is not served.

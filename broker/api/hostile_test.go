@@ -101,6 +101,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
+		StoredTopics:     noStoredTopics{},
 		Transactions:     fixedTransactions{},
 		Shares:           fixedShares{},
 		Locators:         api.Locators{Transaction: tableGroups{}},
@@ -122,6 +123,10 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 	api.Register(srv, closedCluster{c}, o)
 	return srv, c
 }
+
+type noStoredTopics struct{}
+
+func (noStoredTopics) HasTopic(context.Context, string) (bool, error) { return false, nil }
 
 // tableGroups answers about any group what costs nothing.
 type tableGroups struct{}

@@ -177,12 +177,26 @@ func (a *Service) AutoCreateTopic(ctx context.Context, name string) error {
 
 // hasNoLog reports whether a topic exists without a log, which hides it from clients.
 func (a *Service) hasNoLog(ctx context.Context, name string) bool {
+	rec, _ := a.readRecord(ctx, name)
+	return rec != nil && rec.NoLog
+}
+
+// HasTopic implements api.StoredTopics. It omits the topics in Kafka, about which package api asks Kafka.
+func (a *Service) HasTopic(ctx context.Context, name string) (bool, error) {
+	rec, err := a.readRecord(ctx, name)
+	return rec != nil && !rec.NoLog && !rec.Kafka, err
+}
+
+// readRecord returns nil if a topic has no record, or one that the daemons skip as invalid.
+func (a *Service) readRecord(ctx context.Context, name string) (*registry.TopicRecord, error) {
 	kv, _, err := registry.GetKey(ctx, a.Store, a.Root.Topic(name))
 	if err != nil || kv == nil {
-		return false
+		return nil, err
 	}
-	_, rec, ok, err := a.Root.ParseTopic(*kv)
-	return ok && err == nil && rec.NoLog
+	if _, rec, ok, err := a.Root.ParseTopic(*kv); ok && err == nil {
+		return &rec, nil
+	}
+	return nil, nil
 }
 
 // DeleteTopic implements api.Admin.
