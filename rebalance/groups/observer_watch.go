@@ -62,7 +62,7 @@ type watcher struct {
 	clusterDue                    time.Time // when those of the cluster may be parsed again
 
 	heard      time.Time // from the registry
-	asked      time.Time // when the oldest unanswered check of the registry began; it is outdated unless it is after heard
+	asked      time.Time // when the registry was first asked in vain; it is outdated unless it is after heard
 	readAt     time.Time // when it last finished reading groups
 	readTook   time.Duration
 	publishDue time.Time // when it may plan and publish again
@@ -221,7 +221,17 @@ func (w *watcher) logLosses() {
 	w.state.newLosses = nil
 }
 
+// noteCall keeps the time of the first call since the registry's last answer, from which an outage counts.
+func (w *watcher) noteCall(at time.Time) {
+	if !w.asked.After(w.heard) {
+		w.asked = at
+	}
+}
+
 func (w *watcher) fail(err error) {
+	if !w.heard.IsZero() {
+		w.noteCall(time.Now()) // a watch or the read of a group can fail before the next check
+	}
 	latest := *w.out.Latest()
 	latest.Err, latest.behind = err, w.state.backlog(time.Now())
 	if w.asked.After(w.heard) {
@@ -318,9 +328,7 @@ func (w *watcher) read(ctx context.Context, subscribed bool) error {
 		return err
 	}
 	if began.Sub(w.heard) >= patience {
-		if !w.asked.After(w.heard) {
-			w.asked = began
-		}
+		w.noteCall(began)
 		ctx, cancel := context.WithTimeout(ctx, registryLimit)
 		defer cancel()
 		_, revision, err := registry.GetKey(ctx, w.store, w.root.ClusterID())

@@ -134,19 +134,31 @@ func TestReserveOfTheQuorum(t *testing.T) {
 
 // The Observer asks the registry only every few seconds, and the time before a question is no part of an outage.
 func TestOutageOfEtcdCountsFromTheFirstUnansweredCall(t *testing.T) {
+	t.Run("calls hang", func(t *testing.T) { checkStartOfOutage(t, false) })
+	t.Run("watches and calls fail", func(t *testing.T) { checkStartOfOutage(t, true) })
+}
+
+func checkStartOfOutage(t *testing.T, watchesEnd bool) {
 	for begins := time.Minute; begins < time.Minute+6*time.Second; begins += 700 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			w, o := churn.New(0), groups.NewObserver()
 			var broken atomic.Bool
 			w.Store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
+				if broken.Load() && watchesEnd {
+					return registry.ErrSlow
+				}
 				if broken.Load() {
 					<-ctx.Done()
 				}
 				return ctx.Err()
 			}})
-			runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+			store := severedStore{w.Store, make(chan struct{})}
+			runObserver(t, o, groups.ObserverOptions{Store: store, Root: root})
 			time.Sleep(begins)
 			broken.Store(true)
+			if watchesEnd {
+				close(store.severed)
+			}
 			time.Sleep(9900 * time.Millisecond)
 			if got := o.Latest().Status().Troubles; len(got) > 0 {
 				t.Errorf("9.9 s into an outage that began at %v: %v", begins, got)
@@ -157,4 +169,32 @@ func TestOutageOfEtcdCountsFromTheFirstUnansweredCall(t *testing.T) {
 			}
 		})
 	}
+}
+
+// severedStore ends its watches with an error when severed is closed.
+type severedStore struct {
+	registry.Store
+	severed chan struct{}
+}
+
+func (s severedStore) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	ctx, cancel := context.WithCancel(ctx)
+	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+	go func() {
+		defer close(out)
+		defer cancel()
+		for r, open := (registry.WatchResponse{}), true; open && r.Err == nil; {
+			select {
+			case r, open = <-in:
+			case <-s.severed:
+				r = registry.WatchResponse{Err: registry.ErrSlow}
+			}
+			select {
+			case out <- r:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return out
 }
