@@ -78,7 +78,7 @@ func TestOneForwardIsEnoughForProfiles(t *testing.T) {
 	mustCall(t, 0, "profiles create ops --super"+dir+second, "wrote")
 	mustCall(t, 0, "profiles list"+dir+second, "crawl")
 	mustCall(t, 0, "profiles revoke crawl --forward 127.0.0.1:"+etcdPort+dir, "revoked")
-	mustCall(t, 1, worker, "has been revoked")
+	awaitRevoked(t, worker)
 
 	// The certificate must be valid for the cluster's name, and being valid for loopback is not enough.
 	mustCall(t, 1, "profiles list --profile "+n.dir+"/admin.profile --etcd-endpoints https://other.invalid:2379"+second, "other.invalid", "certificate")

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // The source has the records 0 to 299. The mirror has begun at 100, and has not got beyond 279.
@@ -26,7 +28,9 @@ func TestImportByTimeFindsTheRecordsInAMirror(t *testing.T) {
 		for i := first; i < end; i++ {
 			records = append(records, &kgo.Record{Topic: "orders", Value: []byte(strconv.Itoa(i)), Timestamp: began.Add(time.Duration(i) * time.Second)})
 		}
-		if err := upstreamtest.Client(t, []string{address}).ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		ctx, cancel := context.WithTimeout(t.Context(), wait.Patience) // the daemon may not have heard of the topic yet
+		defer cancel()
+		if err := upstreamtest.Client(t, []string{address}, kgo.UnknownTopicRetries(-1)).ProduceSync(ctx, records...).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}

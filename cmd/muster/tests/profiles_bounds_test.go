@@ -253,6 +253,7 @@ func TestRevocationEndsCommandsWithoutAGroup(t *testing.T) {
 	mustCall(t, 0, "profiles create ann --viewer --dir "+n.dir)
 	n.addWorker(t, "crawler", "crawl", "orders")
 	mustCall(t, 0, "acls create --operation write --user crawler --topic orders"+n.admin)
+	n.awaitRights(t, "crawler")
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Patience)
 	var commands sync.WaitGroup
 	defer cancel()

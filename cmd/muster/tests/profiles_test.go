@@ -72,6 +72,7 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	mustCall(t, 0, "offsets reset crawl --to-earliest --execute"+worker)
 	mustCall(t, 1, "groups delete crawl"+worker)
 	mustCall(t, 0, "acls create --user crawler --operation all --group crawl --topic mine"+boss)
+	n.awaitRights(t, "crawler")
 	for _, line := range []string{"groups delete crawl", "topics create mine", "topics alter mine --partitions 2", "produce mine", "topics delete mine"} {
 		mustCall(t, 0, line+worker)
 	}
@@ -82,7 +83,7 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	mustCall(t, 0, "profiles renew crawler --valid-for 1s --dir "+n.dir)
 	awaitCall(t, "status --settle 1ms"+boss, "profile crawler expire")
 	mustCall(t, 0, "users delete ann"+n.admin)
-	mustCall(t, 1, "topics list"+boss, "has been revoked")
+	awaitRevoked(t, "topics list"+boss)
 
 	// The unit's settings name another data directory than the folder's.
 	n.stop()

@@ -33,7 +33,7 @@ func TestReleasedAgentProfile(t *testing.T) {
 	awaitCall(t, "groups history crawl"+admin, "one died (seen by")
 
 	mustCall(t, 0, "profiles revoke agents"+admin)
-	mustCall(t, 1, "topics list"+a.profile("agents"), "has been revoked")
+	awaitRevoked(t, "topics list"+a.profile("agents"))
 }
 
 func (a *archived) writeAgentProfile() {

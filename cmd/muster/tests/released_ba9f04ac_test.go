@@ -194,7 +194,7 @@ func TestReleasedProfiles(t *testing.T) {
 	}
 	mustCall(t, 0, "profiles revoke crawler"+a.profile("admin"))
 	for _, name := range []string{"crawler", "released/crawler"} {
-		mustCall(t, 1, "topics list"+a.profile(name), "has been revoked")
+		awaitRevoked(t, "topics list"+a.profile(name))
 	}
 }
 

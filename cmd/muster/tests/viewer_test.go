@@ -111,6 +111,22 @@ func (n *initialized) open(t testing.TB, who string) *etcd.Store {
 	return st
 }
 
+// awaitRights returns when the daemon applies all changes of users and ACLs so far. It brings them up to date
+// before its etcd denies a worker anything.
+func (n *initialized) awaitRights(t testing.TB, worker string) {
+	t.Helper()
+	if _, err := n.open(t, worker).Client().UserList(t.Context()); err == nil || !strings.Contains(err.Error(), access.ErrNeedsSuper.Error()) {
+		t.Fatalf("%s lists the users of etcd: %v", worker, err)
+	}
+}
+
+// awaitRevoked waits until a revocation has reached the daemon, so that a command fails for it.
+func awaitRevoked(t *testing.T, line string) {
+	t.Helper()
+	awaitCall(t, line, "has been revoked")
+	mustCall(t, 1, line, "has been revoked")
+}
+
 // The port is open, so that nothing but the profiles' own limits protects the cluster.
 func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	parallel(t)
@@ -223,6 +239,8 @@ func TestServersRefuseTheViewer(t *testing.T) {
 		"acls create --user viewer --deny --operation read --topic orders"} {
 		mustCall(t, 0, line+n.admin)
 	}
+	n.addWorker(t, "crawler", "crawl", "orders")
+	n.awaitRights(t, "crawler")
 	mustCall(t, 0, "acls check --user viewer --operation read --topic other"+n.admin, "allowed")
 	mustCall(t, 1, "acls check --user viewer --operation read --topic orders"+n.admin, "reason: deny")
 	mustCall(t, 1, "acls check --user viewer --operation delete --topic other"+n.admin, "a viewer changes nothing")
