@@ -146,6 +146,20 @@ func TestTopicAsksAgain(t *testing.T) {
 	}
 }
 
+func TestFetchCutShortKeepsTheCoordinatorsLastAnswer(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *offsetstest.Coordinator, o *offsets.Topic, _ *memory.Store) {
+		hold := make(chan struct{})
+		defer close(hold)
+		c.Script(fetchKey, append(offsetstest.Codes(kerr.CoordinatorLoadInProgress.Code), offsetstest.Answer{Hold: hold})...)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*offsets.DefaultBackoff)
+		defer cancel()
+		_, err := o.Fetch(ctx, claims(5, 0))
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), kerr.CoordinatorLoadInProgress.Message) {
+			t.Errorf("got %v, want the deadline and the answer before it", err)
+		}
+	})
+}
+
 // F-21: 0.8 took every error but two for "no offset", and began elsewhere.
 func TestF21ErrorsAreNeverNone(t *testing.T) {
 	for _, code := range []int16{3, -1, 6, 5, 7, 29, 30} {
