@@ -58,7 +58,7 @@ type row struct {
 	here    int64         // the offset in the registry, or the constant none
 	inKafka *holds.Offset // nil if Kafka has no offset
 	log     bounds
-	owned   bool // a member at Muster has claimed the partition; set only if the group last ran at Kafka
+	owned   bool // a member at Muster has claimed the partition, see readOwners; set only if the group last ran at Kafka
 }
 
 const none = -1

@@ -215,22 +215,46 @@ func phaseOf(g *keys.Group) string {
 }
 
 // readOwners reads the group's owner keys, and sets the field owned for each partition that a member at Muster has claimed.
+// The owner keys are newer than the offset keys in f, and Rescue may have lowered an offset key in between. A member
+// that has claimed the partition after that has started at Kafka's offset, so its claim does not count.
 func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
-	kvs, _, err := registry.List(ctx, c.opts.Store, c.opts.Root.Group(f.name).Owners(), 0)
+	group := c.opts.Root.Group(f.name)
+	kvs, _, err := registry.List(ctx, c.opts.Store, group.Owners(), 0)
 	if err != nil {
 		return fmt.Errorf("read the owners of group %s: %w", safetext.Name(f.name), err)
 	}
-	owned := map[client.Partition]bool{}
+	claims := map[client.Partition]int64{}
+	var later []int64
 	for _, kv := range kvs {
-		p := c.opts.Root.Locate(kv.Key).Partition
-		owned[client.Partition{Topic: p.Topic, Number: p.Number}] = true
+		claims[c.partitionOf(kv)] = kv.CreateRevision
+		if kv.CreateRevision > f.revision {
+			later = append(later, kv.CreateRevision)
+		}
 	}
-	for i := range f.rows {
-		f.rows[i].owned = owned[f.rows[i].Partition]
+	atClaim := map[client.Partition]registry.KV{}
+	if len(later) > 0 { // one read serves all of these claims, because Rescue lowers all keys before it returns
+		if kvs, _, err = registry.List(ctx, c.opts.Store, group.Offsets(), slices.Min(later)); err != nil {
+			return fmt.Errorf("read the offsets of group %s: %w", safetext.Name(f.name), err)
+		}
+		for _, kv := range kvs {
+			atClaim[c.partitionOf(kv)] = kv
+		}
+	}
+	for i, r := range f.rows {
+		claimed := claims[r.Partition]
+		offset, err := registry.ParseOffset(atClaim[r.Partition])
+		loweredFirst := claimed > f.revision && err == nil && offset <= r.there()
+		f.rows[i].owned = claimed != 0 && !loweredFirst
 	}
 	return nil
+}
+
+// partitionOf returns the partition of an owner key or an offset key.
+func (c *Copier) partitionOf(kv registry.KV) client.Partition {
+	p := c.opts.Root.Locate(kv.Key).Partition
+	return client.Partition{Topic: p.Topic, Number: p.Number}
 }
 
 // A scope says whether the copier makes all pending writes for a group now, or only if some of them are urgent.
