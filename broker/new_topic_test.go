@@ -66,8 +66,15 @@ func TestNewTopicNeedsNoRightToCreateIt(t *testing.T) {
 		synctest.Wait()
 		want(nil, names...)
 
-		store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }})
-		defer store.SetHooks(memory.Hooks{})
+		back := make(chan struct{})
+		defer close(back)
+		store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
+			select {
+			case <-back:
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}})
 		began := time.Now()
 		want(kerr.LeaderNotAvailable, "missing", "hidden")
 		if took := time.Since(began); took > time.Second {
