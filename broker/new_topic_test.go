@@ -55,7 +55,7 @@ func TestNewTopicNeedsNoRightToCreateIt(t *testing.T) {
 
 		store.HoldWatches(true)
 		var names []string
-		for i := range 60 { // more than one request looks up
+		for i := range 60 { // a request looks up only the first 50
 			names = append(names, fmt.Sprint("new", i))
 			create(names[i], false)
 		}

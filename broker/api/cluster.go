@@ -172,10 +172,10 @@ type Options struct {
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
-	// StoredTopics is asked before Metadata denies the creation of a topic. Without it the Snapshot decides.
-	StoredTopics StoredTopics
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
 	GroupAdmin GroupAdmin
+	// StoredTopics is asked before Metadata denies the creation of a topic. Without it the Snapshot decides.
+	StoredTopics StoredTopics
 	// Quorum serves DescribeQuorum. Without it that is not served.
 	Quorum Quorum
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/testkit/brittle"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -152,12 +153,12 @@ func checkStartOfOutage(t *testing.T, watchesEnd bool) {
 				}
 				return ctx.Err()
 			}})
-			store := severedStore{w.Store, make(chan struct{})}
+			store := brittle.New(w.Store, registry.ErrSlow)
 			runObserver(t, o, groups.ObserverOptions{Store: store, Root: root})
 			time.Sleep(begins)
 			broken.Store(true)
 			if watchesEnd {
-				close(store.severed)
+				close(store.Fail)
 			}
 			time.Sleep(9900 * time.Millisecond)
 			if got := o.Latest().Status().Troubles; len(got) > 0 {
@@ -169,32 +170,4 @@ func checkStartOfOutage(t *testing.T, watchesEnd bool) {
 			}
 		})
 	}
-}
-
-// severedStore ends its watches with an error when severed is closed.
-type severedStore struct {
-	registry.Store
-	severed chan struct{}
-}
-
-func (s severedStore) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	ctx, cancel := context.WithCancel(ctx)
-	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
-	go func() {
-		defer close(out)
-		defer cancel()
-		for r, open := (registry.WatchResponse{}), true; open && r.Err == nil; {
-			select {
-			case r, open = <-in:
-			case <-s.severed:
-				r = registry.WatchResponse{Err: registry.ErrSlow}
-			}
-			select {
-			case out <- r:
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
-	return out
 }

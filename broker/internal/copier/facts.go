@@ -58,7 +58,7 @@ type row struct {
 	here    int64         // the offset in the registry, or the constant none
 	inKafka *holds.Offset // nil if Kafka has no offset
 	log     bounds
-	owned   bool // a member at Muster has claimed the partition, see readOwners; set only if the group last ran at Kafka
+	owned   bool // a member at Muster has claimed the partition, see addClaims; set only if the group last ran at Kafka
 }
 
 const none = -1
@@ -140,6 +140,18 @@ func (f facts) sightingOf(rows []row) *sighting {
 		}
 	}
 	return s
+}
+
+// addClaims sets the field owned from the revisions at which members at Muster have claimed partitions. Rescue may have lowered
+// an offset key after f was read, which atClaim shows. A member that has claimed the partition after that has
+// started at Kafka's offset, so its claim does not count.
+func (f *facts) addClaims(claims map[client.Partition]int64, atClaim map[client.Partition]registry.KV) {
+	for i, r := range f.rows {
+		claimed := claims[r.Partition]
+		offset, err := registry.ParseOffset(atClaim[r.Partition])
+		loweredFirst := claimed > f.revision && err == nil && offset <= r.there()
+		f.rows[i].owned = claimed != 0 && !loweredFirst
+	}
 }
 
 // lastSeen returns a partition's offsets as of the previous comparison of the group with Kafka. seen

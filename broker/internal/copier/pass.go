@@ -214,9 +214,8 @@ func phaseOf(g *keys.Group) string {
 	return g.Migration.Record.Phase
 }
 
-// readOwners reads the group's owner keys, and sets the field owned for each partition that a member at Muster has claimed.
-// The owner keys are newer than the offset keys in f, and Rescue may have lowered an offset key in between. A member
-// that has claimed the partition after that has started at Kafka's offset, so its claim does not count.
+// readOwners reads the group's owner keys for addClaims. If some are newer than the offset keys in f, it also
+// reads the offset keys as they were at the first of those claims.
 func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
@@ -242,12 +241,7 @@ func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 			atClaim[c.partitionOf(kv)] = kv
 		}
 	}
-	for i, r := range f.rows {
-		claimed := claims[r.Partition]
-		offset, err := registry.ParseOffset(atClaim[r.Partition])
-		loweredFirst := claimed > f.revision && err == nil && offset <= r.there()
-		f.rows[i].owned = claimed != 0 && !loweredFirst
-	}
+	f.addClaims(claims, atClaim)
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/testkit/brittle"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -67,44 +68,12 @@ func TestHandshakeUnderWayHasThePatienceOfItsSession(t *testing.T) {
 	})
 }
 
-// brittleWatch fails its watch when it is told to.
-type brittleWatch struct {
-	registry.Store
-	fail chan struct{}
-}
-
-func (s brittleWatch) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	ctx, cancel := context.WithCancel(ctx)
-	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
-	go func() {
-		defer close(out)
-		defer cancel()
-		for {
-			select {
-			case res, ok := <-in:
-				if !ok {
-					return
-				}
-				select {
-				case out <- res:
-				case <-ctx.Done():
-					return
-				}
-			case <-s.fail:
-				out <- registry.WatchResponse{Err: errors.New("no leader")}
-				return
-			}
-		}
-	}()
-	return out
-}
-
 func TestFailedWatchGoesOnWhereItWas(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		st := brittleWatch{s.store, make(chan struct{})}
+		st := brittle.New(s.store, errors.New("no leader"))
 		c := startServer(t, zookeeper.Options{Store: st}).client()
 		c.Want(zk.NoNode, zk.Exists("/n", true))
-		st.fail <- struct{}{}
+		st.Fail <- struct{}{}
 		s.put("/n", "")
 		wantEvents(t, c, "created /n")
 	})
@@ -127,7 +96,7 @@ func (s *replacedWatch) Watch(ctx context.Context, prefix string, from int64) <-
 func TestFailedWatchDoesNotGoOnInAnotherHistory(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		replaced := &replacedWatch{Store: s.store}
-		st := brittleWatch{replaced, make(chan struct{})}
+		st := brittle.New(replaced, errors.New("no leader"))
 		c := startServer(t, zookeeper.Options{Store: st}).client()
 		c.Must(zk.Mkdir("/n"))
 		restored := memory.New()
@@ -137,7 +106,7 @@ func TestFailedWatchDoesNotGoOnInAnotherHistory(t *testing.T) {
 			}
 		}
 		replaced.other.Store(restored)
-		st.fail <- struct{}{}
+		st.Fail <- struct{}{}
 		time.Sleep(200 * time.Millisecond)
 		if !ended(c) {
 			t.Error("the client still reads the old tree")
