@@ -63,7 +63,7 @@ func anyAhead(inRegistry, inTopic []Fetched) bool {
 }
 
 // Larger combines a partition's positions in the two stores. The result has the larger
-// offset, the registry's revision, and the errors of both. The topic's epoch stays with the topic's offset.
+// offset, the registry's revision, and the errors of both. Each epoch stays with its offset.
 func Larger(inRegistry, inTopic Fetched) Fetched {
 	f := inRegistry
 	f.Offset, _ = position.Choose(position.Member, position.Facts{Own: string(InBoth)}, inRegistry.Offset, inTopic.Offset)
@@ -71,11 +71,14 @@ func Larger(inRegistry, inTopic Fetched) Fetched {
 	if smaller := min(inRegistry.Offset, inTopic.Offset); smaller != None && smaller != f.Offset {
 		f.Smaller = &smaller
 	}
-	if f.Err != nil {
-		f.Offset, f.Smaller = None, nil
-	} else if f.Offset == inTopic.Offset {
-		f.Epoch = inTopic.Epoch
-	} else if f.Smaller != nil {
+	switch {
+	case f.Err != nil:
+		f.Offset, f.Smaller, f.Epoch = None, nil, Epoch{}
+	case inRegistry.Offset == inTopic.Offset:
+		f.Epoch = older(inRegistry.Epoch, inTopic.Epoch)
+	case f.Offset == inTopic.Offset:
+		f.Epoch, f.SmallerEpoch = inTopic.Epoch, inRegistry.Epoch
+	default:
 		f.SmallerEpoch = inTopic.Epoch
 	}
 	return f

@@ -68,7 +68,8 @@ func (m *Manual) newRoute(ctx context.Context) (*route, error) {
 }
 
 func (m *Manual) storeOf(storage Storage, r *route) Store {
-	inRegistry := &Registry{store: m.topic.o.Store, group: m.topic.group, route: r}
+	inRegistry := NewRegistry(m.topic.o.Store, m.topic.group)
+	inRegistry.route = r
 	switch storage {
 	case InRegistry:
 		return inRegistry

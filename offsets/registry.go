@@ -7,6 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/position"
@@ -25,11 +29,13 @@ type Position struct {
 }
 
 // Registry is a [Store] that keeps a group's offsets in the registry, with one key for each
-// partition.
+// partition's offset, and one for its leader epoch.
 type Registry struct {
 	store registry.Store
 	group registry.GroupPaths
 	route *route // of a Manual, or nil
+	// plainUntil is the Unix time until which commits leave the keys of epochs alone; see Commit.
+	plainUntil atomic.Int64
 }
 
 // NewRegistry returns the Registry of a group.
@@ -58,20 +64,18 @@ func (r *Registry) Close() error { return nil }
 // changes, without help from Fetch.
 func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	list := make([]Fetched, 0, len(claims))
-	for len(claims) > 0 {
-		part := claims[:min(len(claims), registry.MaxNested)]
-		claims = claims[len(part):]
+	for part := range slices.Chunk(claims, position.MaxReads) {
 		var t registry.Txn
 		for _, c := range part {
-			t.Then = append(t.Then, registry.Get(r.group.Offset(c.Partition)))
+			t.Then = append(t.Then, position.Reads(r.group, c.Partition)...)
 		}
 		res, err := r.store.Txn(ctx, t)
 		if err != nil {
 			return nil, fmt.Errorf("fetch offsets of %s: %w", safetext.Count(len(part), "partition"), err)
 		}
-		for _, item := range res.Items {
-			pos, err := parsePosition(item.KVs...)
-			list = append(list, Fetched{Position: pos, Err: err})
+		for i, c := range part {
+			k, err := position.InKeys(res.Items, i, c.TopicID)
+			list = append(list, Fetched{Position: Position{Offset: k.Offset, Revision: k.Revision}, Epoch: EpochOf(k.Epoch), Err: err})
 		}
 	}
 	return list, nil
@@ -90,7 +94,10 @@ type Commit struct {
 	// unconditionally, whoever owns the partition.
 	Token    int64
 	Previous int64 // the last Position.Revision that the owner has seen
-	Epoch    Epoch // of the record before Offset; a [Registry] ignores it
+	Epoch    Epoch // of the record before Offset
+	// TopicID is the id of the partition's topic. With it, a [Registry] stores Epoch, or deletes the stored
+	// one if there is none. Without it, a Registry writes only the offset.
+	TopicID uuid.UUID
 }
 
 // An Outcome is the result of a [Commit]. If Stored is false, there are three cases. Fenced is
@@ -113,7 +120,7 @@ type Outcome struct {
 // A missing right on one of several topics fails only the commits of that topic. The error is
 // returned, and the outcomes say which other commits are stored.
 func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
-	outcomes, err = r.commitTogether(ctx, commits)
+	outcomes, err = r.commitWithEpochs(ctx, commits)
 	if !errors.Is(err, registry.ErrPermission) {
 		return outcomes, err
 	}
@@ -133,13 +140,41 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		for _, i := range byTopic[topic] {
 			part = append(part, commits[i])
 		}
-		ofTopic, err := r.commitTogether(ctx, part)
+		ofTopic, err := r.commitWithEpochs(ctx, part)
 		for k, i := range byTopic[topic] {
 			outcomes[i] = decided(ofTopic, k, err)
 		}
 		failure = cmp.Or(failure, err)
 	}
 	return outcomes, failure
+}
+
+// plainPause is how long commits leave their epochs out after a refusal, so that not each of them is refused first.
+const plainPause = time.Minute
+
+// commitWithEpochs is commitTogether, but stores the offsets alone if their epochs are refused. A daemon
+// of Muster 0.9 lets no profile write the key of an epoch, and refuses the whole transaction.
+func (r *Registry) commitWithEpochs(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
+	hasEpochs := slices.ContainsFunc(commits, func(c Commit) bool { return c.TopicID != uuid.Nil })
+	if !hasEpochs {
+		return r.commitTogether(ctx, commits)
+	}
+	tries := time.Now().Unix() >= r.plainUntil.Load()
+	if tries {
+		outcomes, err = r.commitTogether(ctx, commits)
+		if !errors.Is(err, registry.ErrPermission) {
+			return outcomes, err
+		}
+	}
+	plain := slices.Clone(commits[len(outcomes):])
+	for i := range plain {
+		plain[i].TopicID = uuid.Nil
+	}
+	rest, err := r.commitTogether(ctx, plain)
+	if tries && err == nil {
+		r.plainUntil.Store(time.Now().Add(plainPause).Unix())
+	}
+	return append(outcomes, rest...), err
 }
 
 // commitTogether uses as few transactions as it can, and stops at the first that fails.
@@ -158,6 +193,9 @@ func (r *Registry) commitTogether(ctx context.Context, commits []Commit) (outcom
 			one := registry.Txn{
 				Then: []registry.Op{registry.Put(offset, registry.FormatOffset(c.Offset), 0)},
 				Else: []registry.Op{registry.Get(owner), registry.Get(offset)},
+			}
+			if c.TopicID != uuid.Nil {
+				one.Then = append(one.Then, r.group.SetEpoch(c.Partition, c.Offset, c.Epoch.Number(), c.TopicID))
 			}
 			if c.Token != 0 {
 				one.If = []registry.Cond{registry.CreatedAt(owner, c.Token), registry.ModifiedAt(offset, c.Previous)}

@@ -3,6 +3,8 @@ package offsets
 import (
 	"context"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/registry"
 )
 
@@ -20,6 +22,8 @@ const (
 type Claim struct {
 	Partition registry.Partition
 	Token     int64
+	// TopicID is the id of the partition's topic. Without it, a [Registry] returns no epoch.
+	TopicID uuid.UUID
 }
 
 // A Store keeps the offsets of one group. It is safe for concurrent use.

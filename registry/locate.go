@@ -40,6 +40,7 @@ const (
 	KindFailing
 	KindPaused
 	KindLostLog
+	KindEpoch
 )
 
 // A Location holds what the path of a key says about it. Only the fields that apply to its

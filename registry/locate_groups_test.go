@@ -26,6 +26,7 @@ func TestWhatBecomesOfEachKeyOfAGroup(t *testing.T) {
 		"resets/t/1-0":     {kind: registry.KindReset, withTopic: true},
 		"superseded/t/1-0": {kind: registry.KindSuperseded, withTopic: true},
 		"lost_logs/t/1-0":  {kind: registry.KindLostLog, withTopic: true},
+		"epochs/t/1-0":     {kind: registry.KindEpoch, withTopic: true},
 		"history/1":        {kind: registry.KindHistory, allowsRestore: true},
 		"target":           {kind: registry.KindTarget, allowsRestore: true},
 		"target/paused":    {kind: registry.KindPaused},

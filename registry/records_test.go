@@ -105,6 +105,9 @@ func parse(root Root, kv KV) (kind string, rec any, err error) {
 	case KindSuperseded:
 		rec, err := ParseSuperseded(kv)
 		return "superseded", rec, err
+	case KindEpoch:
+		_, err := ParseEpoch(kv)
+		return "epoch", string(kv.Value), err
 	case KindSince:
 		ms, err := ParseSince(kv)
 		return "since", ms, err

@@ -52,6 +52,7 @@ func TestWhatAProfileMayWriteInAGroup(t *testing.T) {
 		"resets/t/1-0":     {4 << 10, 0},
 		"superseded/t/1-0": {4 << 10, 0},
 		"lost_logs/t/1-0":  {4 << 10, 0},
+		"epochs/t/1-0":     {128, 0},
 		"history/1":        {128 << 10, 0},
 		"target":           {1 << 20, 0},
 		"last_reset":       {registry.MaxTxnBytes, 0},

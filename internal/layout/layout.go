@@ -60,6 +60,7 @@ var rows = [...]Row{
 	{Name: "superseded", Kind: 22, Shape: PerPartition, Lifetime: Lasting, ProfileLimit: SmallValue},
 	// Whoever may reset an offset may clear its mark, and bring the mark back by an undo.
 	{Name: "lost_logs", Kind: 27, Shape: PerPartition, Lifetime: Lasting, ProfileLimit: SmallValue},
+	{Name: "epochs", Kind: 28, Shape: PerPartition, Lifetime: Lasting, ProfileLimit: 128},
 	{Name: "offsets", Kind: 13, Shape: PerPartition, Lifetime: Lasting, ProfileLimit: 32, InUse: true},
 
 	{Name: "history", Kind: 15, Shape: PerEntry, Lifetime: Lasting, ProfileLimit: 128 << 10, Early: true},
