@@ -208,6 +208,7 @@ func (d selfCheck) Report() checkup.Report {
 		failing = append(failing, f.String())
 	}
 	r.Failing = firstCauses(failing)
+	r.Replaced = d.logs.Replaced(time.Now())
 	if c := d.checkDisk(); c.Reason == "" {
 		r.Logs = d.logs.Failures()
 	} else if c.OK {

@@ -51,10 +51,11 @@ type LocalOptions struct {
 	// than that of any batch in the log. A log that may have lost records uses a later one.
 	LeaderEpoch int32
 
-	// Existed, MustExist and Decoders are those of storage.Options.
-	Existed   bool
-	MustExist bool
-	Decoders  *storage.Decoders
+	// Existed, MustExist, FirstOffset and Decoders are those of storage.Options.
+	Existed     bool
+	FirstOffset int64
+	MustExist   bool
+	Decoders    *storage.Decoders
 
 	// FS is nil for the machine's own file system.
 	FS storage.FS
@@ -121,6 +122,7 @@ func OpenLocal(opts LocalOptions) (*Local, storage.Recovery, error) {
 		LeaderEpoch:    opts.LeaderEpoch,
 		Existed:        opts.Existed,
 		MustExist:      opts.MustExist,
+		FirstOffset:    opts.FirstOffset,
 		Listener:       opts.Listener,
 	}
 	if opts.Settings.Log != nil {

@@ -63,6 +63,7 @@
 //     next record.
 //   - Clients may receive empty batches. Compaction keeps the last batch of each segment, and each
 //     producer's last batches so that the daemon recognises retries.
+//   - A log that replaces a lost one begins with such a gap; see Options.FirstOffset.
 //   - Compaction removes records without a key that were written before the topic became compacted.
 //   - If a batch cannot be decompressed, the daemon keeps it unchanged and logs that.
 //

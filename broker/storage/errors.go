@@ -24,6 +24,9 @@ var (
 	// ErrMissing is returned by Open in place of a new log; see Options.MustExist.
 	ErrMissing = errors.New("the log is missing")
 
+	// ErrReplaced is the ErrMissing of a log in whose place there is another, which may have reused its offsets.
+	ErrReplaced = fmt.Errorf("%w, and another has taken its place", ErrMissing)
+
 	errJournalClosed = errors.New("the journal is closed")
 )
 

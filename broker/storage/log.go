@@ -146,6 +146,9 @@ type Options struct {
 	// MustExist makes Open fail with ErrMissing instead of beginning a new log, or of opening one
 	// that has replaced a missing log after LeaderEpoch.
 	MustExist bool
+	// FirstOffset is the offset of the first record, if Open begins a new log. The log starts at 0 all the
+	// same, with a gap like one of compaction. So a fetch from any smaller offset gets that record.
+	FirstOffset int64
 
 	// After is the failed log, closed, in whose place this one is opened: what that one
 	// refused or lost of a producer has to come first.

@@ -53,7 +53,44 @@ func (m *minEpoch) save(fs FS, dir string) error {
 // the log may have lost records since that began.
 func (l *Log) LeaderEpoch() int32 { return max(l.opts.LeaderEpoch, l.minEpoch.epoch) }
 
-// refuseReplacement returns ErrMissing for MustExist if this log has replaced the one that the Options' epoch
+// writeGap makes the files of a log that has no records and ends at Options.FirstOffset, and returns its
+// segments. The log exists from the moment at which its first segment gets its name.
+//
+// The gap ends with an empty batch, which moves a client to the log's end before the first record comes. That
+// batch has epoch 0, so that every epoch of the lost log ends at the first record, and no client goes back.
+func (o *opener) writeGap() (bases []int64, _ error) {
+	end := o.opts.FirstOffset
+	snapshots, err := listOffsets(o.fs, o.dir, producersSuffix)
+	if err != nil {
+		return nil, err
+	}
+	for _, offset := range snapshots { // they are of the lost log, and the gap would make them pass for this one's
+		if err := removeIfThere(o.fs, fileName(o.dir, offset, producersSuffix)); err != nil {
+			return nil, err
+		}
+	}
+	o.compacted = compactionState{clean: end, gaps: end}
+	if _, err := o.compacted.write(o.fs, o.dir); err != nil {
+		return nil, err
+	}
+	if err := writeSmallFile(o.fs, o.dir, epochsName, epochs{{epoch: 0, start: 0}}.encode()); err != nil {
+		return nil, err
+	}
+	empty := recordbatch.Header{BaseOffset: end - 1, FirstTimestamp: -1, MaxTimestamp: -1, ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1}
+	if err := writeSmallFile(o.fs, o.dir, filepath.Base(fileName(o.dir, 0, logSuffix)), empty.Encode(nil)); err != nil {
+		return nil, err
+	}
+	if err := writeIndexes(o.fs, o.dir, 0, new(newTail(o.opts.IndexIntervalBytes))); err != nil {
+		return nil, err
+	}
+	active, err := createSegment(o.fs, o.dir, end)
+	if err != nil {
+		return nil, err
+	}
+	return []int64{0, end}, active.close()
+}
+
+// refuseReplacement returns ErrReplaced for MustExist if this log has replaced the one that the Options' epoch
 // belongs to. A registry that was restored from before that loss still has the lost log's offsets.
 func (o *opener) refuseReplacement() error {
 	if !o.opts.MustExist {
@@ -73,7 +110,11 @@ func (o *opener) refuseReplacement() error {
 	if err != nil || keepsOlder || noEvidence {
 		return err
 	}
-	return ErrMissing
+	bases, err := listOffsets(o.fs, o.dir, logSuffix)
+	if err != nil || len(bases) == 0 { // a crash has interrupted the replacement
+		return err
+	}
+	return ErrReplaced
 }
 
 // firstEpoch returns the oldest epoch in which the log was written. If the file of epochs does not tell it,

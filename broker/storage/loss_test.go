@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // tornLog returns a disk with a log whose second batch is damaged.
@@ -112,5 +113,49 @@ func TestTryDiskNeedsRoomForTheRefusedAppend(t *testing.T) {
 	}
 	if err := l.TryDisk(); err != nil || tried < 200_000 {
 		t.Errorf("tried %d bytes: %v", tried, err)
+	}
+}
+
+// The first offset does not fit the 32 bits that an index has for the offsets of a segment.
+func TestLogThatReplacesALostOneServesItsFirstRecordFromAnyOffset(t *testing.T) {
+	const first = 5_000_000_000
+	opts := storage.Options{LeaderEpoch: 4, Existed: true, FirstOffset: first}
+	mem := storage.NewMemFS()
+	disks := []*storage.MemFS{mem}
+	l, _ := open(t, &storage.FaultFS{FS: mem, Before: func(storage.Op, string) error {
+		disks = append(disks, mem.CrashClone(uint64(len(disks))))
+		return nil
+	}}, opts)
+	closeLog(t, l)
+	for i, disk := range disks {
+		l, _ := open(t, disk, opts)
+		stored, err := l.Append(plain(1, 7, 10), l.LeaderEpoch(), 0)
+		if err != nil || stored.Base != first {
+			t.Fatalf("crash %d: the first record is stored as %+v: %v", i, stored, err)
+		}
+		await(t, l, stored.Next)
+		if err := l.Roll(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.Compact(t.Context(), storage.CompactOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		closeLog(t, l)
+
+		// A registry from before the loss need not hear of it, because no offset is reused.
+		l, _ = open(t, disk, storage.Options{LeaderEpoch: 4, Existed: true, MustExist: true, VerifyAll: true})
+		for _, from := range []int64{0, 100, first - 1} {
+			gap, err := l.Read(from, l.Durable(), 1<<20)
+			if batch, _, _ := recordbatch.Cut(gap); err != nil || batch.NumRecords != 0 || batch.Next() != first {
+				t.Errorf("crash %d: offset %d has %+v: %v", i, from, batch.Header, err)
+			}
+		}
+		if _, end := l.EpochEnd(4, l.LeaderEpoch()); end != first || l.Start() != 0 {
+			t.Errorf("crash %d: the log starts at %d, and the lost log's epoch ends at %d", i, l.Start(), end)
+		}
+		if at, ok, err := l.OffsetForTime(1); !ok || at.Offset != first {
+			t.Errorf("crash %d: a search by time finds %+v: %v", i, at, err)
+		}
+		closeLog(t, l)
 	}
 }

@@ -71,12 +71,17 @@ func (o *opener) open() (*Log, error) {
 	if err := o.checkTimes(bases); err != nil {
 		return nil, err
 	}
-	if len(bases) == 0 {
-		if o.opts.Existed {
-			if err := o.noteLoss("the log is missing"); err != nil {
-				return nil, err
-			}
+	if len(bases) == 0 && o.opts.Existed {
+		if err := o.noteLoss("the log is missing"); err != nil {
+			return nil, err
 		}
+	}
+	if len(bases) == 0 && o.opts.FirstOffset > 0 {
+		if bases, err = o.writeGap(); err != nil {
+			return nil, fmt.Errorf("begin log %s at offset %d: %w", o.dir, o.opts.FirstOffset, err)
+		}
+	}
+	if len(bases) == 0 {
 		fresh, err := createSegment(o.fs, o.dir, 0)
 		if err != nil {
 			return nil, err

@@ -18,9 +18,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/observe/advice"
 	"github.com/muster-io/muster/internal/observe/watch"
@@ -49,11 +53,31 @@ func loseLogs(t *testing.T, cfg broker.Config) {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(cfg.DataDir, "logs", "*"))
 	must(t, err)
+	dirs = slices.DeleteFunc(dirs, func(dir string) bool { return strings.HasPrefix(filepath.Base(dir), "__consumer_offsets") })
 	for _, dir := range dirs {
-		if !strings.HasPrefix(filepath.Base(dir), "__consumer_offsets") {
-			must(t, os.RemoveAll(dir))
-		}
+		must(t, os.RemoveAll(dir))
 	}
+}
+
+// reuseOffsets replaces the logs by empty ones that begin at offset 0, as release 0.9 did after a loss. The
+// registry knows nothing of that, as after a restore.
+func reuseOffsets(t *testing.T, cfg broker.Config) {
+	t.Helper()
+	dirs, err := filepath.Glob(filepath.Join(cfg.DataDir, "logs", "[^_]*"))
+	must(t, err)
+	for _, dir := range dirs {
+		reuseOffsetsOf(t, dir)
+	}
+}
+
+func reuseOffsetsOf(t *testing.T, dir string) {
+	t.Helper()
+	id, err := storage.ReadIdentity(storage.OS{}, dir)
+	must(t, err)
+	must(t, os.RemoveAll(dir))
+	log, _, err := partition.OpenLocal(partition.LocalOptions{Dir: dir, TopicID: id, Existed: true})
+	must(t, err)
+	must(t, log.Close())
 }
 
 func groupClient(t *testing.T, d *broker.Daemon) *groupapi.Client {
@@ -144,7 +168,7 @@ func TestLostLogIsReportedAfterItHasOutgrownTheOffsets(t *testing.T) {
 	commitOffset(t, d, "in-topic", "t", 3)
 	commitOffset(t, d, "at-start", "other", 0)
 	must(t, d.Close())
-	loseLogs(t, cfg)
+	reuseOffsets(t, cfg)
 
 	d = daemontest.Start(t, cfg)
 	st = openStore(t, d)
@@ -238,7 +262,7 @@ func TestOnlyAResetOrADeletionClearsTheMarkOfALostLog(t *testing.T) {
 		}
 	}
 	must(t, d.Close())
-	loseLogs(t, cfg)
+	reuseOffsets(t, cfg)
 	d = daemontest.Start(t, cfg)
 	st = openStore(t, d)
 	appendRecords(t, d, "t", 5)
@@ -258,35 +282,95 @@ func TestOnlyAResetOrADeletionClearsTheMarkOfALostLog(t *testing.T) {
 	wantMarked(t, st)
 }
 
-func TestMarkOutlastsTheReturnOfAnUnmountedDisk(t *testing.T) {
+func TestGroupsGoOnWhereTheyWereWhenAnUnmountedDiskReturns(t *testing.T) {
 	t.Parallel()
 	cfg := few(t)
 	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
 	create(t, st, "t", 1, 1)
 	appendRecords(t, d, "t", 3)
-	const key = "/consumers/g/offsets/t/1-0"
+	const key = "/consumers/resting/offsets/t/1-0"
 	put(t, st, key, "2")
+	put(t, st, "/consumers/reading/offsets/t/1-0", "1")
 	logs, away := filepath.Join(cfg.DataDir, "logs"), filepath.Join(cfg.DataDir, "unmounted")
 	must(t, d.Close())
 	must(t, os.Rename(logs, away))
 	d = daemontest.Start(t, cfg)
-	awaitEpoch(t, openStore(t, d), "t", 1)
-	must(t, d.Close())
-	must(t, os.RemoveAll(logs))
-	must(t, os.Rename(away, logs))
+	st = openStore(t, d)
+	awaitEpoch(t, st, "t", 1)
+	appendRecords(t, d, "t", 1)
+	for _, group := range []string{"reading", "new"} {
+		put(t, st, "/consumers/"+group+"/offsets/t/1-0", fmt.Sprint(afterGap+1))
+	}
 
-	d = daemontest.Start(t, cfg)
+	d, _ = restartAndCheck(t, d, cfg, func() {
+		must(t, os.RemoveAll(logs))
+		must(t, os.Rename(away, logs))
+	})
 	st = openStore(t, d)
 	if offset := produce(t, producer(t, d), "t", 0, "next"); offset != 3 {
 		t.Errorf("the log that has returned goes on at %d", offset)
 	}
-	wantMarked(t, st, "g")
-	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "g", Aim: transfer.ShiftBy(0)}))
-	wantMarked(t, st)
+	adviceIs(t, st, "muster offsets reset new --topic t:0 --to-earliest --execute", "muster offsets reset reading --topic t:0 --to-offset 1 --execute")
 	if offset := string(keys(t, st, key)[key].Value); offset != "2" {
 		t.Errorf("the offset has become %q", offset)
 	}
+}
+
+// afterGap is the first offset of the log that replaces a short one.
+const afterGap = 2_000_000_000
+
+// The clients would go to the log's end if they were out of range. Those of the older versions know no epochs.
+func TestKafkaClientsSkipNothingAfterALogIsLost(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	create(t, c.st, "t", 1, 1)
+	appendRecords(t, c.live[1], "t", 4)
+	commitOffset(t, c.live[1], "behind", "t", 1)
+	commitOffset(t, c.live[1], "at-end", "t", 4)
+	must(t, alterShare(t, c.live[1], "share", 2))
+	open := func(opts ...kgo.Opt) *kgo.Client {
+		return newClient(t, c.live[2], append(opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))...)
+	}
+	wantValues := func(name string, k *kgo.Client, want ...string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		var got []string
+		for len(got) < len(want) && ctx.Err() == nil {
+			k.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s has read %q, want %q", name, got, want)
+		}
+	}
+	running := map[string]*kgo.Client{}
+	for name, versions := range map[string]*kversion.Versions{"0.10.0": kversion.V0_10_0(), "1.0": kversion.V1_0_0(), "current": kversion.Stable()} {
+		from := map[string]map[int32]kgo.Offset{"t": {0: kgo.NewOffset().At(0)}}
+		running[name] = open(kgo.MaxVersions(versions), kgo.ConsumePartitions(from))
+		wantValues(name, running[name], "0", "1", "2", "3")
+	}
+	for range 2 { // the second loss comes before anybody has committed in the new log
+		c.stop(1)
+		loseLogs(t, c.cfg[1])
+		c.start(1)
+		appendRecords(t, c.live[1], "t", 5)
+		for name, k := range running {
+			wantValues(name, k, "0", "1", "2", "3", "4")
+		}
+	}
+	for _, group := range []string{"behind", "at-end"} {
+		wantValues(group, open(kgo.ConsumerGroup(group), kgo.ConsumeTopics("t")), "0", "1", "2", "3", "4")
+	}
+	wantMarked(t, c.st, "share")
+	must(t, alterShare(t, c.live[1], "share", 0))
+	wantValues("the share group", newClient(t, c.live[2], kgo.ShareGroup("share"), kgo.ConsumeTopics("t")), "0", "1", "2", "3", "4")
+	wait.Until(t, "the status names the lost log", func() bool {
+		status := watch.Ask(t.Context(), c.st, "", "").Status
+		return status != nil && slices.ContainsFunc(status.Troubles, func(r groups.Report) bool {
+			return r.Kind == groups.TroubleLogsReplaced && strings.Contains(r.Why, "t:0")
+		})
+	})
 }
 
 func alterShare(t *testing.T, d *broker.Daemon, group string, start int64) error {
@@ -310,7 +394,7 @@ func TestOddGroupNamesDoNotKeepALostLogClosed(t *testing.T) {
 		t.Logf("%q: %v", group, dial(t, d).commit(7, group, at{topic: "t", offset: 1}))
 	}
 	must(t, d.Close())
-	loseLogs(t, cfg)
+	reuseOffsets(t, cfg)
 	d = daemontest.Start(t, cfg)
 	appendRecords(t, d, "t", 1)
 	if got := markedGroups(t, openStore(t, d)); !slices.Equal(got, long) {
@@ -328,7 +412,7 @@ func TestLostLogStaysClosedWhileACoordinatorIsDown(t *testing.T) {
 	for coordinated(t, c.live[1], group) != 2 {
 		group += "g"
 	}
-	commitOffset(t, c.live[1], group, "t", 2)
+	commitOffset(t, c.live[1], group, "t", 7_000_000_002)
 	c.stop(1)
 	c.stop(2)
 	loseLogs(t, c.cfg[1])
@@ -336,17 +420,18 @@ func TestLostLogStaysClosedWhileACoordinatorIsDown(t *testing.T) {
 	c.start(1)
 	answer := dial(t, c.live[1]).ask(reqtest.Usual(kmsg.Produce, 9, reqtest.Target{Topic: "t"})).(*kmsg.ProduceResponse)
 	if code := answer.Topics[0].Partitions[0].ErrorCode; code != kerr.KafkaStorageError.Code {
-		t.Errorf("a record got the code %d before the groups were marked", code)
+		t.Errorf("a record got the code %d before the offsets were read", code)
 	}
 	c.leadersAre(-1)
 	c.stop(1) // the next start must find the loss again
 	c.start(2)
 	c.start(1)
-	appendRecords(t, c.live[1], "t", 3)
-	wantMarked(t, c.st, group)
+	if offset := produce(t, producer(t, c.live[1]), "t", 0, "next"); offset != 9_000_000_000 {
+		t.Errorf("the new log begins at %d", offset)
+	}
 }
 
-func TestTopicThatARestoreBringsBackEmptyMarksNoGroup(t *testing.T) {
+func TestTopicThatARestoreBringsBackEmptyReusesNoOffset(t *testing.T) {
 	t.Parallel()
 	cfg := few(t)
 	d := daemontest.Start(t, cfg)
@@ -372,15 +457,12 @@ func TestTopicThatARestoreBringsBackEmptyMarksNoGroup(t *testing.T) {
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
 	d = daemontest.Start(t, cfg)
-	appendRecords(t, d, "deleted", 1)
-	appendRecords(t, d, "lost", 1)
-	wantMarked(t, openStore(t, d), "lost")
-
-	must(t, d.Close())
-	loseLogs(t, cfg)
-	d = daemontest.Start(t, cfg)
-	appendRecords(t, d, "deleted", 1)
-	wantMarked(t, openStore(t, d), "deleted", "lost")
+	for _, topic := range []string{"deleted", "lost"} {
+		if offset := produce(t, producer(t, d), topic, 0, "next"); offset != afterGap {
+			t.Errorf("the log of topic %s goes on at %d", topic, offset)
+		}
+	}
+	wantMarked(t, openStore(t, d))
 }
 
 func TestRestoreFromBeforeALostLogMarksItsGroupsAgain(t *testing.T) {
@@ -397,7 +479,7 @@ func TestRestoreFromBeforeALostLogMarksItsGroupsAgain(t *testing.T) {
 	_, err := registry.Backup(t.Context(), st, "", &backup)
 	must(t, err)
 	must(t, d.Close())
-	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "logs", "lost-0")))
+	reuseOffsetsOf(t, filepath.Join(cfg.DataDir, "logs", "lost-0"))
 	d = daemontest.Start(t, cfg)
 	appendRecords(t, d, "lost", 3)
 	must(t, d.Close())
@@ -441,7 +523,7 @@ func TestConsumerThatGoesBackClearsTheMarkOfALostLog(t *testing.T) {
 		put(t, c.st, "/consumers/"+group+"/offsets/t/1-0", offset)
 	}
 	c.stop(1)
-	loseLogs(t, c.cfg[1])
+	reuseOffsets(t, c.cfg[1])
 	c.start(1)
 	appendRecords(t, c.live[1], "t", 5)
 	consume("outgrown", consumer.Smallest)
@@ -659,7 +741,7 @@ func TestOffsetFromBeforeALossBringsItsMarkBack(t *testing.T) {
 	put(t, st, "/consumers/reset-before/offsets/t/1-0", "3")
 	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "reset-before"}))
 	must(t, d.Close())
-	loseLogs(t, cfg)
+	reuseOffsets(t, cfg)
 	d = daemontest.Start(t, cfg)
 	st = openStore(t, d)
 	appendRecords(t, d, "t", 8)

@@ -136,6 +136,14 @@ var ofCluster = []Row{
 		See:      "brokers describe BROKER",
 	},
 	{
+		Kind:     "logs_replaced",
+		Code:     "log-replaced",
+		Severity: Warning,
+		Means:    "a daemon has started without logs that it had, and has begun empty ones; their offsets are far above the lost ones, so consumers skip no new record",
+		Do:       "if the disk is only unmounted, stop the daemon and mount it; otherwise nothing, and the problem ends after an hour or with the daemon's restart",
+		See:      "brokers describe BROKER",
+	},
+	{
 		// The delay lets an outage show as one.
 		Kind:     "kafka_slow",
 		Code:     "kafka-slow",

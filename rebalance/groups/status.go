@@ -83,6 +83,7 @@ const (
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleWorkFailing  TroubleKind = "work_failing"
+	TroubleLogsReplaced TroubleKind = "logs_replaced"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
 	TroubleTLSFile      TroubleKind = "tls_file_unused"
 	TroubleCertificate  TroubleKind = "certificate_expiring"

@@ -213,6 +213,10 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Logs != "" {
 			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
+		if a.Replaced != "" {
+			add(TroubleLogsReplaced, "has lost logs", "the records of "+a.Replaced+
+				" are gone, and consumers go on with the new ones; if the disk is only unmounted, stop the daemon and mount it")
+		}
 	}
 	if o.Err != nil && o.Err != errTooMany && o.Err != errPanicked {
 		list = append(list, suspicion{Report: etcdTrouble(cmp.Or(o.unanswered, o.At), o.Err, noLeader, h.outage().away), certain: noLeader})

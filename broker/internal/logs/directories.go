@@ -30,7 +30,6 @@ import (
 //	logs/       <topic>-<number>
 //	stray/      <topic>-<number>.<milliseconds>: unknown to the registry, or moved to etcd; kept for a day
 //	deleting/   <topic>-<number>.<nanoseconds>: of a topic that was deleted
-//	removed/    <topic id>-<number>: an empty file for each log that has left logs/ with its topic
 type directories struct {
 	path string
 	log  *slog.Logger
@@ -113,10 +112,7 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	id, idErr := storage.ReadIdentity(storage.OS{}, from)
-	if idErr == nil && why != Moved {
-		d.noteRemoval(uuid.UUID(id), number)
-	}
+	id, _ := storage.ReadIdentity(storage.OS{}, from) // only for the message
 	base := asideBase(topic, number)
 	to = freeName(filepath.Join(to, base), stamp)
 	if err := d.move(from, to); err != nil {
@@ -273,7 +269,6 @@ func (d *directories) sweepLoop(ctx context.Context) {
 func (d *directories) sweep(ctx context.Context, now time.Time) bool {
 	errStrays := d.removeStrays(ctx, now)
 	d.failures.Note(lasting.Work("removing stray logs"), errStrays, now)
-	d.trimRemovals(keptRemovals)
 	names, failure := readNames(d.deleting())
 	for _, name := range names {
 		if ctx.Err() != nil {

@@ -44,9 +44,9 @@
 // where that epoch ends. franz-go then reports ErrDataLoss and continues there. Clients without
 // leader epochs, and committed offsets without one, cannot detect the loss.
 //
-// A missing log is replaced only after package lostlogs has marked the groups that have offsets in
-// it. Until then, it is like a log that fails to open. That package also marks the groups that have
-// read beyond the end of a log that is there.
+// A missing log is replaced only after package lostlogs has chosen the first offset of the new log,
+// far above those of the lost one. Until then, it is like a log that fails to open. That package also
+// marks the groups that have read beyond the end of a log that is there.
 //
 // The daemon serves the new epoch at once and writes it to the registry in the background. Other
 // daemons show it after that write.

@@ -1,12 +1,8 @@
 package logs
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -15,21 +11,43 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
-// An expected log that is missing stays closed until package lostlogs has marked its groups. A new
+// An expected log that is missing stays closed until package lostlogs has read the offsets of its groups. A new
 // log would destroy the only evidence, so a daemon that is killed earlier finds the loss again.
 
-var errLost = fmt.Errorf("%w: %w, and its groups are not marked yet", kerr.KafkaStorageError, storage.ErrMissing)
+// errLost returns the error of an entry for a storage.ErrMissing.
+func errLost(missing error) error {
+	return fmt.Errorf("%w: %w; the offsets of its groups have not been read yet", kerr.KafkaStorageError, missing)
+}
 
-// mustExist reports whether groups must be marked before a new log takes the place of e's. The logs of
-// internal topics cannot wait, because the marking asks their coordinators.
-func (m *Manager) mustExist(e *Entry) bool {
+func (e *Entry) isLost() bool { return errors.Is(e.Err, storage.ErrMissing) }
+
+// A Replacement allows a new log in the place of a lost one.
+type Replacement struct {
+	ID
+	TopicID     uuid.UUID
+	FirstOffset int64 // see storage.Options
+}
+
+// replacement returns the zero value unless e's log is lost and may be replaced.
+func (m *Manager) replacement(e *Entry) Replacement {
 	m.mu.RLock()
-	marked := m.marked[e.ID] == e.TopicID
-	m.mu.RUnlock()
-	return m.expected[e.ID] && !marked && !registry.IsInternal(e.Topic, e.TopicID) && !m.dirs.wasRemoved(e.TopicID, e.Partition)
+	defer m.mu.RUnlock()
+	if r := m.marked[e.ID]; r.TopicID == e.TopicID {
+		return r
+	}
+	return Replacement{}
+}
+
+// mustExist reports whether the offsets of groups must be read before a new log takes the place of e's. The logs
+// of internal topics cannot wait, because their coordinators have those offsets. A log that was removed with its topic
+// is no exception, since the restore that brings the topic back also brings back its groups' offsets.
+func (m *Manager) mustExist(e *Entry) bool {
+	marked := m.replacement(e) != Replacement{}
+	return m.expected[e.ID] && !marked && !registry.IsInternal(e.Topic, e.TopicID)
 }
 
 // NewLoss receives a value when Lost has a new entry.
@@ -41,22 +59,44 @@ func (m *Manager) Lost() []*Entry {
 	all := m.allEntries()
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return slices.DeleteFunc(all, func(e *Entry) bool { return e.Err != errLost || m.marked[e.ID] == e.TopicID })
+	return slices.DeleteFunc(all, func(e *Entry) bool { return !e.isLost() || m.marked[e.ID].TopicID == e.TopicID })
 }
 
 // Marked lets new logs replace lost ones.
-func (m *Manager) Marked(list []*Entry) {
+func (m *Manager) Marked(list []Replacement) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, e := range list {
-		m.marked[e.ID] = e.TopicID
+	for _, r := range list {
+		m.marked[r.ID] = r
 	}
+	m.replacedAt = time.Now()
 	pause.Signal(m.diskError)
+}
+
+// replacedShownFor is how long Replaced names the logs. No group needs a repair, so nothing else would end the report.
+const replacedShownFor = time.Hour
+
+// Replaced names the missing logs that have lately been replaced by empty ones, or returns "". It may be
+// called from any goroutine.
+func (m *Manager) Replaced(now time.Time) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if now.Sub(m.replacedAt) >= replacedShownFor {
+		return ""
+	}
+	var names []string
+	for id, r := range m.marked {
+		if e := m.entries[id]; r.FirstOffset > 0 && e != nil && e.TopicID == r.TopicID {
+			names = append(names, safetext.Partition(id.Topic, id.Partition))
+		}
+	}
+	slices.Sort(names)
+	return safetext.List(names, 5)
 }
 
 // HasMissing reports whether a lost log has not been replaced yet.
 func (m *Manager) HasMissing() bool {
-	return slices.ContainsFunc(m.allEntries(), func(e *Entry) bool { return e.Err == errLost })
+	return slices.ContainsFunc(m.allEntries(), (*Entry).isLost)
 }
 
 // awaitsNewLog reports whether a lost log can be replaced now.
@@ -64,7 +104,7 @@ func (m *Manager) awaitsNewLog(id ID) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.entries[id]
-	return e.Err == errLost && m.marked[id] == e.TopicID
+	return e.isLost() && m.marked[id].TopicID == e.TopicID
 }
 
 // A Found is a log that existed before the daemon started.
@@ -92,53 +132,4 @@ func (m *Manager) TakeFound() []Found {
 	found := m.found
 	m.found = nil
 	return found
-}
-
-// A restore of the registry may bring back a topic whose logs the daemon has removed on purpose. An
-// empty file in removed/ tells such a log from a lost one. Without the file the groups are marked,
-// which is the harmless error, so nothing here is synced or retried.
-
-// keptRemovals is how many of the latest removals are remembered at least. Twice as many are at most.
-const keptRemovals = 10_000
-
-func (d *directories) removed() string { return filepath.Join(d.path, "removed") }
-
-func (d *directories) removal(topic uuid.UUID, number int32) string {
-	return filepath.Join(d.removed(), fmt.Sprint(topic, "-", number))
-}
-
-func (d *directories) noteRemoval(topic uuid.UUID, number int32) {
-	if err := cmp.Or(os.MkdirAll(d.removed(), 0o750), os.WriteFile(d.removal(topic, number), nil, 0o640)); err != nil {
-		d.log.Debug("the removal of a log is not noted", "error", err)
-	}
-}
-
-func (d *directories) wasRemoved(topic uuid.UUID, number int32) bool {
-	_, err := os.Stat(d.removal(topic, number))
-	return err == nil
-}
-
-// forgetRemoval is called for each log that is open, and so can be lost again.
-func (d *directories) forgetRemoval(topic uuid.UUID, number int32) {
-	if err := os.Remove(d.removal(topic, number)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.log.Warn("a loss of this log would not be reported for its groups", "error", err)
-	}
-}
-
-// trimRemovals forgets all but the latest keep removals, once there are more than twice as many.
-func (d *directories) trimRemovals(keep int) {
-	names, _ := readNames(d.removed())
-	if len(names) <= 2*keep {
-		return
-	}
-	times := make(map[string]time.Time, len(names))
-	for _, name := range names {
-		if info, err := os.Stat(filepath.Join(d.removed(), name)); err == nil {
-			times[name] = info.ModTime()
-		}
-	}
-	slices.SortFunc(names, func(a, b string) int { return times[b].Compare(times[a]) })
-	for _, name := range names[keep:] {
-		_ = os.Remove(filepath.Join(d.removed(), name)) // the next sweep tries again
-	}
 }

@@ -125,15 +125,16 @@ type Manager struct {
 	retries     map[ID]time.Time // logs that failed to open, with their next attempt
 	probes      map[ID]probe     // open logs whose disk refuses writes
 
-	hasFailed atomic.Bool // set at the first failure of any log, and never cleared
-	diskError chan struct{}
-	mu        sync.RWMutex     // never held while calling a log
-	entries   map[ID]*Entry    // replaced, never modified
-	retiring  map[ID]bool      // between Withdraw and the end of Retire
-	known     logCount         // of entries
-	reported  []ID             // disk errors that have no probe yet
-	marked    map[ID]uuid.UUID // the topic ids of the lost logs that may be replaced
-	found     []Found          // until TakeFound
+	hasFailed  atomic.Bool // set at the first failure of any log, and never cleared
+	diskError  chan struct{}
+	mu         sync.RWMutex       // never held while calling a log
+	entries    map[ID]*Entry      // replaced, never modified
+	retiring   map[ID]bool        // between Withdraw and the end of Retire
+	known      logCount           // of entries
+	reported   []ID               // disk errors that have no probe yet
+	marked     map[ID]Replacement // of the lost logs that may be replaced
+	replacedAt time.Time          // when marked last grew
+	found      []Found            // until TakeFound
 }
 
 // New returns a Manager without logs. It does not touch the disk.
@@ -142,7 +143,7 @@ func New(o Options) *Manager {
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
-	m.marked, m.newLoss = map[ID]uuid.UUID{}, make(chan struct{}, 1)
+	m.marked, m.newLoss = map[ID]Replacement{}, make(chan struct{}, 1)
 	m.newFound = make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}

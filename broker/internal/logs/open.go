@@ -80,7 +80,7 @@ func (m *Manager) openAll(list []Entry) {
 	for _, e := range list {
 		if e.Err != nil {
 			m.retries[e.ID] = time.Now().Add(e.backoff)
-			if e.Err == errLost {
+			if e.isLost() {
 				pause.Signal(m.newLoss)
 			}
 		} else {
@@ -108,7 +108,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 	}
 	if errors.Is(err, storage.ErrMissing) { // package lostlogs logs all of them at once
-		return nil, errLost
+		return nil, errLost(err)
 	}
 	if err != nil {
 		if !m.diskFull(err) && (e.Err == nil || !strings.HasSuffix(e.Err.Error(), err.Error())) { // once per cause
@@ -119,7 +119,6 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 	if m.mustExist(e) {
 		m.noteFound(e, p.End())
 	}
-	m.dirs.forgetRemoval(e.TopicID, e.Partition)
 	if e.Err != nil {
 		log.Info("partition that could not be opened is served again")
 	}
@@ -153,6 +152,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		LeaderEpoch: e.Epoch,
 		Existed:     m.expected[id],
 		MustExist:   m.mustExist(e),
+		FirstOffset: m.replacement(e).FirstOffset,
 		Decoders:    &m.decoders,
 		FS:          m.opts.Disk.FS(m.opts.FS, registry.IsInternal(id.Topic, e.TopicID)),
 		After:       e.previous,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // retention holds the retention settings of a topic.
@@ -24,7 +25,18 @@ func (r retention) wantsRoll(active storage.SegmentInfo, now time.Time) bool {
 // expired returns how many of the oldest segments to delete, possibly including the
 // active one: the leading segments that are too old, or those without which the log
 // still has retention.bytes.
+//
+// A segment that is only a gap, as after a lost log, goes with the next one. Otherwise a group whose
+// offset is in the gap would be out of range, although no record has expired.
 func (r retention) expired(segments []storage.SegmentInfo, now time.Time) int {
+	n := r.beyondLimits(segments, now)
+	if n == 1 && segments[0].Bytes == recordbatch.HeaderSize {
+		return 0
+	}
+	return n
+}
+
+func (r retention) beyondLimits(segments []storage.SegmentInfo, now time.Time) int {
 	n := 0
 	for r.age >= 0 && n < len(segments) && segments[n].Bytes > 0 && sinceMilli(now, segments[n].Newest) > r.age {
 		n++

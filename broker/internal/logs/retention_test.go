@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 func TestWhatRetentionDeletes(t *testing.T) {
@@ -13,6 +14,7 @@ func TestWhatRetentionDeletes(t *testing.T) {
 		return storage.SegmentInfo{Bytes: bytes, Newest: now.Add(-age).UnixMilli()}
 	}
 	old, young, empty := segment(100, 2*time.Hour), segment(100, 0), segment(0, 9*time.Hour)
+	gap := segment(recordbatch.HeaderSize, 9*time.Hour)
 	byAge, bySize := retention{age: time.Hour, bytes: -1}, retention{age: -1, bytes: 250}
 	for name, c := range map[string]struct {
 		retention
@@ -20,6 +22,9 @@ func TestWhatRetentionDeletes(t *testing.T) {
 		want     int
 	}{
 		"no limits":                              {retention{age: -1, bytes: -1}, []storage.SegmentInfo{old, old, young}, 0},
+		"a gap before young records":             {byAge, []storage.SegmentInfo{gap, young}, 0},
+		"a gap before records that must stay":    {bySize, []storage.SegmentInfo{gap, old, old, young}, 0},
+		"a gap before old records":               {byAge, []storage.SegmentInfo{gap, old, young}, 2},
 		"two are old":                            {byAge, []storage.SegmentInfo{old, old, young}, 2},
 		"an old one after a young one stays":     {byAge, []storage.SegmentInfo{old, young, old, young}, 1},
 		"the active one is old, too":             {byAge, []storage.SegmentInfo{old, old}, 2},

@@ -1,8 +1,13 @@
-// Package lostlogs marks the groups that have offsets in logs which are missing from this daemon's
-// disk; see keys.LostLog. Package logs keeps those partitions closed meanwhile, so that nobody can
-// have an offset of the new log yet. No offset is changed, because the disk may only be unmounted.
+// Package lostlogs keeps groups from skipping records after this daemon has lost some.
 //
-// It also marks the groups that have read beyond the end of a log that is shorter than it was; see shorter.go.
+// A log that is missing from the disk is replaced by one whose first record has an offset far above
+// those of its groups. The offsets below that record are a gap, as after compaction. So every client goes on
+// with that record, whether its position is stored or in its memory, and whether or not it knows epochs.
+// Package logs keeps the partition closed until the groups' offsets have been read. No offset is
+// changed, because the disk may only be unmounted.
+//
+// A log that is only shorter than it was is served at once, and reuses offsets. The package marks the groups that have read
+// beyond its end; see shorter.go and keys.LostLog.
 package lostlogs
 
 import (
@@ -18,6 +23,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -37,6 +43,12 @@ const (
 
 	keysPerCall   = 5000
 	groupsPerCall = 500
+
+	// gapUnit is the least distance from a committed offset to the first record of a new log. A running
+	// client may have read far beyond its last commit.
+	gapUnit = 1_000_000_000
+	// No log has reached maxPlausibleOffset. A group that has committed more must not use up the new log's offsets.
+	maxPlausibleOffset = 1 << 52
 )
 
 // A Marker marks the groups of one daemon's lost logs. All fields are required.
@@ -96,13 +108,16 @@ type lostLog struct {
 	topic     registry.Cond // holds while the topic is the same
 	topicID   uuid.UUID
 	topicText string           // its id, as the topic's record spells it
-	end       int64            // of what is left of the log
+	end       int64            // of what is left of the log, or of the gap that replaces it
 	offsets   map[string]int64 // the largest of each group; 0 stands for unknown
 	all       []int64          // of all groups in both stores
+	smallest  map[string]int64 // of each group, which may have two
+	sharing   []string         // the share groups that read the log
+	known     keys.Losses      // its earlier losses
 }
 
 func newLostLog(topic registry.KV, rec registry.TopicRecord, p registry.Partition) *lostLog {
-	return &lostLog{partition: p, topic: registry.CreatedAt(topic.Key, topic.CreateRevision), topicID: rec.ID(), topicText: rec.TopicID, offsets: map[string]int64{}}
+	return &lostLog{partition: p, topic: registry.CreatedAt(topic.Key, topic.CreateRevision), topicID: rec.ID(), topicText: rec.TopicID, offsets: map[string]int64{}, smallest: map[string]int64{}}
 }
 
 func (l *lostLog) id() keys.LogID { return keys.LogID{Topic: l.topicID, Number: l.partition.Number} }
@@ -110,6 +125,37 @@ func (l *lostLog) id() keys.LogID { return keys.LogID{Topic: l.topicID, Number: 
 func (l *lostLog) add(group string, offset int64) {
 	l.offsets[group] = max(l.offsets[group], offset)
 	l.all = append(l.all, offset)
+	if other, ok := l.smallest[group]; !ok || offset < other {
+		l.smallest[group] = offset
+	}
+}
+
+// getsGap reports whether the log is missing, and no other has taken its place yet.
+func (l *lostLog) getsGap() bool {
+	return l.entry != nil && !errors.Is(l.entry.Err, storage.ErrReplaced)
+}
+
+// firstOffset returns the offset for the first record of the log that replaces l. It also exceeds the
+// first offsets of earlier replacements, for the readers that commit nothing.
+func (l *lostLog) firstOffset() int64 {
+	var largest int64
+	for _, loss := range l.known.Losses {
+		largest = max(largest, loss.End)
+	}
+	for _, offset := range l.all {
+		if offset < maxPlausibleOffset {
+			largest = max(largest, offset)
+		}
+	}
+	return (largest/gapUnit + 2) * gapUnit
+}
+
+// groupsAtRisk returns the groups that may skip records, in order. After a gap, only share groups may.
+func (l *lostLog) groupsAtRisk() []string {
+	if l.getsGap() {
+		return slices.Sorted(slices.Values(l.sharing))
+	}
+	return slices.Sorted(maps.Keys(l.offsets))
 }
 
 // losses has the lost logs of one attempt.
@@ -119,6 +165,8 @@ type losses map[groupapi.Partition]*lostLog
 func (l losses) add(group string, p groupapi.Partition, offset int64) {
 	if log := l[p]; log != nil && offset > 0 {
 		log.add(group, offset)
+	} else if log != nil && offset == 0 {
+		log.smallest[group] = 0
 	}
 }
 
@@ -141,9 +189,17 @@ func (m *Marker) mark(ctx context.Context, entries []*logs.Entry) error {
 	if err := m.searchCoordinators(ctx, lost); err != nil {
 		return fmt.Errorf("ask the coordinators for offsets: %w", err)
 	}
-	var marked []*logs.Entry
+	var marked []logs.Replacement
 	for _, p := range slices.SortedFunc(maps.Keys(lost), groupapi.ComparePartitions) {
-		groups, err := m.writeMarks(ctx, lost[p])
+		log := lost[p]
+		var err error
+		if log.known, err = m.readLosses(ctx, log.id()); err != nil {
+			return fmt.Errorf("read the earlier losses of %s: %w", safetext.Partition(p.Topic, p.Number), err)
+		}
+		if log.getsGap() {
+			log.end = log.firstOffset()
+		}
+		groups, err := m.writeMarks(ctx, log)
 		if err != nil {
 			return fmt.Errorf("mark the groups of %s: %w", safetext.Partition(p.Topic, p.Number), err)
 		}
@@ -151,7 +207,11 @@ func (m *Marker) mark(ctx context.Context, entries []*logs.Entry) error {
 			m.Logger.Warn("groups have offsets in a log that is missing, and may skip new records; see muster status",
 				"topic", p.Topic, "partition", p.Number, "groups", groups)
 		}
-		marked = append(marked, lost[p].entry)
+		if log.getsGap() {
+			m.Logger.Error("a log is missing, and an empty one takes its place; if its disk is only unmounted, stop the daemon and mount it",
+				"topic", p.Topic, "partition", p.Number, "first_offset", log.end, "groups", len(log.offsets))
+		}
+		marked = append(marked, logs.Replacement{ID: log.entry.ID, TopicID: log.topicID, FirstOffset: log.end})
 	}
 	m.Logs.Marked(marked)
 	return topicErr
@@ -295,7 +355,10 @@ func searchGroups(ctx context.Context, client *groupapi.Client, groups []groupap
 			return fmt.Errorf("share group %s: %w", safetext.Cite(group), shares.Err)
 		}
 		for p := range shares.Partitions {
-			lost.addUnknown(group, p)
+			if log := lost[p]; log != nil {
+				lost.addUnknown(group, p)
+				log.sharing = append(log.sharing, group)
+			}
 		}
 	}
 	return nil
@@ -318,7 +381,7 @@ func (m *Marker) readLosses(ctx context.Context, log keys.LogID) (keys.Losses, e
 // marks nobody for a loss that is known.
 func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ error) {
 	var puts []registry.Op
-	for _, group := range slices.Sorted(maps.Keys(log.offsets)) {
+	for _, group := range log.groupsAtRisk() {
 		put, err := m.markOf(ctx, group, log)
 		if err != nil {
 			return 0, err
@@ -326,14 +389,14 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ er
 		puts = append(puts, put...)
 	}
 	groups = len(puts)
-	if len(log.all) > 0 {
-		known, err := m.readLosses(ctx, log.id())
-		if err != nil {
-			return 0, err
-		}
+	if len(log.all) > 0 || log.getsGap() {
 		loss := m.loss(log.end)
-		loss.Offsets = log.all
-		value, err := registry.Encode(known.With(loss))
+		if log.getsGap() {
+			loss = loss.GapLoss(log.smallest)
+		} else {
+			loss.Offsets = log.all
+		}
+		value, err := registry.Encode(log.known.With(loss))
 		if err != nil {
 			return 0, err
 		}
@@ -364,8 +427,11 @@ func (m *Marker) markOf(ctx context.Context, group string, log *lostLog) ([]regi
 		return nil, nil
 	}
 	key := m.Root.Group(group).LostLog(log.partition)
-	mark := keys.LostLog{Version: 1, TopicID: log.topicText, Offset: log.offsets[group], End: log.end, Time: strconv.FormatInt(time.Now().UnixMilli(), 10)}
-	if log.end > 0 {
+	mark := keys.LostLog{Version: 1, TopicID: log.topicText, Offset: log.offsets[group], Time: strconv.FormatInt(time.Now().UnixMilli(), 10)}
+	if log.entry == nil {
+		mark.End = log.known.Resume(group, mark.Offset, log.end)
+	}
+	if mark.End > 0 {
 		kv, err := m.get(ctx, key)
 		if err != nil {
 			return nil, err

@@ -213,12 +213,11 @@ func (c *check) markLog(ctx context.Context, p groupapi.Partition) error {
 	}
 	log := newLostLog(*kv, rec, rec.Partition(p.Topic, p.Number))
 	log.end = found.end
-	known, err := c.readLosses(ctx, found.id)
-	if err != nil {
+	if log.known, err = c.readLosses(ctx, found.id); err != nil {
 		return err
 	}
 	for _, e := range c.beyond[p] {
-		explained, err := c.isExplained(ctx, e, log, known)
+		explained, err := c.isExplained(ctx, e, log)
 		if err != nil {
 			return err
 		}
@@ -235,12 +234,12 @@ func (c *check) markLog(ctx context.Context, p groupapi.Partition) error {
 }
 
 // isExplained reports whether an excess needs no mark.
-func (c *check) isExplained(ctx context.Context, e excess, log *lostLog, known keys.Losses) (bool, error) {
+func (c *check) isExplained(ctx context.Context, e excess, log *lostLog) (bool, error) {
 	// The group was marked for this offset before. If the mark is gone, the offset only lingers in a store that is not used.
 	isKnown := func(l keys.Loss) bool {
 		return l.Time != c.Start.Time.UnixMilli() && l.End <= log.end && l.Had(e.offset) && e.precedes(l)
 	}
-	if slices.ContainsFunc(known.Losses, isKnown) {
+	if slices.ContainsFunc(log.known.Losses, isKnown) {
 		return true, nil
 	}
 	if registry.ValidateGroupName(e.group) != nil {

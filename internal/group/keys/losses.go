@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -61,16 +62,48 @@ type Losses struct {
 
 // A Loss is what a daemon has found at one start.
 type Loss struct {
-	End int64 `json:"end,string"` // of the log; 0 if it was missing
+	// End is where the log ended, and so the offset of its next record. It is 0 for a missing log that an
+	// earlier release has replaced.
+	End int64 `json:"end,string"`
 	// Revision and Time, in milliseconds, are those of the start. Offsets from before the loss are older.
 	Revision int64 `json:"revision,string"`
 	Time     int64 `json:"timestamp,string"`
 	// Offsets are those that groups had beyond End, in ascending order.
 	Offsets []int64 `json:"offsets"`
+	// Gap means that the log was missing, and that the new one has no records before End.
+	Gap bool `json:"gap,omitempty"`
+	// Groups has the offsets that groups had in the missing log. They go back there if that log returns.
+	Groups map[string]int64 `json:"groups,omitempty"`
+}
+
+// GapLoss returns l as the loss of a missing log, in which groups had these offsets.
+func (l Loss) GapLoss(offsets map[string]int64) Loss {
+	l.Gap = true
+	l.Groups = map[string]int64{}
+	room := maxLossGroupBytes
+	for _, group := range slices.Sorted(maps.Keys(offsets)) {
+		if size := len(group) + len(`"":9223372036854775807,`); size <= room {
+			l.Groups[group] = offsets[group]
+			room -= size
+		}
+	}
+	return l
+}
+
+// Resume returns where a group must go on whose offset exceeds the end of a log. That is the end, unless the
+// offset is of a log that has stood in for this one, as while a disk was unmounted. The group then goes back to
+// where it was before, or to the start if that is unknown.
+func (l Losses) Resume(group string, offset, end int64) int64 {
+	for _, loss := range l.Losses {
+		if loss.Gap && end < loss.End && loss.End <= offset {
+			return min(end, loss.Groups[group])
+		}
+	}
+	return end
 }
 
 // The bounds of a record of Losses. The largest offsets are kept.
-const maxLosses, maxLossOffsets = 5, 1000
+const maxLosses, maxLossOffsets, maxLossGroupBytes = 5, 1000, 32 << 10
 
 // ParseLosses returns no losses for an unreadable record, which the next loss replaces.
 func ParseLosses(kv registry.KV) (rec Losses) {

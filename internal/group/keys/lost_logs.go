@@ -12,10 +12,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// New records reuse the offsets of a lost log. Once the new log has grown past a group's offset,
-// nothing else shows that the group skips them. So the daemon marks the group before it begins the
-// new log, and only a decision about the offset clears the mark. A log that is only shorter
-// than it was marks the groups that have read beyond its end.
+// In a log that is shorter than it was, new records reuse the offsets of the lost ones. Once the log has
+// grown past a group's offset, nothing else shows that the group skips them. So the daemon marks the groups
+// that have read beyond the log's end, and only a decision about the offset clears the mark.
+//
+// A log that replaces a missing one reuses no offset, so it needs marks only for share groups, whose start
+// offsets may be lost with it. Up to release 0.9 such a log began at 0, and all of its groups were marked.
 
 // LostLog is the value of a mark.
 type LostLog struct {

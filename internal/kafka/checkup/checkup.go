@@ -25,6 +25,8 @@ type Report struct {
 	Delays   string `json:"delays,omitempty"`    // why its clients wait for a Kafka that answers
 	Disk     string `json:"disk,omitempty"`      // why its disk takes no records
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
+	// Replaced names the missing logs that it has replaced by empty ones within the last hour.
+	Replaced string `json:"replaced,omitempty"`
 	// Failing names the work that it keeps trying without success, with the causes.
 	Failing string `json:"failing,omitempty"`
 	// Certificates names those that have expired, or soon will.
