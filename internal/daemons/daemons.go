@@ -39,8 +39,10 @@ type Enrollment struct {
 	KnowsCopies bool `json:"knows_copies,omitempty"`
 	// KnowsEncodedMarks means that the daemon can read the marks of private.EncodeMark.
 	KnowsEncodedMarks bool `json:"knows_encoded_marks,omitempty"`
-	// KnowsEpochMarks means that the daemon can read the marks of private.EpochMark.
+	// KnowsEpochMarks means that the daemon can read the marks of private.EpochMark that name no topic.
 	KnowsEpochMarks bool `json:"knows_epoch_marks,omitempty"`
+	// KnowsTopicMarks means that it can also read those that name one.
+	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
@@ -53,6 +55,7 @@ func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32
 		KnowsCopies:       true,
 		KnowsEncodedMarks: true,
 		KnowsEpochMarks:   true,
+		KnowsTopicMarks:   true,
 	})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
@@ -129,7 +132,7 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, err
 }
 
 // Misreaders has the sorted ids of the daemons that would misread each kind of mark.
-type Misreaders struct{ Encoded, Epoch []int32 }
+type Misreaders struct{ Encoded, Epoch, Topic []int32 }
 
 // FindMisreaders includes the daemons that are down, because they may start again with their release.
 func FindMisreaders(ctx context.Context, st registry.Store, root registry.Root) (Misreaders, error) {
@@ -148,6 +151,9 @@ func FindMisreaders(ctx context.Context, st registry.Store, root registry.Root) 
 		}
 		if !expected[id].KnowsEpochMarks {
 			found.Epoch = append(found.Epoch, id)
+		}
+		if !expected[id].KnowsTopicMarks {
+			found.Topic = append(found.Topic, id)
 		}
 	}
 	return found, nil

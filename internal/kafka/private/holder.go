@@ -4,6 +4,8 @@ import (
 	"encoding/base64"
 	"strconv"
 	"strings"
+
+	"github.com/google/uuid"
 )
 
 // HolderPrefix starts the names under which a daemon holds a group in Kafka. The id of its cluster
@@ -61,13 +63,51 @@ func LastingMark(offset int64) string { return "muster:" + strconv.FormatInt(off
 
 // EpochMark returns a LastingMark that also has the offset's leader epoch. The request that stores a lasting
 // offset has no field for the epoch.
-func EpochMark(offset int64, epoch int32) string {
-	return LastingMark(offset) + "@" + strconv.Itoa(int(epoch))
+//
+// An epoch means something only in the log in which it was committed, but a mirror copies metadata to
+// other logs. So the mark names the topic's id. Without an id it has the form that release 0.9 knows.
+func EpochMark(offset int64, epoch int32, topicID uuid.UUID) string {
+	mark := LastingMark(offset) + "@" + strconv.Itoa(int(epoch))
+	if topicID == uuid.Nil {
+		return mark
+	}
+	return mark + ":" + base64.RawURLEncoding.EncodeToString(topicID[:])
 }
 
-// MarkedEpoch returns the epoch of metadata that is an EpochMark of the offset, in either form.
-func MarkedEpoch(metadata string, offset int64) (epoch int32, ok bool) {
-	digits, ok := strings.CutPrefix(DecodeMark(metadata), LastingMark(offset)+"@")
-	n, err := strconv.ParseUint(digits, 10, 31)
-	return int32(n), ok && err == nil
+// A MarkedEpoch is what an EpochMark says.
+type MarkedEpoch struct {
+	Epoch   int32
+	TopicID uuid.UUID // zero if the mark names no topic
+}
+
+// ParseEpochMark parses metadata that is an EpochMark of the offset, in either form.
+func ParseEpochMark(metadata string, offset int64) (_ MarkedEpoch, ok bool) {
+	rest, ok := strings.CutPrefix(DecodeMark(metadata), LastingMark(offset)+"@")
+	digits, text, namesTopic := strings.Cut(rest, ":")
+	epoch, err := strconv.ParseUint(digits, 10, 31)
+	if !ok || err != nil {
+		return MarkedEpoch{}, false
+	}
+	m := MarkedEpoch{Epoch: int32(epoch)}
+	if namesTopic {
+		id, err := base64.RawURLEncoding.DecodeString(text)
+		if err != nil || len(id) != len(m.TopicID) {
+			return MarkedEpoch{}, false
+		}
+		m.TopicID = uuid.UUID(id)
+	}
+	return m, true
+}
+
+// In returns the epoch if it counts in a log, and otherwise -1. leaderEpoch is that log's, or -1 if it is unknown.
+//
+// A mark that names no topic is believed, because a reader without the epoch might skip records. It is not if the
+// log has never had that epoch, since Kafka's Java consumer would wait for the log to reach it.
+func (m MarkedEpoch) In(topicID uuid.UUID, leaderEpoch int32) int32 {
+	ofOtherTopic := m.TopicID != uuid.Nil && m.TopicID != topicID
+	ofLaterLog := m.TopicID == uuid.Nil && leaderEpoch >= 0 && m.Epoch > leaderEpoch
+	if ofOtherTopic || ofLaterLog {
+		return -1
+	}
+	return m.Epoch
 }

@@ -376,7 +376,7 @@ func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wante
 			case o.Err != nil && list == nil:
 				return nil, fmt.Errorf("%s: %w", safetext.Partition(o.Topic, o.Number), o.Err)
 			default:
-				found = append(found, h.readMark(o))
+				found = append(found, h.readMark(o, routes))
 			}
 		}
 	}

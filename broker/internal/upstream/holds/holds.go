@@ -62,6 +62,7 @@ type Holds struct {
 
 	encodes     atomic.Bool // see EncodesMarks
 	marksEpochs atomic.Bool // all daemons are known to read private.EpochMark
+	marksTopics atomic.Bool // they also read it with a topic's id
 	plainNotice sync.Once   // logs why marks are not encoded yet
 	epochNotice sync.Once
 

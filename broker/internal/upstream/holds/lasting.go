@@ -44,7 +44,7 @@ func (h *Holds) sendCommit(ctx context.Context, g *group, req *kmsg.OffsetCommit
 		return commit(req)
 	}
 	req.RetentionTimeMillis = lastingRetention.Milliseconds()
-	resp, err := commit(lastingCommit{h.withMarks(*req)})
+	resp, err := commit(lastingCommit{h.withMarks(*req, h.opts.Kafka.Routes())})
 	if _, network := errors.AsType[net.Error](err); err != nil && !network && !kerr.IsRetriable(err) && h.MayExpire(ctx) {
 		return commit(req)
 	}

@@ -5,8 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -16,7 +18,7 @@ import (
 // A daemon reads both forms of a mark; see package private. It writes the plain form while the cluster has
 // a daemon that would take an encoded copy for a commit. Once it has begun to encode marks it does not go
 // back, because Kafka has such marks by then. In the same way it puts leader epochs into marks only once
-// no daemon would take such an offset for one that expires.
+// no daemon would take such an offset for one that expires, and likewise the ids of topics.
 
 // upgradePause is how often a daemon that writes plain marks looks whether the others have been upgraded.
 const upgradePause = time.Second
@@ -50,10 +52,13 @@ func (h *Holds) ChooseMarks(ctx context.Context) {
 		return
 	}
 	h.marksEpochs.Store(true)
+	if len(earlier.Topic) == 0 {
+		h.marksTopics.Store(true)
+	}
 }
 
 func (h *Holds) awaitUpgrade(ctx context.Context) {
-	for !h.marksEpochs.Load() && pause.Sleep(ctx, upgradePause) {
+	for !h.marksTopics.Load() && pause.Sleep(ctx, upgradePause) {
 		h.ChooseMarks(ctx)
 	}
 }
@@ -72,18 +77,22 @@ func (h *Holds) CopyMark(offset int64) string {
 }
 
 // withMarks returns a copy of a request in which each offset has metadata.
-func (h *Holds) withMarks(req kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRequest {
+func (h *Holds) withMarks(req kmsg.OffsetCommitRequest, routes *upstream.Routes) *kmsg.OffsetCommitRequest {
 	req.Topics = slices.Clone(req.Topics)
 	for i := range req.Topics {
+		var topicID uuid.UUID
+		if t := routes.Topics[req.Topics[i].Topic]; t != nil && h.marksTopics.Load() {
+			topicID = t.ID
+		}
 		partitions := slices.Clone(req.Topics[i].Partitions)
 		for j, p := range partitions {
 			// An import from Kafka brings a mark along as metadata, and the epoch in it may be another log's.
 			mark := private.LastingMark(p.Offset)
-			if _, imported := private.MarkedEpoch(*p.Metadata, p.Offset); *p.Metadata != "" && *p.Metadata != mark && !imported {
+			if _, imported := private.ParseEpochMark(*p.Metadata, p.Offset); *p.Metadata != "" && *p.Metadata != mark && !imported {
 				continue
 			}
 			if p.LeaderEpoch >= 0 && h.marksEpochs.Load() {
-				mark = private.EpochMark(p.Offset, p.LeaderEpoch)
+				mark = private.EpochMark(p.Offset, p.LeaderEpoch, topicID)
 			}
 			partitions[j].Metadata = new(h.inCurrentForm(mark))
 		}
@@ -97,11 +106,15 @@ func (h *Holds) isCopy(o Offset) bool {
 }
 
 // readMark turns the mark of an offset from Kafka into its fields.
-func (h *Holds) readMark(o Offset) Offset {
+func (h *Holds) readMark(o Offset, routes *upstream.Routes) Offset {
 	plain := private.DecodeMark(o.Metadata)
-	epoch, epochMark := private.MarkedEpoch(o.Metadata, o.Offset)
+	marked, epochMark := private.ParseEpochMark(o.Metadata, o.Offset)
 	if epochMark && o.Epoch < 0 {
-		o.Epoch = epoch
+		leaderEpoch := int32(-1)
+		if route, err := routes.Route(o.Topic, o.TopicID, o.Number); err == nil {
+			leaderEpoch = route.Epoch
+		}
+		o.Epoch = marked.In(o.TopicID, leaderEpoch)
 	}
 	lastingMark := epochMark || plain == private.LastingMark(o.Offset)
 	o.Copy = h.isCopy(o)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,19 +15,22 @@ import (
 )
 
 func TestMarkCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
-	log, misreaders := slog.New(slog.DiscardHandler), daemons.Misreaders{Epoch: []int32{2}}
+	log, misreaders := slog.New(slog.DiscardHandler), daemons.Misreaders{Epoch: []int32{2}, Topic: []int32{2}}
 	h := &Holds{opts: Options{
 		Kafka:      upstream.New(upstream.Options{Metrics: prometheus.NewRegistry(), Logger: log}),
 		Misreaders: func(context.Context) (daemons.Misreaders, error) { return misreaders, nil },
 		Logger:     log,
 	}}
+	id := uuid.UUID{1}
+	routes := routesOf(id, 5)
 	// Kafka stores no epoch for a lasting commit.
 	want := func(metadata string, epoch int32, mark string, read int32) {
 		t.Helper()
 		req := h.withMarks(kmsg.OffsetCommitRequest{Topics: []kmsg.OffsetCommitRequestTopic{{
-			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 50, LeaderEpoch: epoch, Metadata: &metadata}}}}})
+			Topic:      "t",
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 50, LeaderEpoch: epoch, Metadata: &metadata}}}}}, routes)
 		stored := *req.Topics[0].Partitions[0].Metadata
-		if o := h.readMark(Offset{Offset: 50, Epoch: -1, Metadata: stored}); stored != private.EncodeMark(mark) || o.Epoch != read || !o.Lasting || o.Metadata != "" {
+		if o := h.readMark(markedOffset(id, stored), routes); stored != private.EncodeMark(mark) || o.Epoch != read || !o.Lasting || o.Metadata != "" {
 			t.Errorf("epoch %d with %q is stored as %q, and read as %+v", epoch, metadata, private.DecodeMark(stored), o)
 		}
 	}
@@ -37,5 +41,34 @@ func TestMarkCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
 	h.ChooseMarks(t.Context())
 	want("", 0, "muster:50@0", 0)
 	want("", -1, "muster:50", -1)
-	want(private.EncodeMark(private.EpochMark(50, 9)), -1, "muster:50", -1) // an import from another Kafka
+	want(private.EncodeMark(private.EpochMark(50, 9, uuid.Nil)), -1, "muster:50", -1) // an import from another Kafka
+
+	misreaders.Topic = nil
+	h.ChooseMarks(t.Context())
+	want("", 3, private.EpochMark(50, 3, id), 3)
+	want(private.EncodeMark(private.EpochMark(50, 9, uuid.UUID{2})), -1, "muster:50", -1)
+}
+
+func routesOf(id uuid.UUID, leaderEpoch int32) *upstream.Routes {
+	topic := &upstream.Topic{Name: "t", ID: id, Partitions: []upstream.Route{{Leader: 1, Epoch: leaderEpoch}}}
+	return &upstream.Routes{Brokers: map[int32]string{1: "kafka:9092"}, Topics: map[string]*upstream.Topic{"t": topic}}
+}
+
+func markedOffset(id uuid.UUID, metadata string) Offset {
+	return Offset{Partition: Partition{Topic: "t"}, TopicID: id, Offset: 50, Epoch: -1, Metadata: metadata}
+}
+
+// A mirror drops the epoch of a group's offset, but keeps the metadata.
+func TestMirroredMarkGivesNoEpoch(t *testing.T) {
+	source, mirror := uuid.UUID{1}, uuid.UUID{2}
+	for mark, mirrorEpoch := range map[string]int32{
+		private.EpochMark(50, 0, source):   2,
+		private.EpochMark(50, 2, source):   0,
+		private.EpochMark(50, 2, uuid.Nil): 0,
+	} {
+		o := new(Holds).readMark(markedOffset(mirror, private.EncodeMark(mark)), routesOf(mirror, mirrorEpoch))
+		if o.Epoch != -1 || !o.Lasting || o.Metadata != "" {
+			t.Errorf("%s is read as %+v", mark, o)
+		}
+	}
 }
