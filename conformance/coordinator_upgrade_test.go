@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// releasedCommit is the commit that users run. It keeps __consumer_offsets on disk only.
-const releasedCommit = "214069f65ae58dd69ef5c32517e8493fc92b8d02"
+// firstReleaseCommit is release 0.1, which keeps __consumer_offsets on disk only.
+const firstReleaseCommit = "214069f65ae58dd69ef5c32517e8493fc92b8d02"
 
 // releasedBinary builds a commit from the repository's history.
 func releasedBinary(t *testing.T, commit string) string {
@@ -38,14 +38,14 @@ func offsetsPartitionsFlag() string {
 	return fmt.Sprint("--offsets-topic-num-partitions=", shortOrFull(12, 50))
 }
 
-// A cluster of the released version is upgraded under load, moves __consumer_offsets to etcd and
+// A cluster of the first release is upgraded under load, moves __consumer_offsets to etcd and
 // back, and is downgraded. A daemon is killed in each move.
 func TestUpgradeToEtcdAndBack(t *testing.T) {
 	soakOnly(t, "it builds an earlier release")
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	c := newThree(newSandbox(t), offsetsPartitionsFlag())
-	old, current := releasedBinary(t, releasedCommit), c.muster
+	old, current := releasedBinary(t, firstReleaseCommit), c.muster
 	c.use(old)
 	c.startAll()
 	w := newCrowd(c)
@@ -111,8 +111,8 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	w.judge()
 }
 
-// newestReleaseCommit is release 0.8.
-const newestReleaseCommit = "7e621465ce65a5556cdcccefb730050d6cf42f7b"
+// newestReleaseCommit is release 0.9.
+const newestReleaseCommit = "89b7c5c4f29fdc053ea077918038c258a1f84efe"
 
 // Each group has a consumer of the newest release and one of this version, while the daemons are
 // upgraded one by one. The newer consumer then takes over.
@@ -143,6 +143,62 @@ func TestUpgradeWithMembersOfBothVersions(t *testing.T) {
 	}
 	w.awaitCommits("without the older members", crowdPartitions)
 	w.judge()
+}
+
+// A daemon lets a profile write only the keys that its own release knows, and refuses a whole transaction
+// for one other key. Members are upgraded in any order with the daemons, so they must commit at both.
+func TestUpgradeOfAMemberWithAProfile(t *testing.T) {
+	soakOnly(t, "it builds an earlier release")
+	t.Parallel()
+	c := newCluster(newSandbox(t))
+	old, current := releasedBinary(t, newestReleaseCommit), c.muster
+	c.muster = old
+	c.etcd = strings.Replace(c.etcd, "http:", "https:", 1)
+	c.peer = strings.Replace(c.peer, "http:", "https:", 1)
+	flags := []string{"--config", c.path("127.0.0.1/muster.conf"), "--advertise", c.kafka, "--http", "127.0.0.1:0",
+		"--listener", "apps=SASL_SSL://127.0.0.1:" + freePorts(c.sandbox, 1)[0], "--etcd-initial-cluster", "muster-1=" + c.peer, offsetsPartitionsFlag()}
+	asAdmin := func(words string) []string {
+		return append([]string{old}, append(strings.Fields(words), "--etcd-endpoints", c.etcd, "--profile", c.path("admin.profile"))...)
+	}
+	c.run(old, "cluster", "init", "127.0.0.1", "--dir", c.dir)
+	c.startDaemon(flags...)
+	c.run(asAdmin("topics create orders --partitions 1")...)
+	c.run(asAdmin("profiles create worker --dir " + c.dir)...)
+	c.run(asAdmin("acls create --user worker --operation read --topic orders")...)
+
+	stores := map[string][]string{"registry": {"registry"}, "dual": {"registry"}}
+	var members []*process
+	for group := range stores {
+		c.run(asAdmin("acls create --user worker --operation read --group " + group)...)
+		members = append(members, c.start(group, nil, nil, current, "consume", "orders", "--group", group, "--from-beginning",
+			"--set", "auto.commit.interval.ms=100", "--etcd-endpoints", c.etcd, "--profile", c.path("worker.profile")))
+	}
+	end := 0
+	awaitCommits := func(when string) {
+		t.Helper()
+		c.feed([]byte("record\n"), asAdmin("produce orders")...)
+		end++
+		for group, list := range stores {
+			for _, store := range list {
+				until(t, patience, fmt.Sprintf("%s, group %s commits %d to the %s", when, group, end, store), func() bool {
+					export := c.start("export", nil, nil, asAdmin("offsets export "+group+" --store "+store)...)
+					<-export.Done
+					return strings.HasSuffix(export.printed(), fmt.Sprintf("/orders/1-0:%d\n", end))
+				})
+			}
+		}
+	}
+	awaitCommits("at the release")
+	c.run(asAdmin("offsets migrate dual")...)
+	stores["dual"] = []string{"registry", "topic"}
+	awaitCommits("in phase dual at the release")
+	c.terminate()
+	c.muster = current
+	c.startDaemon(flags...)
+	awaitCommits("after the upgrade")
+	for _, m := range members {
+		m.stopInOrder()
+	}
 }
 
 const idleGroups = 100
