@@ -80,11 +80,11 @@ func TestKafkaWithMixedSegments(t *testing.T) {
 	b := newSandbox(t)
 	k := newPeer(b, "kafka-3.9").startKafkaOnZooKeeper()
 	c := k.startOneInFront()
-	// Each letter is three segments of one record: u without a timestamp, and t with one. The time asked for is at the bar.
+	// Each letter is three segments of one record: u without a timestamp, t with one, and l with one from before the time. The time asked for is at the bar.
 	for i, log := range []struct {
 		segments string
 		atKafka  int64
-	}{{"u|ut", -1}, {"t|ut", -1}, {"tu|utu", -1}, {"ut|t", 6}, {"u|tu", 3}, {"tu|u", -1}} {
+	}{{"u|ut", -1}, {"t|ut", -1}, {"tu|utu", -1}, {"ut|t", 6}, {"u|tu", 3}, {"tu|u", -1}, {"u|utl", -1}, {"t|utl", -1}} {
 		topic := fmt.Sprint("mixed-", i)
 		k.createTopicWith(topic, map[string]*string{"segment.bytes": new("1500")})
 		var at time.Time
@@ -98,6 +98,8 @@ func TestKafkaWithMixedSegments(t *testing.T) {
 				continue
 			case 'u':
 				record.Timestamp = time.UnixMilli(-1)
+			case 'l':
+				record.Timestamp = at.Add(-time.Minute)
 			}
 			k.write(topic, 3, record)
 		}

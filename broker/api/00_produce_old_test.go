@@ -179,3 +179,21 @@ func TestListOffsetsOfSegments(t *testing.T) {
 		t.Errorf("after the first 5 were deleted: %v", got)
 	}
 }
+
+func TestListOffsetsOfSegmentsSkipsNoLaterRecord(t *testing.T) {
+	b := start(t, api.Options{})
+	b.addTopic("orders", 2)
+	b.fill(t, "orders", 0, testBatch(10, 1000, "v"))
+	b.replace("orders", 0, func(p partition.Partition) partition.Partition {
+		return segmented{p, []storage.SegmentInfo{
+			{Base: 0, Next: 2, Newest: 100}, {Base: 2, Next: 4, Newest: 150}, {Base: 4, Next: 7, Newest: 300}, {Base: 7, Next: 10, Newest: 200}}}
+	})
+	c := b.dial(t)
+	for question, want := range map[int64]int64{250: 2, 300: 4, 301: 7} {
+		req := listRequest(0, "orders", 0, question, -1)
+		req.Topics[0].Partitions[0].MaxNumOffsets = 1
+		if got := ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0].OldStyleOffsets; !slices.Equal(got, []int64{want}) {
+			t.Errorf("time %d: got %v, want %d", question, got, want)
+		}
+	}
+}

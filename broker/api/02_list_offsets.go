@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"sort"
 	"time"
 
@@ -185,6 +186,11 @@ func offsetsBefore(p partition.Partition, question int64, most int32) ([]int64, 
 	}
 	if end > max(segments[len(segments)-1].Base, start) {
 		segments = append(segments, storage.SegmentInfo{Base: end, Newest: time.Now().UnixMilli()})
+	}
+	// Timestamps may be in any order, so no segment counts as older than the time if one before it is not.
+	isLate := func(s storage.SegmentInfo) bool { return s.Newest >= question && s.Next > max(s.Base, start) }
+	if i := slices.IndexFunc(segments, isLate); i >= 0 && question != latest {
+		segments = segments[:i+1]
 	}
 	for i := len(segments) - 1; i >= 0 && len(offsets) < int(most); i-- {
 		if s := &segments[i]; question == latest || s.Newest <= question {

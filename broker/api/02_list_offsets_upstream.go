@@ -72,17 +72,19 @@ func (h *handlers) rewindUntimed(ctx context.Context, req *kmsg.ListOffsetsReque
 	for i, t := range req.Topics {
 		for j, in := range t.Partitions {
 			out := &resp.Topics[i].Partitions[j]
-			found, asked := ends[out]
+			end, asked := ends[out]
+			answer := int64(-1)
 			switch {
 			case !asked || in.Timestamp < 0:
 				continue
-			case out.ErrorCode == 0:
-				found = out.OldStyleOffsets[0]
+			case out.ErrorCode == 0 && out.OldStyleOffsets[0] != end:
+				answer = out.OldStyleOffsets[0]
+			case out.ErrorCode == 0: // Kafka has found no record before the end
 			case out.ErrorCode != kerr.UnsupportedForMessageFormat.Code: // with that code, the topic's format has no timestamps
 				continue
 			}
 			searches = append(searches, func() {
-				offset, err := kafkaLog{h, t.Topic, in.Partition}.rewind(ctx, found, in.Timestamp)
+				offset, err := kafkaLog{h, t.Topic, in.Partition}.rewind(ctx, answer, end, in.Timestamp)
 				out.ErrorCode, out.OldStyleOffsets = 0, []int64{offset}
 				if err != nil {
 					if code, ok := errors.AsType[*kerr.Error](err); !ok || code.Retriable || code == kerr.OffsetOutOfRange {
@@ -105,23 +107,36 @@ type kafkaLog struct {
 
 // rewind is untimed.Log.Rewind. A Kafka that still serves version 0 knows when its segments were
 // written, which can spare the client most of the records.
-func (l kafkaLog) rewind(ctx context.Context, found, timestamp int64) (int64, error) {
+func (l kafkaLog) rewind(ctx context.Context, answer, end, timestamp int64) (int64, error) {
 	start, err := l.ask(ctx, l.question(earliest))
 	if err != nil {
 		return 0, err
 	}
 	log := untimed.Log{
 		Start: start.Offset,
+		End:   end,
 		Read:  func(offset int64) ([]byte, error) { return l.read(ctx, offset) },
-		FirstTimed: func() (int64, error) {
-			first, err := l.ask(ctx, l.question(0))
+		Search: func(timestamp int64) (int64, error) {
+			first, err := l.ask(ctx, l.question(timestamp))
 			if err == kerr.UnsupportedForMessageFormat {
 				return -1, nil
 			}
 			return first.Offset, err
 		},
+		MaxTimestamp: func() (int64, error) {
+			for _, shard := range l.h.opts.Kafka.Topics.Ask(ctx, l.question(untimed.AskMaxTimestamp)) {
+				if resp, _ := shard.Resp.(*kmsg.ListOffsetsResponse); shard.Err == nil {
+					return untimed.MaxTimestampIn(resp), nil
+				}
+			}
+			return -1, nil // the scan meets the same failure, if that lasts
+		},
 	}
-	offset, err := log.Rewind(found, time.UnixMilli(timestamp), time.Now())
+	found := answer
+	if answer < 0 {
+		found = end
+	}
+	offset, err := log.Rewind(answer, time.UnixMilli(timestamp), time.Now())
 	if err != nil || offset == found {
 		return offset, err
 	}

@@ -162,7 +162,7 @@ type TimedStart struct {
 }
 
 // TimedStarts is like ListOffsets for a time, but it does not pass over records without a timestamp
-// unless an older record follows them. It reads a few records of each partition for that.
+// unless an older record follows them, nor over records that Kafka's search misses. It reads a few records of each partition for that.
 func (c *Client) TimedStarts(ctx context.Context, partitions []Partition, at time.Time) (map[Partition]TimedStart, error) {
 	// The ends come first, so that no record lies before them that the search has not seen.
 	ends, errEnds := c.ListOffsets(ctx, partitions, Latest)
@@ -222,12 +222,17 @@ func (c *Client) searchTime(ctx context.Context, partitions []Partition, timesta
 func (c *Client) rewind(ctx context.Context, l *timedLog, answer int64, at time.Time) (TimedStart, error) {
 	log := untimed.Log{
 		Start: l.start,
-		FirstTimed: func() (int64, error) {
-			first, err := c.searchTime(ctx, []Partition{l.Partition}, 0)
-			if offset, found := first[l.Partition]; found {
+		End:   l.end,
+		Search: func(timestamp int64) (int64, error) {
+			answers, err := c.searchTime(ctx, []Partition{l.Partition}, timestamp)
+			if offset, found := answers[l.Partition]; found {
 				return offset, nil
 			}
 			return -1, err
+		},
+		MaxTimestamp: func() (int64, error) {
+			res, err := listOffsetsRequest([]Partition{l.Partition}, untimed.AskMaxTimestamp).RequestWith(ctx, l.broker)
+			return untimed.MaxTimestampIn(res), err
 		},
 		Read: func(offset int64) ([]byte, error) {
 			req := probeRequest(l.Partition, l.topicID, offset)
@@ -243,13 +248,13 @@ func (c *Client) rewind(ctx context.Context, l *timedLog, answer int64, at time.
 	if answer < 0 {
 		found = l.end
 	}
-	switch offset, err := log.Rewind(found, at, time.Now()); {
+	switch offset, err := log.Rewind(answer, at, time.Now()); {
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		return TimedStart{answer, "without the right Read on the topic, it is unknown whether this skips records that have no timestamps"}, nil
 	case err != nil:
 		return TimedStart{}, err
 	case offset < found:
-		return TimedStart{offset, "some records have no timestamps, so those from there on may be older than that time"}, nil
+		return TimedStart{offset, "some records have no timestamps, or the broker's search has passed over them, so those from there on may be older than that time"}, nil
 	}
 	return TimedStart{Offset: answer}, nil
 }

@@ -24,6 +24,7 @@ func TestSearchesByTimeSkipNoRecordOfUnknownAge(t *testing.T) {
 	for _, c := range []struct {
 		log          string
 		oldFormat    bool
+		missed       bool // Kafka's search stops at the segment without timestamps
 		want, kafkas int64
 		doubt        bool
 	}{
@@ -31,6 +32,8 @@ func TestSearchesByTimeSkipNoRecordOfUnknownAge(t *testing.T) {
 		{log: "uouun", want: 2, kafkas: 4, doubt: true},
 		{log: "uuon", want: 3, kafkas: 3},
 		{log: "uuo", want: 3, kafkas: -1},
+		{log: "uunno", missed: true, want: 0, kafkas: -1, doubt: true},
+		{log: "ouuonno", missed: true, want: 4, kafkas: -1, doubt: true},
 		{log: "uu", oldFormat: true, want: 0, kafkas: -1, doubt: true},
 	} {
 		t.Run(c.log, func(t *testing.T) {
@@ -43,6 +46,14 @@ func TestSearchesByTimeSkipNoRecordOfUnknownAge(t *testing.T) {
 				r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.UnsupportedForMessageFormat, Count: -1, When: func(req kmsg.Request) bool {
 					return req.GetVersion() > 0 && req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp >= 0
 				}})
+			}
+			if c.missed {
+				r.kafka.ControlKey(kmsg.ListOffsets.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+					r.kafka.KeepControl()
+					resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
+					resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "orders", Partitions: []kmsg.ListOffsetsResponseTopicPartition{kmsg.NewListOffsetsResponseTopicPartition()}}}
+					return resp, nil, req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp >= 0
+				})
 			}
 			if got := mirrorOffsets(t, r.daemon, 0, asked.UnixMilli(), 1); got.ErrorCode != 0 || !slices.Equal(got.OldStyleOffsets, []int64{c.want}) {
 				t.Errorf("version 0: got %+v, want %d", got, c.want)

@@ -17,12 +17,24 @@ var asked, now = time.UnixMilli(2000), time.UnixMilli(9000)
 
 // logOf makes a log with a letter for each offset: o is older than the time asked for, n is newer, u has no
 // timestamp, and _ is compacted away. 0 and 1 are u and o in the old formats. A fetch has at most width entries.
-func logOf(text string, width int, fetches *int) (_ Log, found int64) {
-	l := Log{FirstTimed: func() (int64, error) { return int64(strings.IndexAny(text, "on1")), nil }}
+func logOf(text string, width int, fetches *int) (_ Log, answer int64) {
+	l := Log{End: int64(len(text))}
+	l.Search = func(timestamp int64) (int64, error) {
+		return int64(strings.IndexAny(text, lettersFrom(timestamp))), nil
+	}
+	l.MaxTimestamp = func() (int64, error) {
+		largest := int64(-1)
+		for letter, timestamp := range timestamps {
+			if strings.IndexByte(text, letter) >= 0 {
+				largest = max(largest, timestamp)
+			}
+		}
+		return largest, nil
+	}
 	l.Read = func(offset int64) (entries []byte, _ error) {
 		*fetches++
 		for left := width; offset < int64(len(text)) && left > 0; offset++ {
-			timestamp := map[byte]int64{'o': 1000, '1': 1000, 'n': 3000, 'u': -1}[text[offset]]
+			timestamp := timestamps[text[offset]]
 			var entry []byte
 			switch text[offset] {
 			case '_':
@@ -41,8 +53,24 @@ func logOf(text string, width int, fetches *int) (_ Log, found int64) {
 		}
 		return entries, nil
 	}
-	return l, int64(strings.Index(text+"n", "n"))
+	return l, int64(strings.Index(text, "n"))
 }
+
+// O is older than the time too, but later than o.
+var timestamps = map[byte]int64{'o': 1000, '1': 1000, 'O': 1500, 'n': 3000, 'u': -1, '0': -1}
+
+// lettersFrom returns the letters of the records from a time on.
+func lettersFrom(timestamp int64) (letters string) {
+	for letter, at := range timestamps {
+		if at >= timestamp {
+			letters += string(letter)
+		}
+	}
+	return letters
+}
+
+// asKafka28 makes l a log whose broker does not tell its largest timestamp.
+func asKafka28(l *Log) { l.MaxTimestamp = func() (int64, error) { return -1, nil } }
 
 func TestRewind(t *testing.T) {
 	for text, want := range map[string]int64{
@@ -83,12 +111,81 @@ func searchAsKafka(segments []string, fileIsLate func(segment int) bool, late st
 		if at >= 0 {
 			return int64(base + at)
 		}
-		if !strings.ContainsAny(s, "on") && fileIsLate(i) {
+		if !strings.ContainsAny(s, "oOn") && fileIsLate(i) {
 			break
 		}
 		base += len(s)
 	}
 	return -1
+}
+
+// searchOf is Log.Search for searchAsKafka. late tells which files were written after the time asked for. All were written after the older records' times.
+func searchOf(segments []string, late []bool) func(int64) (int64, error) {
+	return func(timestamp int64) (int64, error) {
+		fileIsLate := func(i int) bool { return late[i] || timestamp <= timestamps['O'] }
+		return searchAsKafka(segments, fileIsLate, lettersFrom(timestamp)), nil
+	}
+}
+
+func TestSearchSkipsNoLaterRecordInAnyOrder(t *testing.T) {
+	rng := rand.New(rand.NewPCG(soak.Seed(t), 0))
+	missed := 0
+	for range 3000 {
+		segments, late := make([]string, 1+rng.IntN(6)), []bool{}
+		for i := range segments {
+			for range 1 + rng.IntN(3) {
+				length := 1 + rng.IntN([]int{3, 20, 600}[rng.IntN(3)])
+				segments[i] += strings.Repeat(string("uuuooOn_"[rng.IntN(8)]), length)
+			}
+			late = append(late, rng.IntN(2) == 0)
+		}
+		segments[len(segments)-1] += string("uoOn"[rng.IntN(4)]) // the last record is never compacted away
+		text := strings.Join(segments, "")
+		l, first := logOf(text, 1+rng.IntN(30), new(int))
+		l.Search = searchOf(segments, late)
+		if rng.IntN(2) == 0 {
+			asKafka28(&l)
+		}
+		found, _ := l.Search(asked.UnixMilli())
+		if found != first {
+			missed++
+		}
+		if got, err := l.Rewind(found, asked, now); err != nil || first >= 0 && got > first {
+			t.Fatalf("segments %q: Kafka finds %d, the first later record is %d, and the result is %d and %v", segments, found, first, got, err)
+		}
+	}
+	if missed == 0 {
+		t.Error("Kafka has never missed a record")
+	}
+}
+
+func TestLateRecordHidesNoOther(t *testing.T) {
+	long := func(letter string) string { return strings.Repeat(letter, 100_000) }
+	for _, c := range []struct {
+		name     string
+		segments []string
+		want     int64
+	}{
+		{"after a segment without timestamps", []string{"uuu", "nnno"}, 0},
+		{"among older records", []string{"oo", "uuu", "oonnno"}, 7},
+		{"after a long history", []string{long("o") + "O", "uuu", "onnno"}, 100_005},
+		{"beyond the limit of the scan", []string{"uuu", long("o") + "no"}, 10 * maxScanFetches},
+	} {
+		l, _ := logOf(strings.Join(c.segments, ""), 10, new(int))
+		l.Search = searchOf(c.segments, []bool{true, true, true})
+		if got, err := l.Rewind(-1, asked, now); got != c.want || err != nil {
+			t.Errorf("%s: got %d and %v, want %d", c.name, got, err, c.want)
+		}
+	}
+}
+
+func TestIdleLogNeedsNoLongScanAtKafka28(t *testing.T) {
+	fetches := 0
+	l, found := logOf(strings.Repeat("o", 1<<20)+"O", 10, &fetches)
+	asKafka28(&l)
+	if got, err := l.Rewind(found, asked, now); got != l.End || err != nil || fetches > 2 {
+		t.Errorf("got %d and %v after %d fetches", got, err, fetches)
+	}
 }
 
 func TestSearchSkipsNoRecordThatWasWrittenAfterTheTime(t *testing.T) {
@@ -117,12 +214,9 @@ func TestSearchSkipsNoRecordThatWasWrittenAfterTheTime(t *testing.T) {
 			late = append(late, len(text) > boundary || copied)
 		}
 		l, first := logOf(text, 1+rng.IntN(30), new(int))
-		l.FirstTimed = func() (int64, error) { return searchAsKafka(segments, func(int) bool { return true }, "on"), nil }
-		found := searchAsKafka(segments, func(i int) bool { return late[i] }, "n")
-		if found < 0 {
-			found = int64(len(text))
-		}
-		if found > first {
+		l.Search = searchOf(segments, late)
+		found, _ := l.Search(asked.UnixMilli())
+		if found != first {
 			missed++
 		}
 		got, err := l.Rewind(found, asked, now)
@@ -138,8 +232,8 @@ func TestSearchSkipsNoRecordThatWasWrittenAfterTheTime(t *testing.T) {
 func TestRewindFindsTheRecordThatKafkaHasMissed(t *testing.T) {
 	text := strings.Repeat("u", 1000) + strings.Repeat("o", 1000) + strings.Repeat("n", 1000)
 	l, want := logOf(text, 10, new(int))
-	l.FirstTimed = func() (int64, error) { return -1, nil }
-	if got, err := l.Rewind(int64(len(text)), asked, now); got != want || err != nil {
+	l.Search = func(int64) (int64, error) { return -1, nil }
+	if got, err := l.Rewind(-1, asked, now); got != want || err != nil {
 		t.Errorf("got %d and %v, want %d", got, err, want)
 	}
 }
@@ -161,7 +255,7 @@ func TestRewindNeedsFewFetches(t *testing.T) {
 
 func TestNoRecordIsFromTheFuture(t *testing.T) {
 	l, found := logOf("uuu", 1, new(int))
-	if got, err := l.Rewind(found, now, now); got != found || err != nil {
+	if got, err := l.Rewind(found, now, now); got != l.End || err != nil {
 		t.Errorf("got %d and %v", got, err)
 	}
 }
