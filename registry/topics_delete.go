@@ -45,8 +45,8 @@ func (r Root) ParseDeletion(kv KV) (topic string, rec TopicDeletion, err error) 
 
 // DeleteOptions configures [DeleteTopic].
 type DeleteOptions struct {
-	// KeepOffsets keeps the topic's offsets in all groups. They then apply to a later topic
-	// of the same name.
+	// KeepOffsets keeps the topic's offset keys in all groups. They then apply to a later topic
+	// of the same name. The daemons delete the offsets in __consumer_offsets all the same.
 	KeepOffsets bool
 
 	// If, unless nil, is called with the topic's record before the deletion begins. If it

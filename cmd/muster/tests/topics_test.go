@@ -90,6 +90,26 @@ func TestTopicCommands(t *testing.T) {
 	}
 }
 
+// An offset in __consumer_offsets names its topic's id, so it cannot outlive the topic.
+func TestKeepOffsetsKeepsThoseOfBothStoresOrRefuses(t *testing.T) {
+	parallel(t)
+	etcd := " --etcd-endpoints " + daemon(t)
+	for _, topic := range []string{"orders", "other"} {
+		mustCall(t, 0, "topics create "+topic+etcd)
+	}
+	mustCall(t, 0, "offsets reset both --topic orders --to-earliest --store both --execute"+etcd)
+	mustCall(t, 0, "offsets reset only-topic --topic orders --to-earliest --store topic --execute"+etcd)
+	mustCall(t, 0, "offsets reset only-registry --topic orders --topic other --to-earliest --store registry --execute"+etcd)
+
+	mustCall(t, 1, "topics delete orders --keep-offsets"+etcd, "groups both, only-topic", "muster offsets export")
+	mustCall(t, 0, "topics describe orders"+etcd)
+	mustCall(t, 0, "offsets export only-topic --store topic"+etcd, "/orders/1-0:0")
+
+	mustCall(t, 0, "topics delete other --keep-offsets"+etcd, "they are kept")
+	mustCall(t, 0, "topics create other"+etcd)
+	mustCall(t, 0, "offsets export only-registry"+etcd, "/other/1-0:0")
+}
+
 func fromJSON(t *testing.T, into any, args ...string) {
 	t.Helper()
 	status, stdout, stderr := call(t, args...)

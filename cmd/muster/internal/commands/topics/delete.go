@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -69,7 +70,11 @@ func deleteTopics(c *cli.Context) error {
 func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, deletionLimit)
 	defer cancel()
-	d, err := registry.DeleteTopic(ctx, cl.Store, cl.Root, name, registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")})
+	options := registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")}
+	if options.KeepOffsets {
+		options.If = func(rec registry.TopicRecord) error { return checkOffsetsCanStay(ctx, cl, name, rec) }
+	}
+	d, err := registry.DeleteTopic(ctx, cl.Store, cl.Root, name, options)
 	byACL := errors.Is(err, registry.ErrPermission) && !c.Bool("keep-offsets") && cl.IsWorker(ctx)
 	if byACL || errors.Is(err, registry.ErrInKafka) {
 		return deleteThroughDaemon(ctx, c, cl, name)
@@ -79,6 +84,54 @@ func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name s
 	}
 	return DeletedTopic{Topic: d.Topic, TopicID: d.TopicID, Partitions: d.Partitions, Groups: d.Groups, Owners: d.Owners,
 		Offsets: d.Offsets, OffsetsKept: d.OffsetsKept, Resumed: d.Resumed}, err
+}
+
+// checkOffsetsCanStay fails unless all offsets of a topic are known to be in the registry. An offset in
+// __consumer_offsets names its topic's id, so it never applies to a later topic, and the daemons delete it.
+func checkOffsetsCanStay(ctx context.Context, cl *connect.Client, topic string, rec registry.TopicRecord) error {
+	if rec.NoLog || rec.Kafka { // Kafka has deleted that topic already, or else the deletion is refused
+		return nil
+	}
+	groups, err := groupsInOffsetsTopic(ctx, cl, topic)
+	switch {
+	case err != nil:
+		return fmt.Errorf("--keep-offsets cannot keep offsets in __consumer_offsets, and it is unknown whether a group has any: %w", err)
+	case len(groups) > 0:
+		return fmt.Errorf("--keep-offsets cannot keep the offsets in __consumer_offsets of %s %s; save all offsets with: muster offsets export --format json, "+
+			"then delete the topic without that flag, and import them for the next one", "group"+onlyIf(len(groups) > 1, "s"), safetext.List(groups, 10))
+	}
+	return nil
+}
+
+// groupsInOffsetsTopic returns the groups that have an offset of a topic in __consumer_offsets, sorted.
+func groupsInOffsetsTopic(ctx context.Context, cl *connect.Client, topic string) (found []string, err error) {
+	err = cl.ReadStores(ctx, transfer.Which{Topic: true}, func(s connect.Stores) error {
+		if s.Topic == nil { // nobody has committed there yet
+			return nil
+		}
+		listed, err := s.Topic.Groups(ctx)
+		if err != nil {
+			return err
+		}
+		if s.Brokers.HidesGroups() {
+			return errors.New("this user may not describe all groups")
+		}
+		var names []string
+		for _, g := range listed {
+			names = append(names, g.Name)
+		}
+		committed, err := s.Topic.Fetch(ctx, names...)
+		for _, name := range names {
+			for p := range committed[name] {
+				if p.Topic == topic {
+					found = append(found, name)
+					break
+				}
+			}
+		}
+		return err
+	})
+	return found, err
 }
 
 func printDeleted(w io.Writer, d DeletedTopic) {

@@ -42,7 +42,7 @@ func Command() *cli.Command {
 			},
 			{
 				Name: "delete", Usage: "delete topics with their records, owners and offsets", ArgsUsage: "NAME...",
-				Flags:  connect.Flags(&cli.BoolFlag{Name: "keep-offsets", Usage: "leave the offsets that groups have committed"}),
+				Flags:  connect.Flags(&cli.BoolFlag{Name: "keep-offsets", Usage: "keep the offsets for a later topic of that name; refused if a group has some in __consumer_offsets"}),
 				Action: deleteTopics,
 			},
 		},
