@@ -51,6 +51,11 @@ func (a *archived) writeAgentProfile() {
 // outgrown their offsets again, so only the marks tell where it had ended.
 func TestReleasedShorterLogs(t *testing.T) {
 	a := release7e621465.unpack(t, "shorter-logs", (*archived).writeShorterLogs)
+	a.checkShorterLogs()
+}
+
+func (a *archived) checkShorterLogs() {
+	t := a.T
 	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"))
 	etcd := " --etcd-endpoints " + a.etcd
 	for _, group := range markedGroups {
