@@ -282,14 +282,20 @@ func (r *Registry) List(ctx context.Context) (map[registry.Partition]Position, [
 	return list, bad, nil
 }
 
-// Since returns the revision of the group's first commit, or 0 if there was none.
-func (r *Registry) Since(ctx context.Context) (int64, error) {
-	res, err := r.store.Range(ctx, registry.RangeRequest{Key: r.group.Offsets(), Prefix: true, ByCreated: true, Limit: 1, KeysOnly: true})
-	if err != nil {
-		return 0, fmt.Errorf("look for the first commit: %w", err)
+// Since implements [Store]. A group of an older release may lack the key [registry.GroupPaths.Since], or have
+// offsets that are older than that key.
+func (r *Registry) Since(ctx context.Context) (since int64, _ error) {
+	for _, req := range []registry.RangeRequest{
+		{Key: r.group.Since(), KeysOnly: true},
+		{Key: r.group.Offsets(), Prefix: true, ByCreated: true, Limit: 1, KeysOnly: true},
+	} {
+		res, err := r.store.Range(ctx, req)
+		if err != nil {
+			return 0, fmt.Errorf("look for the group's age: %w", err)
+		}
+		if len(res.KVs) > 0 && (since == 0 || res.KVs[0].CreateRevision < since) {
+			since = res.KVs[0].CreateRevision
+		}
 	}
-	if len(res.KVs) == 0 {
-		return 0, nil
-	}
-	return res.KVs[0].CreateRevision, nil
+	return since, nil
 }

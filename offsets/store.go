@@ -39,8 +39,8 @@ type Store interface {
 	// stored.
 	Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error)
 
-	// Since returns the registry's revision at the group's first commit, or 0 if there was
-	// none. Consumers use it to tell whether a topic is newer than the group.
+	// Since returns the registry's revision at which the group began, or 0 if no consumer has joined or
+	// committed. Consumers use it to tell whether a partition is newer than the group.
 	Since(ctx context.Context) (int64, error)
 
 	// Close releases the store's own resources, but not the registry.Store that it was given.

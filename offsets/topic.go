@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -288,9 +287,7 @@ func (t *Topic) recordSince(ctx context.Context) error {
 	if t.begun {
 		return nil
 	}
-	key := t.group.Since()
-	_, err := t.o.Store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(key)},
-		Then: []registry.Op{registry.Put(key, strconv.AppendInt(nil, time.Now().UnixMilli(), 10), 0)}})
+	_, err := t.o.Store.Txn(ctx, t.group.BeginSince(time.Now()))
 	if err != nil {
 		return fmt.Errorf("note that the group begins: %w", err)
 	}
@@ -298,22 +295,8 @@ func (t *Topic) recordSince(ctx context.Context) error {
 	return nil
 }
 
-// Since implements Store. It also counts commits that the group made to the registry before
-// it moved to the topic.
-func (t *Topic) Since(ctx context.Context) (int64, error) {
-	kv, _, err := registry.GetKey(ctx, t.o.Store, t.group.Since())
-	if err != nil {
-		return 0, fmt.Errorf("look for the first commit: %w", err)
-	}
-	since, err := t.since.Since(ctx)
-	if err != nil {
-		return 0, err
-	}
-	if kv != nil && (since == 0 || kv.CreateRevision < since) {
-		since = kv.CreateRevision
-	}
-	return since, nil
-}
+// Since implements Store. The registry has the group's age, wherever its offsets are.
+func (t *Topic) Since(ctx context.Context) (int64, error) { return t.since.Since(ctx) }
 
 // registered returns the default of TopicOptions.Brokers: a function that reads the brokers'
 // addresses from the registry.

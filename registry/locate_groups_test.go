@@ -32,7 +32,7 @@ func TestWhatBecomesOfEachKeyOfAGroup(t *testing.T) {
 		"target/paused":    {kind: registry.KindPaused},
 		"migration":        {kind: registry.KindMigration},
 		"last_reset":       {kind: registry.KindLastReset},
-		"since":            {kind: registry.KindSince},
+		"since":            {kind: registry.KindSince, allowsRestore: true},
 		"protocol":         {kind: registry.KindProtocol},
 		"ids":              {kind: registry.KindUnknown},
 		"ids/m/more":       {kind: registry.KindUnknown},

@@ -215,8 +215,7 @@ func (g GroupPaths) LostLogs() string { return g.base + "/lost_logs/" }
 // LostLog returns the key below [GroupPaths.LostLogs] that marks a partition.
 func (g GroupPaths) LostLog(p Partition) string { return g.partitionKey("/lost_logs/", p) }
 
-// Since returns the key that records the group's first commit to the offsets topic; see
-// [ParseSince].
+// Since returns the key that records the group's age; see [ParseSince].
 func (g GroupPaths) Since() string { return g.base + "/since" }
 
 // ParsePartition returns the partition that an owner, offset or reset key of the group names.

@@ -109,6 +109,8 @@ type TopicRecord struct {
 	// Gone is the time in milliseconds since which Kafka has not had this topic or no daemon has
 	// served it, or "". Such a topic is hidden.
 	Gone string `json:"gone,omitempty"`
+	// Sizes tells the ages of the partitions once the record has been rewritten; see [TopicRecord.PartitionSince].
+	Sizes []TopicSize `json:"sizes,omitempty"`
 }
 
 // ParseTopic parses a topic record, and the topic name in its key. ok is false for other keys

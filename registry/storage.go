@@ -3,6 +3,7 @@ package registry
 import (
 	"fmt"
 	"strconv"
+	"time"
 )
 
 // The stores in which a group, or one of its members, keeps offsets.
@@ -132,9 +133,14 @@ func ParseLastReset(kv KV) (LastReset, error) {
 	return rec, nil
 }
 
-// ParseSince parses the value of /consumers/<group>/since: the time of the group's first commit
-// to the offsets topic, in milliseconds since 1970. Members ignore the time. They use the key's
-// create revision to tell whether a topic is newer than the group.
+// BeginSince returns the write of the key [GroupPaths.Since], unless that exists.
+func (g GroupPaths) BeginSince(now time.Time) Txn {
+	return Txn{If: []Cond{Absent(g.Since())}, Then: []Op{Put(g.Since(), strconv.AppendInt(nil, now.UnixMilli(), 10), 0)}}
+}
+
+// ParseSince parses the value of /consumers/<group>/since: the time at which the group's first consumer
+// joined or committed, in milliseconds since 1970. Members ignore the time. They use the key's
+// create revision to tell whether a partition is newer than the group.
 func ParseSince(kv KV) (int64, error) {
 	ms, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil || ms < 0 {

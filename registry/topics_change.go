@@ -54,6 +54,7 @@ func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth,
 			return fail(ErrInKafka)
 		}
 		from := int32(len(rec.Partitions))
+		rec.Sizes = rec.SizesUpTo(kv)
 		if err := rec.extend(topic, g.Total, g.Placement, liveBrokers); err != nil {
 			return fail(err)
 		}
@@ -193,7 +194,7 @@ func AdoptTopic(ctx context.Context, st Store, root Root, topic, id string) (ado
 		if err != nil {
 			return false, fmt.Errorf("adopt topic %s: %w", excerpt([]byte(topic)), err)
 		}
-		rec.TopicID = id
+		rec.TopicID, rec.Sizes = id, rec.SizesUpTo(kv)
 		revision, err := swapTopic(ctx, st, root, kv, rec, nil)
 		if err != nil {
 			return false, fmt.Errorf("adopt topic %s: %w", excerpt([]byte(topic)), err)

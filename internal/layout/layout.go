@@ -73,7 +73,7 @@ var rows = [...]Row{
 	{Name: "migration", Kind: 16, Lifetime: Lasting},
 	// A group has one record of its last reset, with all its offsets. So the limit is that of a transaction.
 	{Name: "last_reset", Kind: 19, Lifetime: Lasting, ProfileLimit: 3 << 19},
-	{Name: "since", Kind: 20, Lifetime: Lasting, ProfileLimit: SmallValue},
+	{Name: "since", Kind: 20, Lifetime: Lasting, ProfileLimit: SmallValue, Early: true},
 	{Name: "protocol", Kind: 21, Lifetime: Lasting},
 	{Name: "mixed", Kind: 23, Lifetime: OfCoordinator},
 }

@@ -24,11 +24,16 @@ type record struct {
 	id         uuid.UUID
 	partitions int
 	gone       time.Time // zero unless the topic is hidden
+	// sizes is what the next write of the key says about the ages of the partitions.
+	sizes *[]registry.TopicSize
 }
 
 func parseRecord(root registry.Root, kv registry.KV) record {
 	_, rec, ok, _ := root.ParseTopic(kv) // the catalog logs the error
 	r := record{revision: kv.ModRevision, mirrored: ok && rec.Kafka, id: rec.ID(), partitions: len(rec.Partitions)}
+	if r.mirrored {
+		r.sizes = new(rec.SizesUpTo(kv))
+	}
 	if rec.Gone != "" {
 		ms, err := strconv.ParseInt(rec.Gone, 10, 64)
 		if err != nil {
@@ -45,6 +50,9 @@ func (r record) encode() ([]byte, error) {
 		Partitions: make(map[int32][]int32, r.partitions), Home: make(map[int32]int32, r.partitions)}
 	for n := range int32(r.partitions) {
 		rec.Partitions[n], rec.Home[n] = []int32{}, 0
+	}
+	if r.sizes != nil {
+		rec.Sizes = *r.sizes
 	}
 	if !r.gone.IsZero() {
 		rec.Gone = strconv.FormatInt(r.gone.UnixMilli(), 10)
@@ -131,7 +139,7 @@ func planListed(r record, k *upstream.Topic) step {
 		return step{}
 	}
 	// A broker that lags may report fewer partitions than another one has.
-	s := step{action: write, next: record{mirrored: true, id: k.ID, partitions: max(r.partitions, len(k.Partitions))}}
+	s := step{action: write, next: record{mirrored: true, id: k.ID, partitions: max(r.partitions, len(k.Partitions)), sizes: r.sizes}}
 	if !r.gone.IsZero() {
 		s.needs = present
 	}

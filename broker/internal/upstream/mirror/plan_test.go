@@ -3,6 +3,8 @@ package mirror
 import (
 	"errors"
 	"math/rand/v2"
+	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -69,8 +71,26 @@ func TestRecordsSurviveTheRegistry(t *testing.T) {
 	if err != nil || len(value) > maxWriteBytes {
 		t.Fatalf("%d bytes, %v", len(value), err)
 	}
-	if got := parseRecord("", registry.KV{Key: registry.Root("").Topic("t"), Value: value, ModRevision: 3}); got != want {
+	want.sizes = &[]registry.TopicSize{{Partitions: registry.MaxPartitions, Revision: 3}}
+	if got := parseRecord("", registry.KV{Key: registry.Root("").Topic("t"), Value: value, ModRevision: 3}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestGrownTopicKeepsTheAgesOfItsPartitions(t *testing.T) {
+	kv, next := registry.KV{Key: registry.Root("").Topic("t"), CreateRevision: 10}, record{id: uuid.UUID{1}, partitions: 1}
+	for partitions := 2; partitions <= 4; partitions++ {
+		kv.Value, _ = next.encode()
+		kv.ModRevision += 10
+		kafka := &upstream.Topic{ID: next.id}
+		kafka.Partitions = slices.Grow(kafka.Partitions, partitions)[:partitions]
+		next = planListed(parseRecord("", kv), kafka).next
+	}
+	_, rec, _, err := registry.Root("").ParseTopic(kv)
+	for number, want := range []int64{10, 20, 30} {
+		if got := rec.PartitionSince(kv, int32(number)); got != want || err != nil {
+			t.Errorf("partition %d is of revision %d (%v), want %d", number, got, err, want)
+		}
 	}
 }
 
