@@ -152,7 +152,7 @@ func (o *delivery) dirty() bool {
 		return false
 	}
 	// After a loss, the same offset may follow another record.
-	epochChanged := epoch != o.committedEpoch && o.d.storage.remote()
+	epochChanged := epoch != o.committedEpoch && o.committedEpoch != offsets.Epoch{}
 	return next != o.committed.Offset || epochChanged
 }
 
@@ -170,7 +170,7 @@ func (c *committer) due(o *delivery) (_ offsets.Commit, is bool) {
 }
 
 func (o *delivery) commitOf(offset int64, epoch offsets.Epoch) offsets.Commit {
-	return offsets.Commit{Partition: o.Partition, Offset: offset, Token: o.Token, Previous: o.committed.Revision, Epoch: epoch}
+	return offsets.Commit{Partition: o.Partition, Offset: offset, Token: o.Token, Previous: o.committed.Revision, Epoch: epoch, TopicID: o.topicID()}
 }
 
 // commit tries once to commit the deliveries that are due and still owned. It returns the errors
@@ -305,6 +305,7 @@ const orderTries = 3
 // carryOut commits an order, and retries failures up to Config.CommitRetries times.
 func (c *committer) carryOut(ord *order) {
 	defer close(ord.done)
+	defer c.clearLostLogs(c.d.table.all()) // with ManualCommit, a release makes no commit that would
 	ctx, cancel := context.WithCancel(ord.ctx)
 	defer cancel()
 	defer context.AfterFunc(c.d.ctx, cancel)()

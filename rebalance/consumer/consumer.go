@@ -103,9 +103,12 @@ type Config struct {
 	// consumer that never commits, and is to leave the group's offsets as they are.
 	NoStartCommit bool
 	// Reset (auto.offset.reset) applies to a partition without a committed offset, or with
-	// one outside the log. Empty means [Largest], so a new group skips the existing records.
-	// A topic that was created or has grown after the group existed starts its partitions
-	// without an offset at the smallest one regardless.
+	// one outside the log. Empty skips no record: it is like [Smallest], except that a
+	// [Consumer.Seek] beyond the end of the log goes to that end. With [Largest], a partition that
+	// has no offset still starts at the start of its log if it was created after the group.
+	//
+	// Whatever Reset says, a consumer goes back to where its log has lost records, if a leader
+	// epoch or a daemon tells it that.
 	Reset Reset
 	// Isolation is isolation.level. Empty means [ReadCommitted]. For [Largest] and
 	// [Consumer.WaitEnd], a log then ends where its oldest open transaction begins.
@@ -337,10 +340,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	if name, _ := registry.EscapeName(c.Group); len(name) > maxGroupBytes {
 		return group, fmt.Errorf("group.id takes %d bytes in a registry key: want at most %d", len(name), maxGroupBytes)
 	}
-	if c.Reset == "" {
-		c.Reset = Largest
-	}
-	if c.Reset != Largest && c.Reset != Smallest {
+	if c.Reset != "" && c.Reset != Largest && c.Reset != Smallest {
 		return group, fmt.Errorf("auto.offset.reset %q: want largest or smallest", c.Reset)
 	}
 	c.Isolation = cmp.Or(c.Isolation, ReadCommitted)

@@ -149,7 +149,7 @@ func TestCase14(t *testing.T) {
 		}
 	}
 	for _, id := range []string{"c1", "c2"} {
-		start(t, consumer.Config{ID: id, Group: group, Topics: map[string]int32{topic: 1}}, handler(id))
+		start(t, consumer.Config{ID: id, Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Largest}, handler(id))
 	}
 	ownedAs(t, group, topic, "0:c1 1:c1 2:c2 3:c2")
 	// What nobody has begun to read is new to the group, as are the partitions to come.
@@ -409,7 +409,7 @@ func TestWhereItBegins(t *testing.T) {
 	produce(t, old, 1, 0, 10)
 	young := name(t, "young")
 	assigned := make(chan string, 10)
-	start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{old: 1, young: 1},
+	start(t, consumer.Config{ID: "c", Group: group, Topics: map[string]int32{old: 1, young: 1}, Reset: consumer.Largest,
 		Listener: consumer.Listener{Assigned: func(_ context.Context, a consumer.Assignment) {
 			assigned <- fmt.Sprintf("%s %d", a.Partition.Topic, a.Offset)
 		}}}, func(context.Context, *consumer.Record) error { return nil })

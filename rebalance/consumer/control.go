@@ -60,8 +60,8 @@ func (c *Consumer) pause(partitions []registry.Partition, on bool) (err error) {
 
 // Seek moves a partition to another offset, starting with the next delivery. The committed
 // offset follows, even backwards, and finishing a record from before the seek no longer
-// advances it. If the offset is not in the log, Config.Reset applies. Seek returns
-// [ErrNotOwned] if the partition is not assigned.
+// advances it. An offset beyond the end of the log means that end, unless Config.Reset is
+// [Smallest]. For one below the log, Config.Reset applies. Seek returns [ErrNotOwned] if the partition is not assigned.
 func (c *Consumer) Seek(p registry.Partition, offset int64) error {
 	if offset < 0 {
 		return fmt.Errorf("seek %s to %d: offsets begin at 0", safetext.Partition(p.Topic, p.Number), offset)
@@ -70,13 +70,31 @@ func (c *Consumer) Seek(p registry.Partition, offset int64) error {
 	if err != nil {
 		return err
 	}
-	return c.driver.Load().seek(o, offset)
+	d := c.driver.Load()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	reached := o.logEnd.Load()
+	if !o.unbounded {
+		reached = max(reached, o.position)
+	}
+	if err := d.seekLocked(o, offset); err != nil {
+		return err
+	}
+	o.unbounded = offset > reached && c.cfg.Reset != Smallest
+	if o.unbounded {
+		d.work.Go(func() { _, _ = d.boundSeek(o.Context(), o) }) // after an error, restart tries again
+	}
+	return nil
 }
 
 // seek moves a delivery that has begun to another offset.
 func (d *driver) seek(o *delivery, offset int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	return d.seekLocked(o, offset)
+}
+
+func (d *driver) seekLocked(o *delivery, offset int64) error {
 	select {
 	case <-o.Revoked():
 		return fmt.Errorf("partition %s is being given up: %w", safetext.Partition(o.Partition.Topic, o.Partition.Number), ErrNotOwned)

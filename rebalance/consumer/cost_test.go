@@ -160,7 +160,7 @@ func TestRequestsOfAStart(t *testing.T) {
 		prepare func(*bench)
 		want    map[string]int
 	}{
-		"new group": {func(*bench) {}, map[string]int{"Range": 6, "Txn": 9, "Watch": 8,
+		"new group": {func(*bench) {}, map[string]int{"Range": 5, "Txn": 9, "Watch": 8,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 1, "OffsetForLeaderEpoch": 1}},
 		"committed offsets": {committed, map[string]int{"Range": 5, "Txn": 7, "Watch": 8,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 2, "OffsetForLeaderEpoch": 1}},

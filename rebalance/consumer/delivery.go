@@ -42,6 +42,8 @@ type delivery struct {
 	lastCommit  atomic.Pointer[error]        // nil until the last commit is due; then the result of its latest attempt
 	losses      atomic.Int64                 // how often the broker has lost records
 	mark        atomic.Pointer[keys.LostLog] // of the partition, or nil
+	marksSeen   atomic.Int64                 // the revision up to which the delivery has followed the marks
+	unmarked    atomic.Pointer[rewind]       // the last loss that the delivery has followed without its mark, or nil
 	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
 	awaited     atomic.Int64                 // the end that WaitEnd has learned last, or None
 	logEnd      atomic.Int64                 // for the lag; None while it is unknown
@@ -153,14 +155,14 @@ func (d *driver) deliverAll(o *delivery) {
 	o.committed, o.committedEpoch = at.committed, at.committedEpoch // before next is set: the committer looks at next first
 	o.mu.Lock()
 	o.moveAfter(at.from, at.after.Number())
-	o.noteMove(at.from, at.outside)
+	o.noteMove(at.coveredFrom(), at.outside)
 	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
 	if at.outside && !d.replaceCommit(o, nil, at.from) {
 		return
 	}
 	d.resets.begun(o)
-	d.warnOfMark(o, at.from)
+	d.followMark(o) // one may have appeared since the start has read them
 	d.log.Info("partition assigned", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "stream", o.Stream, "offset", at.from, "token", o.Token)
 	if !o.callAssigned(at.from) {
 		return
@@ -331,8 +333,9 @@ func (o *delivery) restart(b queued) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if b.number >= o.floor {
+		o.unmarked.Store(&rewind{was: o.position, to: b.offset})
 		o.moveTo(b.offset)
-		o.noteMove(b.offset, true)
+		o.noteMove(startAt{from: b.offset, skipsNone: o.d.c.cfg.Reset != Largest}.coveredFrom(), true)
 	}
 }
 

@@ -14,8 +14,8 @@
 //  4. To stop, cancel Run's context. Run waits for the current records, commits, and leaves
 //     the group. Close the Store after Run has returned.
 //
-// Most programs should set two more fields. [Config.Reset] says where a new group starts; by
-// default it skips the records that already exist. [Config.Logger] receives the warnings;
+// A new group reads the records that already exist, unless [Config.Reset] says otherwise.
+// [Config.Logger] receives the warnings;
 // without it a consumer waits silently for a misspelled topic.
 //
 // To pull records instead, pass a nil Handler, start Run on another goroutine, and read each

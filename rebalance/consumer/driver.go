@@ -47,9 +47,11 @@ type driver struct {
 
 	view     atomic.Pointer[registry.Snapshot]      // the newest
 	requests atomic.Pointer[registry.View]          // nil before the first prepare
+	marks    atomic.Pointer[[]registry.KV]          // of lost logs, sorted; likewise
 	tenure   atomic.Pointer[tenure]                 // the newest
 	prepared atomic.Int64                           // the lease that prepare has seen last
 	table    *table                                 // safe for concurrent use
+	topics   topicRecords                           // likewise
 	fetch    *fetcher                               // likewise
 	commits  *committer                             // likewise
 	turns    *scheduler                             // likewise
@@ -80,6 +82,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
 		stop: stop, table: newTable(),
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
+	d.topics.byName = map[string]*topicRecord{}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
 	d.failures = lasting.NewTracker(d.log)
@@ -173,6 +176,7 @@ func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
 	d.view.Store(&view)
 	d.fetch.seed(client.SeedsOf(d.parseBrokers(view.Under(membership.ViewBrokers))))
 	d.fetch.topics(s.Incarnations)
+	d.topics.keep(s.Incarnations)
 }
 
 // parseBrokers returns the broker records by id, and logs those that it cannot parse.
@@ -236,7 +240,7 @@ func (d *driver) Begin(list []*membership.Ownership) {
 // asked forever. That stops the consumer, unless a filter selected the topic.
 func (d *driver) withoutLog(own *membership.Ownership) bool {
 	switch {
-	case !d.lacksLog(own.Partition.Topic):
+	case !d.topic(own.Partition.Topic).NoLog:
 		return false
 	case d.c.filtered:
 		d.ignore(own)
@@ -245,12 +249,6 @@ func (d *driver) withoutLog(own *membership.Ownership) bool {
 		d.fail(fmt.Errorf("topic %s: %w", own.Partition.Topic, ErrNoLog))
 	}
 	return true
-}
-
-func (d *driver) lacksLog(topic string) bool {
-	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(topic))
-	_, rec, ok, err := d.c.cfg.Root.ParseTopic(kv)
-	return ok && err == nil && rec.NoLog
 }
 
 // ignore counts a partition that is owned and not read.
@@ -307,6 +305,9 @@ func (d *driver) Drain(own *membership.Ownership) bool {
 	if d.c.cfg.ManualCommit {
 		return own.Alive()
 	}
+	ctx, cancel := context.WithTimeout(own.Context(), retryLimit)
+	defer cancel()
+	_, _ = d.boundSeek(ctx, o) // after an error, the next owner repeats records
 	return d.commits.last(o)
 }
 

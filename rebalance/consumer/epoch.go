@@ -70,8 +70,6 @@ type epochCheck struct {
 	err    error
 }
 
-func (c epochCheck) diverges() bool { return c.end >= 0 && c.end < c.offset }
-
 func (c epochCheck) confirms(offset int64) bool { return c.offset == offset && c.end >= offset }
 
 // checkEpochs asks where the committed epochs end. It follows askBounds.
@@ -82,13 +80,13 @@ func (d *driver) checkEpochs(list []*delivery, positions []offsets.Fetched) []ep
 	for i, o := range list {
 		f, last, c := positions[i], o.bounds[timestampLatest], &checks[i]
 		*c = epochCheck{offset: f.Offset, asked: f.Epoch, end: -1}
-		if f.SmallerEpoch != (offsets.Epoch{}) && !o.inLog(&f.Offset) { // the start falls back to that offset
+		if f.Epoch == (offsets.Epoch{}) && f.SmallerEpoch != (offsets.Epoch{}) { // if the smaller offset is lost, so is the larger
 			c.offset, c.asked = *f.Smaller, f.SmallerEpoch
 		}
 		switch {
 		case c.asked == offsets.Epoch{} || last.err != nil:
 		case c.asked.Number() == last.epoch && c.offset <= last.offset: // the leader has not changed
-			c.end = last.offset
+			c.end, c.epoch = last.offset, c.asked
 		default:
 			c.err = errNoAnswer
 			questions[o.number()] = c

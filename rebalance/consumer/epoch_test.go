@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,10 +13,11 @@ import (
 	"github.com/muster-io/muster/offsets"
 )
 
+func inEpoch(offset int64, epoch int32) []byte {
+	return sealBatch(kmsg.RecordBatch{FirstOffset: offset, PartitionLeaderEpoch: epoch, NumRecords: 1, Records: appendRecord(nil, kmsg.Record{})})
+}
+
 func TestCommitHasTheEpochOfTheRecordBeforeItsOffset(t *testing.T) {
-	inEpoch := func(offset int64, epoch int32) []byte {
-		return sealBatch(kmsg.RecordBatch{FirstOffset: offset, PartitionLeaderEpoch: epoch, NumRecords: 1, Records: appendRecord(nil, kmsg.Record{})})
-	}
 	bubble.Test(t, func(t *testing.T) {
 		held := make(chan func(error), 3)
 		b := newBench(t, time.Hour, func(_ context.Context, r *Record) error {
@@ -45,5 +47,30 @@ func TestCommitHasTheEpochOfTheRecordBeforeItsOffset(t *testing.T) {
 		want(12, 5)
 		b.must(b.d.seek(o, 12))
 		want(12, -1)
+	})
+}
+
+// Compaction has removed the first record of an epoch, so the epoch before ends below the next record.
+func TestGapOfCompactionIsNoLoss(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench(t, time.Hour, func(_ context.Context, r *Record) error {
+			if r.Offset == 2 {
+				return errors.New("refused")
+			}
+			return nil
+		}, nil)
+		defer b.close()
+		b.d.c.cfg.Retry = true
+		o := b.own(0, 0)
+		o.starts <- startAt{from: 0}
+		b.push(o, inEpoch(0, 0), inEpoch(2, 1))
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if s := b.d.fetch.want[o.number()]; s.offset != 2 || s.epoch != 1 {
+			t.Errorf("the retry fetches offset %d in epoch %d, want 2 in 1", s.offset, s.epoch)
+		}
+		if got := o.epochBefore(2); got != offsets.EpochOf(1) {
+			t.Errorf("offset 2 would be committed with epoch %d", got.Number())
+		}
 	})
 }

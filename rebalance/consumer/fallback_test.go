@@ -37,7 +37,7 @@ func TestStartAtOffsetOfOtherStore(t *testing.T) {
 				migrate(t, group, string(c.own))
 			}
 			began := make(chan int64, 1)
-			start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}, Storage: c.own, Dual: new(false),
+			start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}, Storage: c.own, Dual: new(false), Reset: consumer.Largest,
 				CommitInterval: 20 * time.Millisecond,
 				Listener:       consumer.Listener{Assigned: func(_ context.Context, a consumer.Assignment) { began <- a.Offset }},
 			}, func(context.Context, *consumer.Record) error { return nil })

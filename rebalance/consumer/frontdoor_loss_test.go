@@ -147,9 +147,10 @@ func TestStoppedGroupsGoBackAfterLostRecords(t *testing.T) {
 	t.Parallel()
 	l := newLossyCluster(t)
 	configs := map[string]consumer.Config{
-		"topic":  {Storage: offsets.InTopic, Dual: new(false)},
-		"dual":   {Storage: offsets.InBoth},
-		"manual": {Storage: offsets.InTopic, Dual: new(false), ManualCommit: true},
+		"registry": {},
+		"topic":    {Storage: offsets.InTopic, Dual: new(false)},
+		"dual":     {Storage: offsets.InBoth},
+		"manual":   {Storage: offsets.InTopic, Dual: new(false), ManualCommit: true},
 	}
 	read := func(group, kind string, reset consumer.Reset) string {
 		cfg := configs[kind]
@@ -201,19 +202,19 @@ func TestStoppedGroupsGoBackAfterLostRecords(t *testing.T) {
 func TestOlderLeaderEpochIsNoLoss(t *testing.T) {
 	t.Parallel()
 	l := newLossyCluster(t)
-	restartIn := func(epoch int) {
+	restartIn := func(epoch int, offset string) {
 		must(t, l.daemon.Close())
 		state := fmt.Appendf(nil, `{"version":1,"leader":1,"leader_epoch":%d,"isr":[1],"controller_epoch":1}`, epoch)
 		_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
 			registry.Put(l.cfg.Root.PartitionState("t", l.p.Number), state, 0),
-			registry.Put(l.cfg.Root.Group("g").Offset(l.p), []byte("2"), 0)}})
+			registry.Put(l.cfg.Root.Group("g").Offset(l.p), []byte(offset), 0)}})
 		must(t, err)
 		l.startDaemon()
 	}
 	l.write("a")
-	restartIn(5)
+	restartIn(5, "1")
 	l.write("bc")
-	restartIn(0)
+	restartIn(0, "2")
 	start(t, consumer.Config{Root: l.cfg.Root, Group: "g", Topics: map[string]int32{"t": 1}, CommitInterval: 20 * time.Millisecond},
 		func(_ context.Context, r *consumer.Record) error {
 			if r.Offset < 2 {
@@ -222,4 +223,45 @@ func TestOlderLeaderEpochIsNoLoss(t *testing.T) {
 			return nil
 		})
 	l.awaitCommit("g", "3")
+}
+
+// Only the epoch shows these losses, as with --kafka: the log has passed the offset before anybody looks.
+func TestEpochAloneShowsALoss(t *testing.T) {
+	t.Parallel()
+	l := newLossyCluster(t)
+	read := func(group string, storage offsets.Storage) string {
+		var text locked.Buffer
+		c := start(t, consumer.Config{Root: l.cfg.Root, Group: group, Topics: map[string]int32{"t": 1}, Storage: storage}, func(_ context.Context, r *consumer.Record) error {
+			_, err := text.Write(r.Value)
+			return err
+		})
+		must(t, c.WaitEnd(t.Context()))
+		c.stop(t)
+		return text.String()
+	}
+	write := func(ops ...registry.Op) {
+		_, err := shared.store.Txn(t.Context(), registry.Txn{Then: ops})
+		must(t, err)
+	}
+	groups := map[string]offsets.Storage{"registry": "", "half": offsets.InBoth}
+	l.write("a")
+	l.write("bcd")
+	for group, storage := range groups {
+		read(group, storage)
+	}
+	// The registry has one half of a later commit, without an epoch.
+	write(registry.Put(l.cfg.Root.Group("half").Offset(l.p), []byte("5"), 0))
+	l.keepFirstBatch()
+	l.write("uvwxyz")
+	for group, storage := range groups {
+		mark := l.cfg.Root.Group(group).LostLog(l.p)
+		wait.Until(t, "the daemon has marked the group", func() bool {
+			kv, _, _ := registry.GetKey(t.Context(), shared.store, mark)
+			return kv != nil
+		})
+		write(registry.Delete(mark))
+		if got := read(group, storage); got != "uvwxyz" {
+			t.Errorf("group %s got %q", group, got)
+		}
+	}
 }

@@ -104,7 +104,7 @@ func TestManualCommitSkipsNoDeliveredRecord(t *testing.T) {
 	t.Parallel()
 	for _, before := range []string{"none", "1000"} {
 		cfg, ps := filled(t, 5)
-		cfg.ManualCommit, cfg.Reset = true, ""
+		cfg.ManualCommit, cfg.Reset = true, consumer.Largest
 		if before != "none" {
 			_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Group(cfg.Group).Offset(ps[0]), []byte(before), 0)}})
 			must(t, err)

@@ -2,64 +2,68 @@ package consumer
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
-// A daemon marks the groups that have an offset in a log which was lost; see keys.LostLog. The consumer warns
-// of a mark at the partition's start, or when it appears. It neither stops nor moves, because the log's disk may only be unmounted.
+// A daemon marks the groups that have an offset beyond the end of a log that has lost records; see keys.LostLog.
+// The consumer goes back to where the loss begins, at the partition's start or when the mark appears.
 
-// learnMarks warns of the marks that are new to the deliveries, as after a daemon's restart with an older log.
+// A rewind is a move from one offset back to another, after a loss.
+type rewind struct{ was, to int64 }
+
+// explains reports whether the mark is of the loss that has caused the rewind, which may be nil.
+func (r *rewind) explains(mark *keys.LostLog) bool {
+	return r != nil && r.to <= mark.End && mark.End < mark.Offset && mark.Offset <= r.was
+}
+
+// learnMarks follows the marks that are new to the deliveries, as after a daemon's restart with an older log.
 func (d *driver) learnMarks(marks []registry.KV) {
+	d.marks.Store(&marks)
 	if len(marks) == 0 {
 		return
 	}
 	for _, o := range d.table.all() {
-		mark := d.findMark(marks, o.Partition)
-		if mark == nil {
-			continue
-		}
-		known := o.mark.Swap(mark)
-		if isNew := known == nil || *known != *mark; isNew && o.begun() {
-			d.warnOfMark(o, o.next.Load())
-		}
+		d.followMark(o)
 	}
 }
 
-// findMark returns a partition's mark from a sorted list, or nil.
-func (d *driver) findMark(marks []registry.KV, p registry.Partition) *keys.LostLog {
-	i, marked := slices.BinarySearchFunc(marks, d.c.group.LostLog(p), func(kv registry.KV, key string) int { return strings.Compare(kv.Key, key) })
-	if !marked {
-		return nil
-	}
-	if mark, _ := keys.ParseLostLog(marks[i]); mark.IsOf(d.topicID(p.Topic)) {
-		return &mark
-	}
-	return nil
-}
-
-func (d *driver) topicID(topic string) string {
-	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(topic))
-	_, rec, _, _ := d.c.cfg.Root.ParseTopic(kv) // the membership reports an unreadable record
-	return rec.TopicID
-}
-
-// warnOfMark warns if a delivery goes on from an offset that skips the records which have replaced lost ones.
-func (d *driver) warnOfMark(o *delivery, from int64) {
-	mark, p := o.mark.Load(), o.Partition
-	if mark == nil || from <= mark.End {
+// followMark rewinds a delivery that has begun, if its mark is new to it.
+func (d *driver) followMark(o *delivery) {
+	marks := d.marks.Load()
+	if marks == nil || !o.begun() {
 		return
 	}
-	reset := fmt.Sprintf("muster offsets reset %s --topic %s:%d %s --execute", safetext.ShellWord(d.c.cfg.Group), p.Topic, p.Number, keys.ResetFlag(mark.End))
-	d.warnings.Happened("the log has lost records, and the group's offset has not been reset since; the consumer may skip new records",
-		"topic", p.Topic, "partition", p.Name(), "offset", from, "reset", reset)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	mark, revision := d.findMark(*marks, o.Partition)
+	if mark == nil || revision <= o.marksSeen.Load() {
+		return
+	}
+	o.marksSeen.Store(revision)
+	o.mark.Store(mark)
+	if followed := o.unmarked.Swap(nil).explains(mark); followed {
+		o.noteMove(mark.End, true)
+		return
+	}
+	d.noteLoss(o, o.position, min(mark.End, o.next.Load()))
+	o.goBack(mark.End)
+}
+
+// findMark returns a partition's mark from a sorted list, or nil, and the revision of its write.
+func (d *driver) findMark(marks []registry.KV, p registry.Partition) (*keys.LostLog, int64) {
+	i, marked := slices.BinarySearchFunc(marks, d.c.group.LostLog(p), func(kv registry.KV, key string) int { return strings.Compare(kv.Key, key) })
+	if !marked {
+		return nil, 0
+	}
+	if mark, _ := keys.ParseLostLog(marks[i]); mark.IsOf(d.topic(p.Topic).TopicID) {
+		return &mark, marks[i].ModRevision
+	}
+	return nil, 0
 }
 
 // noteMove lets clearLostLogs look at a delivery that the consumer has moved by itself, or that is known to be marked.
@@ -78,6 +82,9 @@ func (c *committer) clearLostLogs(list []*delivery) {
 	for _, o := range list {
 		to := o.movedTo.Load()
 		if to == offsets.None || !o.Alive() || o.committed.Offset == offsets.None || o.committed.Offset > o.next.Load() {
+			continue
+		}
+		if onlyLooks := c.d.c.cfg.ManualCommit && c.d.c.cfg.NoStartCommit && o.ordered == offsets.None; onlyLooks {
 			continue
 		}
 		if moves == nil {

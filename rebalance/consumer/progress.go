@@ -29,6 +29,7 @@ type progress struct {
 	paused         bool   // by the application
 	held           bool   // paused by a reset request
 	failed         bool   // paused for good, so that no later record follows one that has failed
+	unbounded      bool   // the application has sought the position, which may be beyond the end of the log
 	epochs         epochs
 	lastReset      appliedReset
 	retrying       *retrying     // nil unless a record is to be tried again
@@ -48,6 +49,7 @@ func (p *progress) moveAfter(offset int64, epoch int32) {
 	}
 	p.position = offset
 	p.seeks++
+	p.unbounded = false
 	p.epochs = epochs{{offset - 1, epoch}}
 	p.next.Store(offset)
 	p.passed, p.skipped = offset, 0
@@ -70,8 +72,11 @@ func (p *progress) beginBatch(fetch uint64, b rawfetch.Batch) (position int64, w
 		return 0, false
 	}
 	if b.Next() > p.position {
-		p.epochs.note(b.First(), b.Epoch())
+		// A gap of compaction counts as part of the batch behind it. The epoch before the gap may end inside it,
+		// and the broker would then call the batch's first offset lost.
+		p.epochs.note(min(b.First(), p.position), b.Epoch())
 	}
+	p.unbounded = false
 	return p.position, true
 }
 

@@ -119,16 +119,6 @@ func (d *driver) noteStart(o *delivery, warning string, err error) {
 	d.failures.Note(lasting.Partition("starting", o.Partition.Topic, o.Partition.Number), err, time.Now())
 }
 
-// startAt is where a delivery begins, and what is committed for it.
-type startAt struct {
-	from      int64
-	epoch     int32 // in which the log had reached from
-	committed offsets.Position
-	outside   bool // the committed offset is not in the log
-	// These are the epochs of the records before from, and before the committed offset.
-	after, committedEpoch offsets.Epoch
-}
-
 // startOld starts partitions at their committed offsets. It first compares each offset and its epoch with
 // the log, because the client would silently start at the nearer end of a log that does not
 // contain it. With fallback, the offsets come from the other store, and the next commit
@@ -139,61 +129,48 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 	}
 	d.askBounds(list)
 	checks := d.checkEpochs(list, positions)
-	d.askStableEnds(list, positions)
+	d.askStableEnds(list, positions, checks)
 	for i, o := range list {
-		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
-		err := cmp.Or(first.err, last.err, o.bounds[boundStable].err, checks[i].err)
+		facts := o.startFacts(positions[i], checks[i])
+		err := cmp.Or(facts.first.err, facts.last.err, o.bounds[boundStable].err, checks[i].err)
 		d.noteStart(o, "cannot compare the offset with the log, trying again", err)
 		if err != nil {
 			again = append(again, o)
 			continue
 		}
-		at := startAt{epoch: last.epoch, committed: positions[i].Position, committedEpoch: positions[i].Epoch}
-		var kept bool
-		at.from, kept = startOffset(at.committed.Offset, first.offset, last.offset, d.c.cfg.Reset)
-		switch smaller, check := positions[i].Smaller, checks[i]; {
-		case check.diverges():
-			// New records have the lost offsets, so it does not matter where the log ends now.
-			at.from, kept = max(check.end, first.offset), false
-			if at.from == check.end {
-				at.after = check.epoch
-			}
+		at, why := facts.choose()
+		where := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name(), "was", at.committed.Offset, "log_start", facts.first.offset, "log_end", facts.last.offset}
+		switch why {
+		case atLoss:
 			d.noteLoss(o, at.committed.Offset, at.from)
-		case check.confirms(at.committed.Offset) && check.offset >= first.offset:
-			// The leader has the record, even if its high watermark lags after an election.
-			at.from, kept = check.offset, true
-			at.after = check.asked
-		case kept:
-		case o.inLog(smaller):
-			at.from = *smaller
-			d.warnings.Happened("offset out of range, starting at the other store's offset", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
-				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "offset", at.from)
-		default:
-			if end, asked := o.bounds[boundStable]; asked {
-				at.from = min(at.from, end.offset)
-			}
-			d.warnings.Happened("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
-				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
+		case atOtherStore:
+			d.warnings.Happened("offset out of range, starting at the other store's offset", append(where, "offset", at.from)...)
+		case byReset:
+			d.warnings.Happened("offset out of range, resetting it", append(where, "reset", cmp.Or(facts.reset, Smallest), "offset", at.from)...)
 		}
-		if check := checks[i]; at.from == check.offset && check.asked != (offsets.Epoch{}) {
-			at.epoch = check.asked.Number() // The client asks again, and unlike checkEpochs it refuses a deposed leader.
+		if at.outside && facts.mark == nil {
+			o.unmarked.Store(&rewind{was: at.committed.Offset, to: at.from})
 		}
-		at.outside = !kept
 		if fallback {
-			at.committed = offsets.Position{Offset: offsets.None}
+			at.committed, at.committedEpoch = offsets.Position{Offset: offsets.None}, offsets.Epoch{}
 		}
 		o.starts <- at
 	}
 	return again
 }
 
-// inLog reports whether an offset, which may be nil, is within the bounds of the log.
-func (o *delivery) inLog(offset *int64) bool {
-	return offset != nil && *offset >= o.bounds[timestampEarliest].offset && *offset <= o.bounds[timestampLatest].offset
+func (o *delivery) startFacts(committed offsets.Fetched, check epochCheck) startFacts {
+	f := startFacts{committed: committed, check: check, mark: o.mark.Load(), reset: o.d.c.cfg.Reset,
+		first: o.bounds[timestampEarliest], last: o.bounds[timestampLatest]}
+	f.stable = f.last.offset
+	if end, asked := o.bounds[boundStable]; asked {
+		f.stable = min(f.stable, end.offset)
+	}
+	return f
 }
 
 // askStableEnds adds the last stable offset to the bounds of each log that the reset policy starts at its end.
-func (d *driver) askStableEnds(list []*delivery, positions []offsets.Fetched) {
+func (d *driver) askStableEnds(list []*delivery, positions []offsets.Fetched, checks []epochCheck) {
 	if d.c.cfg.Reset != Largest || d.c.cfg.Isolation != ReadCommitted {
 		return
 	}
@@ -202,26 +179,14 @@ func (d *driver) askStableEnds(list []*delivery, positions []offsets.Fetched) {
 		if end, asked := o.bounds[boundStable]; asked && end.err == nil {
 			continue
 		}
-		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
-		if first.err == nil && last.err == nil && !o.inLog(&positions[i].Offset) && !o.inLog(positions[i].Smaller) {
+		facts := o.startFacts(positions[i], checks[i])
+		if _, why := facts.choose(); why == byReset && facts.first.err == nil && facts.last.err == nil {
 			outside = append(outside, o)
 		}
 	}
 	for i, end := range d.listOffsets(d.sessionContext(), ReadCommitted, outside, slices.Repeat([]int64{timestampLatest}, len(outside))) {
 		outside[i].bounds[boundStable] = end
 	}
-}
-
-// startOffset returns the committed offset if it is within [first, last], and otherwise the
-// offset that the reset policy chooses.
-func startOffset(committed, first, last int64, r Reset) (from int64, kept bool) {
-	switch {
-	case committed >= first && committed <= last:
-		return committed, true
-	case r == Smallest:
-		return first, false
-	}
-	return last, false
 }
 
 // askBounds asks where the logs begin and end. It sends both requests at once, because a
@@ -291,11 +256,9 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 		d.log.Warn("cannot fetch offsets, trying again", "error", err)
 		return list
 	}
-	policies := make([]Reset, len(list))
 	timestamps := make([]int64, len(list))
 	for i, o := range list {
-		policies[i] = startPolicy(d.c.cfg.Reset, since, d.topicChanged(o.Partition.Topic))
-		timestamps[i] = timestampOf(policies[i])
+		timestamps[i] = timestampOf(d.startPolicy(o.Partition, since))
 	}
 	resolved := d.listOffsets(d.sessionContext(), d.c.cfg.Isolation, list, timestamps)
 	var commits []offsets.Commit
@@ -308,11 +271,15 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 			continue
 		}
 		ready, epochs = append(ready, o), append(epochs, resolved[i].epoch)
-		commits = append(commits, offsets.Commit{Partition: o.Partition, Offset: resolved[i].offset, Token: o.Token})
+		commit := offsets.Commit{Partition: o.Partition, Offset: resolved[i].offset, Token: o.Token}
+		if timestamps[i] == timestampLatest && commit.Offset > 0 { // only a start at the end has records before it that the log can lose
+			commit.Epoch, commit.TopicID = offsets.EpochOf(resolved[i].epoch), o.topicID()
+		}
+		commits = append(commits, commit)
 	}
 	if !d.c.cfg.commitsStart() {
 		for i, o := range ready {
-			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}}
+			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}, skipsNone: true}
 		}
 		return again
 	}
@@ -334,7 +301,7 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 			o.Fenced()
 		default:
 			d.log.Info("no offset was committed", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", outcomes[i].Now.Offset)
-			o.starts <- startAt{from: outcomes[i].Now.Offset, epoch: epochs[i], committed: outcomes[i].Now}
+			o.starts <- startAt{from: outcomes[i].Now.Offset, epoch: epochs[i], committed: outcomes[i].Now, skipsNone: true, after: commits[i].Epoch, committedEpoch: commits[i].Epoch}
 		}
 	}
 	return again
@@ -342,12 +309,12 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 
 // commitsStart reports whether the consumer commits the start of a partition that has no offset.
 func (c *Config) commitsStart() bool {
-	nextStartsHere := c.Reset == Smallest
+	nextStartsHere := c.Reset == Smallest // a member of Muster 0.9 takes an empty Reset for Largest
 	return !c.ManualCommit || !(nextStartsHere || c.NoStartCommit)
 }
 
-// groupSince returns the earliest revision at which the registry shows the group: that of its
-// oldest offset or registration.
+// groupSince returns the earliest revision at which the registry shows the group: see
+// [offsets.Store.Since], and its oldest registration.
 func (d *driver) groupSince(ctx context.Context) (int64, error) {
 	since, err := d.storage.Since(ctx)
 	if err != nil {
@@ -361,19 +328,13 @@ func (d *driver) groupSince(ctx context.Context) (int64, error) {
 	return since, nil
 }
 
-// topicChanged returns the revision at which the topic's record was last written.
-func (d *driver) topicChanged(topic string) int64 {
-	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(topic))
-	return kv.ModRevision
-}
-
-// startPolicy returns Smallest for a topic that was created or has grown after the group
-// existed. The records of such partitions were written for the group, so none may be skipped.
-func startPolicy(configured Reset, groupSince, topicChanged int64) Reset {
-	if groupSince != 0 && topicChanged > groupSince {
+// startPolicy returns Smallest for a partition that was created after the group. Its records were written
+// for the group, so none may be skipped.
+func (d *driver) startPolicy(p registry.Partition, groupSince int64) Reset {
+	if t := d.topic(p.Topic); groupSince != 0 && t.PartitionSince(t.kv, p.Number) > groupSince {
 		return Smallest
 	}
-	return configured
+	return d.c.cfg.Reset
 }
 
 type logOffset struct {
@@ -487,38 +448,8 @@ const (
 const boundStable = math.MinInt64
 
 func timestampOf(r Reset) int64 {
-	if r == Smallest {
-		return timestampEarliest
+	if r == Largest {
+		return timestampLatest
 	}
-	return timestampLatest
-}
-
-// restart applies the reset policy after the broker has said that the offset is not in its
-// log.
-func (d *driver) restart(was source) {
-	o := was.o
-	ask := func(level Isolation, timestamp int64) logOffset {
-		return d.listOffsets(o.Context(), level, []*delivery{o}, []int64{timestamp})[0]
-	}
-	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
-	for o.waiting() {
-		r := ask(d.c.cfg.Isolation, timestampOf(d.c.cfg.Reset))
-		if r.err == nil && d.c.cfg.ManualCommit {
-			first, last := ask(ReadUncommitted, timestampEarliest), ask(ReadUncommitted, timestampLatest)
-			r.err = cmp.Or(first.err, last.err)
-			if r.err == nil && !d.replaceCommit(o, &extent{first.offset, last.offset}, r.offset) {
-				return
-			}
-		}
-		if r.err == nil {
-			d.warnings.Happened("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
-				"was", o.next.Load(), "reset", d.c.cfg.Reset, "offset", r.offset)
-			d.fetch.again(was, r.offset)
-			return
-		}
-		d.warnings.Waiting("offset out of range, and the broker does not report the log's bounds; trying again", "error", r.err)
-		if !backoff.Wait(d.ctx) {
-			return
-		}
-	}
+	return timestampEarliest
 }

@@ -266,6 +266,7 @@ func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets
 	t := registry.Txn{Then: []registry.Op{
 		registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(id)}, Then: put,
 			Else: []registry.Op{registry.Nested(registry.Txn{If: []registry.Cond{registry.HeldBy(id, lease)}, Then: put})}}),
+		registry.Nested(group.BeginSince(time.Now())), // the group's offsets cannot tell its age, since they go with their topics
 	}}
 	if !s.fixed {
 		t.If = []registry.Cond{registry.ModifiedAt(group.Migration(), want.revision)}

@@ -21,7 +21,7 @@ import (
 )
 
 // A partition is withheld if nobody reads it, and the consumer would but for a pause or a drain.
-// Without an offset, such a partition would start at the end of its log when the order ends, and
+// Without an offset, a consumer with Largest would start such a partition at the end of its log when the order ends, and
 // skip all records that have arrived since the consumer joined. So the consumer commits the start
 // that it would have committed as the owner. That offset also shows when retention deletes unread records.
 
@@ -66,13 +66,9 @@ func (d *driver) isDrainedSelf(m rebalance.MemberInfo) bool { return m.Drained &
 
 // withoutUnread removes the partitions that the consumer would not read even as their owner.
 func (d *driver) withoutUnread(list []registry.Partition) []registry.Partition {
-	lacksLog := map[string]bool{} // a topic's record is too large to parse for each partition
 	return slices.DeleteFunc(list, func(p registry.Partition) bool {
-		if _, known := lacksLog[p.Topic]; !known {
-			lacksLog[p.Topic] = d.lacksLog(p.Topic)
-		}
 		ignored := d.c.cfg.Ignore != nil && d.c.cfg.Ignore(p)
-		return ignored || lacksLog[p.Topic]
+		return ignored || d.topic(p.Topic).NoLog
 	})
 }
 
@@ -147,7 +143,7 @@ func (d *driver) commitStarts(list []registry.Partition) error {
 	}
 	timestamps := make([]int64, len(list))
 	for i, p := range list {
-		timestamps[i] = timestampOf(startPolicy(d.c.cfg.Reset, since, d.topicChanged(p.Topic)))
+		timestamps[i] = timestampOf(d.startPolicy(p, since))
 	}
 	var failure error
 	for i, start := range d.askOffsets(ctx, d.c.cfg.Isolation, list, timestamps) {

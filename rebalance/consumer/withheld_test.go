@@ -36,7 +36,7 @@ func TestWithheldPartitionStartsWhereItsLogEndedAtTheJoin(t *testing.T) {
 				produce(t, topic, 2, 0, 3)
 				order(t, group, orders)
 				migrate(t, group, phase)
-				cfg := consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}}
+				cfg := consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Largest}
 				j := newJournal(t)
 				c := start(t, cfg, j.handler("c", nil))
 				bothAs(t, group, ps, inStores[0], inStores[1])
@@ -65,7 +65,7 @@ func TestWithheldPartitionThatStartsAtTheBeginningGetsAnOffset(t *testing.T) {
 	ps := createTopic(t, topic, 1)
 	produce(t, topic, 1, 0, 3)
 	order(t, group, withholdingOrders()["paused"])
-	start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest}, newJournal(t).handler("c", nil))
+	start(t, consumer.Config{Group: group, Topics: map[string]int32{topic: 1}}, newJournal(t).handler("c", nil))
 	committedAs(t, group, ps, "0")
 }
 
@@ -73,7 +73,7 @@ func TestPauseKeepsAnOffsetOfTheOtherStore(t *testing.T) {
 	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
-	cfg := consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Storage: offsets.InTopic, Dual: new(false),
+	cfg := consumer.Config{ID: "c", Group: group, Topics: map[string]int32{topic: 1}, Storage: offsets.InTopic, Dual: new(false), Reset: consumer.Largest,
 		Ignore: func(p registry.Partition) bool { return p.Number == 1 }}
 	j := newJournal(t)
 	c := start(t, cfg, j.handler("c", nil))

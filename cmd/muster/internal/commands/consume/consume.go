@@ -46,7 +46,7 @@ func Command() *cli.Command {
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, DefaultText: waits.DefaultLimit.String() + " with -e or after --until, else none",
 			Usage: "give up with status 1 after this long without progress; 0 means never"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; with --exec, how many commands run at a time; also the member's weight"},
-		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
+		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset, which is the default; a group starts at the end with --set auto.offset.reset=latest"},
 		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: " + strings.Join(strategy.Names(), ", ") + "; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
