@@ -47,6 +47,7 @@ func (m *Marker) CheckEnds(ctx context.Context) {
 			checks = append(checks, c)
 			backoff.Reset()
 		}
+		hasChecks := len(checks) > 0
 		var failure error
 		checks = slices.DeleteFunc(checks, func(c *check) bool {
 			err := c.attempt(ctx)
@@ -57,6 +58,9 @@ func (m *Marker) CheckEnds(ctx context.Context) {
 			return
 		}
 		m.Failures.Note(checking, failure, time.Now())
+		if hasChecks && failure == nil { // an operator who has restored a log starts its consumers after this line
+			m.Logger.Info("the offsets of all groups have been compared with the logs")
+		}
 		var retry <-chan time.Time
 		if failure != nil {
 			retry = time.After(backoff.Next())
