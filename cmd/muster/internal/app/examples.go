@@ -95,7 +95,7 @@ muster consume orders --tail 10 -e
 # Print the records of one hour, and exit
 muster consume orders --since 2026-12-01T03:00 --until 2026-12-01T04:00
 # Read as a member of a group, and commit
-muster consume orders --group shop --from-beginning
+muster consume orders --group shop
 # Commit only what a program has finished
 muster consume orders --group shop --exec ./ship-all`,
 

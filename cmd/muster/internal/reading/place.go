@@ -118,7 +118,7 @@ func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
 	case len(given) == 0:
 		return nil, nil
 	case c.IsSet("group"):
-		advice := "--from-beginning or muster offsets reset"
+		advice := "--from-beginning, --set auto.offset.reset=latest or muster offsets reset"
 		if len(needNames) == 0 {
 			advice = "muster offsets reset --to-time"
 		}
