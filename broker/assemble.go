@@ -136,7 +136,8 @@ func (d *Daemon) assembleCoordinator() {
 			MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
 		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, DisconnectGrace: d.groupSettings.DisconnectGrace,
 		MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
-		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
+		EtcdShare: func() int64 { return groupsEtcdShare(d.alarms.Quota()) },
+		Store:     d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{

@@ -142,9 +142,9 @@ type Config struct {
 	// for. Zero means 5 minutes.
 	RetentionCheck time.Duration
 
-	// Offsets of groups; zero means Kafka's default.
+	// Offsets of groups; zero means the default.
 	OffsetsTopicPartitions int32         // --offsets-topic-num-partitions of __consumer_offsets when it is created; 50
-	OffsetsRetention       time.Duration // --offsets-retention-minutes; 7 days
+	OffsetsRetention       time.Duration // --offsets-retention-minutes; no offset expires by age
 	OffsetsRetentionCheck  time.Duration // --offsets-retention-check-interval-ms; 10 minutes
 	OffsetMetadataMaxBytes int           // --offset-metadata-max-bytes, in units of UTF-16; 4096
 	OffsetsCommitTimeout   time.Duration // --offsets-commit-timeout-ms; 5 s

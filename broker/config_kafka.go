@@ -54,6 +54,9 @@ func (s Setting) describe() api.Setting {
 		if s.long {
 			kind = kmsg.ConfigTypeLong
 		}
+		if s.unsetInKafka != 0 {
+			value, standard = fmt.Sprint(cmp.Or(v, s.unsetInKafka)), fmt.Sprint(s.unsetInKafka)
+		}
 		if s.flagDefault && s.unit != 0 {
 			standard = fmt.Sprint(s.Default)
 		} else if s.flagDefault { // an id has no default

@@ -54,6 +54,15 @@ func coordinatorMemory() int64 { return max(memoryLimit()/4, minGroupMemory) }
 // defaultGroupMemory returns the share of Kafka groups.
 func defaultGroupMemory() int64 { return min(group.DefaultMaxMemory, coordinatorMemory()) }
 
+// groupsEtcdShare returns the part of etcd's quota for Kafka groups and the offsets topic. Only groups
+// that are at work can use more than half of that part.
+func groupsEtcdShare(quota int64) int64 {
+	if quota <= 0 {
+		quota = assumedEtcdQuota
+	}
+	return quota / 2
+}
+
 // defaultZooKeeperBytes returns the share of the ZooKeeper tree, which must also fit etcd's quota.
 func defaultZooKeeperBytes(limit, quota int64) int64 {
 	if quota <= 0 {

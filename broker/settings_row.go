@@ -29,6 +29,8 @@ type Setting struct {
 
 	kafka string // the name in DescribeConfigs; empty for none
 	long  bool   // Kafka's type is LONG instead of INT
+	// unsetInKafka, if not 0, is what DescribeConfigs shows for a zero field, because 0 means something else in Kafka.
+	unsetInKafka int64
 
 	// The rest is for numbers. It counts in the flag's unit. A row may write Default as a Duration.
 	unit             time.Duration // the flag's unit, if the field is a Duration

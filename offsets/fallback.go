@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
@@ -14,38 +16,128 @@ import (
 
 // FetchFallback looks in the group's other store for a reader that has found no offsets for the
 // partitions in own, the store to which it commits. It returns the offsets in order. They are
-// None if the group has finished migrating to own, because the other store is then stale.
+// None if the other store's offset may be ahead of a rewind. After a migration to own that is
+// so, unless a daemon has seen the opposite when the offset in own expired.
 //
 // If own is InRegistry, FetchFallback writes a [registry.SupersededRecord] for each offset that
 // it finds, so that the reader's commits count as newer. It asks no daemon unless
 // __consumer_offsets exists, so it never creates that topic.
 func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []registry.Partition) ([]Fetched, error) {
-	list := slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, len(partitions))
+	list := noOffsets(len(partitions))
 	if own == InBoth || len(partitions) == 0 {
 		return list, nil
 	}
-	other, err := t.otherStore(ctx, own)
+	migration, topicExists, err := t.readMigration(ctx, own)
 	if err != nil {
 		return nil, fmt.Errorf("look for the group's other offset store: %w", err)
 	}
-	if other == nil {
+	facts := position.Facts{Own: string(own), Phase: phaseIn(migration)}
+	if own == InTopic {
+		return t.fetchSafeKeys(ctx, facts, partitions)
+	}
+	if !topicExists || position.For(position.Member, facts) != position.RegistryFirst {
 		return list, nil
 	}
-	// Fetch without fencing tokens. The reader does not commit to the other store, so it has no
-	// need to lock earlier owners out of it.
-	claims := make([]Claim, len(partitions))
-	for i, p := range partitions {
-		claims[i].Partition = p
-	}
-	if own != InRegistry {
-		return other.Fetch(ctx, claims)
-	}
-	list, err = t.fetch(ctx, claims, true)
-	t.hangUp(ctx) // the reader commits elsewhere, so the connection would only count against the daemon's limit
+	list, err = t.peek(ctx, partitions)
 	if err == nil {
 		err = t.supersede(ctx, partitions, list)
 	}
 	return list, err
+}
+
+func noOffsets(n int) []Fetched {
+	return slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, n)
+}
+
+// peek reads the topic for a reader that commits to the registry. It sends no fencing tokens,
+// because that reader has no need to lock earlier owners out of the topic.
+func (t *Topic) peek(ctx context.Context, partitions []registry.Partition) ([]Fetched, error) {
+	claims := make([]Claim, len(partitions))
+	for i, p := range partitions {
+		claims[i].Partition = p
+	}
+	defer t.hangUp(ctx) // the connection would only count against the daemon's limit
+	return t.fetch(ctx, claims, true)
+}
+
+// fetchSafeKeys returns those offsets in the registry that may stand in for missing ones in the topic.
+func (t *Topic) fetchSafeKeys(ctx context.Context, facts position.Facts, partitions []registry.Partition) (list []Fetched, err error) {
+	const readsEach = 4
+	for part := range slices.Chunk(partitions, registry.MaxNested/readsEach) {
+		var reads []registry.Op
+		for _, p := range part {
+			reads = append(reads, position.Reads(t.group, p)...)
+			reads = append(reads, registry.Get(t.group.SupersededOf(p)), registry.Get(t.o.Root.Topic(p.Topic)))
+		}
+		res, err := t.o.Store.Txn(ctx, registry.Txn{Then: reads})
+		if err != nil {
+			return nil, fmt.Errorf("fetch offsets of %s: %w", safetext.Count(len(part), "partition"), err)
+		}
+		for items := range slices.Chunk(res.Items, readsEach) {
+			var topic registry.TopicRecord
+			for _, kv := range items[3].KVs {
+				_, topic, _, _ = t.o.Root.ParseTopic(kv) // without its id, the offset has no epoch
+			}
+			key, err := position.InKeys(items, 0, topic.ID())
+			found := Fetched{Position: Position{Offset: key.Offset, Revision: key.Revision}, Epoch: EpochOf(key.Epoch), Err: err}
+			facts.KeyBehind, facts.KeyAhead = position.AfterExpiry(items[2].KVs, key.Offset)
+			if position.For(position.Member, facts) == position.TopicOnly && !topic.NoLog { // no migration moves a checkpoint
+				found = Fetched{Position: Position{Offset: None}}
+			}
+			list = append(list, found)
+		}
+	}
+	return list, nil
+}
+
+// FetchNewer is for a reader that has found the offsets inOwn for the partitions in own, the only store
+// to which it commits. It returns the offset in the other store for each partition where that is the
+// group's effective offset and differs, and otherwise None. It writes nothing.
+func (t *Topic) FetchNewer(ctx context.Context, own Storage, partitions []registry.Partition, inOwn []int64) ([]int64, error) {
+	newer := slices.Repeat([]int64{None}, len(partitions))
+	kvs, topicExists, err := t.readMigration(ctx, own)
+	if err != nil {
+		return nil, err
+	}
+	otherIsEmpty := own == InRegistry && !topicExists
+	if otherIsEmpty || phaseIn(kvs) == string(own) {
+		return newer, nil
+	}
+	for part := range slices.Chunk(partitions, registry.MaxNested/2) {
+		var reads []registry.Op
+		for _, p := range part {
+			reads = append(reads, registry.Get(t.group.Offset(p)), registry.Get(t.group.SupersededOf(p)))
+		}
+		res, err := t.o.Store.Txn(ctx, registry.Txn{Then: reads})
+		if err != nil {
+			return nil, err
+		}
+		for _, item := range res.Items {
+			kvs = append(kvs, item.KVs...)
+		}
+	}
+	g := keys.Parse(t.o.Root, t.o.Group, kvs)
+	inKeys := map[registry.Partition]*int64{}
+	for _, k := range g.Offsets {
+		inKeys[k.Partition] = k.Valid()
+	}
+	var peeked []Fetched
+	if own == InRegistry {
+		if peeked, err = t.peek(ctx, partitions); err != nil {
+			return nil, err
+		}
+	}
+	positions := g.Positions(false, nil)
+	for i, p := range partitions {
+		inRegistry, inTopic := position.Value(inKeys[p]), inOwn[i]
+		if own == InRegistry {
+			inRegistry, inTopic = inOwn[i], peeked[i].Offset
+		}
+		if effective, _ := positions.Rule(p, inTopic).Apply(inRegistry, inTopic); effective != inOwn[i] {
+			newer[i] = effective
+		}
+	}
+	return newer, nil
 }
 
 // supersede records that the reader's coming commits to the registry are newer than the offsets
@@ -71,8 +163,9 @@ func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, 
 	return nil
 }
 
-// otherStore returns the store that is not own, or nil if it cannot have a valid offset.
-func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
+// readMigration reads the key of the group's migration record. If own is InRegistry, it also reports
+// whether the offsets topic exists.
+func (t *Topic) readMigration(ctx context.Context, own Storage) (kvs []registry.KV, topicExists bool, err error) {
 	reads := []registry.Op{registry.Get(t.group.Migration())}
 	if own == InRegistry {
 		for _, key := range client.OffsetsTopicKeys(t.o.Root) {
@@ -81,24 +174,19 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 	}
 	res, err := t.o.Store.Txn(ctx, registry.Txn{Then: reads})
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	facts := position.Facts{Own: string(own)}
-	if kvs := res.Items[0].KVs; len(kvs) > 0 {
-		if rec, err := registry.ParseMigration(kvs[0]); err == nil {
-			facts.Phase = rec.Phase
+	return res.Items[0].KVs, slices.ContainsFunc(res.Items[1:], func(item registry.TxnItem) bool { return len(item.KVs) > 0 }), nil
+}
+
+// phaseIn returns the phase in the result of readMigration, or "" if there is no readable record.
+func phaseIn(kvs []registry.KV) string {
+	for _, kv := range kvs {
+		if rec, err := registry.ParseMigration(kv); err == nil {
+			return rec.Phase
 		}
 	}
-	if rule := position.For(position.Member, facts); rule != position.RegistryFirst && rule != position.TopicFirst {
-		return nil, nil
-	}
-	if own == InTopic {
-		return t.since, nil
-	}
-	if !slices.ContainsFunc(res.Items[1:], func(item registry.TxnItem) bool { return len(item.KVs) > 0 }) {
-		return nil, nil
-	}
-	return t, nil
+	return ""
 }
 
 // Resume returns the offsets at which to start reading. It is like Fetch, but takes an offset
@@ -121,7 +209,7 @@ func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Part
 	if err != nil {
 		return nil, err
 	}
-	if storage != m.storage { // offsets expire in the topic
+	if storage != m.storage && storage != InTopic { // FetchFallback knows when a key may stand in for the topic's offset
 		own, err := m.fetch(ctx, m.storage, slices.DeleteFunc(slices.Clone(claims), func(c Claim) bool { return list[c.Partition] != None }))
 		if err != nil {
 			return nil, err

@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// An offset expires after its retention: the one that its commit asked for, or else the
-// configured one. The retention
+// Without a configured retention, no offset expires. Otherwise an offset expires after its
+// retention: the one that its commit asked for, or else the configured one. The retention
 //
 //   - does not run while the group has members that subscribe to the topic;
 //   - runs from the commit's timestamp if the group has members but none subscribes to the
@@ -24,6 +24,7 @@ import (
 // Facts holds what [Table.Sweep] needs to know about the groups and topics that
 // [Table.Contents] has listed.
 type Facts struct {
+	// Retention is the configured retention. With zero, nothing expires, even if its commit has asked for that.
 	Retention time.Duration
 
 	// Members describes a group's current members.
@@ -105,6 +106,44 @@ func (t *Table) Sweep(now time.Time, facts Facts) (records []Record, more bool) 
 	return s.records, false
 }
 
+// Expired returns the offsets that a [Table.Sweep] with the same arguments would find expired, by group.
+func (t *Table) Expired(now time.Time, facts Facts) map[string][]Committed {
+	s := sweep{table: t, facts: facts, now: now.UnixMilli()}
+	expired := map[string][]Committed{}
+	for _, g := range t.groups {
+		m := facts.Members(g.name)
+		for _, o := range g.topics {
+			if !s.ages(m, o) {
+				continue
+			}
+			for i := range o.entries {
+				if e := &o.entries[i]; e.id != gone && s.expired(o, e, s.membersOf(g, m)) {
+					expired[g.name] = append(expired[g.name], Committed{Topic: o.topic.name, Partition: e.partition, Value: t.value(*e, nil)})
+				}
+			}
+		}
+	}
+	return expired
+}
+
+// RestsSince returns when a group last committed or had members. It returns false if the group has no
+// offsets, or if no sweep has found it without members since a member last used the table.
+func (t *Table) RestsSince(group string) (time.Time, bool) {
+	g := t.groups[group]
+	if g == nil || g.count == 0 || g.members == hasMembers || t.HasFloors(group) {
+		return time.Time{}, false
+	}
+	since := max(g.members, 0)
+	for _, o := range g.topics {
+		for i := range o.entries {
+			if e := &o.entries[i]; e.id != gone {
+				since = max(since, e.timestamp)
+			}
+		}
+	}
+	return time.UnixMilli(since), true
+}
+
 // Seen returns a record to append when the caller finds that a group has members, so that a
 // reloaded table does not expire the group's offsets too early. It returns nil if the log
 // already says that the group has members, or if the group has no offsets.
@@ -148,15 +187,9 @@ func (s *sweep) group(g *group) (full bool) {
 		}
 		return false
 	}
-	members := g.members
-	switch {
-	case m.Known && m.Some:
-		members = hasMembers
-	case m.Known && members == hasMembers:
-		members = s.now
-	}
+	members := s.membersOf(g, m)
 	for _, o := range g.topics {
-		ages := m.Known && (!m.Some || m.Subscribed != nil && !m.Subscribed(o.topic.name))
+		ages := s.ages(m, o)
 		last, former := uint32(0), false
 		for i := range o.entries {
 			if len(s.records)+len(d.records) >= MaxTombstones {
@@ -177,6 +210,23 @@ func (s *sweep) group(g *group) (full bool) {
 	}
 	s.records = append(s.records, d.end()...)
 	return false
+}
+
+// membersOf returns what g.members is to become.
+func (s *sweep) membersOf(g *group, m Members) int64 {
+	switch {
+	case m.Known && m.Some:
+		return hasMembers
+	case m.Known && g.members == hasMembers:
+		return s.now
+	}
+	return g.members
+}
+
+// ages reports whether the retention runs for a group's offsets in one topic.
+func (s *sweep) ages(m Members, o *topicOffsets) bool {
+	unread := !m.Some || m.Subscribed != nil && !m.Subscribed(o.topic.name)
+	return s.facts.Retention > 0 && m.Known && unread
 }
 
 // former reports whether an entry belongs to a deleted topic.

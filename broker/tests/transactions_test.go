@@ -143,7 +143,7 @@ func TestFirstJoinKeepsAPendingOffset(t *testing.T) {
 func TestOffsetsDoNotExpireInATransaction(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
-	cfg.OffsetsRetentionCheck = 20 * time.Millisecond
+	cfg.OffsetsRetention, cfg.OffsetsRetentionCheck = 7*24*time.Hour, 20*time.Millisecond
 	c, _ := startTransactional(t, cfg)
 	c.until(c.offset("orders", 20), nil)
 	for _, name := range []string{"g", "other"} {

@@ -141,14 +141,17 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 
 // declareSettled writes the record even if the phase is unchanged. Its revision and time
 // tell the next Settle which offsets are newer. In phase dual both stores get each commit, so that
-// record stays as it is.
+// record stays as it is. So does an operator's record of phase topic in a group without keys, because
+// nothing else keeps that group from being evicted.
 func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 	paths := m.Root.Group(f.Group)
 	t := registry.Txn{
 		If:   append(m.sameRules(f), registry.UnmodifiedSince(paths.Resets(), f.Revision)),
 		Then: []registry.Op{{Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}},
 	}
-	if f.Phase() != registry.StorageDual {
+	migrated := f.Record != nil && f.Record.Phase == registry.StorageTopic && !f.Record.Automatic
+	hasKeys := slices.ContainsFunc(f.Rows, func(r Row) bool { return r.InRegistry.Revision != 0 })
+	if f.Phase() != registry.StorageDual && (!migrated || hasKeys) {
 		t.Then = append(t.Then, registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0))
 	}
 	res, err := m.Store.Txn(ctx, t)

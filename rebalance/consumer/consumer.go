@@ -117,9 +117,8 @@ type Config struct {
 	// follows the group's migration record while it runs, and uses the registry if there is
 	// no such record.
 	Storage offsets.Storage
-	// Dual (dual.commit.enabled) applies if Storage is set, and makes the consumer use the
-	// other store too, like offsets.InBoth. Nil means true for offsets.InTopic, and false for
-	// offsets.InRegistry.
+	// Dual (dual.commit.enabled) makes the consumer use both stores whatever the group's phase,
+	// like offsets.InBoth. Nil means true if Storage is offsets.InTopic, and otherwise false.
 	Dual *bool
 	// ChannelBackoff (offsets.channel.backoff.ms) is the pause before a failed request to the
 	// group's coordinator is retried. Zero means 1 s.

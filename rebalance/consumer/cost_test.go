@@ -162,7 +162,8 @@ func TestRequestsOfAStart(t *testing.T) {
 	}{
 		"new group": {func(*bench) {}, map[string]int{"Range": 5, "Txn": 9, "Watch": 8,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 1, "OffsetForLeaderEpoch": 1}},
-		"committed offsets": {committed, map[string]int{"Range": 5, "Txn": 7, "Watch": 8,
+		// One Txn is that of compareStores, which only the owner of a first partition sends.
+		"committed offsets": {committed, map[string]int{"Range": 5, "Txn": 8, "Watch": 8,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 2, "OffsetForLeaderEpoch": 1}},
 	} {
 		t.Run(name, func(t *testing.T) {

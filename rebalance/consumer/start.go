@@ -65,6 +65,7 @@ func (d *driver) startOnce(list []*delivery, reads *startReads) (again []*delive
 	if err != nil {
 		return list
 	}
+	d.compareStores(found)
 	var fresh, old []*delivery
 	var positions []offsets.Fetched
 	for _, o := range list {

@@ -28,6 +28,8 @@ type storage struct {
 	changed chan struct{} // holds a token when the committer should look
 	telling chan struct{} // a lock, held while the StorageRecord is written and mode follows it
 
+	compareOnce sync.Once // see compareStores
+
 	mu       sync.Mutex
 	mode     offsets.Storage // the stores in use; "" until they are known
 	switches uint64          // how often a store was added that lacks the committed offsets
@@ -72,13 +74,14 @@ func (s *storage) begin(mode offsets.Storage) {
 
 // storage returns the configured stores, or "" if the group's migration record decides. As in
 // Kafka 0.8, dual commit is on by default only for offsets in the topic. Kafka ignores the setting
-// for the registry, so the rollback in its manual repeats records. Here it applies to both.
+// for the registry, so the rollback in its manual repeats records. Here it applies to both, and so
+// also if it is the only setting.
 func (c *Config) storage() offsets.Storage {
 	dual := c.Storage == offsets.InTopic
 	if c.Dual != nil {
 		dual = *c.Dual
 	}
-	if dual && c.Storage != "" {
+	if dual {
 		return offsets.InBoth
 	}
 	return c.Storage

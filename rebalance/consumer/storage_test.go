@@ -149,6 +149,8 @@ func TestStorageAndDual(t *testing.T) {
 		{offsets.InTopic, &off, none, 150, 150, "none 150", "topic"},
 		{offsets.InTopic, &off, 100, 150, 150, "100 150", "topic"},
 		{"", nil, 100, 150, 100, "100 150", "registry"}, // no migration record
+		{"", &on, 100, none, 100, "100 100", "dual"},
+		{"", &off, 100, 150, 100, "100 150", "registry"},
 	} {
 		t.Run(fmt.Sprint(c.storage, " ", c.dual != nil && *c.dual, " ", c.registry, " ", c.topic), func(t *testing.T) {
 			withStores(t, Config{CommitInterval: time.Second, Storage: c.storage, Dual: c.dual}, nil, func(t *testing.T, b *twoStores) {
@@ -159,7 +161,7 @@ func TestStorageAndDual(t *testing.T) {
 				if next := o.next.Load(); next != c.from {
 					t.Errorf("begun at %d, want %d", next, c.from)
 				}
-				if rec := b.tells(); rec.Offsets != c.tells || rec.Follows != (c.storage == "") || rec.Revision != 0 {
+				if rec := b.tells(); rec.Offsets != c.tells || rec.Follows != (c.storage == "" && c.tells != "dual") || rec.Revision != 0 {
 					t.Errorf("tells %+v, want %s", rec, c.tells)
 				}
 				if c.from == none {

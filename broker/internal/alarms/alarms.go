@@ -58,6 +58,9 @@ func New(root registry.Root, metrics prometheus.Registerer, log *slog.Logger) *M
 // Err returns the active alarm, or nil.
 func (m *Monitor) Err() error { return m.health.Load().Err() }
 
+// Quota returns the size at which etcd refuses writes, or 0 if that is unknown.
+func (m *Monitor) Quota() int64 { return m.health.Load().Quota }
+
 // NoLeader reports whether etcd's member had no leader at its last answer.
 func (m *Monitor) NoLeader() bool { return m.health.Load().NoLeader }
 

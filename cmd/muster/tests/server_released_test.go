@@ -37,7 +37,8 @@ const changedSettings = `--broker-id=7 --auto-create-topics=false --num-partitio
 	--group-consumer-rebalance-heartbeat-interval-ms=8 --group-consumer-heartbeat-hold-ms=9`
 
 // changedDefaults has the defaults that differ from the release on purpose.
-var changedDefaults = strings.NewReplacer("heartbeat-hold-ms=0", "heartbeat-hold-ms=5000", "heartbeat.hold.ms=0", "heartbeat.hold.ms=5000")
+var changedDefaults = strings.NewReplacer("heartbeat-hold-ms=0", "heartbeat-hold-ms=5000", "heartbeat.hold.ms=0", "heartbeat.hold.ms=5000",
+	"flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647")
 
 // The daemon has every flag, variable, default and DescribeConfigs entry of the release f773cf7.
 // It may have more, and may explain them in other words.

@@ -52,7 +52,7 @@ func (p *Positions) Rule(partition registry.Partition, inTopic int64) position.R
 	f, written := p.group, p.written[partition]
 	f.KeyAfterSwitch = written > p.switched
 	if old, ok := p.superseded[partition]; ok {
-		f.TopicStale = old == inTopic
+		f.TopicStale, f.KeyBehind = old == inTopic, old == position.None
 	}
 	// ZooKeeper members have no storage key, but a commit shows their store.
 	if token, ok := p.zooKeeper[partition]; ok && written > max(token, p.switched) {
@@ -99,7 +99,7 @@ func (g *Group) MemberStore() (store string) {
 func (g *Group) SupersededOffsets() map[registry.Partition]int64 {
 	offsets := make(map[registry.Partition]int64, len(g.Superseded))
 	for _, k := range g.Superseded {
-		if k.Err == nil {
+		if k.Err == nil && k.Record.Ahead == nil {
 			offsets[k.Partition] = k.Record.InTopic
 		}
 	}

@@ -66,6 +66,27 @@ type Facts struct {
 	KeyStale bool
 	// TopicStale means that the topic's offset is known to be older than the key.
 	TopicStale bool
+	// KeyBehind means that an offset in the topic has expired, and the key was not ahead of it. Without
+	// that knowledge, a key that the group has stopped using may be ahead of a rewind.
+	KeyBehind bool
+	// KeyAhead means that an offset in the topic has expired, and the key still has a higher one.
+	KeyAhead bool
+}
+
+// AfterExpiry returns Facts.KeyBehind and Facts.KeyAhead, given the result of reading a partition's
+// registry.SupersededRecord, and the offset in its key.
+func AfterExpiry(kvs []registry.KV, inRegistry int64) (behind, ahead bool) {
+	if len(kvs) == 0 {
+		return false, false
+	}
+	switch rec, err := registry.ParseSuperseded(kvs[0]); {
+	case err != nil:
+		return false, false
+	case rec.Ahead != nil:
+		return false, *rec.Ahead == inRegistry
+	default:
+		return rec.InTopic == None, false
+	}
 }
 
 // KeyRevision returns the revision from which an offset key counts, given that of its last write and
@@ -115,6 +136,7 @@ func (h History) Facts(inRegistry, inTopic int64) Facts {
 	outdated := left > 0 && h.CommittedAt != -1 && h.CommittedAt <= left
 	superseded := h.HasSuperseded && h.Superseded == inTopic
 	f.TopicStale = outdated || superseded
+	f.KeyBehind = h.HasSuperseded && h.Superseded == None
 	return f
 }
 
@@ -141,6 +163,8 @@ func always(Facts) bool { return true }
 
 func (f Facts) in(phase string) bool { return f.Phase == phase }
 
+func (f Facts) leftRegistry() bool { return f.in(inTopic) && !(f.Automatic && f.KeyAfterSwitch) }
+
 const inRegistry, inBoth, inTopic = registry.StorageRegistry, registry.StorageDual, registry.StorageTopic
 
 // rows is the whole rule. The first row that applies decides. "make docs" copies it to the manual.
@@ -151,12 +175,15 @@ var rows = []row{
 	{Member | Tool, "the member commits to both stores", func(f Facts) bool { return f.Own == inBoth }, Larger},
 	{Member | Tool, "it commits to the registry, in phase `registry`", func(f Facts) bool { return f.Own == inRegistry && f.in(inRegistry) }, RegistryOnly},
 	{Member | Tool, "it commits to the registry", func(f Facts) bool { return f.Own == inRegistry }, RegistryFirst},
-	{Member | Tool, "it commits to the topic, in phase `topic`", func(f Facts) bool { return f.Own == inTopic && f.in(inTopic) }, TopicOnly},
+	{Member | Tool, "it commits to the topic, in phase `topic`, unless the key is [known to be safe](#after-an-expiry)",
+		func(f Facts) bool { return f.Own == inTopic && f.in(inTopic) && !f.KeyBehind }, TopicOnly},
+	{Member, "it commits to the topic, and the key was ahead of an offset that has expired", func(f Facts) bool { return f.Own == inTopic && f.KeyAhead }, TopicOnly},
 	{Member | Tool, "it commits to the topic", func(f Facts) bool { return f.Own == inTopic }, TopicFirst},
 
 	{Version0 | Version2 | Observer, "the phase is `topic`", func(f Facts) bool { return f.in(inTopic) }, TopicOnly},
-	{FirstJoin | Tool, "the phase is `topic`, unless Kafka members set it and the key was written since",
-		func(f Facts) bool { return f.in(inTopic) && !(f.Automatic && f.KeyAfterSwitch) }, TopicOnly},
+	{FirstJoin | Tool, "the phase is `topic` and the key is known to be safe, unless Kafka members set the phase and the key was written since",
+		func(f Facts) bool { return f.leftRegistry() && f.KeyBehind }, TopicFirst},
+	{FirstJoin | Tool, "the phase is `topic`, unless Kafka members set it and the key was written since", Facts.leftRegistry, TopicOnly},
 	{FirstJoin | Observer, "the key is a copy of the topic's, was written beside Kafka members, or was kept from a deleted topic",
 		func(f Facts) bool { return f.KeyStale }, TopicFirst},
 	{ZooKeeper | FirstJoin | Version0 | Observer | Tool, "the phase is `dual`", func(f Facts) bool { return f.in(inBoth) }, Larger},
@@ -167,6 +194,7 @@ var rows = []row{
 	// The owner's commit may be on its way to the topic.
 	{ZooKeeper, "the owner has written the key, or anybody has since the Kafka members left",
 		func(f Facts) bool { return f.KeyByOwner || f.Automatic && !f.KafkaGroup && f.KeyAfterSwitch }, Larger},
+	{ZooKeeper, "the key is not known to be safe", func(f Facts) bool { return !f.KeyBehind }, TopicOnly},
 	// Offsets expire in the topic, but never in ZooKeeper.
 	{ZooKeeper | Version2, "otherwise", always, TopicFirst},
 

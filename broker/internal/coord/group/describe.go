@@ -55,6 +55,9 @@ func (m *Machine) Summary(name string) (Summary, bool) {
 	return Summary{Name: name}, false
 }
 
+// Len returns the number of groups, including those that are about to exist.
+func (m *Machine) Len() int { return len(m.groups) }
+
 // All iterates over the groups in no particular order.
 func (m *Machine) All() iter.Seq[Summary] {
 	return func(yield func(Summary) bool) {

@@ -70,6 +70,9 @@ func (c *topicCommit) buildRequest() {
 		*out = offsets.CommitPartition{Topic: in.Topic, TopicID: in.TopicID, Partition: in.Partition, Offset: in.Offset,
 			LeaderEpoch: in.Epoch, Metadata: in.Metadata, Timestamp: in.Timestamp, Fence: in.Fence,
 			Expects: in.Expects, Expected: in.Expected}
+		if c.m.opts.Retention == 0 {
+			out.Timestamp = -1 // a client's wrong clock would make a working group the first to be evicted
+		}
 		if in.Err == nil && c.m.blocked.has(in.Topic, c.p) {
 			in.Err = errPurging
 		}
@@ -174,11 +177,7 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	case err != nil:
 		return offsetstore.Committer{}, err
 	case c.refusal != nil:
-		if (c.refusal == errOffsetMemory || c.req.Transaction != nil && errors.Is(c.refusal, kerr.PolicyViolation)) && c.m.groupWarnings.Allow() {
-			limit := c.m.opts.MaxOffsetMemory
-			if c.refusal != errOffsetMemory {
-				limit = c.m.opts.Transactions.Memory.Limit
-			}
+		if limit, exceeded := c.exceededLimit(); exceeded && c.m.groupWarnings.Allow() {
 			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", limit, "error", c.refusal)
 		}
 		c.m.metrics.commits(false, 0, len(c.req.Commits))
@@ -186,6 +185,19 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	}
 	c.setErrors()
 	return c.committer(), nil
+}
+
+// exceededLimit returns the limit in bytes for which the commit is refused, if that is the reason.
+func (c *topicCommit) exceededLimit() (int64, bool) {
+	switch {
+	case c.refusal == errOffsetMemory:
+		return c.m.opts.MaxOffsetMemory, true
+	case c.refusal == errEtcdShare:
+		return c.m.etcdShare(), true
+	case c.req.Transaction != nil && errors.Is(c.refusal, kerr.PolicyViolation):
+		return c.m.opts.Transactions.Memory.Limit, true
+	}
+	return 0, false
 }
 
 // verifyOwners reads the owner keys of the unverified partitions.

@@ -8,12 +8,15 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/offsets"
 )
 
 const (
 	// keyBytes is about what an offset in etcd takes there and in the observer.
 	keyBytes = 512
+	// traceBytes is about what a Kafka group leaves in the registry: its migration record and a short history.
+	traceBytes = 4096
 	// maxOverhead is more than the table needs for an offset, its topic and its group, without their text.
 	maxOverhead = 1024
 	// ordinaryMetadata is the size up to which metadata keeps no running client from committing.
@@ -22,11 +25,30 @@ const (
 
 var errOffsetMemory = fmt.Errorf("offsets have used up their share of the daemon's memory; delete groups, or give it more: %w", kerr.CoordinatorNotAvailable)
 
-// offsetMemory is a shard's part of Manager.offsetMemory.
+var errEtcdShare = fmt.Errorf("groups have used up their share of etcd's quota; delete groups, or raise the quota: %w", kerr.CoordinatorNotAvailable)
+
+// offsetMemory is a shard's part of Manager.offsetMemory and Manager.etcdBytes.
 type offsetMemory struct {
-	total     *atomic.Int64
-	charged   int64
+	m         *Manager
+	own, etcd charge
 	perOffset int64 // outside the table
+}
+
+// A charge is a part of a total.
+type charge struct {
+	total *atomic.Int64
+	bytes int64
+}
+
+func (m *Manager) newOffsetMemory() *offsetMemory {
+	m.shards.Add(1)
+	return &offsetMemory{m: m, own: charge{total: &m.offsetMemory}, etcd: charge{total: &m.etcdBytes}}
+}
+
+func (o *offsetMemory) free() {
+	o.own.set(0)
+	o.etcd.set(0)
+	o.m.shards.Add(-1)
 }
 
 func (m *Manager) exportOffsetMemory() {
@@ -37,14 +59,22 @@ func (m *Manager) exportOffsetMemory() {
 
 // chargeOffsets brings the shard's part of the memory up to date.
 func (t *shard) chargeOffsets() {
-	t.memory.set(t.Bytes() + t.memory.perOffset*int64(t.Stats().Offsets))
+	keys := t.memory.perOffset * int64(t.Stats().Offsets)
+	ownGrew := t.memory.own.set(t.Bytes() + keys)
+	etcdGrew := t.memory.etcd.set(keys + traceBytes*int64(t.groups.Len()))
+	if m := t.memory.m; (ownGrew || etcdGrew) && m.lacks() != "" {
+		pause.Signal(m.shortage)
+	}
 }
 
-func (m *offsetMemory) set(bytes int64) {
-	if bytes != m.charged {
-		m.total.Add(bytes - m.charged)
-		m.charged = bytes
+func (c *charge) set(bytes int64) (grew bool) {
+	if bytes == c.bytes {
+		return false
 	}
+	grew = bytes > c.bytes
+	c.total.Add(bytes - c.bytes)
+	c.bytes = bytes
+	return grew
 }
 
 // checkMemory refuses a client's commit that needs more memory than offsets have left. Those who
@@ -56,9 +86,12 @@ func (c *topicCommit) checkMemory(t *shard) error {
 	}
 	if !hasMembers && !t.Has(c.req.Group) {
 		limit /= 2
+		if share := c.m.etcdShare(); t.memory.perOffset > 0 && share > 0 && c.m.etcdBytes.Load() > share/2 {
+			return errEtcdShare
+		}
 	}
 	// Far from the limit, an upper bound spares the lookups.
-	bound := t.memory.total.Load() + int64(len(c.req.Group))
+	bound := c.m.offsetMemory.Load() + int64(len(c.req.Group))
 	for i := range c.table.Partitions {
 		p := &c.table.Partitions[i]
 		bound += maxOverhead + t.memory.perOffset + int64(len(p.Topic)+len(p.Metadata))
@@ -80,7 +113,7 @@ func (c *topicCommit) checkMemory(t *shard) error {
 		}
 	}
 	t.chargeOffsets()
-	if growth > 0 && t.memory.total.Load()+growth > limit {
+	if growth > 0 && c.m.offsetMemory.Load()+growth > limit {
 		return errOffsetMemory
 	}
 	return nil

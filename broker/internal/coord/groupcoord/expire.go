@@ -15,24 +15,37 @@ import (
 // sweepCallTimeout bounds a step of a sweep that reads the registry.
 const sweepCallTimeout = time.Minute
 
-// sweepLoop periodically removes expired offsets until ctx ends.
+// sweepLoop periodically removes expired offsets until ctx ends. It evicts resting groups then too,
+// and as soon as room runs short.
 func (m *Manager) sweepLoop(ctx context.Context) {
 	tick := time.NewTicker(m.opts.RetentionCheck)
 	defer tick.Stop()
+	shortage := m.shortage
+	var evictAgain <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			m.sweep(ctx)
+		case <-shortage:
+		case <-evictAgain:
+			shortage = m.shortage
 		}
-		for _, p := range m.host.Led() {
-			err := cmp.Or(m.sweepPartition(ctx, p, true), m.backend.expireGroups(ctx, p))
-			if err != nil && ctx.Err() == nil && !notLoaded(err) {
-				m.opts.Logger.Warn("cannot check for expired offsets", "partition", p, "error", err)
-			}
+		if !m.evictResting(ctx) { // each commit would have all groups searched again
+			shortage, evictAgain = nil, time.After(evictionPause)
 		}
-		m.requestAudit()
 	}
+}
+
+func (m *Manager) sweep(ctx context.Context) {
+	for _, p := range m.host.Led() {
+		err := cmp.Or(m.sweepPartition(ctx, p, true), m.backend.expireGroups(ctx, p))
+		if err != nil && ctx.Err() == nil && !notLoaded(err) {
+			m.opts.Logger.Warn("cannot check for expired offsets", "partition", p, "error", err)
+		}
+	}
+	m.requestAudit()
 }
 
 // sweepPartition lists a partition's groups and topics, looks them up in the registry,
@@ -42,10 +55,17 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 	var names []string
 	var empty bool
 	var topics map[offsets.TopicID]bool
-	err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+	err := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
 		names, topics = t.Contents()
 		empty = len(names) == 0
 		names = slices.DeleteFunc(names, t.active) // these have no members in the registry
+		if m.opts.Retention == 0 {
+			// Such groups pile up, and each would cost two reads. An eviction makes those reads itself.
+			names = slices.DeleteFunc(names, func(name string) bool {
+				_, resting := t.longResting(name, now.Add(-m.minRest))
+				return resting
+			})
+		}
 		return coordinator.Result{}
 	}).Wait(ctx)
 	if err != nil || empty {
@@ -77,15 +97,46 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 			return known && now != id && topics[offsets.TopicID{Topic: topic, ID: id}]
 		},
 	}
-	return m.remove(ctx, p, func(t *shard, now time.Time) ([]offsets.Record, bool) {
+	// A later time could expire an offset that noteExpiry has not seen.
+	now := time.Now()
+	var postponed map[string]bool
+	factsOf := func(t *shard) offsets.Facts {
 		facts.Members = func(name string) offsets.Members {
-			if !expire {
+			if !expire || postponed[name] {
 				return offsets.Members{}
 			}
 			return t.members(name, groups[name], now.Add(-m.opts.Retention))
 		}
-		return t.Sweep(now, facts)
-	})
+		return facts
+	}
+	if expire && m.opts.Retention > 0 {
+		if postponed, err = m.noteExpiry(ctx, p, now, factsOf); err != nil {
+			return err
+		}
+	}
+	return m.remove(ctx, p, func(t *shard, _ time.Time) ([]offsets.Record, bool) { return t.Sweep(now, factsOf(t)) })
+}
+
+// noteExpiry tells the router of the offsets that are about to expire. It returns the groups for which
+// that has failed. They keep their offsets until the next sweep.
+func (m *Manager) noteExpiry(ctx context.Context, p int32, now time.Time, factsOf func(*shard) offsets.Facts) (failed map[string]bool, err error) {
+	var expired map[string][]offsets.Committed
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		expired = t.Expired(now, factsOf(t))
+		return coordinator.Result{}
+	}).Wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	failed = map[string]bool{}
+	for group, list := range expired {
+		err := m.router.NoteExpiry(ctx, group, list)
+		failed[group] = err != nil
+		if err != nil && ctx.Err() == nil && m.groupWarnings.Allow() {
+			m.opts.Logger.Warn("expired offsets are left for the next check", "group", group, "error", err)
+		}
+	}
+	return failed, nil
 }
 
 // remove appends the tombstones that find returns, until it reports no more.

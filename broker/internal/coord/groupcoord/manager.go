@@ -32,6 +32,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -63,6 +64,8 @@ type Router interface {
 	InDual(group string) bool
 	// CopyCommitted gives the registry the offsets that a transaction has committed, if the group uses it.
 	CopyCommitted(ctx context.Context, group string, commits []api.OffsetCommit, hasKafkaMembers bool) error
+	// NoteExpiry is called before offsets of a group expire in the topic.
+	NoteExpiry(ctx context.Context, group string, expired []offsets.Committed) error
 	// Align gives both stores the offset that counts, for partitions that stand-ins own. No earlier
 	// owner can commit afterwards. It returns an error or nil for each partition.
 	Align(ctx context.Context, group string, list []offsetstore.Handover) []error
@@ -83,7 +86,7 @@ type Options struct {
 	// Gate, if set, makes the clients of groups wait that the old ZooKeeper has.
 	Gate *cutover.Gate
 
-	Retention        time.Duration // offsets.retention.minutes
+	Retention        time.Duration // offsets.retention.minutes; with zero, see evict.go
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
@@ -91,6 +94,8 @@ type Options struct {
 	Transactions     Transactions
 	// MaxOffsetMemory limits the bytes of the offsets that this daemon coordinates; zero does not.
 	MaxOffsetMemory int64
+	// EtcdShare returns how many bytes of etcd the groups of all daemons may take. It must not block, and may be nil.
+	EtcdShare func() int64
 	// GroupSettings returns the settings of a consumer-protocol group. It must not block.
 	GroupSettings func(name string) group.Settings
 	// GroupMemory counts the bytes that Groups.MaxMemory limits. Nil stands for a counter of its own.
@@ -146,6 +151,10 @@ type Manager struct {
 	audits        chan struct{}
 	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
 	offsetMemory  atomic.Int64
+	etcdBytes     atomic.Int64  // about what the groups of the shards take in etcd
+	shards        atomic.Int64  // how many are in use
+	shortage      chan struct{} // holds a token when room has run short
+	minRest       time.Duration // the constant, except in tests
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
 	handedOver handedOver
@@ -162,7 +171,7 @@ func New(o Options) *Manager {
 	o.GroupMemory = cmp.Or(o.GroupMemory, new(atomic.Int64))
 	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
 	m := &Manager{opts: o, host: o.Host, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics, o.Commits),
-		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
+		audits: make(chan struct{}, 1), shortage: make(chan struct{}, 1), minRest: minRest, groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.registry = registryReader{&m.opts}
 	m.shares = shareGroups{m}

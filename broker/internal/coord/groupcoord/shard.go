@@ -154,7 +154,7 @@ func (m *Manager) newShard(p int32) *shard {
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
 	term, topics := m.host.Term(p), clusterTopics{m.opts.Cluster}
-	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p, taken: term.Taken}
+	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: m.newOffsetMemory(), partition: p, taken: term.Taken}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: m.opts.GroupMemory,
 		Settings: m.opts.GroupSettings, Topic: topics.byName, TopicName: topics.nameOf, TopicsVersion: topics.TopicsVersion, BackgroundFrom: backgroundFrom,
 		MayMix: m.router.InDual, ShareSettings: m.opts.ShareSettings, Leaders: topics.leaders, DisconnectGrace: m.opts.DisconnectGrace}
@@ -177,7 +177,7 @@ func (m *Manager) closeGroups(p int32) {
 	defer m.latestMu.Unlock()
 	if old := m.latest[p]; old.groups != nil {
 		old.groups.Close()
-		old.memory.set(0)
+		old.memory.free()
 		old.freeTransactions()
 		m.backend.abandon(p)
 		m.latest[p] = predecessor{floors: old.floors}

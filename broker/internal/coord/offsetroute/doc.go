@@ -51,7 +51,8 @@
 //  2. It sets the registry's existing offset keys to the same values, for consumers with
 //     offsets.storage=registry.
 //  3. It writes the migration record with phase topic. Muster's consumers then use the topic by
-//     default. A group in phase dual stays in that phase.
+//     default. A group in phase dual stays in that phase, and a group without keys keeps an
+//     operator's record of phase topic.
 //
 // A group without offsets, reset requests or an operator's migration in the registry needs only
 // step 3. It gets the record when its last member leaves, if it has offsets. While etcd is full,

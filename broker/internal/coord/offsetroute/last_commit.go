@@ -180,6 +180,35 @@ func version0Offset(key registry.KV, offset int64, record []registry.KV) int64 {
 	return offset
 }
 
+// NoteExpiry implements groupcoord.Router. It records for each offset key whether it is ahead of the offset
+// that expires, because only a key that is not may take that offset's place.
+func (r *Router) NoteExpiry(ctx context.Context, group string, expired []offsets.Committed) error {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	paths := r.opts.Root.Group(group)
+	kvs, _, err := registry.List(ctx, r.opts.Store, paths.Offsets(), 0)
+	if err != nil || len(kvs) == 0 {
+		return err
+	}
+	known, err := r.modes.read(ctx, group)
+	if err != nil {
+		return err
+	}
+	inRegistry := byPartition(keys.Parse(r.opts.Root, group, kvs).Offsets, r.opts.Cluster.Snapshot().Topics)
+	var ops []registry.Op
+	for _, c := range expired {
+		key, ok := inRegistry[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}]
+		countsAnyway := known.phase != registry.StorageTopic && key.Record <= c.Offset
+		if ok && key.Err == nil && !countsAnyway {
+			ops = append(ops, paths.NoteExpiry(key.Partition, key.Record, c.Offset))
+		}
+	}
+	return inParts(ops, registry.MaxNested, func(part []registry.Op) error {
+		_, err := r.opts.Store.Txn(ctx, registry.Txn{Then: part})
+		return err
+	})
+}
+
 // SupersedeTopic implements zookeeper.Offsets. It comes before the commit that creates a key: if it
 // came afterwards and failed, the client's retry would find the key and look like any other commit.
 func (r *Router) SupersedeTopic(ctx context.Context, group string, partitions []registry.Partition) error {

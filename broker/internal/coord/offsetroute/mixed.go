@@ -244,21 +244,31 @@ func (a *alignment) startUncommitted(ctx context.Context) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	client, err := a.r.peer.open()
+	starts, err := a.r.logStarts(ctx, missing)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, logStartWait)
-	defer cancel()
-	starts := groupapi.Logs(ctx, client, missing, groupapi.Earliest)
 	for n, i := range at {
 		start, found := starts[missing[n]]
 		a.chosen[i] = start
 		if !found {
-			a.errs[i] = errors.New("it has none, and its leader does not tell where the log starts")
+			a.errs[i] = errNoLogStart
 		}
 	}
 	return nil
+}
+
+var errNoLogStart = errors.New("it has none, and its leader does not tell where the log starts")
+
+// logStarts leaves out the partitions whose leaders do not answer.
+func (r *Router) logStarts(ctx context.Context, partitions []groupapi.Partition) (map[groupapi.Partition]int64, error) {
+	client, err := r.peer.open()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, logStartWait)
+	defer cancel()
+	return groupapi.Logs(ctx, client, partitions, groupapi.Earliest), nil
 }
 
 func (a *alignment) writeTopic(ctx context.Context) error {

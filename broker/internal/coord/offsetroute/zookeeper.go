@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,6 +33,7 @@ type partitionKeys struct {
 	offset  int64 // offsets.None if the key is missing or invalid
 	written int64 // the last revision of the offset key
 	token   int64 // the create revision of the owner key, or 0
+	behind  bool  // see position.Facts.KeyBehind; only insteadOfExpired reads it
 }
 
 func (r *Router) readPartitionKeys(ctx context.Context, group string, p registry.Partition) (partitionKeys, error) {
@@ -200,12 +202,41 @@ func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Par
 	}
 	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{}, why)
 	offset, _ := k.rule().Apply(k.offset, inTopic)
+	if err == nil && offset < 0 && k.offset >= 0 {
+		return r.insteadOfExpired(ctx, group, p, k)
+	}
 	return offset, err
+}
+
+// insteadOfExpired is CurrentOffset for a partition that has a key, but no offset in the topic, which counts.
+// If the key may be ahead of a rewind, it returns the start of the log. Without a node, an old consumer would start at the end.
+func (r *Router) insteadOfExpired(ctx context.Context, group string, p registry.Partition, k partitionKeys) (int64, error) {
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(r.opts.Root.Group(group).SupersededOf(p)), registry.Get(r.opts.Root.Topic(p.Topic))}})
+	if err != nil {
+		return offsets.None, fmt.Errorf("read the keys of group %s: %w", group, err)
+	}
+	k.behind, _ = position.AfterExpiry(res.Items[0].KVs, k.offset)
+	records := res.Items[1].KVs
+	if offset, _ := k.rule().Apply(k.offset, offsets.None); offset >= 0 || len(records) == 0 {
+		return k.offset, nil
+	}
+	// The topic has never had the offset of a checkpoint, or of a key that is older than the partition.
+	if _, rec, _, _ := r.opts.Root.ParseTopic(records[0]); rec.NoLog || k.written < records[0].CreateRevision {
+		return k.offset, nil
+	}
+	partition := groupapi.Partition{Topic: p.Topic, Number: p.Number}
+	starts, err := r.logStarts(ctx, []groupapi.Partition{partition})
+	start, found := starts[partition]
+	if !found {
+		return offsets.None, cmp.Or(err, errNoLogStart)
+	}
+	return start, nil
 }
 
 // rule returns the rule for a read of the node.
 func (k partitionKeys) rule() position.Rule {
 	f := k.facts()
+	f.KeyBehind = k.behind
 	f.KeyAfterSwitch, f.KeyByOwner = k.written > k.record, k.token != 0 && k.written > max(k.token, k.record)
 	return position.For(position.ZooKeeper, f)
 }
