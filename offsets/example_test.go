@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/muster-io/muster/offsets"
@@ -18,7 +17,7 @@ func Example() {
 	store := memory.New() // etcdclient.Open in a real program
 	var root registry.Root
 	stored, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{
-		Store: store, Root: root, Group: "export", Member: "node-a", Logger: slog.Default(),
+		Store: store, Root: root, Group: "export", Member: "node-a",
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -39,7 +40,7 @@ type TopicOptions struct {
 	// SocketTimeout is offsets.channel.socket.timeout.ms: how long the coordinator may
 	// take to answer. Zero means 10 s.
 	SocketTimeout time.Duration
-	Logger        *slog.Logger // nil discards
+	Logger        *slog.Logger // nil sends warnings and errors to slog.Default()
 	// Brokers returns the addresses (host:port) of the brokers to ask for the coordinator.
 	// Nil means the brokers in the registry.
 	Brokers func(ctx context.Context) ([]string, error)
@@ -59,6 +60,8 @@ type Topic struct {
 	group registry.GroupPaths
 	since *Registry
 
+	flushLog func() // waits for the queued log records
+
 	closed context.Context // done after Close
 	cancel context.CancelFunc
 
@@ -77,14 +80,13 @@ var errClosed = errors.New("the store is closed")
 // NewTopic returns the store of a group. It connects on first use.
 func NewTopic(o TopicOptions) *Topic {
 	o.Backoff, o.SocketTimeout = cmp.Or(o.Backoff, DefaultBackoff), cmp.Or(o.SocketTimeout, DefaultSocketTimeout)
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	var flushLog func()
+	o.Logger, flushLog = logqueue.OrDefault(o.Logger)
 	if o.Brokers == nil {
 		o.Brokers = registered(o.Store, o.Root)
 	}
 	group := o.Root.Group(o.Group)
-	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1)}
+	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1), flushLog: flushLog}
 	dialer := client.WithRegistry(client.Dialer{Dial: o.Dial}, o.Store, o.Root)
 	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dialer: dialer, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
 	t.closed, t.cancel = context.WithCancel(context.Background())
@@ -97,6 +99,7 @@ func (t *Topic) Close() error {
 	t.lock <- struct{}{}
 	t.channel.Disconnect()
 	<-t.lock
+	t.flushLog()
 	return nil
 }
 

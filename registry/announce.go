@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -33,7 +34,7 @@ type AnnounceOptions struct {
 	// SessionListener, if not nil, receives the events of each session that the announcement
 	// opens; see [SessionOptions].
 	SessionListener func(SessionEvent)
-	Logger          *slog.Logger // nil discards
+	Logger          *slog.Logger // nil sends warnings and errors to slog.Default()
 }
 
 // AnnounceEventKind is the kind of an [AnnounceEvent].
@@ -97,6 +98,8 @@ type Announcement struct {
 	last    *Session // the session for Close to close; run owns it until stopped is closed
 	closed  sync.Once
 
+	flushLog func() // waits for the queued log records
+
 	mu           sync.Mutex
 	session      *Session     // of the newest registration; it may be dead
 	registration Registration // Key is empty while the key is not registered
@@ -121,10 +124,8 @@ func Announce(ctx context.Context, st Store, o AnnounceOptions) (*Announcement, 
 	if o.Key == "" {
 		return nil, errors.New("announce: no key")
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
 	a := &Announcement{store: st, o: o, stopped: make(chan struct{})}
+	a.o.Logger, a.flushLog = logqueue.OrDefault(o.Logger)
 	if err := a.revokeFormer(ctx); err != nil {
 		return nil, fmt.Errorf("announce %s: %w", o.Key, err)
 	}
@@ -173,6 +174,7 @@ func (a *Announcement) Alive() bool {
 // Close ends the announcement and deletes the key. ctx bounds the deletion. If Close fails,
 // the key stays until its lease expires, and Close may be called again.
 func (a *Announcement) Close(ctx context.Context) error {
+	defer a.flushLog()
 	a.cancel()
 	<-a.stopped
 	a.set(nil, Registration{})

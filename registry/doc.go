@@ -48,9 +48,8 @@
 //
 // Expect that a failed call of the Store may have taken effect, if only its reply was lost.
 //
-// Set a Logger in the options, or a Listener for [SessionEvent], [AnnounceEvent] and
-// [ViewEvent]. Without either, nothing reports a stalled session or a lost registration.
-// Listeners must not block.
+// Without a Logger, sessions and announcements send their warnings to slog.Default(). A [View] reports
+// its troubles only to a Logger or a Listener in its options. Listeners must not block.
 //
 // # Muster's own keys
 //

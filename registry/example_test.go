@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/muster-io/muster/registry"
@@ -94,7 +93,7 @@ func ExampleOpenView() {
 func ExampleOwn() {
 	ctx := context.Background()
 	st := memory.New() // a real program calls etcdclient.Open
-	session, err := registry.OpenSession(ctx, st, registry.SessionOptions{TTL: 6 * time.Second, Logger: slog.Default()})
+	session, err := registry.OpenSession(ctx, st, registry.SessionOptions{TTL: 6 * time.Second})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -32,7 +33,8 @@ type SessionOptions struct {
 	// event before it returns; later ones come from the goroutine that renews the lease.
 	// Listener must not block or call Close.
 	Listener func(SessionEvent)
-	Logger   *slog.Logger // nil discards
+	// Logger gets the session's log; nil sends warnings and errors to slog.Default(). No renewal waits for its handler.
+	Logger *slog.Logger
 }
 
 // SessionEventKind is the kind of a [SessionEvent].
@@ -94,6 +96,7 @@ type Session struct {
 	store    Store
 	lease    LeaseID
 	log      *slog.Logger
+	flushLog func()
 	listener func(SessionEvent)
 	ttl      atomic.Int64 // as the store granted it last
 	renewed  atomic.Int64 // when the last answered renewal was sent
@@ -118,9 +121,6 @@ func OpenSession(ctx context.Context, st Store, o SessionOptions) (*Session, err
 	if o.TTL < MinTTL || o.TTL > MaxTTL {
 		return nil, fmt.Errorf("session timeout %s: want %s to %s", o.TTL, MinTTL, MaxTTL)
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
 	asked := st.Now()
 	lease, err := st.Grant(ctx, o.TTL)
 	if err != nil {
@@ -128,7 +128,8 @@ func OpenSession(ctx context.Context, st Store, o SessionOptions) (*Session, err
 	}
 	s := &Session{store: st, lease: lease.ID, listener: o.Listener, checks: make(chan struct{}, 1),
 		stopped: make(chan struct{}), owns: map[string]*Ownership{}}
-	s.log = o.Logger.With("lease", LeaseText(lease.ID))
+	s.log, s.flushLog = logqueue.Unblocked(o.Logger)
+	s.log = s.log.With("lease", LeaseText(lease.ID))
 	s.ctx, s.end = context.WithCancelCause(context.Background())
 	m := newRenewal(asked, lease.TTL)
 	s.note(m)
@@ -245,6 +246,7 @@ func (s *Session) Abandon(reason error) {
 // for a lost session too. ctx bounds the revocation; if that fails, the keys stay until the
 // lease expires.
 func (s *Session) Close(ctx context.Context) error {
+	defer s.flushLog()
 	s.deadline.Store(0)
 	s.end(ErrSessionClosed)
 	s.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/logtest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -75,6 +77,45 @@ func TestSessionIsKeptAliveForAnHour(t *testing.T) {
 		}
 		closeSession(t, s)
 	})
+}
+
+func TestBlockedLogStopsNoRenewal(t *testing.T) {
+	for _, name := range []string{"the default logger", "its own logger"} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				out := logtest.NewBlocked()
+				defer out.Release()
+				var log *slog.Logger
+				if name == "its own logger" {
+					log = out.Logger()
+				} else {
+					logtest.SetDefault(t, out)
+				}
+				st, stalled := memory.New(), make(chan struct{})
+				st.SetHooks(memory.Hooks{KeepAlive: func(ctx context.Context, _ registry.LeaseID) error {
+					select {
+					case <-stalled:
+					case <-ctx.Done():
+					}
+					return ctx.Err()
+				}})
+				time.AfterFunc(ttl*2/3, func() { close(stalled) }) // the session warns after half of its time
+				s, err := registry.OpenSession(t.Context(), st, registry.SessionOptions{Logger: log})
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Minute)
+				if !s.Alive() {
+					t.Error("the session has ended while its log was blocked")
+				}
+				time.AfterFunc(time.Second, out.Release)
+				closeSession(t, s)
+				if !out.HasLine("WARN", "session is not renewed") {
+					t.Errorf("after Close, the log is:\n%s", out)
+				}
+			})
+		})
+	}
 }
 
 func TestSessionDiesBeforeTheStoreLetsGo(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -57,7 +58,7 @@ func Lead(ctx context.Context, session *registry.Session, key string, broker int
 func withSession(ctx context.Context, st registry.Store, f func(*registry.Session) error) error {
 	opening, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	session, err := registry.OpenSession(opening, st, registry.SessionOptions{TTL: 2 * callLimit})
+	session, err := registry.OpenSession(opening, st, registry.SessionOptions{TTL: 2 * callLimit, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/vigil"
@@ -169,7 +170,9 @@ type Config struct {
 	// View, if not nil, is shared with other consumers of the group in this process.
 	View *membership.View
 
-	Logger *slog.Logger // nil discards the log, including warnings about missing topics
+	// Logger gets the consumer's log. Nil sends warnings and errors to slog.Default(), through a queue, so that a blocked
+	// handler holds nothing up. The handler of any other Logger must not block for long, because the consumer waits for it.
+	Logger *slog.Logger
 	// Listener receives events. Its functions must not block.
 	Listener Listener
 	// Metrics, if not nil, counts rebalances, records and commits, and has the lag. All members
@@ -293,12 +296,15 @@ type Consumer struct {
 	idleWait time.Duration // idleFetchWait, except in tests
 	member   *membership.Membership
 	driver   atomic.Pointer[driver] // nil before Run
+
+	flushLog func() // waits for the queued log records
 }
 
 // New checks cfg and returns a consumer that has not joined the group yet. If h is nil, the
 // caller must read the records from [Consumer.Streams].
 func New(cfg Config, h Handler) (*Consumer, error) {
 	c := &Consumer{cfg: cfg, handler: h, idleWait: idleFetchWait}
+	c.cfg.Logger, c.flushLog = logqueue.OrDefault(cfg.Logger)
 	c.catchPanics()
 	group, err := c.cfg.complete()
 	if err != nil {
@@ -415,6 +421,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	if c.running.Swap(true) {
 		return errors.New("the consumer has already been started; create a new one")
 	}
+	defer c.flushLog()
 	if c.streams == nil { // streams end for good
 		defer c.running.Store(false) // the member decides whether it can try again
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -19,7 +18,7 @@ import (
 func Example() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -30,7 +29,6 @@ func Example() {
 		Group:  "shop",
 		Topics: map[string]int32{"orders": 1},
 		Reset:  consumer.Smallest, // a new group also reads the existing records
-		Logger: slog.Default(),    // warns of a misspelled topic, for example
 	}, func(ctx context.Context, r *consumer.Record) error {
 		// The offset is committed only after the handler returns nil.
 		// ctx ends if the partition is lost.
@@ -50,7 +48,7 @@ func Example() {
 func ExampleConsumer_Streams() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -61,7 +59,6 @@ func ExampleConsumer_Streams() {
 		Group:  "shop",
 		Topics: map[string]int32{"orders": 1},
 		Reset:  consumer.Smallest,
-		Logger: slog.Default(),
 	}, nil)
 	if err != nil {
 		log.Fatal(err)

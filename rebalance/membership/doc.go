@@ -18,10 +18,9 @@
 //     for each partition that the member owns.
 //  5. To leave the group, cancel Run's context. Close the Store after Run has returned.
 //
-// Most programs should set two more fields. With [Config.Watched], a daemon or an agent on the same host
+// Most programs should set [Config.Watched]. A daemon or an agent on the same host then
 // ends the session as soon as the process dies; without it the other members wait for the
-// session timeout. [Config.Logger] receives the warnings; without it a member waits silently
-// for a misspelled topic.
+// session timeout. Warnings, such as that of a misspelled topic, go to slog.Default() unless [Config.Logger] is set.
 //
 // With [Config.Retry], an error in one partition does not end the member. With
 // [Config.RestartWindow], a restart moves no partition. Callers find a partition's owner with

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/muster-io/muster/rebalance/membership"
@@ -26,8 +25,7 @@ func Example() {
 		Group:          "crawl",
 		Subscription:   membership.Subscription{Topics: map[string]int32{"shards": 1}},
 		SessionTimeout: time.Minute,
-		Watched:        true,           // others take over as soon as this process dies
-		Logger:         slog.Default(), // warns of a misspelled topic, for example
+		Watched:        true, // others take over as soon as this process dies
 	}
 	err := membership.Run(ctx, cfg, func(ctx context.Context, o *membership.Ownership) error {
 		fmt.Println("crawling shard", o.Partition.Number)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -89,7 +88,7 @@ func ExampleWork() {
 	if _, err := registry.CreateTopic(ctx, st, root, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}, nil); err != nil {
 		log.Fatal(err)
 	}
-	m, err := membership.New(membership.Config{Store: st, Root: root, Group: "crawl", Watched: true, Logger: slog.Default(),
+	m, err := membership.New(membership.Config{Store: st, Root: root, Group: "crawl", Watched: true,
 		Subscription: membership.Subscription{Topics: map[string]int32{"shards": 1}}})
 	if err != nil {
 		log.Fatal(err)

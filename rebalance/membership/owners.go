@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -59,16 +60,18 @@ func OpenOwners(ctx context.Context, st registry.Store, root registry.Root, grou
 	if err := errors.Join(registry.ValidateGroupName(group), registry.ValidateTopicName(topic)); err != nil {
 		return nil, fmt.Errorf("open owners: %w", err)
 	}
-	if err := root.Check(ctx, st, nil); err != nil {
+	log, flushLog := logqueue.OrDefault(nil)
+	if err := root.Check(ctx, st, log); err != nil {
 		return nil, err
 	}
 	o := &Owners{root: root, group: root.Group(group), topic: topic, owners: map[int32]Owner{}, changed: make(chan struct{})}
 	prefixes := []string{ownersIDs: o.group.IDs(), ownersTopic: root.Topic(topic), ownersKeys: o.group.TopicOwners(topic)}
-	view, err := registry.OpenView(ctx, st, prefixes, registry.ViewOptions{Listener: o.noteEvent}, o.update)
+	view, err := registry.OpenView(ctx, st, prefixes, registry.ViewOptions{Listener: o.noteEvent, Logger: log}, o.update)
 	if err != nil {
 		return nil, fmt.Errorf("open the owners of topic %s in group %s: %w", topic, group, err)
 	}
 	o.close = sync.OnceFunc(func() {
+		defer flushLog()
 		view.Close()
 		o.mu.Lock()
 		defer o.mu.Unlock()

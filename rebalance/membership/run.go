@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
@@ -41,6 +42,9 @@ import (
 // longer than [Config.LeaveTimeout], the partitions are lost and it returns [ErrLeftBehind].
 // If the store is closed, they are lost at once, and it returns [registry.ErrStoreClosed].
 func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Ownership) error) error {
+	var flushLog func()
+	cfg.Logger, flushLog = logqueue.OrDefault(cfg.Logger)
+	defer flushLog() // work may log after the member has left
 	m, err := New(cfg)
 	if err != nil {
 		return err

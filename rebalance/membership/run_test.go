@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/logtest"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -109,6 +110,25 @@ func TestRunLeavesAfterAnError(t *testing.T) {
 
 func loggingTo(log *locked.Buffer) func(*membership.Config) {
 	return func(c *membership.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) }
+}
+
+func TestRunWithoutALoggerWarnsTheDefaultAndNeverWaitsForIt(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		log := logtest.NewBlocked()
+		logtest.SetDefault(t, log)
+		a := newArena(t)
+		stop := a.runWork(func(ctx context.Context, _ *membership.Ownership) error {
+			<-ctx.Done()
+			return errors.New("last words")
+		})
+		time.Sleep(time.Minute) // the member warns of the missing topic
+		a.topic("t", 1)
+		a.ownedAs(time.Second, "t/0:a-0")
+		time.AfterFunc(time.Second, log.Release)
+		if err := stop(); err != nil || !log.HasLine("WARN", "group=g", "topic") || !log.HasLine("WARN", "last words") || log.Contains("INFO") {
+			t.Errorf("error %v; log:\n%s", err, log)
+		}
+	})
 }
 
 func TestRunSurvivesADriversOwnErrorForCancellation(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/group/strategy"
@@ -37,6 +38,8 @@ type View struct {
 	view  *registry.View
 	root  registry.Root
 	group registry.GroupPaths
+
+	flushLog func()
 
 	mu     sync.Mutex
 	seats  map[*seat]struct{}
@@ -69,7 +72,7 @@ type seat struct {
 }
 
 // OpenView opens a View of the group, which the caller must close. ctx bounds only the first
-// list of the keys. o.Listener and o.Narrow are ignored.
+// list of the keys. o.Listener and o.Narrow are ignored, and a nil o.Logger means the same as in [Config].
 func OpenView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions) (*View, error) {
 	if err := root.Check(ctx, st, o.Logger); err != nil {
 		return nil, err
@@ -83,6 +86,7 @@ const everyTopic = "all"
 // openView is OpenView for a member that is yet to register for the given topics.
 func openView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions, topics registry.Selection) (*View, error) {
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
+	o.Logger, v.flushLog = logqueue.OrDefault(o.Logger)
 	v.reader = rebalance.NewReader(root, v.group, "")
 	o.Listener = func(e registry.ViewEvent) {
 		if e.Kind == registry.ViewTrouble && errors.Is(e.Err, registry.ErrPermission) {
@@ -244,6 +248,7 @@ func selectorOf(root registry.Root, pattern, text string) func(key string) bool 
 func (v *View) Close() {
 	v.view.Close()
 	v.notices.close()
+	v.flushLog()
 }
 
 func (v *View) tell(channel func(*seat) chan struct{}) {

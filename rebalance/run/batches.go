@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -35,11 +34,7 @@ type batch struct {
 }
 
 func (r batchRunner) Run(ctx context.Context, m batchexec.Member) error {
-	log := r.cfg.Membership.Logger
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-	r.nameMember(m.ID(), log.With("group", r.cfg.Membership.Group, "member", m.ID()))
+	r.nameMember(m.ID(), r.cfg.Membership.Logger.With("group", r.cfg.Membership.Group, "member", m.ID()))
 	return r.supervise(ctx, m.Run)
 }
 

@@ -26,8 +26,8 @@
 // Use the partition's fencing token in the child's writes to other systems. The child finds
 // it in the variable MUSTER_FENCE, or in an argument {fence}.
 //
-// Set a Logger in [Config.Membership]. Without one, nothing reports that children fail. Its
-// handler must not block.
+// Children that fail are reported to slog.Default(), or to the Logger of [Config.Membership]. The
+// handler of such a Logger must not block.
 //
 // # Output
 //

@@ -3,7 +3,6 @@ package run_test
 import (
 	"context"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -18,7 +17,7 @@ import (
 // This main function runs ./crawl for each owned partition of the topic shards. With the
 // argument "watchdog", the same program is the watchdog.
 func Example() {
-	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()}
+	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}}
 	if len(os.Args) == 2 && os.Args[1] == "watchdog" {
 		err := run.Watchdog(func(lease registry.LeaseID) error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -52,7 +51,6 @@ func Example() {
 			Store:        store,
 			Group:        "crawl",
 			Subscription: membership.Subscription{Topics: map[string]int32{"shards": 1}},
-			Logger:       slog.Default(),
 		},
 		Command:  []string{"./crawl", "--shard", "{partition}", "--fence", "{fence}"},
 		Grace:    10 * time.Second,

@@ -81,6 +81,8 @@ type Runner struct {
 	posts  chan func()
 	ended  chan struct{} // closed when Run takes no more posts
 
+	flushLog func() // waits for the queued log records
+
 	reporter *reporter
 	warnings *reporting.Warnings
 	tree     *vigil.Tree
@@ -150,6 +152,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r := newRunner(cfg)
+	cfg.Membership.Logger = r.cfg.Membership.Logger
 	r.tree = vigil.FindTree()
 	registered := cfg.Membership.Listener.Registered
 	cfg.Membership.Listener.Registered = func(id string, lease registry.LeaseID) {
@@ -169,8 +172,11 @@ func New(cfg Config) (*Runner, error) {
 }
 
 func newRunner(cfg Config) *Runner {
+	var flushLog func()
+	cfg.Membership.Logger, flushLog = logqueue.OrDefault(cfg.Membership.Logger)
 	return &Runner{
 		cfg:      cfg,
+		flushLog: flushLog,
 		posts:    make(chan func()),
 		ended:    make(chan struct{}),
 		starting: map[uint64]bool{},
@@ -258,6 +264,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // supervise looks after the watchdog and the children while runMember runs, and until all children have ended.
 func (r *Runner) supervise(ctx context.Context, runMember func(context.Context) error) error {
+	defer r.flushLog()
 	defer close(r.ended)
 	if !strings.Contains(r.cfg.Command[0], "{") {
 		path, err := exec.LookPath(r.cfg.Command[0])

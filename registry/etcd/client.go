@@ -5,7 +5,9 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"github.com/muster-io/muster/registry/etcdclient"
 )
@@ -27,8 +29,10 @@ var (
 	ErrVersion  = etcdclient.ErrVersion
 )
 
-// Open calls [etcdclient.Open].
+// Open calls [etcdclient.Open] for a daemon or a tool. Neither starts among a fleet, and each reports a slow
+// etcd in its own way, so a DialTimeout of zero means 10 s here.
 func Open(ctx context.Context, o Options) (*Store, error) {
+	o.DialTimeout = cmp.Or(o.DialTimeout, 10*time.Second)
 	st, err := etcdclient.Open(ctx, etcdclient.Options(o))
 	if err != nil {
 		return nil, err

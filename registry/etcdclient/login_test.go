@@ -337,6 +337,7 @@ func TestPasswordInAFileIsRotatedWithoutARestart(t *testing.T) {
 			r.works()
 			r.changeInEtcd("second")
 			r.works()
+			r.store.flushLog()
 			if r.log.Contains(refusal) || !r.log.Contains("using the replaced password") {
 				t.Errorf("log:\n%s", &r.log)
 			}
@@ -347,6 +348,7 @@ func TestPasswordInAFileIsRotatedWithoutARestart(t *testing.T) {
 			r.changeInEtcd("second")
 			r.isRefused()
 			r.isRefused()
+			r.store.flushLog()
 			if strings.Count(r.log.String(), refusal) != 1 || !r.log.HasLine(refusal, r.file) {
 				t.Errorf("want one line about the refusal:\n%s", &r.log)
 			}
@@ -360,6 +362,7 @@ func TestPasswordInAFileIsRotatedWithoutARestart(t *testing.T) {
 			r.isRefused()
 			r.writeFile("second")
 			r.works()
+			r.store.flushLog()
 			if !r.log.HasLine(refusal, "no such file") || !r.log.HasLine(refusal, "is empty") || strings.Contains(r.log.String(), "second") {
 				t.Errorf("log:\n%s", &r.log)
 			}

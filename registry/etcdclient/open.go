@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/pemfile"
 )
@@ -27,12 +29,14 @@ type Options struct {
 	CACert    string // PEM files; with any of them TLS is used; they may be replaced at any time
 	Cert      string
 	Key       string
-	// DialTimeout bounds Open. Zero means 10 s. An endpoint that fails, in place of
-	// being slow, is given up after half of it. Give the members of a large fleet a minute,
-	// because etcd is slow while they all start. With more than 10 s, Open tries the endpoints one
-	// after another instead of all at once, and a ping may take a third of the time, up to 20 s.
+	// DialTimeout bounds Open. Zero waits a minute for an etcd that is slow or has no quorum, as it may be while
+	// a large fleet starts, and gives up after 5 s on one that fails in another way, such as by refusing
+	// the connection. With any other value, an endpoint that fails is given up after half of it.
+	// With zero or more than 10 s, Open tries the endpoints one after another instead of all at once,
+	// and a ping may take a third of the time, up to 20 s.
 	DialTimeout time.Duration
-	Logger      *slog.Logger // nil discards
+	// Logger gets the Store's log; nil sends warnings and errors to slog.Default(). No call waits for its handler.
+	Logger *slog.Logger
 	// FailFast gives up on an endpoint that refuses connections after about a second,
 	// which is enough for a daemon started at the same time, and at once on a Kafka or
 	// HTTP port, or if the TLS settings do not fit. It suits interactive tools.
@@ -51,15 +55,16 @@ type Options struct {
 }
 
 const (
-	defaultDialTimeout = 10 * time.Second
-	// outwaitTimeout replaces DialTimeout for each attempt of a command that waits for a slow etcd.
+	// briefDialTimeout is the longest DialTimeout of a program that is no member of a fleet.
+	briefDialTimeout = 10 * time.Second
+	// outwaitTimeout replaces a DialTimeout of zero, and any DialTimeout for each attempt of a command that waits for a slow etcd.
 	outwaitTimeout = time.Minute
 	// slowNotice is the time after which such a command says so.
 	slowNotice = 3 * time.Second
 )
 
 // inFleet reports whether the options are those of a member that may start among many others.
-func (o *Options) inFleet() bool { return o.DialTimeout > defaultDialTimeout }
+func (o *Options) inFleet() bool { return o.DialTimeout > briefDialTimeout }
 
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
 // uses the endpoint that first says it can serve; the
@@ -72,12 +77,8 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no etcd endpoint: set --etcd-endpoints")
 	}
-	if o.DialTimeout == 0 {
-		o.DialTimeout = defaultDialTimeout
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	var flushLog func()
+	o.Logger, flushLog = logqueue.Unblocked(o.Logger)
 	var err error
 	if o.password, err = newPassword(o); err != nil {
 		return nil, err
@@ -88,19 +89,24 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	}
 	o.Endpoints = spelled(o.Endpoints, secrets != nil)
 	o.Addresses = spelledAddresses(o.Addresses, secrets != nil)
-	s := &Store{options: o, renewer: newRenewer(), callLimit: callLimit}
+	s := &Store{options: o, renewer: newRenewer(), callLimit: callLimit, flushLog: flushLog}
 	s.secrets.Store(secrets)
 	dial := func(ctx context.Context, endpoint string, l *login) (*conn, error) {
 		return o.dial(ctx, endpoint, s.secrets.Load(), l)
 	}
 	find := o.first
-	if outwait.Allowed(ctx) {
+	switch {
+	case outwait.Allowed(ctx):
 		find = o.awaitFirst
+	case o.DialTimeout == 0:
+		find = o.awaitFirstForAMinute
 	}
 	c, first, err := find(ctx, secrets)
 	if err != nil {
+		flushLog()
 		return nil, err
 	}
+	s.options.DialTimeout = cmp.Or(s.options.DialTimeout, o.DialTimeout)
 	outwait.Tell(ctx, nil)
 	if o.password != nil {
 		o.password.logTo(o.Logger)

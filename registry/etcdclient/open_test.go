@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,8 +19,11 @@ import (
 	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/logtest"
 	"github.com/muster-io/muster/internal/testkit/relay"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestFailFast(t *testing.T) {
@@ -37,6 +41,41 @@ func TestFailFast(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestDefaultGivesUpSoonOnAnEtcdThatRefuses(t *testing.T) {
+	t.Parallel()
+	began := time.Now()
+	_, err := Open(t.Context(), Options{Endpoints: []string{deadEndpoint()}})
+	// With a DialTimeout of a minute, it would be tried for half of that.
+	if took := time.Since(began); !errors.Is(err, registry.ErrUnreachable) || took >= 30*time.Second {
+		t.Errorf("error %v after %s", err, took)
+	}
+}
+
+func TestDefaultWaitsAMinuteForASlowEtcd(t *testing.T) {
+	soak.Only(t, "it takes a minute")
+	t.Parallel()
+	began := time.Now()
+	_, err := Open(t.Context(), Options{Endpoints: []string{silentEndpoint(t)}})
+	if took := time.Since(began); !errors.Is(err, registry.ErrSlow) || took < time.Minute || took > 90*time.Second {
+		t.Errorf("error %v after %s", err, took)
+	}
+}
+
+func TestDefaultSaysThatItWaitsForASlowEtcd(t *testing.T) {
+	log := logtest.Default(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	endpoint, opened := silentEndpoint(t), make(chan error, 1)
+	go func() {
+		_, err := Open(ctx, Options{Endpoints: []string{endpoint}})
+		opened <- err
+	}()
+	wait.Until(t, "the notice", func() bool { return log.HasLine("WARN", "does not answer yet", endpoint) })
+	cancel()
+	if err := <-opened; !errors.Is(err, context.Canceled) {
+		t.Errorf("Open has not waited: %v", err)
 	}
 }
 

@@ -213,7 +213,9 @@ func TestReclaimWarnsOfASingleMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer st.Close()
-	if _, err := st.Reclaim(within(t, longEnough)); err != nil || !log.HasLine("WARN", "one member", "sessions", "mib=") {
+	_, err = st.Reclaim(within(t, longEnough))
+	st.flushLog()
+	if err != nil || !log.HasLine("WARN", "one member", "sessions", "mib=") {
 		t.Errorf("got %v, and the log %q", err, &log)
 	}
 }

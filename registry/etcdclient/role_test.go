@@ -38,13 +38,15 @@ func TestOnlyALimitedRoleHasItsLeasesChecked(t *testing.T) {
 		{"no authentication", etcdtest.Start(t, nil), "worker", false},
 	} {
 		var log locked.Buffer
-		st := registry.Measured(openWithUser(t, c.endpoint, c.user, &log), func(registry.Call) {})
+		store := openWithUser(t, c.endpoint, c.user, &log)
+		st := registry.Measured(store, func(registry.Call) {})
 		if got := leasecost.Applies(t.Context(), st, leasecost.MaxAdvised); got != c.want || log.Contains("role=") {
 			t.Errorf("%s: checked = %v, want %v and no warning:\n%s", c.name, got, c.want, log.String())
 		}
 		for range 2 {
 			leasecost.Applies(t.Context(), st, leasecost.MaxAdvised+1)
 		}
+		store.flushLog()
 		warned := strings.Count(log.String(), "role=") == 1 && log.HasLine("WARN", "user=worker", "role=limited", "keys=1001")
 		if warned != c.want {
 			t.Errorf("%s: one warning = %v, want %v:\n%s", c.name, warned, c.want, log.String())
@@ -62,6 +64,7 @@ func TestFailureToReadTheRolesIsLoggedOnce(t *testing.T) {
 			t.Error("unknown roles count as root")
 		}
 	}
+	st.flushLog()
 	if strings.Count(log.String(), "cannot read the roles") != 1 || !log.HasLine("WARN", "user=root", "error=") {
 		t.Errorf("want one warning:\n%s", log.String())
 	}

@@ -31,7 +31,7 @@ func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answe
 
 // awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
 func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
-	limit := o.DialTimeout
+	limit := cmp.Or(o.DialTimeout, briefDialTimeout)
 	o.DialTimeout = outwaitTimeout
 	notice := time.AfterFunc(slowNotice, func() {
 		var endpoints []string
@@ -54,8 +54,17 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 		}
 		outwait.Tell(ctx, err)
 		o.Logger.Warn("etcd cannot serve yet; waiting for it", "error", err)
-		pause.Sleep(ctx, time.Second)
+		if !pause.Sleep(ctx, time.Second) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return nil, nil, err // another search would have no time to learn the cause
+		}
 	}
+}
+
+// awaitFirstForAMinute is awaitFirst with the limit of a DialTimeout of zero.
+func (o *Options) awaitFirstForAMinute(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, outwaitTimeout)
+	defer cancel()
+	return o.awaitFirst(ctx, secrets)
 }
 
 // A search looks for the member that a new Store uses.
@@ -282,7 +291,7 @@ func (o *search) findBehind(ctx context.Context, endpoint string, t trial) (*con
 }
 
 // greetPatience is how long a search waits for a member's first answer before it adds a connection. With
-// the advised minute, a member of a fleet waits as long as a bare client of etcd waits for a handshake.
+// the default minute, a member of a fleet waits as long as a bare client of etcd waits for a handshake.
 func (o *search) greetPatience() time.Duration {
 	if o.inFleet() {
 		return o.DialTimeout / 3

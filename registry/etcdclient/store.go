@@ -29,6 +29,8 @@ type Store struct {
 	reads   keyReads
 	roles   knownRoles
 
+	flushLog func() // waits for the queued log records
+
 	keyWatches atomic.Int64 // the calls of WatchKey that have not ended
 	clock      bootClock
 	callLimit  time.Duration
@@ -46,6 +48,7 @@ func (s *Store) Client() *clientv3.Client {
 // those under way, then fail with [registry.ErrStoreClosed].
 func (s *Store) Close() error {
 	s.conns.close()
+	s.flushLog()
 	return nil
 }
 

@@ -155,7 +155,7 @@ func (k *Keeper) backUp(ctx context.Context, src Source) error {
 func (k *Keeper) awaitTurn(ctx context.Context, st registry.Store) (leave func(), err error) {
 	limited, cancel := context.WithTimeout(ctx, turnLimit)
 	defer cancel()
-	session, err := registry.OpenSession(limited, st, registry.SessionOptions{})
+	session, err := registry.OpenSession(limited, st, registry.SessionOptions{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return func() {}, err
 	}

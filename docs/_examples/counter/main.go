@@ -24,7 +24,6 @@ import (
 	"hash/crc32"
 	"io"
 	"log"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
@@ -54,7 +53,7 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{*etcd}, DialTimeout: time.Minute, Logger: slog.Default()})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{*etcd}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -87,7 +86,6 @@ func main() {
 		Retry:          true,             // an error in one partition does not end the others
 		SessionTimeout: 10 * time.Second,
 		Watched:        true,
-		Logger:         slog.Default(),
 	}, s.ownShard)
 	// Shutdown waits for the calls that are under way, which end within callLimit.
 	if err := errors.Join(err, server.Shutdown(context.Background())); err != nil {

@@ -4,8 +4,6 @@ package main
 import (
 	"context"
 	"log"
-	"log/slog"
-	"time"
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -13,12 +11,12 @@ import (
 
 func main() {
 	ctx := context.Background()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer store.Close()
-	session, err := registry.OpenSession(ctx, store, registry.SessionOptions{Logger: slog.Default()})
+	session, err := registry.OpenSession(ctx, store, registry.SessionOptions{})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -5,11 +5,9 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -18,7 +16,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: time.Minute, Logger: slog.Default()})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -29,7 +27,6 @@ func main() {
 		Group:  "printer",
 		Topics: map[string]int32{"orders": 1}, // one stream
 		Reset:  consumer.Smallest,             // by default a new group starts at the log end
-		Logger: slog.Default(),
 	}, func(ctx context.Context, r *consumer.Record) error {
 		// Each stream delivers one record at a time. Its offset is committed only
 		// after the handler returns nil. ctx ends if the partition is lost.

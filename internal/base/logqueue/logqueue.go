@@ -4,6 +4,8 @@
 // the place of the gap says how many. Vital lines push out the others, so they are dropped last.
 //
 // If the log is systemd's journal, records and vital lines get their priorities as prefixes.
+//
+// The libraries queue slog's records in the same way, in front of a program's handler; see [OrDefault].
 package logqueue
 
 import (
@@ -22,6 +24,10 @@ const (
 	Size = 4 << 20
 	// lineOverhead is what a line takes of Size besides its text.
 	lineOverhead = 160
+	// recordOverhead is the same for a record.
+	recordOverhead = 512
+
+	gapMessage = "log lines were dropped, because the log did not take them"
 
 	// Writers wait for a log that keeps up, so that its lines stay in order with stdout and are not
 	// lost in a crash. Together they wait for at most waitBudget in each budgetPeriod.
@@ -41,6 +47,8 @@ const (
 type Queue struct {
 	log     io.Writer
 	journal bool // log is systemd's journal
+	// handler takes the place of log in a queue of records.
+	handler func() slog.Handler
 
 	pacing    sync.Mutex // is held by the paced writer whose turn it is, and guards blockedAt
 	blockedAt int64      // the value of written at which the log was last found blocked, or -1
@@ -64,6 +72,7 @@ type Queue struct {
 
 type line struct {
 	text   []byte
+	record *record // takes the place of text in a queue of records
 	number uint64
 	vital  bool
 	passed chan struct{} // closed when the log has taken or refused the line
@@ -76,7 +85,12 @@ type wholeLine struct {
 	dropped bool
 }
 
-func (l *line) size() int { return len(l.text) + lineOverhead }
+func (l *line) size() int {
+	if l.record != nil {
+		return l.record.size + recordOverhead
+	}
+	return len(l.text) + lineOverhead
+}
 
 // gap counts the dropped lines that the log has not been told of.
 type gap struct {
@@ -163,13 +177,18 @@ func (q *Queue) awaitRoom(size int) {
 }
 
 func (q *Queue) write(text []byte, vital bool) (int, error) {
-	l := &line{text: bytes.Clone(text), vital: vital, passed: make(chan struct{})}
+	q.addAndWait(&line{text: bytes.Clone(text), vital: vital, passed: make(chan struct{})})
+	return len(text), nil
+}
+
+// addAndWait queues or drops l, and waits briefly for the log to take it.
+func (q *Queue) addAndWait(l *line) {
 	began := time.Now()
 	q.mu.Lock()
 	patience := q.add(l, began)
 	q.mu.Unlock()
 	if patience <= 0 {
-		return len(text), nil
+		return
 	}
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
@@ -185,7 +204,6 @@ func (q *Queue) write(text []byte, vital bool) (int, error) {
 	if late && q.idle != nil {
 		q.behind = true
 	}
-	return len(text), nil
 }
 
 // add queues or drops l, and returns how long its writer may wait for it. The caller holds q.mu.
@@ -263,7 +281,7 @@ func (q *Queue) run() {
 			q.reportGap()
 		}
 		if l != nil {
-			if q.pass(l.text) {
+			if q.pass(l) {
 				q.midLine = l.whole != nil && !endsLine(l.text)
 			} else {
 				q.countDropped(l)
@@ -305,9 +323,13 @@ func (q *Queue) reportGap() {
 	if q.midLine {
 		text = []byte("\n")
 	}
-	report := fmt.Appendf(nil, "time=%s level=WARN msg=\"log lines were dropped, because the log did not take them\" dropped=%d audit=%d\n",
-		time.Now().Format("2006-01-02T15:04:05.000Z07:00"), told.lines, told.vital)
-	if q.pass(append(text, q.withPriority(slog.LevelWarn, report)...)) {
+	report := fmt.Appendf(nil, "time=%s level=WARN msg=%q dropped=%d audit=%d\n",
+		time.Now().Format("2006-01-02T15:04:05.000Z07:00"), gapMessage, told.lines, told.vital)
+	l := &line{text: append(text, q.withPriority(slog.LevelWarn, report)...)}
+	if q.handler != nil {
+		l = &line{record: gapRecord(q.handler, told.lines)}
+	}
+	if q.pass(l) {
 		q.midLine = false
 	} else {
 		q.gap.lines += told.lines
@@ -317,9 +339,14 @@ func (q *Queue) reportGap() {
 }
 
 // pass writes to the log, and unlocks the queue meanwhile.
-func (q *Queue) pass(text []byte) (ok bool) {
+func (q *Queue) pass(l *line) (ok bool) {
 	q.mu.Unlock()
-	err := WriteAll(q.log, text)
+	var err error
+	if l.record != nil {
+		err = l.record.handle()
+	} else {
+		err = WriteAll(q.log, l.text)
+	}
 	q.mu.Lock()
 	q.written++
 	q.gap.refused = err != nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"strconv"
@@ -51,7 +52,7 @@ func (c *cluster) start(ctx context.Context, program string, fail context.Cancel
 	if err := c.startDaemon(ctx); err != nil {
 		return err
 	}
-	if c.store, err = etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{c.etcd}, DialTimeout: waitLimit}); err != nil {
+	if c.store, err = etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{c.etcd}, DialTimeout: waitLimit, Logger: slog.New(slog.DiscardHandler)}); err != nil {
 		return err
 	}
 	c.producer, err = newProducer(c.broker)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -101,7 +102,7 @@ func (m *member) report(r report) {
 }
 
 func (m *member) runConsumer(ctx context.Context) error {
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{m.Etcd}, DialTimeout: waitLimit})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{m.Etcd}, DialTimeout: waitLimit, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -116,6 +117,7 @@ func (m *member) runConsumer(ctx context.Context) error {
 	c, err = consumer.New(consumer.Config{
 		Store: store, Group: m.Group, ID: m.Name, Topics: map[string]int32{m.Topic: 1},
 		Reset: reset, SessionTimeout: sessionTimeout, ManualCommit: manual, RestartWindow: m.RestartWindow,
+		Logger: slog.New(slog.DiscardHandler), // the demo tells what happens in its own words
 		Listener: consumer.Listener{
 			Assigned: func(_ context.Context, a consumer.Assignment) {
 				m.report(report{Event: eventBegan, Partition: a.Partition.Number})
