@@ -247,6 +247,9 @@ func (t *narrator) tell() Line {
 		t.mixed()
 	case registry.KindJoining:
 		t.joining()
+	case registry.KindEpoch: // each commit writes it
+		t.raw()
+		t.line.Detail = true
 	default:
 		t.raw()
 		t.line.Detail = strings.HasPrefix(t.e.Key, keys.ZooKeeperPrefix(t.root))

@@ -167,6 +167,8 @@ func (m *model) addKey(p registry.Location, kv registry.KV) {
 		}
 	case registry.KindHistory:
 		_, err = registry.ParseHistory(kv)
+	case registry.KindEpoch:
+		_, err = registry.ParseEpoch(kv)
 	case registry.KindSince:
 		_, err = registry.ParseSince(kv)
 	case registry.KindForeign, registry.KindOpaque:

@@ -23,6 +23,9 @@ type EpochRecord struct {
 // Epochs returns the prefix of the group's [EpochRecord] keys.
 func (g GroupPaths) Epochs() string { return g.base + "/epochs/" }
 
+// TopicEpochs returns the prefix of those of one topic.
+func (g GroupPaths) TopicEpochs(topic string) string { return g.Epochs() + element(topic) + "/" }
+
 // Epoch returns the key of a partition's [EpochRecord].
 func (g GroupPaths) Epoch(p Partition) string { return g.partitionKey("/epochs/", p) }
 

@@ -163,9 +163,9 @@ func TestKafkaToolsReadWhereTheGroupResumes(t *testing.T) {
 	if err != nil || len(found) != len(partitions) {
 		t.Fatalf("a migration reads %v, %v", found, err)
 	}
-	for p, offset := range found {
-		if offset != old.offset {
-			t.Errorf("a migration reads %d for %v", offset, p)
+	for p, v := range found {
+		if v.Offset != old.offset {
+			t.Errorf("a migration reads %d for %v", v.Offset, p)
 		}
 	}
 }

@@ -153,11 +153,7 @@ scp -r prod/`+newAddress+" root@node3:"), script("node3", "mv "+newAddress+" nod
 		script("each", "install -m 0640 -g muster /usr/share/muster/muster.env $(hostname)/* /etc/muster && rm -r $(hostname)"))
 	follow(page[starts])
 	awaitLongerLogs()
-	// The page's example is a stopped group. Here shop runs, and must go back without a reset.
-	for _, b := range page[starts+1:] {
-		b.text, b.output = strings.ReplaceAll(b.text, "shop", "billing"), strings.ReplaceAll(b.output, "shop", "billing")
-		follow(b)
-	}
+	follow(page[starts+1:]...) // shop runs and billing is stopped, and neither gets a reset
 	r.startKcat()
 	r.settle()
 }

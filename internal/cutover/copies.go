@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
@@ -163,6 +165,9 @@ type SavedOffset struct {
 	Partition int32  `json:"p"`
 	Offset    int64  `json:"o"`
 	Metadata  string `json:"m,omitempty"`
+	// Epoch is the offset's leader epoch in the topic with the id TopicID. There is none without that id.
+	Epoch   int32     `json:"e,omitempty"`
+	TopicID uuid.UUID `json:"id,omitzero"`
 }
 
 // ParseCopies decodes the copier's stored state for a group. If the key is missing or unreadable, it

@@ -395,7 +395,7 @@ var ofDoctor = []Row{
 	{
 		Code:     "offset-before-log-start",
 		Severity: Notice,
-		Means:    "retention deleted records that the group had not read; it continues according to auto.offset.reset",
+		Means:    "retention deleted records that the group had not read; it continues according to auto.offset.reset, which for Muster's consumer is the log's start by default",
 		Do:       "nothing if the group is unused; otherwise reset it with --to-earliest, and consume faster or keep records longer",
 		ToldBy:   []string{"records_lost"},
 	},

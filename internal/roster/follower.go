@@ -210,7 +210,7 @@ func keepAndTell(root registry.Root, tell func(registry.Location)) func(key stri
 	return func(key string) bool {
 		if path, ok := strings.CutPrefix(key, prefix); ok { // most keys end here, unparsed
 			_, path, _ = strings.Cut(path, "/")
-			if path == "protocol" || strings.HasPrefix(path, "history/") || strings.HasPrefix(path, "offsets/") {
+			if path == "protocol" || strings.HasPrefix(path, "history/") || strings.HasPrefix(path, "offsets/") || strings.HasPrefix(path, "epochs/") {
 				return false
 			}
 		} else if strings.HasPrefix(key, sessions) {

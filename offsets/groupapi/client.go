@@ -42,7 +42,8 @@ func (p Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Numb
 
 // Offset is what a group has committed for a partition.
 type Offset struct {
-	Offset   int64 // of the next record to read
+	Offset   int64         // of the next record to read
+	Epoch    offsets.Epoch // of the record before Offset
 	Metadata string
 	At       *time.Time // of the commit; nil where the broker does not tell
 }
@@ -234,7 +235,7 @@ func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {
 			if p.Offset < 0 {
 				continue
 			}
-			o := Offset{Offset: p.Offset, Metadata: p.Metadata}
+			o := Offset{Offset: p.Offset, Epoch: offsets.EpochOf(p.Epoch), Metadata: p.Metadata}
 			if times != nil {
 				o.At = millis.Time(times[i])
 			}
@@ -263,7 +264,7 @@ func (c *Client) Replace(ctx context.Context, group string, list map[Partition]O
 		}
 		for _, p := range part {
 			o := client.NewOffset(p.Topic, p.Number, list[p].Offset)
-			o.Metadata = list[p].Metadata
+			o.Epoch, o.Metadata = list[p].Epoch.Number(), list[p].Metadata
 			if expected, ok := seen[p]; ok {
 				offsets.SetExpected(&o.Tags, expected)
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -180,6 +181,19 @@ func (c *Client) Topics(ctx context.Context, names ...string) (map[string]int32,
 			return nil, fmt.Errorf("ask brokers for topic %s: %w", name, err)
 		}
 		found[name] = int32(len(t.Partitions))
+	}
+	return found, nil
+}
+
+// TopicIDs returns the ids of all topics. They are zero at a Kafka before 2.8.
+func (c *Client) TopicIDs(ctx context.Context) (map[string]uuid.UUID, error) {
+	m, err := c.cluster.Metadata(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("ask brokers for topics: %w", err)
+	}
+	found := make(map[string]uuid.UUID, len(m.Topics))
+	for name, t := range m.Topics {
+		found[name] = t.TopicID
 	}
 	return found, nil
 }

@@ -56,7 +56,7 @@ func (c *Coordinator) DescribeClassic(ctx context.Context, groups ...string) map
 }
 
 // Fetch implements Topic. It waits for pending offsets, as [groupapi.Client.FetchStable] does.
-func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
+func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error) {
 	found, pending, err := c.fetch(ctx, group, client.Transient, true)
 	if !pending {
 		return found, err
@@ -67,7 +67,7 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 	}
 	clear(found)
 	for p, o := range stable[group] {
-		found[TopicPartition{p.Topic, p.Number}] = o.Offset
+		found[TopicPartition{p.Topic, p.Number}] = Value{Offset: o.Offset, Epoch: o.Epoch}
 	}
 	return found, nil
 }
@@ -75,12 +75,12 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 // impatient is a Coordinator whose Fetch waits neither for a broker to return nor for a transaction.
 type impatient struct{ *Coordinator }
 
-func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
+func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error) {
 	found, _, err := c.fetch(ctx, group, client.Moving, false)
 	return found, err
 }
 
-func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[TopicPartition]int64, pending bool, err error) {
+func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[TopicPartition]Value, pending bool, err error) {
 	var res map[string]client.FetchedGroup
 	err = c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
 		res, err = client.FetchAll(ctx, b, []string{group}, kmsg.Tags{}, stable)
@@ -89,11 +89,11 @@ func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error)
 	if err != nil {
 		return nil, false, fmt.Errorf("fetch the offsets of group %s: %w", group, err)
 	}
-	found := map[TopicPartition]int64{}
+	found := map[TopicPartition]Value{}
 	for _, t := range res[group].Topics {
 		for _, p := range t.Partitions {
 			if p.Offset >= 0 {
-				found[TopicPartition{p.Topic, p.Number}] = p.Offset
+				found[TopicPartition{p.Topic, p.Number}] = Value{Offset: p.Offset, Epoch: offsets.EpochOf(p.Epoch)}
 			}
 		}
 	}
@@ -124,6 +124,7 @@ func commitOnce(ctx context.Context, b *client.Broker, group string, writes []Wr
 	req.Tags.Set(offsets.TagEcho, nil) // the registry already has these offsets
 	for _, w := range writes {
 		o := client.NewOffset(w.Topic, w.Number, w.Offset)
+		o.Epoch = w.Epoch.Number()
 		offsets.SetExpected(&o.Tags, w.Previous.Offset)
 		req.Offsets = append(req.Offsets, o)
 	}

@@ -36,6 +36,7 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 			r.refuse(refusals...)
 			return r, r.err()
 		}
+		r.Unset = f.unset
 		writes := f.writes(step.To, o.Force)
 		rec := registry.MigrationRecord{Version: 1, Phase: registry.StorageTopic, From: registry.StorageRegistry, Time: fmt.Sprint(m.now().UnixMilli())}
 		settled := f.Phase() == registry.StorageTopic
@@ -118,6 +119,8 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		r.InTopic = there
 		if there.Offset != offsets.None || r.InRegistry.present() {
 			f.Rows = append(f.Rows, r)
+		} else if !r.Gone {
+			f.unset = append(f.unset, nameInMessage(r.Partition))
 		}
 	}
 	if f.TopicErr == nil {

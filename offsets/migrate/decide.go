@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets"
@@ -103,9 +105,11 @@ type Write struct {
 	registry.Partition
 	Store    string
 	Offset   int64
+	Epoch    offsets.Epoch // of the record before Offset
 	Previous Value
 
-	made int64 // the create revision of the topic's record, so that a new topic of that name gets nothing
+	topicID uuid.UUID
+	made    int64 // the create revision of the topic's record, so that a new topic of that name gets nothing
 }
 
 // StepOf returns the step that a command means in the group's current phase. ok is false if
@@ -205,7 +209,23 @@ func (f Facts) writes(store string, force Force) []Write {
 			here.Problem == nil && here.Offset > there.Offset && !force[Backwards]:
 			continue
 		}
-		list = append(list, Write{Partition: r.Partition, Store: store, Offset: there.Offset, Previous: here, made: r.made})
+		list = append(list, r.write(store))
+	}
+	return list
+}
+
+// epochWrites returns the offsets that a store has, but without the epoch that the other store knows.
+// They are no part of writes, because a daemon of an earlier release may never store the epoch.
+func (f Facts) epochWrites(store string) (list []Write) {
+	if f.classicAt != 0 && store == registry.StorageTopic {
+		return nil
+	}
+	for _, r := range f.Rows {
+		here, there := r.in(store)
+		lacksEpoch := here.Offset == there.Offset && here.Epoch == (offsets.Epoch{}) && there.Epoch != (offsets.Epoch{})
+		if lacksEpoch && !r.Gone && !f.handed[r.Partition] {
+			list = append(list, r.write(store))
+		}
 	}
 	return list
 }

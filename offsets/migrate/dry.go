@@ -50,6 +50,6 @@ func (f *Facts) take(w Write) {
 		if w.Store == registry.StorageTopic {
 			v = &f.Rows[i].InTopic
 		}
-		*v = Value{Offset: w.Offset, Revision: v.Revision}
+		*v = Value{Offset: w.Offset, Epoch: w.Epoch, Revision: v.Revision}
 	}
 }

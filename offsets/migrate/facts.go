@@ -27,6 +27,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -73,7 +75,7 @@ type Facts struct {
 	undescribed bool // the group has the protocol key, and kafkaMembers are unknown
 
 	sessions    []registry.KV // of the ZooKeeper members
-	withClients *keys.Group   // the members, owners and offsets of keys, parsed with sessions
+	withClients *keys.Group   // the members, owners, offsets and epochs of keys, parsed with sessions
 	unread      unread        // what the group would skip in phase dual
 
 	unregistered keys.Unregistered
@@ -83,6 +85,7 @@ type Facts struct {
 	copies       cutover.Copies       // the copier's state for the group; zero unless behindInKafka has partitions
 
 	superseded map[registry.Partition]int64 // only Settle reads them
+	unset      []string                     // only Copy sets it; see Result.Unset
 }
 
 // present reports whether the store has an offset, or something unusable in its place.
@@ -105,16 +108,18 @@ type Row struct {
 	Gone       bool // the partition does not exist
 
 	made     int64 // create-revision of the topic's record
-	mirrored bool  // the topic is Kafka's
+	topicID  uuid.UUID
+	mirrored bool // the topic is Kafka's
 	// hidden means that the row is Gone, but Kafka may still have its topic.
 	hidden bool
 }
 
 // A Value is what one store holds for a partition.
 type Value struct {
-	Offset   int64 // offsets.None if there is none
-	Revision int64 // of the registry's key, 0 if there is none
-	Problem  error // set if the stored value is not an offset
+	Offset   int64         // offsets.None if there is none
+	Epoch    offsets.Epoch // of the record before Offset
+	Revision int64         // of the registry's key, 0 if there is none
+	Problem  error         // set if the stored value is not an offset
 }
 
 // in returns the value in a store, and the one in the other.
@@ -123,6 +128,12 @@ func (r Row) in(store string) (here, there Value) {
 		return r.InTopic, r.InRegistry
 	}
 	return r.InRegistry, r.InTopic
+}
+
+// write returns the write that gives a store the offset that the other one has, with its epoch.
+func (r Row) write(store string) Write {
+	here, there := r.in(store)
+	return Write{Partition: r.Partition, Store: store, Offset: there.Offset, Epoch: there.Epoch, Previous: here, made: r.made, topicID: r.topicID}
 }
 
 // behind reports whether the store has a lower offset than the other one.

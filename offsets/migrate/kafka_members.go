@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -107,12 +108,13 @@ func (m *Migrator) dropStaleKeys(ctx context.Context, f Facts, r *Result) error 
 	stale := slices.DeleteFunc(slices.Clone(f.Rows), func(row Row) bool {
 		return row.Gone || !row.InRegistry.present() || row.InTopic.Offset == offsets.None
 	})
-	for part := range slices.Chunk(stale, registry.MaxNested) {
+	paths := m.Root.Group(f.Group)
+	for part := range slices.Chunk(stale, registry.MaxNested/2) {
 		t := registry.Txn{If: m.sameRules(f)}
 		for _, row := range part {
-			t.Then = append(t.Then, registry.Delete(m.Root.Group(f.Group).Offset(row.Partition)))
+			t.Then = append(t.Then, registry.Delete(paths.Offset(row.Partition)), registry.Delete(paths.Epoch(row.Partition)))
 		}
-		if res, err := m.Store.Txn(ctx, t); err != nil || !res.Succeeded {
+		if res, err := keys.WriteWithEpochs(ctx, m.Store, m.Root, t); err != nil || !res.Succeeded {
 			return err
 		}
 		for _, row := range part {

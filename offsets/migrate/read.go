@@ -34,7 +34,7 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 		}
 		f.unasked = !exists
 	}
-	var found map[TopicPartition]int64
+	var found map[TopicPartition]Value
 	readTopic := func() error {
 		if f.unasked {
 			return nil
@@ -118,12 +118,17 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 }
 
 func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
-	kvs, _, err := registry.List(ctx, m.Store, m.Root.Group(f.Group).Offsets(), 0)
+	paths := m.Root.Group(f.Group)
+	kvs, revision, err := registry.List(ctx, m.Store, paths.Offsets(), 0)
 	if err != nil {
 		return err
 	}
-	g := keys.Parse(m.Root, f.Group, kvs)
-	f.withClients.Offsets = g.Offsets
+	epochs, _, err := registry.List(ctx, m.Store, paths.Epochs(), revision)
+	if err != nil {
+		return err
+	}
+	g := keys.Parse(m.Root, f.Group, slices.Concat(kvs, epochs))
+	f.withClients.Offsets, f.withClients.Epochs = g.Offsets, g.Epochs
 	for _, p := range g.Problems {
 		if p.Misnamed {
 			m.warn(p.Err) // it names no partition, so there is nothing to copy
@@ -194,7 +199,7 @@ func standInsOf(g *keys.Group) (list []kafkaMember) {
 
 // addTopic adds the offsets topic's values to the rows, and a row for each other partition of
 // the same topics. It marks the partitions that do not exist.
-func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartition]int64) error {
+func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartition]Value) error {
 	topics, made, hidden := map[string]*registry.TopicRecord{}, map[string]int64{}, map[string]bool{}
 	for _, r := range f.Rows {
 		topics[r.Topic] = nil
@@ -232,6 +237,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		if rec == nil {
 			continue
 		}
+		id := rec.ID()
 		for _, p := range rec.List(name) {
 			i, ok := index[p]
 			if !ok {
@@ -240,16 +246,18 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 			}
 			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made = false, none(), made[name]
 			f.Rows[i].mirrored = rec.Kafka
+			f.Rows[i].topicID = id
+			f.Rows[i].InRegistry.Epoch = offsets.EpochOf(f.withClients.EpochOf(p, f.Rows[i].InRegistry.Offset, id))
 			key := TopicPartition{name, p.Number}
-			if offset, ok := found[key]; ok {
-				f.Rows[i].InTopic.Offset = offset
+			if v, ok := found[key]; ok {
+				f.Rows[i].InTopic = v
 				delete(found, key)
 			}
 		}
 	}
-	for p, offset := range found {
+	for p, v := range found {
 		f.Rows = append(f.Rows, Row{Partition: registry.Partition{Topic: p.Topic, Home: -1, Number: p.Partition}, InRegistry: none(),
-			InTopic: Value{Offset: offset}, Gone: true})
+			InTopic: v, Gone: true})
 	}
 	// Workers read their checkpoints from the registry in every phase, so no step may see those keys.
 	all := len(f.Rows)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -24,8 +25,8 @@ type TopicPartition struct {
 // A Topic reads and writes offsets in __consumer_offsets. When Fetch returns, the group's
 // coordinator has read the migration record, and handles later commits as it says.
 type Topic interface {
-	// Fetch reads all offsets of a group.
-	Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error)
+	// Fetch reads all offsets of a group, with their epochs.
+	Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error)
 
 	// Commit stores each offset whose partition still has the Previous one. It returns one
 	// result for each write, in order: nil, ErrChanged or another error.
@@ -225,6 +226,12 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 	if err := m.dropStaleKeys(ctx, f, r); err != nil {
 		return fmt.Errorf("delete the outdated offset keys of group %s: %w", f.Group, err)
 	}
+	// Once the group has left the other store, nobody reads the epochs there. An offset that has changed meanwhile has a newer one.
+	if writes := f.epochWrites(rec.Phase); rec.Phase != registry.StorageDual && len(writes) > 0 {
+		if _, err := m.write(ctx, f, writes); err != nil {
+			return fmt.Errorf("copy the epochs of group %s to the %s: %w", f.Group, rec.Phase, err)
+		}
+	}
 	paths := m.Root.Group(f.Group)
 	t := registry.Txn{
 		If: append(m.sameRules(f),
@@ -279,13 +286,7 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 		names[i] = w.Partition
 	}
 	r.wait("the " + writes[0].Store + " is behind on " + namesOf(names))
-	var errs []error
-	var err error
-	if writes[0].Store == registry.StorageTopic {
-		errs, err = m.Topic.Commit(ctx, group, writes)
-	} else {
-		errs, err = m.carryToRegistry(ctx, f, writes)
-	}
+	errs, err := m.write(ctx, f, writes)
 	if err != nil {
 		return fmt.Errorf("copy offsets of group %s to the %s: %w", group, writes[0].Store, err)
 	}
@@ -314,6 +315,14 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 	return nil
 }
 
+// write returns one result for each of the writes, which are all for one store.
+func (m *Migrator) write(ctx context.Context, f Facts, writes []Write) ([]error, error) {
+	if writes[0].Store == registry.StorageTopic {
+		return m.Topic.Commit(ctx, f.Group, writes)
+	}
+	return m.carryToRegistry(ctx, f, writes)
+}
+
 func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write) ([]error, error) {
 	paths := m.Root.Group(f.Group)
 	var errs []error
@@ -323,10 +332,10 @@ func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write)
 			key := paths.Offset(w.Partition)
 			t.Then = append(t.Then, registry.Nested(registry.Txn{
 				If:   append(m.sameRules(f), registry.ModifiedAt(key, w.Previous.Revision), registry.CreatedAt(m.Root.Topic(w.Topic), w.made)),
-				Then: []registry.Op{registry.Put(key, registry.FormatOffset(w.Offset), 0)},
+				Then: []registry.Op{registry.Put(key, registry.FormatOffset(w.Offset), 0), paths.SetEpoch(w.Partition, w.Offset, w.Epoch.Number(), w.topicID)},
 			}))
 		}
-		res, err := m.Store.Txn(ctx, t)
+		res, err := keys.WriteWithEpochs(ctx, m.Store, m.Root, t)
 		if err != nil {
 			return nil, err
 		}
@@ -397,7 +406,9 @@ type Result struct {
 	Refusals   []Refusal `json:"refusals"`
 	Waiting    []string  `json:"waiting"` // dry run: the members that would have to apply the record
 	Silent     []string  `json:"silent"`  // the members without a storage record
-	Done       bool      `json:"done"`
+	// Unset names the partitions in which a Copy leaves the new group without an offset, although their topics have some.
+	Unset []string `json:"unset,omitempty"`
+	Done  bool     `json:"done"`
 
 	moved    map[registry.Partition]Moved
 	dropped  map[registry.Partition]int64 // what the keys held that dropStaleKeys has deleted

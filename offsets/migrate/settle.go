@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -102,18 +103,23 @@ func (f Facts) settlement(committedAt func(Row) int64) ([]Write, error) {
 			inRegistry = math.MaxInt64 // it is in the way if any offset in its place would count
 		}
 		offset, store := position.Choose(position.FirstJoin, f.positionFacts(r, committedAt(r)), inRegistry, r.InTopic.Offset)
+		var epoch offsets.Epoch
+		if offset == r.InRegistry.Offset {
+			epoch = r.InRegistry.Epoch
+		}
 		switch reset := f.resets[r.Partition]; {
 		case r.Gone:
 			continue
 		case reset.Revision > r.made:
-			offset = reset.Offset
+			offset, epoch = reset.Offset, offsets.Epoch{}
 		case store == registry.StorageTopic || !r.InRegistry.present():
 			continue
 		case r.InRegistry.Problem != nil:
 			problems = append(problems, r.InRegistry.Problem.Error())
 		}
-		if offset != r.InTopic.Offset {
-			writes = append(writes, Write{Partition: r.Partition, Store: registry.StorageTopic, Offset: offset, Previous: r.InTopic})
+		lacksEpoch := epoch != (offsets.Epoch{}) && r.InTopic.Epoch == (offsets.Epoch{})
+		if offset != r.InTopic.Offset || lacksEpoch {
+			writes = append(writes, Write{Partition: r.Partition, Store: registry.StorageTopic, Offset: offset, Epoch: epoch, Previous: r.InTopic})
 		}
 	}
 	if len(problems) > 0 {
@@ -131,9 +137,11 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 	}
 	var writes []Write
 	for _, r := range f.Rows {
-		offset, ok := found[TopicPartition{r.Topic, r.Number}]
-		if ok && offset >= 0 && !r.Gone && r.InRegistry.Revision != 0 && r.InRegistry.Offset != offset {
-			writes = append(writes, Write{Partition: r.Partition, Offset: offset, Previous: r.InRegistry, made: r.made})
+		v, ok := found[TopicPartition{r.Topic, r.Number}]
+		outdated := r.InRegistry.Offset != v.Offset || v.Epoch != (offsets.Epoch{}) && v.Epoch != r.InRegistry.Epoch
+		if ok && v.Offset >= 0 && !r.Gone && r.InRegistry.Revision != 0 && outdated {
+			r.InTopic = v
+			writes = append(writes, r.write(registry.StorageRegistry))
 		}
 	}
 	return firstError(m.carryToRegistry(ctx, f, writes))

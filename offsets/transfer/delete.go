@@ -82,7 +82,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if d.From.Registry {
 		n := 0
 		out.Registry = &n
-		for part := range slices.Chunk(inRegistry, writeBatch/2) {
+		for part := range slices.Chunk(inRegistry, deleteBatch) {
 			if err := s.deleteKeys(ctx, g, part); err != nil {
 				return out, fmt.Errorf("delete offsets of group %s, after %d from the registry: %w", d.Group, n, err)
 			}
@@ -98,7 +98,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		}
 	}
 	if d.From.Registry { // a reader of the topic's offset writes the record before it has a key
-		for part := range slices.Chunk(inTopic, writeBatch/2) {
+		for part := range slices.Chunk(inTopic, deleteBatch) {
 			if err := s.deleteKeys(ctx, g, part); err != nil {
 				return out, fmt.Errorf("delete offsets of group %s from the registry: %w", d.Group, err)
 			}
@@ -133,20 +133,23 @@ func (d Deletion) chosen(all func(yield func(registry.Partition) bool)) []regist
 	return list
 }
 
+// deleteBatch is how many partitions one transaction is about, with three keys each.
+const deleteBatch = registry.MaxNested / 3
+
 func (s Stores) deleteKeys(ctx context.Context, g *groupOffsets, list []registry.Partition) error {
 	var keys []string
 	for _, p := range list {
-		keys = append(keys, g.paths.Offset(p), g.paths.SupersededOf(p))
+		keys = append(keys, g.paths.Offset(p), g.paths.Epoch(p), g.paths.SupersededOf(p))
 	}
 	return s.deleteIfUnused(ctx, g, keys)
 }
 
-func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, keys []string) error {
+func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, list []string) error {
 	txn := registry.Txn{If: g.permitted}
-	for _, key := range keys {
+	for _, key := range list {
 		txn.Then = append(txn.Then, registry.Delete(key))
 	}
-	if res, err := s.Registry.Txn(ctx, txn); err != nil || res.Succeeded {
+	if res, err := keys.WriteWithEpochs(ctx, s.Registry, s.Root, txn); err != nil || res.Succeeded {
 		return err
 	}
 	return s.explain(ctx, g.group, authority.Discard, errUsed)

@@ -277,7 +277,7 @@ func (e *execution) putRecord(ctx context.Context, rec registry.LastReset, only 
 	return res, nil
 }
 
-// attemptBatch is how many partitions one transaction is about, with up to three operations each.
+// attemptBatch is how many partitions one transaction is about, with up to four operations each.
 const attemptBatch = registry.MaxNested / 3
 
 // attempt writes or asks for each partition, on the condition that it has an owner or
@@ -294,7 +294,7 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 			}
 			txn.Then = append(txn.Then, registry.Nested(t))
 		}
-		res, err := e.Registry.Txn(ctx, txn)
+		res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, txn)
 		if err != nil {
 			e.doubtful = part
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, err)
@@ -333,6 +333,10 @@ func (e *execution) step(r *PlanRow) (registry.Txn, error) {
 		t.Then = []registry.Op{registry.Put(offset, registry.FormatOffset(*r.Registry.After), 0)}
 	default:
 		t.Then = []registry.Op{registry.Get(owner)}
+	}
+	// The epoch of the former offset would count again if the reset leads to the same number.
+	if r.How != HowAsk && r.Registry.Write || r.garbage {
+		t.Then = append(t.Then, registry.Delete(e.plan.paths.Epoch(r.place)))
 	}
 	if r.How != HowAsk { // an abandoned request would override this reset
 		t.Then = append(t.Then, registry.Delete(e.plan.paths.Reset(r.place)))
@@ -428,10 +432,11 @@ func (e *execution) commit(ctx context.Context) {
 // restoreKey writes a key again that the coordinator has replaced with the topic's offset.
 func (e *execution) restoreKey(ctx context.Context, r *PlanRow) error {
 	paths := e.plan.paths
-	res, err := e.Registry.Txn(ctx, registry.Txn{
+	res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, registry.Txn{
 		If: append(slices.Clip(e.plan.permitted), registry.Absent(paths.Owner(r.place))),
 		Then: []registry.Op{
 			registry.Put(paths.Offset(r.place), registry.FormatOffset(*r.Registry.After), 0),
+			registry.Delete(paths.Epoch(r.place)),
 			registry.Delete(paths.SupersededOf(r.place)),
 		},
 	})
@@ -555,7 +560,8 @@ func (e *execution) writeUnused(ctx context.Context) {
 		if r.Registry.After != nil {
 			op = registry.Put(key, registry.FormatOffset(*r.Registry.After), 0)
 		}
-		res, err := e.Registry.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: []registry.Op{op}})
+		ops := []registry.Op{op, registry.Delete(e.plan.paths.Epoch(r.place))}
+		res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: ops})
 		switch {
 		case err != nil:
 			r.fail(fmt.Errorf("its owner has applied the reset, but the registry: %w", err))

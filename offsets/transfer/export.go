@@ -168,8 +168,10 @@ func (g *groupOffsets) lines(from Which) []Line {
 	for p, pos := range g.registry {
 		wantedCheckpoint := withCheckpoints && g.hasCheckpoints(p.Topic)
 		if from.Registry || wantedCheckpoint {
-			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset,
-				NoLog: g.hasCheckpoints(p.Topic)})
+			l := Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset,
+				NoLog: g.hasCheckpoints(p.Topic)}
+			id := g.topics[p.Topic].ID()
+			lines = append(lines, l.WithEpoch(g.keys.EpochOf(p, pos.Offset, id), id))
 		}
 	}
 	if from.Topic {
@@ -178,7 +180,7 @@ func (g *groupOffsets) lines(from Which) []Line {
 			if p.Home != noHome {
 				l.Broker = &p.Home
 			}
-			lines = append(lines, l)
+			lines = append(lines, l.WithEpoch(o.Epoch.Number(), g.topics[p.Topic].ID()))
 		}
 	}
 	return lines

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
@@ -16,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/zkport"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -54,8 +57,10 @@ type Import struct {
 	CreateInKafka func(ctx context.Context, topic string, partitions int32) error
 	// Hidden has the topics that exist, but that the daemons cannot see. They are never created. With
 	// MissingSkipped their offsets still go to the registry, where a consumer finds them once it sees
-	// the topic. It would otherwise start at the end of the log.
+	// the topic. It would otherwise have no offset.
 	Hidden map[string]bool
+	// Unset, if not nil, is told the partitions that a group will lack an offset of, although it gets some in their topics.
+	Unset func(group string, partitions []string)
 
 	inKafka bool // the daemons run with --kafka
 	losses  map[keys.LogID]keys.Losses
@@ -104,6 +109,7 @@ type target interface {
 // held is an offset in a target; revision is that of its key, where it has one.
 type held struct {
 	offset, revision int64
+	hasEpoch         bool
 	inKey            int64 // a later offset in the registry that a write to the topic would replace, or 0
 }
 
@@ -112,6 +118,8 @@ type entry struct {
 	at       int // in the result
 	home     registry.Partition
 	offset   int64
+	epoch    int32 // -1 for none
+	topicID  uuid.UUID
 	metadata string
 	before   held // revision 0 for none
 	kept     bool // it may exceed the log's end on purpose
@@ -163,6 +171,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		}
 	}
 	result, err := runJobs(ctx, in, jobs)
+	if err == nil && in.Unset != nil {
+		tellUnset(jobs, in.Unset)
+	}
 	if err != nil || in.DryRun || !in.inKafka {
 		return result, err
 	}
@@ -171,6 +182,40 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		groups[r.Group] = true
 	}
 	return result, cutover.Imported(ctx, s.Registry, s.Root, slices.Collect(maps.Keys(groups)))
+}
+
+// tellUnset implements Import.Unset. It goes by the stores that are written.
+func tellUnset(jobs []*job, tell func(group string, partitions []string)) {
+	set, topics := map[slot]bool{}, map[string]map[string]registry.TopicRecord{}
+	for _, j := range jobs {
+		for _, r := range j.result {
+			if r.Action != Skipped && !r.NoLog {
+				set[slot{r.Group, groupapi.Partition{Topic: r.Topic, Number: r.Partition}}] = true
+				if topics[r.Group] == nil {
+					topics[r.Group] = map[string]registry.TopicRecord{}
+				}
+				topics[r.Group][r.Topic] = j.topics[r.Topic]
+			}
+		}
+		for group, list := range j.have {
+			for p, h := range list {
+				set[slot{group, p}] = set[slot{group, p}] || h.offset >= 0
+			}
+		}
+	}
+	for _, group := range slices.Sorted(maps.Keys(topics)) {
+		var names []string
+		for _, topic := range slices.Sorted(maps.Keys(topics[group])) {
+			for _, number := range slices.Sorted(maps.Keys(topics[group][topic].Partitions)) {
+				if !set[slot{group, groupapi.Partition{Topic: topic, Number: number}}] {
+					names = append(names, safetext.Partition(topic, number))
+				}
+			}
+		}
+		if len(names) > 0 {
+			tell(group, names)
+		}
+	}
 }
 
 // checkRoom fails if the new offset keys would crowd out the consumers of a ZooKeeper port.
@@ -241,6 +286,10 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		}
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
+	ids := make(map[string]uuid.UUID, len(topics))
+	for name, rec := range topics {
+		ids[name] = rec.ID()
+	}
 	var jobs []*job
 	inRegistry := registryTarget{s, authority.Import, map[string][]registry.Cond{}}
 	if in.Backwards {
@@ -249,7 +298,7 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 	topic := ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, inRegistry, in.inKafka, map[string]bool{}}
 	for _, t := range []target{inRegistry, topic} {
 		if len(into[t.name()]) > 0 {
-			jobs = append(jobs, &job{Import: in, stores: s, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created, copied: topic.copied})
+			jobs = append(jobs, &job{Import: in, stores: s, target: t, lines: into[t.name()], exists: exists, topics: topics, ids: ids, created: created, copied: topic.copied})
 		}
 	}
 	return jobs, nil
@@ -332,9 +381,11 @@ type job struct {
 	// exists finds a line's partition, or tells why it is not there.
 	exists  func(Line) (registry.Partition, string)
 	topics  map[string]registry.TopicRecord // nil for a Kafka
+	ids     map[string]uuid.UUID            // of the target's topics
 	created map[string]int32                // the topics that this import creates
 	copied  map[string]bool                 // see ourTopicTarget
 
+	have    map[string]map[groupapi.Partition]held // by group
 	result  []Imported
 	entries map[string][]entry // by group
 }
@@ -366,13 +417,13 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 	if err := j.target.check(ctx, groups); err != nil {
 		return err
 	}
-	have, err := j.target.have(ctx, groups)
-	if err != nil {
+	var err error
+	if j.have, err = j.target.have(ctx, groups); err != nil {
 		return err
 	}
 	known := j.extents(ctx, lines)
 	for _, l := range lines {
-		bad.add(l.Source, j.planLine(l, have[l.Group], known))
+		bad.add(l.Source, j.planLine(l, j.have[l.Group], known))
 	}
 	return ctx.Err()
 }
@@ -433,6 +484,13 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	case why == "" && !j.Hidden[l.Topic] && !j.topics[l.Topic].NoLog && choice != "" && choice != UseAsGiven:
 		return fmt.Errorf("%s: no broker reports the log, so its %s offset is unknown", l, choice)
 	}
+	// An epoch belongs to one offset of one log.
+	epoch := l.epochIn(j.ids[l.Topic])
+	if r.Offset != l.Offset || j.ToEarliest {
+		epoch = -1
+	}
+	r.Line = r.WithEpoch(epoch, j.ids[l.Topic])
+	addsEpoch := epoch >= 0 && !before.hasEpoch
 	// A stored offset past the log end is no progress that a replacement could undo.
 	backwards := j.Backwards || (j.ToEarliest && checked || r.Offset != l.Offset) && before.offset > end
 	switch {
@@ -440,7 +498,7 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 		return errors.New(why)
 	case why != "":
 		r.Action, r.Why = Skipped, why
-	case there && before.offset == r.Offset:
+	case there && before.offset == r.Offset && !addsEpoch:
 		r.Action = Unchanged
 	case there && before.offset > r.Offset && !backwards:
 		r.Action, r.Why = Kept, fmt.Sprintf("%d >= %d", before.offset, r.Offset)
@@ -452,14 +510,15 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 			r.Skips = max(r.Offset-max(start, before.offset, before.inKey), 0)
 		}
 		kept := j.choice() == UseAsGiven && (!checked || r.Offset > end)
-		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before, kept: kept})
+		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, epoch: epoch, topicID: r.TopicID,
+			metadata: l.Metadata, before: before, kept: kept})
 	}
 	j.result = append(j.result, r)
 	return nil
 }
 
-// writeBatch is how many offsets one transaction writes, each with a condition.
-const writeBatch = registry.MaxNested
+// writeBatch is how many offsets one transaction writes, each with a condition and its epoch.
+const writeBatch = registry.MaxNested / 2
 
 func (j *job) run(ctx context.Context, done *int) error {
 	for _, group := range slices.Sorted(maps.Keys(j.entries)) {
@@ -642,6 +701,7 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 			h := held{offset: -1, revision: k.ModRevision} // what is no offset may be replaced
 			if offset, err := registry.ParseOffset(k.KV); err == nil {
 				h.offset = offset
+				h.hasEpoch = g.EpochOf(k.Partition, offset, topics[k.Partition.Topic].ID()) >= 0
 			}
 			// Other keys are of a former topic. The home of a hidden one is 0.
 			if p, _ := homeOf(topics, k.Partition.Topic, k.Partition.Number); p.Home == k.Partition.Home {
@@ -660,9 +720,9 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 	for _, e := range list {
 		key := paths.Offset(e.home)
 		txn.If = append(txn.If, registry.ModifiedAt(key, e.before.revision))
-		txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(e.offset), 0))
+		txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(e.offset), 0), paths.SetEpoch(e.home, e.offset, e.epoch, e.topicID))
 	}
-	res, err := t.Registry.Txn(ctx, txn)
+	res, err := keys.WriteWithEpochs(ctx, t.Registry, t.Root, txn)
 	if err != nil {
 		return fmt.Errorf("write offsets of group %s: %w", group, err)
 	}
@@ -718,7 +778,7 @@ func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[
 	for group, list := range got {
 		found[group] = map[groupapi.Partition]held{}
 		for p, o := range list {
-			found[group][p] = held{offset: o.Offset}
+			found[group][p] = held{offset: o.Offset, hasEpoch: o.Epoch.Number() >= 0}
 		}
 	}
 	return found, nil
@@ -727,7 +787,7 @@ func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[
 func (t topicTarget) write(ctx context.Context, group string, list []entry) error {
 	m := map[groupapi.Partition]groupapi.Offset{}
 	for _, e := range list {
-		m[onTopic(e.home)] = groupapi.Offset{Offset: e.offset, Metadata: e.metadata}
+		m[onTopic(e.home)] = groupapi.Offset{Offset: e.offset, Epoch: offsets.EpochOf(e.epoch), Metadata: e.metadata}
 	}
 	return t.client.Commit(ctx, group, m)
 }

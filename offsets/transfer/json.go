@@ -10,6 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/registry"
@@ -69,6 +71,8 @@ type jsonEntry struct {
 	Broker        *numeral `json:"broker"`
 	Store         string   `json:"store"`
 	Offset        numeral  `json:"offset"`
+	Epoch         *numeral `json:"leader_epoch"`
+	TopicID       string   `json:"topic_id"`
 	Metadata      string   `json:"metadata"`
 	MetadataBytes []byte   `json:"metadata_base64"`
 }
@@ -255,6 +259,15 @@ func (p *parser) addEntry(index int, e jsonEntry) {
 	if e.Broker != nil {
 		n, err := wholeNumber("broker", string(*e.Broker), 32)
 		l.Broker = new(int32(n))
+		p.bad.add(l.Source, err)
+	}
+	if e.Epoch != nil && e.TopicID != "" {
+		epoch, err := wholeNumber("leader_epoch", string(*e.Epoch), 32)
+		id, badID := uuid.Parse(e.TopicID)
+		if badID != nil {
+			err = fmt.Errorf("topic_id %.40q is no id of a topic", e.TopicID)
+		}
+		l = l.WithEpoch(int32(epoch), id)
 		p.bad.add(l.Source, err)
 	}
 	if e.Partition == "" || e.Offset == "" { // some encoders omit zeros

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,13 +30,21 @@ func FromKafka(ctx context.Context, kafka *groupapi.Client, groups ...string) (l
 	if err != nil {
 		return nil, nil, err
 	}
+	ids, err := kafka.TopicIDs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	for _, group := range groups {
 		if len(found[group]) == 0 && !all {
 			return nil, nil, fmt.Errorf("group %s in Kafka: %w", group, ErrNotFound)
 		}
 		for p, o := range found[group] {
-			lines = append(lines, Line{Group: group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageTopic, Offset: o.Offset,
-				Metadata: o.Metadata, Source: "kafka"})
+			l := Line{Group: group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageTopic, Offset: o.Offset,
+				Metadata: o.Metadata, Source: "kafka"}.WithEpoch(o.Epoch.Number(), ids[p.Topic])
+			if marked, ok := private.ParseEpochMark(o.Metadata, o.Offset); ok && l.Epoch == nil {
+				l = l.WithEpoch(marked.Epoch, marked.TopicID)
+			}
+			lines = append(lines, l)
 		}
 	}
 	sortLines(lines)
@@ -77,10 +86,14 @@ func ToKafka(ctx context.Context, kafka Topic, in Import) ([]Imported, error) {
 		}
 		return p, ""
 	}
+	ids, err := kafka.TopicIDs(ctx)
+	if err != nil {
+		return nil, err
+	}
 	if in.Logs == nil {
 		in.Logs, _ = kafka.(Asker)
 	}
-	jobs := []*job{{Import: in, target: topicTarget{kafka, storeKafka}, lines: in.Lines, exists: exists}}
+	jobs := []*job{{Import: in, target: topicTarget{kafka, storeKafka}, lines: in.Lines, exists: exists, ids: ids}}
 	if err := planJobs(ctx, jobs); err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -25,10 +27,30 @@ type Line struct {
 	Store     string `json:"store"`  // registry or topic, where it came from; empty if that is not known
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"`
+	// Epoch is the leader epoch of the record before Offset, or nil. It counts only in the topic with the id TopicID.
+	Epoch   *int32    `json:"leader_epoch,omitempty"`
+	TopicID uuid.UUID `json:"topic_id,omitzero"`
 	// NoLog is set if the topic is known to have no log, so that Offset is a worker's checkpoint.
 	NoLog bool `json:"-"`
 	// Source says where a problem of the line is to be looked for.
 	Source string `json:"-"`
+}
+
+// WithEpoch returns l with the leader epoch of a topic. It has none if the epoch is negative, or the topic has no id.
+func (l Line) WithEpoch(epoch int32, topicID uuid.UUID) Line {
+	l.Epoch, l.TopicID = nil, uuid.Nil
+	if epoch >= 0 && topicID != uuid.Nil {
+		l.Epoch, l.TopicID = &epoch, topicID
+	}
+	return l
+}
+
+// epochIn returns the line's epoch if it is one of the topic with that id, and otherwise -1.
+func (l Line) epochIn(topicID uuid.UUID) int32 {
+	if l.Epoch == nil || l.TopicID != topicID || topicID == uuid.Nil {
+		return -1
+	}
+	return *l.Epoch
 }
 
 // Document is a file in JSON.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/groupkind"
@@ -88,6 +90,7 @@ type Topic interface {
 	DeleteOffsets(ctx context.Context, group string, list []groupapi.Partition) error
 	DeleteGroup(ctx context.Context, group string) error
 	Topics(ctx context.Context, names ...string) (map[string]int32, error)
+	TopicIDs(ctx context.Context) (map[string]uuid.UUID, error)
 }
 
 // noHome is the home of a partition that only the topic knows, of a topic that is gone.
@@ -124,6 +127,7 @@ type groupOffsets struct {
 	storages   map[string]Which // that members tell of, by id
 	own        string           // the store that all of them commit to, or empty
 	positions  *keys.Positions
+	keys       *keys.Group // nil if the registry was not read
 	last       *registry.LastReset
 	inKafka    bool  // the daemons run with --kafka; only a reset sets it
 	lastAt     int64 // revision of that
@@ -226,7 +230,7 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 	g.mixed = keys.Mixed.Key != ""
 	g.classic = keys.Protocol.Key != "" && !g.mixed
 	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic, g.mirrored)
-	g.lostLogs = keys.LostLogs
+	g.keys, g.lostLogs = keys, keys.LostLogs
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
 	for _, k := range keys.Offsets {

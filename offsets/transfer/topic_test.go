@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -98,6 +100,8 @@ func (t *topic) DeleteGroup(_ context.Context, group string) error {
 func (t *topic) Topics(context.Context, ...string) (map[string]int32, error) {
 	return map[string]int32{"orders": 3}, nil
 }
+
+func (t *topic) TopicIDs(context.Context) (map[string]uuid.UUID, error) { return nil, nil }
 
 func newTwo(t *testing.T) (*world, *topic) {
 	w := newWorld(t)

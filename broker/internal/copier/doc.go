@@ -20,7 +20,7 @@
 //
 // The code in facts.go, moves.go, overtaken.go, usage.go and plan.go does no I/O.
 //
-// A copy does not expire. Its metadata has a mark, which makes the daemons report the partition as having no offset in Kafka.
+// A copy does not expire. Its metadata has a mark, which carries the offset's leader epoch, and makes the daemons report the partition as having no offset in Kafka.
 // So a copy changes neither where a consumer at Muster starts nor what a migration does. Earlier releases wrote marks as plain
 // text. Once all daemons can read marks in Base64, the copier replaces the plain marks, on copies and on other lasting offsets.
 //

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -56,6 +57,7 @@ type row struct {
 	client.Partition
 	key     registry.KV   // the partition's offset key; zero if the registry has none
 	here    int64         // the offset in the registry, or the constant none
+	epoch   offsets.Epoch // of here
 	inKafka *holds.Offset // nil if Kafka has no offset
 	log     bounds
 	owned   bool // a member at Muster has claimed the partition, see addClaims; set only if the group last ran at Kafka

@@ -254,13 +254,19 @@ const (
 	becauseRewound = "its clients have left a smaller one than the registry has"
 )
 
-// adoptOffsets writes Kafka's offset into the offset key of each given partition. It skips an offset
+// adoptOffsets writes Kafka's offset and its epoch into the keys of each given partition. It skips an offset
 // key that has changed since it was read.
 func (c *Copier) adoptOffsets(ctx context.Context, group, reason string, rows ...row) error {
 	var ops []registry.Op
 	for _, r := range rows {
-		key := c.opts.Root.Group(group).Offset(registry.Partition{Topic: r.Topic, Number: r.Number})
-		ops = append(ops, cutover.IfUnchanged(registry.Put(key, registry.FormatOffset(r.there()), 0), r.key.ModRevision))
+		paths, p := c.opts.Root.Group(group), registry.Partition{Topic: r.Topic, Number: r.Number}
+		ops = append(ops, registry.Nested(registry.Txn{
+			If: []registry.Cond{registry.ModifiedAt(paths.Offset(p), r.key.ModRevision)},
+			Then: []registry.Op{
+				registry.Put(paths.Offset(p), registry.FormatOffset(r.there()), 0),
+				paths.SetEpoch(p, r.there(), r.inKafka.Epoch, r.inKafka.TopicID),
+			},
+		}))
 		c.opts.Logger.Info("offset taken from Kafka, because "+reason, "group", group, "topic", r.Topic, "partition", r.Number, "from", r.here, "to", r.there())
 	}
 	return cutover.WriteAll(ctx, c.opts.Store, ops)

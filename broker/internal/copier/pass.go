@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
@@ -38,13 +39,13 @@ const (
 
 // readKeys reads the offset keys of each group in list from the registry, and adds one entry to the group's rows for each offset key.
 func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
-	const opsEach = 2
+	const opsEach = 3
 	noLog := map[string]bool{}
-	root := c.opts.Root
+	root, served := c.opts.Root, c.opts.Kafka.Routes().Topics
 	for part := range slices.Chunk(list, registry.MaxNested/opsEach) {
 		var txn registry.Txn
 		for _, f := range part {
-			for _, prefix := range [opsEach]string{root.Group(f.name).Offsets(), keys.OffsetStats(root, f.name)} {
+			for _, prefix := range [opsEach]string{root.Group(f.name).Offsets(), keys.OffsetStats(root, f.name), root.Group(f.name).Epochs()} {
 				txn.Then = append(txn.Then, registry.Op{Kind: registry.OpGet, Key: prefix, Prefix: true})
 			}
 		}
@@ -59,12 +60,15 @@ func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 			if f.keys, err = c.withoutCheckpoints(ctx, f.keys, noLog); err != nil {
 				return err
 			}
-			g := keys.Parse(root, f.name, f.keys)
+			g := keys.Parse(root, f.name, slices.Concat(f.keys, res.Items[opsEach*i+2].KVs))
 			readers := keys.FindUnregistered(root, g, res.Items[opsEach*i+1].KVs, f.now)
 			for _, k := range slices.Concat(g.Offsets, g.Empty) {
 				r := row{Partition: client.Partition{Topic: k.Partition.Topic, Number: k.Partition.Number}, key: k.KV, here: none}
 				if offset, err := registry.ParseOffset(k.KV); err == nil {
 					r.here = min(offset, *cmp.Or(readers.Position(k.Partition), &offset))
+				}
+				if topic := served[r.Topic]; topic != nil {
+					r.epoch = offsets.EpochOf(g.EpochOf(k.Partition, r.here, topic.ID))
 				}
 				f.rows = append(f.rows, r)
 			}
@@ -376,7 +380,7 @@ func (t *term) commitOffsets(ctx context.Context, group string, commits []holds.
 		req.Tags.Set(offsets.TagEcho, nil)
 		for _, c := range part {
 			o := client.NewOffset(c.Topic, c.Number, c.Offset)
-			o.Metadata = t.metadataOf(c)
+			o.Epoch, o.Metadata = c.Epoch, t.metadataOf(c)
 			offsets.SetExpected(&o.Tags, c.Expected)
 			req.Offsets = append(req.Offsets, o)
 		}
@@ -486,7 +490,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	all, c := slices.Clone(f.Offsets), f.before
 	for _, r := range f.rows {
 		if r.inKafka == nil && r.here != none && (f.phase != registry.StorageRegistry || f.served) {
-			all = append(all, holds.Offset{Partition: holds.Partition(r.Partition), Offset: r.here, Epoch: -1, Copy: f.phase == registry.StorageRegistry})
+			all = append(all, holds.Offset{Partition: holds.Partition(r.Partition), Offset: r.here, Epoch: r.epoch.Number(), Copy: f.phase == registry.StorageRegistry})
 		}
 	}
 	for i := range all {
@@ -495,7 +499,11 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 		if o.Copy && !lasting {
 			o.Metadata = ""
 		}
-		c.Saved = append(c.Saved, cutover.SavedOffset{Topic: o.Topic, Partition: o.Number, Offset: o.Offset, Metadata: o.Metadata})
+		saved := cutover.SavedOffset{Topic: o.Topic, Partition: o.Number, Offset: o.Offset, Metadata: o.Metadata}
+		if o.Epoch >= 0 {
+			saved.Epoch, saved.TopicID = o.Epoch, o.TopicID
+		}
+		c.Saved = append(c.Saved, saved)
 	}
 	if len(all) == 0 {
 		return errors.New("it has no offsets for Kafka; see: muster cutover status")
@@ -525,9 +533,15 @@ func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	}
 	var lacking []holds.Offset
 	for _, o := range f.before.Saved {
-		if p := (holds.Partition{Topic: o.Topic, Number: o.Partition}); !present[p] && t.opts.Kafka.Routes().Topics[o.Topic] != nil {
-			lacking = append(lacking, holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true})
+		p, topic := holds.Partition{Topic: o.Topic, Number: o.Partition}, t.opts.Kafka.Routes().Topics[o.Topic]
+		if present[p] || topic == nil {
+			continue
 		}
+		restored := holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true}
+		if o.TopicID != uuid.Nil && o.TopicID == topic.ID {
+			restored.Epoch = o.Epoch
+		}
+		lacking = append(lacking, restored)
 	}
 	f.last = nil
 	c := f.before

@@ -1,7 +1,10 @@
 package copier
 
 import (
+	"log/slog"
 	"testing"
+
+	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -43,5 +46,18 @@ func TestClaimCountsUnlessItsKeyWasLoweredFirst(t *testing.T) {
 		if err := copier.readOwners(t.Context(), f); err != nil || f.rows[0].owned != c.owned {
 			t.Errorf("%s: owned %v, want %v; error %v", name, f.rows[0].owned, c.owned, err)
 		}
+	}
+}
+
+func TestAdoptedOffsetBringsItsEpoch(t *testing.T) {
+	store, id := memory.New(), uuid.UUID{1}
+	copier := &Copier{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)}}
+	r := row{Partition: client.Partition{Topic: "orders"}, here: none, inKafka: &holds.Offset{Offset: 5, Epoch: 2, TopicID: id}}
+	if err := copier.adoptOffsets(t.Context(), "shop", becauseLost, r); err != nil {
+		t.Fatal(err)
+	}
+	kv, _, err := registry.GetKey(t.Context(), store, "/consumers/shop/epochs/orders/0-0")
+	if err != nil || kv == nil || string(kv.Value) != "5 2 "+id.String() {
+		t.Errorf("the epoch's key is %v: %v", kv, err)
 	}
 }

@@ -131,7 +131,7 @@ func (r row) commitOf(w write) holds.Offset {
 	o := holds.Offset{
 		Partition: holds.Partition(r.Partition),
 		Offset:    r.here,
-		Epoch:     -1,
+		Epoch:     r.epoch.Number(),
 		Lasting:   true,
 		Expected:  r.there(),
 	}
@@ -142,6 +142,9 @@ func (r row) commitOf(w write) holds.Offset {
 	case makeLasting:
 		o.Offset = r.there()
 		o.Metadata = r.inKafka.Metadata
+		if r.inKafka.Epoch >= 0 || r.there() != r.here {
+			o.Epoch = r.inKafka.Epoch
+		}
 	}
 	return o
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -714,6 +715,25 @@ func TestTheRecordsOfABypassAreReportedOnce(t *testing.T) {
 		moves := given{copied, ordinary(offset), seen, bypassedUpTo(70), taken}.plan().after.Moves
 		if got := moves[1].Text(3); got != want {
 			t.Errorf("a start at %d: got %q, want %q", offset, got, want)
+		}
+	}
+}
+
+func TestCommitsToKafkaCarryTheEpochOfTheirOffset(t *testing.T) {
+	for name, c := range map[string]struct {
+		write
+		inKafka *holds.Offset
+		want    int32
+	}{
+		"a copy":                          {copyKey, nil, 3},
+		"a commit":                        {commitKey, &holds.Offset{Offset: 40, Epoch: 1}, 3},
+		"Kafka's offset":                  {makeLasting, &holds.Offset{Offset: 40, Epoch: 1}, 1},
+		"Kafka's offset without an epoch": {makeLasting, &holds.Offset{Offset: 40, Epoch: -1}, -1},
+		"the same offset without one":     {makeLasting, &holds.Offset{Offset: 50, Epoch: -1}, 3},
+	} {
+		r := row{here: 50, epoch: offsets.EpochOf(3), inKafka: c.inKafka}
+		if got := r.commitOf(c.write).Epoch; got != c.want {
+			t.Errorf("%s gets epoch %d, want %d", name, got, c.want)
 		}
 	}
 }

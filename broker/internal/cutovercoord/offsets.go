@@ -214,7 +214,7 @@ func (t *turn) storePositions(u keys.Unregistered, list []oldOffset, c choice, c
 }
 
 // storeMissingOffsets copies the offsets that a stray has committed for partitions which were not
-// blocked yet. Without them, a member here would begin those at the log's end.
+// blocked yet. Without them, a member here would follow its reset policy in those.
 func (t *turn) storeMissingOffsets() error {
 	if t.KafkaGroup || t.Migrating { // the topic may have offsets that the registry lacks
 		return nil

@@ -15,8 +15,8 @@
 //
 // # Paths
 //
-//   - /consumers: The rules of groups apply. A group's "history" is hidden, and is deleted with the
-//     group.
+//   - /consumers: The rules of groups apply. A group's "history" and "epochs" are hidden, and are deleted with the
+//     group. An offset's epoch is also deleted with the offset.
 //   - /brokers, /config, /admin, /cluster, /producer_ids: Read-only (error -102). A client can create a
 //     topic as AdminUtils does; see topics.go. Change topics with "muster topics". A broker of Kafka 0.8 cannot join.
 //   - /controller, /controller_epoch: Read-only, and not in the registry. The first names the live

@@ -145,7 +145,7 @@ func TestMustersKeysAreReadOnly(t *testing.T) {
 		for _, r := range []zk.Request{
 			zk.SetData(shopTopicPath, "{}", -1), zk.Delete(shopTopicPath, -1), zk.Mkdir("/brokers/ids/7"), zk.Mkdir("/admin/delete_topics/orders"),
 			zk.Mkdir("/cluster"), zk.Mkdir("/coordination"), zk.Mkdir("/restoring"), zk.Mkdir("/zookeeper/sessions"), zk.Delete("/config/changes", -1),
-			zk.Mkdir("/consumers/shop/protocol"), zk.Mkdir("/consumers/shop/history"), zk.Mkdir("/consumers/shop/migration"),
+			zk.Mkdir("/consumers/shop/protocol"), zk.Mkdir("/consumers/shop/history"), zk.Mkdir("/consumers/shop/epochs"), zk.Mkdir("/consumers/shop/migration"),
 			zk.Delete("/consumers/shop/since", -1), zk.SetData(shopOwners+"/0", "b-0", -1),
 			zk.Delete("/controller", -1), zk.SetData("/controller_epoch", "2", -1),
 		} {
@@ -203,6 +203,8 @@ func TestDeletedGroupLeavesNoKeys(t *testing.T) {
 		for _, requests := range [][]zk.Request{all, {zk.Multi(all...)}} {
 			s.put(shopOffsets+"/1-0", "5")
 			s.put("/consumers/shop/history/1", "{}")
+			s.put("/consumers/shop/epochs/orders/1-0", "5 0 id")
+			s.put("/consumers/shop/epochs/orders/2-1", "9 0 id")
 			for _, r := range requests {
 				c.Must(r)
 			}
@@ -210,6 +212,19 @@ func TestDeletedGroupLeavesNoKeys(t *testing.T) {
 				s.wantKeys(prefix)
 			}
 		}
+	})
+}
+
+func TestEpochIsHiddenAndGoesWithItsOffset(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		for _, p := range []string{"1-0", "2-1"} {
+			s.put(shopOffsets+"/"+p, "5")
+			s.put("/consumers/shop/epochs/orders/"+p, "5 0 id")
+		}
+		c := s.client()
+		s.wantChildren(c, "/consumers/shop", "offsets")
+		c.Must(zk.Delete(shopOffsets+"/0", -1))
+		s.wantKeys("/consumers/shop/epochs/", "orders/2-1=5 0 id")
 	})
 }
 

@@ -11,11 +11,11 @@ import (
 )
 
 // Keep returns a filter for the keys that the server needs. The state of coordinators and
-// the history of groups are large, and of no use to ZooKeeper clients.
+// the hidden directories of groups are large, and of no use to ZooKeeper clients.
 func Keep(root registry.Root) func(key string) bool {
 	l, coordination := newLayout(root), root.Coordination()
 	return func(key string) bool {
-		return !strings.HasPrefix(key, coordination) && !l.cutover.IsDetail(key) && l.inGroup(key).dir != "history"
+		return !strings.HasPrefix(key, coordination) && !l.cutover.IsDetail(key) && !l.inGroup(key).isHidden()
 	}
 }
 
@@ -45,6 +45,9 @@ func (l layout) inGroup(path string) (g groupPath) {
 	}
 	return g
 }
+
+// isHidden reports whether the path is in a directory of a group that clients neither see nor write.
+func (g groupPath) isHidden() bool { return g.dir == "history" || g.dir == "epochs" }
 
 // isPartition reports whether the path is an owner key or an offset.
 func (g groupPath) isPartition() bool {

@@ -151,6 +151,10 @@ func (p *plan) remove(d draft) error {
 	p.countChild(above, -1)
 	if above+"/" == p.tree.groups {
 		p.deleteHistory(d.path)
+		p.ops = append(p.ops, registry.Op{Kind: registry.OpDelete, Key: d.path + "/epochs/", Prefix: true})
+	}
+	if at := p.tree.root.Locate(d.path); at.Kind == registry.KindOffset && at.Problem == nil {
+		p.ops = append(p.ops, registry.Delete(p.tree.root.Group(at.Group).Epoch(at.Partition)))
 	}
 	return nil
 }

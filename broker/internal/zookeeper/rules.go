@@ -33,7 +33,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return err
 	}
 	g := t.inGroup(z.path)
-	if z.fixed || g.dir == "history" || g.dir == "protocol" {
+	if z.fixed || g.isHidden() || g.dir == "protocol" {
 		return errNoAuth.because("only Muster changes this node")
 	}
 	if g.group == "" {

@@ -116,7 +116,7 @@ type visit struct {
 
 func (v *visit) read(r oldzk.Reader, wirePath string) error {
 	names := below(wirePath)
-	if len(names) > 0 && (names[0] == "history" || registry.Root("").Locate(portPath("", wirePath)).Kind != registry.KindUnknown) {
+	if len(names) > 0 && (names[0] == "history" || names[0] == "epochs" || registry.Root("").Locate(portPath("", wirePath)).Kind != registry.KindUnknown) {
 		v.stuck = fmt.Errorf("%s: Muster's registry uses that name", safetext.Name(wirePath))
 		return nil
 	}

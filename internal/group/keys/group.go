@@ -3,7 +3,7 @@
 // the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
 //
 // Only a Committer, OpenViewWithSessions, the Read functions, ListForeign, DeleteForeign,
-// ClearLostLogs, ClearLostLogsAt and DeleteLostLogs do I/O.
+// ClearLostLogs, ClearLostLogsAt, DeleteLostLogs and WriteWithEpochs do I/O.
 package keys
 
 import (
@@ -57,6 +57,9 @@ type Group struct {
 
 	Superseded []Key[registry.SupersededRecord]
 	LostLogs   []Key[LostLog]
+	// Epochs has the keys of leader epochs; see EpochOf. An unreadable one is no Problem, because it stops
+	// nobody, and the next commit replaces it.
+	Epochs map[registry.Partition]registry.KV
 
 	// Sessions marks the leases of ZooKeeper clients. Set it before adding their registrations.
 	Sessions map[registry.LeaseID]registry.KV
@@ -114,6 +117,11 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Superseded = append(g.Superseded, parseKey(at, kv, registry.ParseSuperseded, &err))
 	case at.Kind == registry.KindLostLog:
 		g.LostLogs = append(g.LostLogs, parseKey(at, kv, ParseLostLog, &err))
+	case at.Kind == registry.KindEpoch:
+		if g.Epochs == nil {
+			g.Epochs = map[registry.Partition]registry.KV{}
+		}
+		g.Epochs[at.Partition] = kv
 	case at.Kind == registry.KindMigration:
 		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
 	case at.Kind == registry.KindLastReset:

@@ -52,9 +52,9 @@ func CopyMark(cluster string, offset int64) string {
 	return copyPrefix + cluster + ":" + strconv.FormatInt(offset, 10)
 }
 
-// IsCopy reports whether metadata is the CopyMark of any cluster, in either form.
+// IsCopy reports whether metadata is the CopyMark of any cluster, in either form, with or without an epoch.
 func IsCopy(metadata string, offset int64) bool {
-	plain := DecodeMark(metadata)
+	plain, _, _ := CutEpoch(metadata)
 	return strings.HasPrefix(plain, copyPrefix) && strings.HasSuffix(plain, ":"+strconv.FormatInt(offset, 10))
 }
 
@@ -67,7 +67,12 @@ func LastingMark(offset int64) string { return "muster:" + strconv.FormatInt(off
 // An epoch means something only in the log in which it was committed, but a mirror copies metadata to
 // other logs. So the mark names the topic's id. Without an id it has the form that release 0.9 knows.
 func EpochMark(offset int64, epoch int32, topicID uuid.UUID) string {
-	mark := LastingMark(offset) + "@" + strconv.Itoa(int(epoch))
+	return AddEpoch(LastingMark(offset), epoch, topicID)
+}
+
+// AddEpoch adds an epoch to a plain mark, as EpochMark does. Release 0.9 knows no CopyMark with an epoch.
+func AddEpoch(plain string, epoch int32, topicID uuid.UUID) string {
+	mark := plain + "@" + strconv.Itoa(int(epoch))
 	if topicID == uuid.Nil {
 		return mark
 	}
@@ -80,23 +85,30 @@ type MarkedEpoch struct {
 	TopicID uuid.UUID // zero if the mark names no topic
 }
 
-// ParseEpochMark parses metadata that is an EpochMark of the offset, in either form.
-func ParseEpochMark(metadata string, offset int64) (_ MarkedEpoch, ok bool) {
-	rest, ok := strings.CutPrefix(DecodeMark(metadata), LastingMark(offset)+"@")
+// CutEpoch undoes EncodeMark and AddEpoch. It reports whether the metadata had an epoch.
+func CutEpoch(metadata string) (plain string, _ MarkedEpoch, ok bool) {
+	whole := DecodeMark(metadata)
+	plain, rest, _ := strings.Cut(whole, "@")
 	digits, text, namesTopic := strings.Cut(rest, ":")
 	epoch, err := strconv.ParseUint(digits, 10, 31)
-	if !ok || err != nil {
-		return MarkedEpoch{}, false
+	if err != nil {
+		return whole, MarkedEpoch{}, false
 	}
 	m := MarkedEpoch{Epoch: int32(epoch)}
 	if namesTopic {
 		id, err := base64.RawURLEncoding.DecodeString(text)
 		if err != nil || len(id) != len(m.TopicID) {
-			return MarkedEpoch{}, false
+			return whole, MarkedEpoch{}, false
 		}
 		m.TopicID = uuid.UUID(id)
 	}
-	return m, true
+	return plain, m, true
+}
+
+// ParseEpochMark parses metadata that is a mark of the offset with an epoch, in either form.
+func ParseEpochMark(metadata string, offset int64) (_ MarkedEpoch, ok bool) {
+	plain, m, ok := CutEpoch(metadata)
+	return m, ok && (plain == LastingMark(offset) || IsCopy(plain, offset))
 }
 
 // In returns the epoch if it counts in a log, and otherwise -1. leaderEpoch is that log's, or -1 if it is unknown.

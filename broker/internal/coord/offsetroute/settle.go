@@ -51,17 +51,17 @@ var _ migrate.TimedTopic = (*localTopic)(nil)
 // CommittedAt returns -1 if the time is unknown.
 func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.times[p] }
 
-func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]int64, error) {
+func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]migrate.Value, error) {
 	req := &api.OffsetFetchRequest{Group: group, All: true, Peek: true}
 	if err := t.r.opts.Topic.Fetch(req)(ctx); err != nil {
 		return nil, err
 	}
-	found := make(map[migrate.TopicPartition]int64, len(req.List))
+	found := make(map[migrate.TopicPartition]migrate.Value, len(req.List))
 	t.times = make(map[migrate.TopicPartition]int64, len(req.List))
 	for _, f := range req.List {
 		// Negative offsets stay in, because a write must name what it replaces.
 		p := migrate.TopicPartition{Topic: f.Topic, Partition: f.Partition}
-		found[p], t.times[p] = f.Offset, f.Time
+		found[p], t.times[p] = migrate.Value{Offset: f.Offset, Epoch: offsets.EpochOf(f.Epoch)}, f.Time
 	}
 	return found, nil
 }
@@ -82,7 +82,7 @@ func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.
 		for i, w := range part {
 			topic, _ := topics.Get(w.Topic)
 			commits[i] = api.OffsetCommit{Topic: w.Topic, TopicID: topic.ID, Partition: w.Number, Home: w.Home, Offset: w.Offset,
-				Epoch: -1, Timestamp: -1, Expects: true, Expected: w.Previous.Offset}
+				Epoch: w.Epoch.Number(), Timestamp: -1, Expects: true, Expected: w.Previous.Offset}
 		}
 		req := localEcho(group, commits)
 		req.Caller = api.CallerMigration

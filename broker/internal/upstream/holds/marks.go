@@ -86,28 +86,39 @@ func (h *Holds) withMarks(req kmsg.OffsetCommitRequest, routes *upstream.Routes)
 		}
 		partitions := slices.Clone(req.Topics[i].Partitions)
 		for j, p := range partitions {
-			// An import from Kafka brings a mark along as metadata, and the epoch in it may be another log's.
-			mark := private.LastingMark(p.Offset)
-			if _, imported := private.ParseEpochMark(*p.Metadata, p.Offset); *p.Metadata != "" && *p.Metadata != mark && !imported {
-				continue
-			}
-			if p.LeaderEpoch >= 0 && h.marksEpochs.Load() {
-				mark = private.EpochMark(p.Offset, p.LeaderEpoch, topicID)
-			}
-			partitions[j].Metadata = new(h.inCurrentForm(mark))
+			partitions[j].Metadata = new(h.markOf(p, topicID))
 		}
 		req.Topics[i].Partitions = partitions
 	}
 	return &req
 }
 
+// markOf returns the metadata that Kafka gets for a lasting commit. topicID is zero unless marks may name it.
+func (h *Holds) markOf(p kmsg.OffsetCommitRequestTopicPartition, topicID uuid.UUID) string {
+	// An import from Kafka brings a mark along as metadata, and the epoch in it may be another log's.
+	plain, _, imported := private.CutEpoch(*p.Metadata)
+	lastingMark := private.LastingMark(p.Offset)
+	wantsMark := *p.Metadata == "" || *p.Metadata == lastingMark || imported && plain == lastingMark
+	hasEpoch := p.LeaderEpoch >= 0 && h.marksEpochs.Load()
+	switch {
+	case wantsMark && hasEpoch:
+		return h.inCurrentForm(private.EpochMark(p.Offset, p.LeaderEpoch, topicID))
+	case wantsMark:
+		return h.inCurrentForm(lastingMark)
+	case hasEpoch && topicID != uuid.Nil && h.isCopy(Offset{Offset: p.Offset, Metadata: plain}):
+		return h.inCurrentForm(private.AddEpoch(plain, p.LeaderEpoch, topicID))
+	}
+	return *p.Metadata
+}
+
 func (h *Holds) isCopy(o Offset) bool {
-	return private.IsCopy(o.Metadata, o.Offset) && private.DecodeMark(o.Metadata) == private.CopyMark(h.opts.ClusterID(), o.Offset)
+	plain, _, _ := private.CutEpoch(o.Metadata)
+	return private.IsCopy(plain, o.Offset) && plain == private.CopyMark(h.opts.ClusterID(), o.Offset)
 }
 
 // readMark turns the mark of an offset from Kafka into its fields.
 func (h *Holds) readMark(o Offset, routes *upstream.Routes) Offset {
-	plain := private.DecodeMark(o.Metadata)
+	plain, _, _ := private.CutEpoch(o.Metadata)
 	marked, epochMark := private.ParseEpochMark(o.Metadata, o.Offset)
 	if epochMark && o.Epoch < 0 {
 		leaderEpoch := int32(-1)
@@ -116,11 +127,11 @@ func (h *Holds) readMark(o Offset, routes *upstream.Routes) Offset {
 		}
 		o.Epoch = marked.In(o.TopicID, leaderEpoch)
 	}
-	lastingMark := epochMark || plain == private.LastingMark(o.Offset)
+	lastingMark := plain == private.LastingMark(o.Offset)
 	o.Copy = h.isCopy(o)
 	o.Lasting = lastingMark || private.IsCopy(plain, o.Offset)
 	// The mark of another cluster's copy stays as it is, because that cluster may have an earlier release.
-	o.PlainMark = (o.Copy || lastingMark) && plain == o.Metadata
+	o.PlainMark = (o.Copy || lastingMark) && private.DecodeMark(o.Metadata) == o.Metadata
 	if lastingMark {
 		o.Metadata = ""
 	}

@@ -72,3 +72,16 @@ func TestMirroredMarkGivesNoEpoch(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
+	h, id := &Holds{opts: Options{ClusterID: func() string { return "c" }}}, uuid.UUID{1}
+	h.encodes.Store(true)
+	h.marksEpochs.Store(true)
+	for topicID, want := range map[uuid.UUID]int32{uuid.Nil: -1, id: 3} {
+		stored := h.markOf(kmsg.OffsetCommitRequestTopicPartition{Offset: 50, LeaderEpoch: 3, Metadata: new(h.CopyMark(50))}, topicID)
+		o := h.readMark(markedOffset(id, stored), routesOf(id, 5))
+		if !o.Copy || !o.Lasting || o.PlainMark || o.Epoch != want || want < 0 && stored != h.CopyMark(50) {
+			t.Errorf("the copy is stored as %q, and read as %+v", private.DecodeMark(stored), o)
+		}
+	}
+}

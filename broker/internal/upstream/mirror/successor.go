@@ -128,6 +128,7 @@ func (m *Mirror) planAside(c change, group string, offsets map[client.Partition]
 	if f == deleted {
 		ops = []registry.Op{{Kind: registry.OpDelete, Key: paths.TopicOffsets(c.name), Prefix: true}}
 	}
+	ops = append(ops, registry.Op{Kind: registry.OpDelete, Key: paths.TopicEpochs(c.name), Prefix: true})
 	slices.Sort(lines)
 	value := fmt.Sprintf("# topic %s has a new id, and the offsets of group %s %s\n%s", c.name, safetext.Name(group), f, strings.Join(lines, ""))
 	key := cutover.In(m.opts.Root).Aside(c.name, group)

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/backupinfo"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/base/textfile"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
@@ -91,8 +92,11 @@ type backup struct {
 func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup {
 	b := &backup{topics: map[string]registry.TopicRecord{}, epochs: map[groupapi.Partition]int32{}, offsets: map[string][]transfer.Line{},
 		migrations: map[string]registry.MigrationRecord{}, groups: map[string]bool{}, resetInTopic: map[string]bool{}}
-	inEtcd := 0
+	inEtcd, epochKeys := 0, map[string][]registry.KV{}
 	for _, kv := range kvs {
+		if at := root.Locate(kv.Key); at.Kind == registry.KindEpoch && slices.Contains(groups, at.Group) {
+			epochKeys[kv.Key] = []registry.KV{kv}
+		}
 		b.inKafka = b.inKafka || kv.Key == root.Kafka()
 		if name, rec, ok, _ := root.ParseTopic(kv); ok {
 			b.topics[name] = rec
@@ -120,7 +124,7 @@ func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup
 			b.resetInTopic[at.Group] = len(last.Topic) > 0
 		case group == "" || !slices.Contains(groups, group):
 		case at.Kind == registry.KindOffset:
-			err = b.addKey(at, kv)
+			err = b.addKey(at, kv, epochKeys[root.Group(at.Group).Epoch(at.Partition)])
 		default:
 			err = b.addRecord(kv)
 		}
@@ -131,7 +135,7 @@ func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup
 	return b
 }
 
-func (b *backup) addKey(at registry.Location, kv registry.KV) error {
+func (b *backup) addKey(at registry.Location, kv registry.KV, epochKey []registry.KV) error {
 	if at.Problem != nil || len(kv.Value) == 0 { // a ZooKeeper client creates the node before it commits
 		return at.Problem
 	}
@@ -141,7 +145,8 @@ func (b *backup) addKey(at registry.Location, kv registry.KV) error {
 	}
 	p := at.Partition
 	if rec, known := b.topics[p.Topic]; !known || rec.Kafka || rec.Partition(p.Topic, p.Number) == p {
-		b.add(transfer.Line{Group: at.Group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageRegistry, Offset: offset})
+		l := transfer.Line{Group: at.Group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageRegistry, Offset: offset}
+		b.add(l.WithEpoch(position.EpochInKey(epochKey, offset, rec.ID()), rec.ID()))
 	}
 	return nil
 }
@@ -160,7 +165,8 @@ func (b *backup) addRecord(kv registry.KV) error {
 		return fmt.Errorf("record %s: %w", kv.Key, err)
 	}
 	if value.Offset >= 0 && !differ(value.TopicID, b.topics[key.Topic].ID()) {
-		b.add(transfer.Line{Group: key.Group, Topic: key.Topic, Partition: key.Partition, Store: registry.StorageTopic, Offset: value.Offset, Metadata: value.Metadata})
+		l := transfer.Line{Group: key.Group, Topic: key.Topic, Partition: key.Partition, Store: registry.StorageTopic, Offset: value.Offset, Metadata: value.Metadata}
+		b.add(l.WithEpoch(value.LeaderEpoch, b.topics[key.Topic].ID()))
 	}
 	return nil
 }
@@ -282,12 +288,13 @@ func (b *backup) withoutRecreated(c *cli.Context, now *backup, lines []transfer.
 	return lines, nil
 }
 
-// warnOfEpochs names the partitions whose logs may have lost records since the backup.
+// warnOfEpochs names the partitions whose logs may have lost records since the backup. An offset
+// with an epoch needs no warning, because its consumer finds that out.
 func (b *backup) warnOfEpochs(c *cli.Context, now *backup, lines []transfer.Line) {
 	var names []string
 	for _, l := range lines {
 		name := safetext.Partition(l.Topic, l.Partition)
-		if now.epochs[partitionOf(l)] > b.epochs[partitionOf(l)] && !slices.Contains(names, name) {
+		if l.Epoch == nil && now.epochs[partitionOf(l)] > b.epochs[partitionOf(l)] && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}

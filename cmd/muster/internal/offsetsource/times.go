@@ -58,7 +58,8 @@ func (s *Source) PlaceByTime(ctx context.Context, stores connect.Stores) ([]tran
 		if topics[l.Topic].NoLog {
 			return nil, fmt.Errorf("--by-time: topic %s has no log here, so it has no times", l.Topic)
 		}
-		lines[i].Offset = 0 // for a topic that the import creates; it refuses or skips other missing ones
+		lines[i] = l.WithEpoch(-1, l.TopicID) // it is that of another offset
+		lines[i].Offset = 0                   // for a topic that the import creates; it refuses or skips other missing ones
 		if l.Partition < sizes[l.Topic] {
 			at := s.times[partitionOf(l)][l.Offset]
 			byTime[at] = append(byTime[at], &lines[i])

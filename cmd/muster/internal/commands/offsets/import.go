@@ -214,7 +214,16 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 				return err
 			}
 		}
+		unset := 0
+		in.Unset = func(group string, partitions []string) {
+			if unset++; unset <= shownGroups {
+				output.Notice(c, "%s", unsetText(group, partitions))
+			}
+		}
 		result, err := s.Import(ctx, in)
+		if unset > shownGroups {
+			output.Notice(c, "%d groups in all lack offsets of some partitions", unset)
+		}
 		if err == nil && c.IsSet("zookeeper") && !in.DryRun {
 			err = offsetsource.CreateGroupDirectories(ctx, s, from, result)
 		}
@@ -465,7 +474,7 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 }
 
 // printKept says how far each group is ahead of the source. Consumers that have started before the
-// import began at the end of the log, and have never read the records in between. result is sorted.
+// import may have begun at the end of the log, and then have never read the records in between. result is sorted.
 func printKept(w io.Writer, result []transfer.Imported) {
 	ahead := map[groupapi.Partition]int64{}
 	for i, r := range result {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/offsetsource"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -172,7 +173,7 @@ func withMigrator(c *cli.Context, f func(context.Context, *connect.Client, *migr
 // noBrokers is the topic while no daemon is alive.
 type noBrokers struct{}
 
-func (noBrokers) Fetch(context.Context, string) (map[migrate.TopicPartition]int64, error) {
+func (noBrokers) Fetch(context.Context, string) (map[migrate.TopicPartition]migrate.Value, error) {
 	return nil, registry.ErrNoBroker
 }
 
@@ -183,6 +184,9 @@ func (noBrokers) Commit(context.Context, string, []migrate.Write) ([]error, erro
 func printMigration(w io.Writer, r *migrate.Result) {
 	for _, v := range r.Partitions {
 		output.Say(w, "%s", v.Text())
+	}
+	if len(r.Unset) > 0 {
+		output.Say(w, "%s", unsetText(r.Group, r.Unset))
 	}
 	for _, id := range r.Waiting {
 		output.Say(w, "waits for member %s", safetext.Cite(id))
@@ -201,6 +205,13 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		would = " (dry run, nothing was changed)"
 	}
 	output.Say(w, "group %s: %s%s", safetext.Name(r.Group), migrationText(r), would)
+}
+
+// unsetText names the partitions that a copy or an import leaves without an offset. The group is as young as
+// that copy, so it cannot tell a partition that was added for it from one that is older.
+func unsetText(group string, partitions []string) string {
+	return fmt.Sprintf("group %s gets no offset of %s; Muster's consumer begins there at the log's start, but a client that is set to the latest offset skips what is there",
+		safetext.Name(group), safetext.List(partitions, offsetsource.MaxNotes))
 }
 
 func migrationText(r *migrate.Result) string {

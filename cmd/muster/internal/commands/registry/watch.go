@@ -43,7 +43,7 @@ func watchEvents(c *cli.Context) error {
 		}
 		f := inspect.Follower{Store: cl.Store, Root: cl.Root, Path: scope.Path, Started: started}
 		return f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
-			l.Detail = l.Detail && !strings.HasPrefix(scope.Path+"/", "/zookeeper/")
+			l.Detail = l.Detail && !strings.HasPrefix(scope.Path+"/", "/zookeeper/") && !strings.Contains(scope.Path+"/", "/epochs/")
 			return !wanted(c, scope, offsets, l) || emit(when, l)
 		})
 	})
