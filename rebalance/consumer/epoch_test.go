@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -71,6 +72,19 @@ func TestGapOfCompactionIsNoLoss(t *testing.T) {
 		}
 		if got := o.epochBefore(2); got != offsets.EpochOf(1) {
 			t.Errorf("offset 2 would be committed with epoch %d", got.Number())
+		}
+	})
+}
+
+// Without an epoch, the offset that is committed after a loss would hide the next loss.
+func TestLossBeforeTheStartLeavesAnEpoch(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench(t, time.Hour, func(context.Context, *Record) error { return nil }, nil)
+		defer b.close()
+		o := b.startAt(0, 10)
+		b.d.fetch.goBack(b.d.fetch.want[o.number()], &kgo.ErrDataLoss{ConsumedTo: 10, ResetTo: 4, ResetToEpoch: 2})
+		if next, epoch, _ := o.nextSince(offsets.None); next != 4 || epoch != offsets.EpochOf(2) {
+			t.Errorf("would commit offset %d with epoch %d", next, epoch.Number())
 		}
 	})
 }

@@ -51,7 +51,7 @@ func (d *driver) followMark(o *delivery) {
 		return
 	}
 	d.noteLoss(o, o.position, min(mark.End, o.next.Load()))
-	o.goBack(mark.End)
+	o.goBack(mark.End, noEpoch)
 }
 
 // findMark returns a partition's mark from a sorted list, or nil, and the revision of its write.
