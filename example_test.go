@@ -36,7 +36,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer store.Close()
-	cfg := consumer.Config{Store: store, Group: "shop", Topics: map[string]int32{"orders": 1}, Reset: consumer.Smallest}
+	cfg := consumer.Config{Store: store, Group: "shop", Topics: map[string]int32{"orders": 1}}
 	c, err := consumer.NewBatch(cfg, consumer.Batching{Records: 2, Wait: time.Minute}, func(ctx context.Context, batch []*consumer.Record) error {
 		// A service would write the batch to its database here, guarded by batch[0].Token().
 		for _, r := range batch {
@@ -117,7 +117,7 @@ func Example_migration() {
 		log.Fatal(err)
 	}
 
-	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}, Reset: consumer.Smallest}
+	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}}
 	c, err := consumer.New(cfg, func(context.Context, *consumer.Record) error { return nil })
 	if err != nil {
 		log.Fatal(err)

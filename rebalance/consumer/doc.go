@@ -15,8 +15,7 @@
 //     the group. Close the Store after Run has returned.
 //
 // A new group reads the records that already exist, unless [Config.Reset] says otherwise.
-// [Config.Logger] receives the warnings;
-// without it a consumer waits silently for a misspelled topic.
+// Warnings, such as that of a misspelled topic, go to slog.Default() unless [Config.Logger] is set.
 //
 // To pull records instead, pass a nil Handler, start Run on another goroutine, and read each
 // of [Consumer.Streams] in its own loop.

@@ -28,7 +28,6 @@ func Example() {
 		Store:  store,
 		Group:  "shop",
 		Topics: map[string]int32{"orders": 1},
-		Reset:  consumer.Smallest, // a new group also reads the existing records
 	}, func(ctx context.Context, r *consumer.Record) error {
 		// The offset is committed only after the handler returns nil.
 		// ctx ends if the partition is lost.
@@ -58,7 +57,6 @@ func ExampleConsumer_Streams() {
 		Store:  store,
 		Group:  "shop",
 		Topics: map[string]int32{"orders": 1},
-		Reset:  consumer.Smallest,
 	}, nil)
 	if err != nil {
 		log.Fatal(err)
@@ -89,7 +87,7 @@ func ExampleNewBatch() {
 		log.Fatal(err)
 	}
 
-	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}, Reset: consumer.Smallest}
+	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}}
 	c, err := consumer.NewBatch(cfg, consumer.Batching{Records: 2, Wait: time.Minute}, func(_ context.Context, batch []*consumer.Record) error {
 		fmt.Println(len(batch), "records from offset", batch[0].Offset)
 		return nil
@@ -128,7 +126,7 @@ func ExampleRecord_Hold() {
 		log.Fatal(err)
 	}
 
-	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}, Reset: consumer.Smallest}
+	cfg := consumer.Config{Store: srv.Store, Group: "shop", Topics: map[string]int32{"orders": 1}}
 	c, err := consumer.New(cfg, func(_ context.Context, r *consumer.Record) error {
 		done := r.Hold()
 		go func() {

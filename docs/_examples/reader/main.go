@@ -26,7 +26,6 @@ func main() {
 		Store:  store,
 		Group:  "printer",
 		Topics: map[string]int32{"orders": 1}, // one stream
-		Reset:  consumer.Smallest,             // by default a new group starts at the log end
 	}, func(ctx context.Context, r *consumer.Record) error {
 		// Each stream delivers one record at a time. Its offset is committed only
 		// after the handler returns nil. ctx ends if the partition is lost.
