@@ -74,3 +74,35 @@ func TestVisitLeavesAMigratedGroupMigrated(t *testing.T) {
 		t.Errorf("the record is %v, %v", kv, err)
 	}
 }
+
+func TestVisitByAKafkaClientKeepsTheEpoch(t *testing.T) {
+	t.Parallel()
+	for _, store := range []offsets.Storage{offsets.InRegistry, offsets.InTopic} {
+		t.Run(string(store), func(t *testing.T) {
+			t.Parallel()
+			cfg := few(t, onePromptCoordinator)
+			_, st, s := coordinating(t, cfg, map[string]int32{"t": 1})
+			kv, _, err := registry.GetKey(t.Context(), st, registry.Root("").Topic("t"))
+			must(t, err)
+			_, rec, _, err := registry.Root("").ParseTopic(*kv)
+			must(t, err)
+			topic := offsets.NewTopic(offsets.TopicOptions{Store: st, Group: "g"})
+			defer topic.Close()
+			stores := map[offsets.Storage]offsets.Store{offsets.InTopic: topic, offsets.InRegistry: offsets.NewRegistry(st, registry.Root("").Group("g"))}
+			p := registry.Partition{Topic: "t", Home: cfg.ID}
+			outcomes, err := stores[store].Commit(t.Context(), []offsets.Commit{{Partition: p, TopicID: rec.ID(), Offset: 10, Epoch: offsets.EpochOf(3)}})
+			must(t, err)
+			must(t, outcomes[0].Err)
+
+			m := s.formGroup(newJoin(3, "g", "t"))
+			s.wantCode(m.commit(at{topic: "t", offset: 10}), nil)
+			s.wantCode(&kmsg.LeaveGroupRequest{Group: "g", MemberID: m.id}, nil)
+			for _, name := range []offsets.Storage{store, offsets.InTopic} {
+				found, err := stores[name].Fetch(t.Context(), []offsets.Claim{{Partition: p, TopicID: rec.ID()}})
+				if err != nil || found[0].Offset != 10 || found[0].Epoch != offsets.EpochOf(3) {
+					t.Errorf("the %s has %+v, %v", name, found, err)
+				}
+			}
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
@@ -44,6 +45,7 @@ func (c *topicCommit) logRecords(t *shard, now time.Time) []coordinator.Record {
 	if c.refusal != nil {
 		return nil
 	}
+	c.keepEpochs(t)
 	list, codes := t.Commit(&c.table, now)
 	c.codes = codes
 	list, c.refusal = c.withPending(t, list)
@@ -56,6 +58,24 @@ func (c *topicCommit) logRecords(t *shard, now time.Time) []coordinator.Record {
 		c.accepted = nil
 	}
 	return t.records(list)
+}
+
+// keepEpochs gives the stored leader epoch to a Kafka client's commit that repeats an offset without one.
+// Otherwise one visit by such a client would leave the group unable to notice that a log has lost its end.
+func (c *topicCommit) keepEpochs(t *shard) {
+	byMuster := c.req.Caller == api.CallerConsumer || c.req.Caller == api.CallerMigration
+	if byMuster || c.req.Fenced || offsetstore.IsReset(c.req) {
+		return
+	}
+	for i := range c.table.Partitions {
+		p := &c.table.Partitions[i]
+		if p.LeaderEpoch >= 0 {
+			continue
+		}
+		if v, ok := t.Fetch(c.req.Group, p.Topic, p.TopicID, p.Partition); ok && v.Offset == p.Offset {
+			p.LeaderEpoch = v.LeaderEpoch
+		}
+	}
 }
 
 func (logBackend) awaitCommit(ctx context.Context, c *topicCommit) error { return c.call.Wait(ctx) }

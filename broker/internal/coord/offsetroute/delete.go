@@ -35,7 +35,7 @@ func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group strin
 	paths := r.opts.Root.Group(group)
 	t := registry.Txn{If: append(permitted, keys.None(paths.IDs())),
 		Then: []registry.Op{registry.Delete(paths.Migration()), registry.Delete(paths.Since()), registry.Delete(paths.LastReset())}}
-	for _, prefix := range []string{paths.Offsets(), paths.Resets(), paths.Superseded(), paths.LostLogs()} {
+	for _, prefix := range []string{paths.Offsets(), paths.Epochs(), paths.Resets(), paths.Superseded(), paths.LostLogs()} {
 		t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true})
 	}
 	switch res, err := r.opts.Store.Txn(ctx, t); {
@@ -70,7 +70,8 @@ func (r *Router) Delete(ctx context.Context, caller api.Caller, group string, li
 			if f := &part[i]; f.Err == nil {
 				p := registry.Partition{Topic: f.Topic, Home: f.Home, Number: f.Partition}
 				asked, t.Then = append(asked, f), append(t.Then, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(paths.Owner(p))},
-					Then: []registry.Op{registry.Delete(paths.Offset(p)), registry.Delete(paths.Reset(p)), registry.Delete(paths.SupersededOf(p)), registry.Delete(paths.LostLog(p))}}))
+					Then: []registry.Op{registry.Delete(paths.Offset(p)), registry.Delete(paths.Epoch(p)), registry.Delete(paths.Reset(p)),
+						registry.Delete(paths.SupersededOf(p)), registry.Delete(paths.LostLog(p))}}))
 			}
 		}
 		res, err := r.opts.Store.Txn(ctx, t)

@@ -44,7 +44,7 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 	if req.Fenced || req.Transaction != nil || req.Echo && req.Caller != api.CallerTool {
 		return r.commitToTopic(req)
 	}
-	d := &dualCommit{r: r, group: req.Group, commits: req.Commits}
+	d := &dualCommit{r: r, group: req.Group, resets: offsetstore.IsReset(req), commits: req.Commits}
 	if isOutsider(req) {
 		if err := cmp.Or(r.admitReset(req), d.admit()); err != nil {
 			return func(context.Context) error { return err }
@@ -90,7 +90,7 @@ func (d *dualCommit) followTopic(ctx context.Context, req *api.OffsetCommitReque
 	case to.Copy:
 		return d.r.copyToKeys(ctx, req.Group, req.Commits, ownerKindOf(by.IsMember))
 	case to.OldKey:
-		return d.r.replaceKeys(ctx, req.Group, req.Version, req.Commits, d.here...)
+		return d.r.replaceKeys(ctx, req.Group, replacer{req.Version, d.resets}, req.Commits, d.here...)
 	case to.Registry:
 		d.r.dual.observe(req.Group, req.Commits, d.put, nil)
 		d.merge(d.put)
@@ -193,6 +193,7 @@ type dualCommit struct {
 	r       *Router
 	group   string
 	v0      bool
+	resets  bool               // see offsetstore.IsReset
 	commits []api.OffsetCommit // answered in place
 	here    []registry.Cond    // see admit; there is at most one
 
@@ -207,6 +208,7 @@ type dualCommit struct {
 // startRegistry starts the write to the registry.
 func (d *dualCommit) startRegistry(terms putTerms) {
 	d.known, d.put = terms.known, append([]api.OffsetCommit{}, d.commits...)
+	terms.resets = d.resets
 	d.wait = d.r.putToRegistry(d.group, terms, d.put)
 }
 
@@ -269,7 +271,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if to := now.stores(position.ByVersion0); err == nil && to.Copy {
 			err = d.r.copyToKeys(ctx, d.group, d.topic, ofRegistryMember)
 		} else if err == nil && to.OldKey {
-			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
+			err = d.r.replaceKeys(ctx, d.group, replacer{}, d.topic)
 		} else if newKeys && d.topic == nil && !d.superseded {
 			d.fail(d.r.supersedeAfter(ctx, d.group, storedPartitions(d.put)))
 		}

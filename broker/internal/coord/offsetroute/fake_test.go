@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/api"
@@ -23,6 +24,7 @@ import (
 type fakeTopic struct {
 	mu      sync.Mutex
 	offsets map[offsets.TopicPartition]int64
+	epochs  map[offsets.TopicPartition]int32
 	fences  []offsets.Fence // of the commits and fetches that had one
 
 	committer offsetstore.Committer
@@ -48,6 +50,7 @@ func (f *fakeTopic) Commit(req *api.OffsetCommitRequest, accepted offsetstore.Ac
 		c.Err = cmp.Or(c.Err, f.refusal)
 		if c.Err == nil && f.err == nil {
 			f.offsets[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}] = c.Offset
+			f.epochs[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}] = c.Epoch
 		}
 		if req.Fenced {
 			f.fences = append(f.fences, c.Fence)
@@ -81,6 +84,9 @@ func (f *fakeTopic) Fetch(req *api.OffsetFetchRequest) func(context.Context) err
 		if offset, ok := f.offsets[offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition}]; ok {
 			one.Offset = offset
 		}
+		if epoch, ok := f.epochs[offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition}]; ok {
+			one.Epoch = epoch
+		}
 		one.Err = cmp.Or(one.Err, f.unread)
 		if req.Fenced {
 			f.fences = append(f.fences, one.Fence)
@@ -105,11 +111,13 @@ func (f *fakeTopic) DeleteGroup(context.Context, string) error {
 // loneDaemon is broker 9 with a live session, in a cluster whose topic t has two partitions.
 type loneDaemon struct{}
 
+var topicID = uuid.UUID{1}
+
 func (loneDaemon) HasPeers() bool      { return false }
 func (loneDaemon) CheckSession() error { return nil }
 
 func (loneDaemon) Snapshot() api.Snapshot {
-	t := api.Topic{Name: "t", Partitions: []api.PartitionInfo{{Home: 9}, {Number: 1, Home: 9}}}
+	t := api.Topic{Name: "t", ID: topicID, Partitions: []api.PartitionInfo{{Home: 9}, {Number: 1, Home: 9}}}
 	return api.Snapshot{Topics: api.TopicSet{}.Change([]api.Topic{t}, nil)}
 }
 
@@ -124,7 +132,7 @@ type routed struct {
 
 // route returns a Router whose writer does not run yet.
 func route(t *testing.T) *routed {
-	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}}}
+	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}, epochs: map[offsets.TopicPartition]int32{}}}
 	metrics := prometheus.NewRegistry()
 	allGroups := roster.NewRoster(r.st, "", registry.ViewOptions{}, func(roster.Update) {})
 	r.Router = New(Options{BrokerID: 9, Topic: r.topic, Order: offsetstore.NewOrder(), Commits: offsetstore.NewCounters(metrics),

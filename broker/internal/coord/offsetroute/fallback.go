@@ -100,7 +100,7 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 		if found[i].Err != nil {
 			return found[i].Err
 		}
-		req.List[i].Offset = found[i].Offset
+		req.List[i].Offset, req.List[i].Epoch = found[i].Offset, found[i].Epoch
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (r *Router) fillImported(ctx context.Context, req *api.OffsetFetchRequest) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	kvs, _, err := registry.List(ctx, r.opts.Store, paths.Offsets(), 0)
+	kvs, epochs, err := r.listOffsetKeys(ctx, paths)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,9 @@ func (r *Router) fillImported(ctx context.Context, req *api.OffsetFetchRequest) 
 			records[f.Topic], _, err = registry.GetKey(ctx, r.opts.Store, r.opts.Root.Topic(f.Topic))
 		}
 		if record := records[f.Topic]; record != nil && kv.ModRevision < record.CreateRevision {
+			p, _ := paths.ParsePartition(kv.Key) // missing has only valid keys
 			f.Offset, err = registry.ParseOffset(kv)
+			f.Epoch = position.EpochInKey(epochs[paths.Epoch(p)], f.Offset, f.TopicID)
 		}
 		if err != nil {
 			return err
@@ -154,7 +156,7 @@ func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	paths := r.opts.Root.Group(req.Group)
-	kvs, _, err := registry.List(ctx, r.opts.Store, paths.Offsets(), 0)
+	kvs, epochs, err := r.listOffsetKeys(ctx, paths)
 	if err != nil {
 		return err
 	}
@@ -164,7 +166,8 @@ func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error
 		offset, errValue := registry.ParseOffset(kv)
 		topic, _ := topics.Get(p.Topic)
 		if info, exists := topic.Partition(p.Number); exists && info.Home == p.Home && errKey == nil && errValue == nil {
-			req.List = append(req.List, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Offset: offset, Epoch: -1})
+			epoch := position.EpochInKey(epochs[paths.Epoch(p)], offset, topic.ID)
+			req.List = append(req.List, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Offset: offset, Epoch: epoch})
 		}
 	}
 	// The topic's offsets come first, so they survive the compaction.

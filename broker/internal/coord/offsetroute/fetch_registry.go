@@ -77,18 +77,19 @@ func (r *Router) rescueOffsets(ctx context.Context, group string, list []api.Off
 	return readAgain, err
 }
 
-// readRegistry fills in the offsets of list at the given indexes.
+// readRegistry fills in the offsets of list at the given indexes, and their epochs unless only version 0 can read them.
 func (r *Router) readRegistry(ctx context.Context, reader position.Reader, group string, list []api.OffsetFetch, at []int) (known mode, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	paths := r.opts.Root.Group(group)
+	const readsEach = 3
 	for first := true; first || len(at) > 0; first = false {
-		part := at[:min(len(at), registry.MaxNested/2)]
+		part := at[:min(len(at), registry.MaxNested/readsEach)]
 		at = at[len(part):]
 		t := registry.Txn{Then: r.modes.readOps(group)}
 		for _, n := range part {
 			p := registry.Partition{Topic: list[n].Topic, Home: list[n].Home, Number: list[n].Partition}
-			t.Then = append(t.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)))
+			t.Then = append(t.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Epoch(p)))
 		}
 		res, err := r.opts.Store.Txn(ctx, t)
 		if err != nil {
@@ -99,7 +100,7 @@ func (r *Router) readRegistry(ctx context.Context, reader position.Reader, group
 		}
 		rule := position.For(reader, known.facts())
 		for i, n := range part {
-			items := res.Items[len(res.Items)-2*(len(part)-i):]
+			items := res.Items[len(res.Items)-readsEach*(len(part)-i):]
 			kvs := items[0].KVs
 			if len(kvs) == 0 || registry.IsEmptyOffset(kvs[0]) {
 				continue
@@ -109,6 +110,7 @@ func (r *Router) readRegistry(ctx context.Context, reader position.Reader, group
 				list[n].Offset = version0Offset(kvs[0], offset, items[1].KVs)
 			case err == nil:
 				list[n].Offset = offset
+				list[n].Epoch = position.EpochInKey(items[2].KVs, offset, list[n].TopicID)
 			case rule != position.TopicOnly:
 				list[n].Err = fmt.Errorf("%w: %w", kerr.UnknownServerError, err)
 			}

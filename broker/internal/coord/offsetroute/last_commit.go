@@ -30,7 +30,7 @@ import (
 
 // replaceKeys writes commits that the topic has stored to the offset keys that exist, and withdraws
 // older requests to reset them. Members own their keys, so it leaves a running group alone.
-func (r *Router) replaceKeys(ctx context.Context, group string, version int16, commits []api.OffsetCommit, conds ...registry.Cond) error {
+func (r *Router) replaceKeys(ctx context.Context, group string, by replacer, commits []api.OffsetCommit, conds ...registry.Cond) error {
 	var connected time.Time
 	if s := offsetstore.SenderOf(commits); s != nil {
 		connected = s.Connected
@@ -49,10 +49,10 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	defer cancel()
 	for part := range slices.Chunk(storedPartitions(commits), registry.MaxNested/keysEach) {
 		backoff := pause.Backoff{Min: time.Millisecond, Max: coordinatorRetry}
-		again, err := r.replaceSomeKeys(ctx, group, version, part, conds)
+		again, err := r.replaceSomeKeys(ctx, group, by, part, conds)
 		for again && err == nil {
 			backoff.Wait(ctx) // another writer of the keys gets its turn
-			again, err = r.replaceSomeKeys(ctx, group, version, part, conds)
+			again, err = r.replaceSomeKeys(ctx, group, by, part, conds)
 		}
 		if err != nil {
 			return keysError(err)
@@ -62,14 +62,20 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 }
 
 // keysEach is how many keys of a partition replaceSomeKeys reads.
-const keysEach = 3
+const keysEach = 4
+
+// A replacer describes the request whose commits replace keys.
+type replacer struct {
+	version int16
+	resets  bool // see offsetstore.IsReset
+}
 
 // replaceSomeKeys is replaceKeys for one transaction. It reports whether a key changed meanwhile.
-func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int16, partitions []registry.Partition, conds []registry.Cond) (again bool, err error) {
+func (r *Router) replaceSomeKeys(ctx context.Context, group string, by replacer, partitions []registry.Partition, conds []registry.Cond) (again bool, err error) {
 	paths := r.opts.Root.Group(group)
 	read := registry.Txn{If: []registry.Cond{keys.None(paths.IDs())}}
 	for _, p := range partitions {
-		read.Then = append(read.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)))
+		read.Then = append(read.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)), registry.Get(paths.Epoch(p)))
 	}
 	res, err := r.opts.Store.Txn(ctx, read)
 	if err != nil || !res.Succeeded {
@@ -94,7 +100,15 @@ func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int1
 			return false, fmt.Errorf("read the offset of %s in the topic: %w", safetext.Partition(p.Topic, p.Number), err)
 		}
 		write.If = append(write.If, registry.ModifiedAt(key[0].Key, key[0].ModRevision))
-		write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, version, key[0], record)...)
+		write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, by.version, key[0], record)...)
+		epoch := res.Items[i*keysEach+3].KVs
+		stored, _, _ := position.InKey(key)
+		outdated := len(epoch) > 0 && (by.resets || stored != inTopic[i].Offset)
+		if f := inTopic[i]; f.Offset < 0 {
+			write.Then = append(write.Then, registry.Delete(paths.Epoch(p)))
+		} else if outdated || addsEpoch(f, epoch) {
+			write.Then = append(write.Then, paths.SetEpoch(p, f.Offset, f.Epoch, f.TopicID))
+		}
 	}
 	if len(write.Then) == 0 {
 		return false, nil
@@ -109,7 +123,7 @@ func (r *Router) fetchAll(ctx context.Context, group string, partitions []regist
 	list := make([]api.OffsetFetch, len(partitions))
 	for i, p := range partitions {
 		topic, _ := topics.Get(p.Topic)
-		list[i] = api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None}
+		list[i] = api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Epoch: -1}
 	}
 	return list, afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list, toCompare) })
 }
@@ -224,8 +238,8 @@ func (r *Router) SupersedeTopic(ctx context.Context, group string, partitions []
 
 func (r *Router) writeSuperseded(ctx context.Context, group string, partitions []registry.Partition) error {
 	paths := r.opts.Root.Group(group)
-	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
-		return paths.Supersede(p, inTopic, nil)
+	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic api.OffsetFetch) registry.Op {
+		return paths.Supersede(p, inTopic.Offset, nil)
 	})
 }
 
@@ -281,10 +295,10 @@ func (r *Router) InheritOffsets(ctx context.Context, group string, partitions []
 		return err
 	}
 	paths := r.opts.Root.Group(group)
-	return r.afterTopic(ctx, group, slices.SortedFunc(maps.Keys(missing), registry.ComparePartitions), func(p registry.Partition, inTopic int64) registry.Op {
+	return r.afterTopic(ctx, group, slices.SortedFunc(maps.Keys(missing), registry.ComparePartitions), func(p registry.Partition, inTopic api.OffsetFetch) registry.Op {
 		return registry.Nested(registry.Txn{
 			If:   []registry.Cond{registry.ModifiedAt(paths.Offset(p), missing[p]), registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
-			Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(inTopic), 0), paths.Supersede(p, inTopic, nil)},
+			Then: append(keyWrites(paths, p, inTopic), paths.Supersede(p, inTopic.Offset, nil)),
 		})
 	})
 }
@@ -324,7 +338,7 @@ func inParts[T any](items []T, size int, txn func([]T) error) (err error) {
 
 // afterTopic runs an operation for each partition that has an offset in the topic. It fails
 // unless the coordinator has answered for every partition.
-func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) error {
+func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, api.OffsetFetch) registry.Op) error {
 	if len(partitions) == 0 {
 		return nil
 	}
@@ -340,7 +354,7 @@ func (r *Router) afterTopic(ctx context.Context, group string, partitions []regi
 	var ops []registry.Op
 	for i, f := range list {
 		if f.Offset >= 0 {
-			ops = append(ops, op(partitions[i], f.Offset))
+			ops = append(ops, op(partitions[i], f))
 		}
 	}
 	err = inParts(ops, registry.MaxNested/2, func(part []registry.Op) error {

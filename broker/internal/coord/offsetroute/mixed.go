@@ -26,10 +26,12 @@ import (
 // one replaces nothing newer.
 
 // ownedKeys are the keys of a partition. One that is absent has only its name.
-type ownedKeys struct{ owner, offset, reset registry.KV }
+type ownedKeys struct{ owner, offset, reset, epoch registry.KV }
 
 // maxOwned is how many partitions share a transaction.
-const maxOwned = registry.MaxNested / 3
+const maxOwned = registry.MaxNested / ownedEach
+
+const ownedEach = 4 // the number of ownedKeys
 
 // logStartWait keeps a partition without a leader from delaying the others for long.
 const logStartWait = 2 * time.Second
@@ -40,7 +42,7 @@ func (r *Router) readOwned(ctx context.Context, group string, partitions []regis
 	paths, ops := r.opts.Root.Group(group), r.modes.readOps(group)
 	first := len(ops)
 	for _, p := range partitions {
-		ops = append(ops, registry.Get(paths.Owner(p)), registry.Get(paths.Offset(p)), registry.Get(paths.Reset(p)))
+		ops = append(ops, registry.Get(paths.Owner(p)), registry.Get(paths.Offset(p)), registry.Get(paths.Reset(p)), registry.Get(paths.Epoch(p)))
 	}
 	res, err := r.opts.Store.Txn(ctx, registry.Txn{Then: ops})
 	if err != nil {
@@ -48,8 +50,8 @@ func (r *Router) readOwned(ctx context.Context, group string, partitions []regis
 	}
 	key := func(i int) registry.KV { return append(res.Items[i].KVs, registry.KV{Key: ops[i].Key})[0] }
 	var list []ownedKeys
-	for i := first; i < len(ops); i += 3 {
-		list = append(list, ownedKeys{key(i), key(i + 1), key(i + 2)})
+	for i := first; i < len(ops); i += ownedEach {
+		list = append(list, ownedKeys{key(i), key(i + 1), key(i + 2), key(i + 3)})
 	}
 	return r.modes.update(group, res.Revision, res.Items), list, nil
 }
@@ -66,12 +68,9 @@ func (k ownedKeys) stored() (int64, error) {
 	return offset, nil
 }
 
-// put returns the write of an offset, on condition that the owner and the offset are unchanged.
-func (k ownedKeys) put(offset int64) registry.Txn {
-	return registry.Txn{
-		If:   []registry.Cond{registry.CreatedAt(k.owner.Key, k.owner.CreateRevision), registry.ModifiedAt(k.offset.Key, k.offset.ModRevision)},
-		Then: []registry.Op{registry.Put(k.offset.Key, registry.FormatOffset(offset), 0)},
-	}
+// unchanged returns the conditions that the owner and the offset are still those that were read.
+func (k ownedKeys) unchanged() []registry.Cond {
+	return []registry.Cond{registry.CreatedAt(k.owner.Key, k.owner.CreateRevision), registry.ModifiedAt(k.offset.Key, k.offset.ModRevision)}
 }
 
 // An ownerKind says whose commits are being copied.
@@ -123,6 +122,7 @@ func (r *Router) copySome(ctx context.Context, group string, partitions []regist
 		return err
 	}
 	var t registry.Txn
+	copied := 0
 	for i, k := range found {
 		stored, _ := k.stored() // a commit repairs the key
 		ofKafka := known.protocol != 0 || known.standIns != 0 && k.owner.Lease == known.standIns
@@ -131,14 +131,15 @@ func (r *Router) copySome(ctx context.Context, group string, partitions []regist
 			return fmt.Errorf("read the offset of %s in the topic: %w", safetext.Partition(partitions[i].Topic, partitions[i].Number), inTopic[i].Err)
 		case by == ofAnyOwner && !ofKafka && k.owner.CreateRevision != 0 && offset < stored: // the owner has read on
 		case by != ofAnyOwner && by != ownerKindOf(ofKafka): // the partition has moved on, and Align has copied this commit
-		case offset < 0 || offset == stored:
+		case offset < 0 || offset == stored && !addsEpoch(inTopic[i], []registry.KV{k.epoch}):
 		case ofKafka && offset < stored && k.offset.ModRevision < k.owner.CreateRevision: // Align is still to come
 		default:
-			put := k.put(offset)
-			t.If, t.Then = append(t.If, put.If...), append(t.Then, put.Then...)
+			t.If = append(t.If, k.unchanged()...)
+			t.Then = append(t.Then, keyWrites(r.opts.Root.Group(group), partitions[i], inTopic[i])...)
+			copied++
 		}
 	}
-	if len(t.Then) == 0 {
+	if copied == 0 {
 		return nil
 	}
 	switch res, err := r.opts.Store.Txn(ctx, t); {
@@ -147,7 +148,7 @@ func (r *Router) copySome(ctx context.Context, group string, partitions []regist
 	case !res.Succeeded:
 		return errKeysChanged
 	}
-	r.opts.Commits.Registry.Add(float64(len(t.Then)))
+	r.opts.Commits.Registry.Add(float64(copied))
 	return nil
 }
 
@@ -186,7 +187,7 @@ func (a *alignment) align(ctx context.Context) (err error) {
 	for _, h := range a.list {
 		partitions = append(partitions, h.Partition)
 		a.inTopic = append(a.inTopic, api.OffsetFetch{Topic: h.Topic, TopicID: h.TopicID, Partition: h.Number, Home: h.Home,
-			Offset: offsets.None, Fence: offsets.Fence{Token: h.Token}})
+			Offset: offsets.None, Epoch: -1, Fence: offsets.Fence{Token: h.Token}})
 	}
 	if _, a.keys, err = a.r.readOwned(ctx, a.group, partitions); err != nil {
 		return err
@@ -212,16 +213,36 @@ func (a *alignment) align(ctx context.Context) (err error) {
 	return a.writeKeys(ctx)
 }
 
+// chosenWithEpoch returns the chosen offset of a partition, with the epoch that a store has for it. A reset has none.
+func (a *alignment) chosenWithEpoch(i int) api.OffsetFetch {
+	f, k := a.inTopic[i], a.keys[i]
+	reset, isReset := pendingReset(a.list[i], k)
+	switch {
+	case isReset && reset == a.chosen[i]:
+		f.Epoch = -1
+	case f.Offset != a.chosen[i] || f.Epoch < 0:
+		f.Epoch = position.EpochInKey([]registry.KV{k.epoch}, a.chosen[i], f.TopicID)
+	}
+	f.Offset = a.chosen[i]
+	return f
+}
+
+// pendingReset returns the offset of a reset that the previous owner has not applied.
+func pendingReset(h offsetstore.Handover, k ownedKeys) (int64, bool) {
+	reset, err := registry.ParseReset(k.reset)
+	return reset.Offset, err == nil && !h.InUse && k.reset.ModRevision > h.TopicCreated
+}
+
 // choose returns the offset at which a partition continues.
 func choose(h offsetstore.Handover, k ownedKeys, inTopic api.OffsetFetch) (int64, error) {
 	stored, unusable := k.stored()
-	switch reset, err := registry.ParseReset(k.reset); {
+	switch reset, isReset := pendingReset(h, k); {
 	case k.owner.CreateRevision != h.Token:
 		return 0, errKeysChanged
 	case inTopic.Err != nil:
 		return 0, inTopic.Err
-	case err == nil && !h.InUse && k.reset.ModRevision > h.TopicCreated: // the previous owner has not applied it
-		return reset.Offset, nil
+	case isReset:
+		return reset, nil
 	case unusable != nil && inTopic.Offset < 0:
 		return 0, unusable
 	}
@@ -275,9 +296,12 @@ func (a *alignment) writeTopic(ctx context.Context) error {
 	var commits []api.OffsetCommit
 	var at []int
 	for i, f := range a.inTopic {
-		if a.errs[i] == nil && a.chosen[i] >= 0 && a.chosen[i] != f.Offset {
+		chosen := a.chosenWithEpoch(i)
+		// A member that is reading may commit at any time, and an epoch is not worth a conflict with that.
+		differs := chosen.Offset != f.Offset || chosen.Epoch != f.Epoch && !a.list[i].InUse
+		if a.errs[i] == nil && chosen.Offset >= 0 && differs {
 			at, commits = append(at, i), append(commits, api.OffsetCommit{Topic: f.Topic, TopicID: f.TopicID, Partition: f.Partition, Home: f.Home,
-				Offset: a.chosen[i], Epoch: -1, Timestamp: -1, Fence: f.Fence, Expects: true, Expected: f.Offset})
+				Offset: chosen.Offset, Epoch: chosen.Epoch, Timestamp: -1, Fence: f.Fence, Expects: true, Expected: f.Offset})
 		}
 	}
 	if len(commits) == 0 {
@@ -300,8 +324,8 @@ func (a *alignment) writeKeys(ctx context.Context) error {
 	for i, k := range a.keys {
 		stored, _ := k.stored()
 		if a.errs[i] == nil && a.chosen[i] >= 0 && (a.chosen[i] != stored || k.offset.ModRevision < a.list[i].Token || k.reset.ModRevision != 0) {
-			put := k.put(a.chosen[i])
-			put.Then = append(put.Then, registry.Delete(k.reset.Key))
+			writes := keyWrites(a.r.opts.Root.Group(a.group), a.list[i].Partition, a.chosenWithEpoch(i))
+			put := registry.Txn{If: k.unchanged(), Then: append(writes, registry.Delete(k.reset.Key))}
 			at, t.Then = append(at, i), append(t.Then, registry.Nested(put))
 		}
 	}

@@ -170,7 +170,7 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch,
 		if errors.Is(f.Err, client.ErrNoAnswer) {
 			return fmt.Errorf("the coordinator of group %s did not answer for %s", group, safetext.Partition(f.Topic, f.Number))
 		}
-		list[i].Offset, list[i].Err = f.Offset, f.Err
+		list[i].Offset, list[i].Epoch, list[i].Err = f.Offset, f.Epoch, f.Err
 	}
 	return nil
 }

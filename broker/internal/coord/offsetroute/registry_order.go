@@ -81,8 +81,9 @@ func (w *registryWriter) screen(part *registryPart) (depends bool) {
 	shared := w.opts.Cluster.HasPeers()
 	part.ops = part.ops[:0]
 	type earlier struct {
-		index  int // in part.ops
-		offset int64
+		index      int // in part.ops
+		epochIndex int // likewise, or 0 if the epoch's key is not written
+		offset     int64
 	}
 	written := map[string]earlier{} // a transaction cannot write a key twice
 	for i := range part.puts {
@@ -109,7 +110,14 @@ func (w *registryWriter) screen(part *registryPart) (depends bool) {
 			before.index, part.ops = len(part.ops), append(part.ops, registry.Op{})
 		}
 		part.ops[before.index] = registry.Put(p.key, registry.FormatOffset(c.Offset), 0)
-		written[p.key] = earlier{before.index, c.Offset}
+		if p.epoch != nil {
+			if before.epochIndex == 0 {
+				before.epochIndex, part.ops = len(part.ops), append(part.ops, registry.Op{})
+			}
+			part.ops[before.epochIndex] = *p.epoch
+		}
+		before.offset = c.Offset
+		written[p.key] = before
 	}
 	return depends
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
@@ -61,16 +62,26 @@ type putTerms struct {
 	lead      *registry.Cond
 	side      int64 // the revision of the group's record in a cut-over, if they are conditional on it
 	piggyback bool  // a transaction of the topic is about to go to etcd
+	resets    bool  // see offsetstore.IsReset
 }
 
 // registryPut is one offset to be stored.
 type registryPut struct {
 	group   string
 	key     string
+	epoch   *registry.Op      // the write of the epoch's key, or nil if that stays as it is
 	commit  *api.OffsetCommit // gets the error
 	request *registryRequest
 
 	overtaken bool // it is refused with api.ErrOldConnection
+}
+
+// size returns how many operations the put takes.
+func (p registryPut) size() int {
+	if p.epoch == nil {
+		return 1
+	}
+	return 2
 }
 
 // registryRequest tracks the puts of one request.
@@ -96,7 +107,11 @@ func (r *Router) putToRegistry(group string, terms putTerms, commits []api.Offse
 			continue
 		}
 		p := registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}
-		puts = append(puts, registryPut{group: group, key: paths.Offset(p), commit: c, request: req})
+		put := registryPut{group: group, key: paths.Offset(p), commit: c, request: req}
+		if c.Epoch >= 0 && c.TopicID != uuid.Nil || terms.resets { // an epoch that stays counts only for its own offset
+			put.epoch = new(paths.SetEpoch(p, c.Offset, c.Epoch, c.TopicID))
+		}
+		puts = append(puts, put)
 	}
 	req.left = len(puts)
 	if req.left == 0 || !r.writer.enqueue(puts) {
@@ -180,6 +195,7 @@ type registryBatch struct {
 type registryPart struct {
 	putTerms
 	puts []registryPut
+	size int           // of all puts, while nextBatch adds them
 	ops  []registry.Op // set by screen
 	err  error
 }
@@ -207,17 +223,18 @@ func (w *registryWriter) nextBatch(due bool) registryBatch {
 			break // they may share a key, which a transaction cannot write twice
 		}
 		if part == nil {
-			if len(batch.parts)+1+max(largest, 1) > registry.MaxNested {
+			if len(batch.parts)+1+max(largest, p.size()) > registry.MaxNested {
 				break
 			}
 			part = &registryPart{putTerms: p.request.putTerms}
 			at[p.group] = part
 			batch.parts = append(batch.parts, part)
-		} else if len(batch.parts)+max(largest, len(part.puts)+1) > registry.MaxNested {
+		} else if len(batch.parts)+max(largest, part.size+p.size()) > registry.MaxNested {
 			break
 		}
 		part.puts = append(part.puts, p)
-		largest = max(largest, len(part.puts))
+		part.size += p.size()
+		largest = max(largest, part.size)
 		batch.puts = w.queue[:i+1]
 		if i == 0 || p.request != w.queue[i-1].request {
 			batch.requests++
@@ -247,7 +264,8 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	defer cancel()
 	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones.
 	store := w.store()
-	if t := w.transaction(w.ordered(store), parts...); len(t.If) <= registry.MaxTxnOps {
+	ordered := w.ordered(store) // etcd is then embedded, and takes more operations
+	if t := w.transaction(ordered, parts...); len(t.If) <= registry.MaxTxnOps && (ordered || len(t.Then) <= registry.MaxTxnOps) {
 		res, err := w.txn(ctx, store, t)
 		if err != nil {
 			return err

@@ -31,6 +31,8 @@ type observation struct {
 	began    time.Time
 	settles  uint64 // see Router.settles
 	migrated bool   // the cached phase was topic
+
+	epochs epochKeys // set by readKeys
 }
 
 // observe must be called before the fetch reads the topic.
@@ -108,11 +110,11 @@ func (o *observation) readKeys(ctx context.Context) (*keys.Group, mode, error) {
 	t := registry.Txn{Then: r.modes.readOps(group)}
 	var prefixes []string
 	if o.req.All || len(o.req.List) > registry.MaxNested/keysEach {
-		prefixes = []string{paths.Offsets(), paths.Superseded(), paths.Resets()}
+		prefixes = []string{paths.Offsets(), paths.Superseded(), paths.Resets(), paths.Epochs()}
 	} else {
 		for _, f := range o.req.List {
 			if p := (registry.Partition{Topic: f.Topic, Home: f.Home, Number: f.Partition}); f.Err == nil {
-				t.Then = append(t.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)))
+				t.Then = append(t.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)), registry.Get(paths.Epoch(p)))
 			}
 		}
 	}
@@ -131,6 +133,7 @@ func (o *observation) readKeys(ctx context.Context) (*keys.Group, mode, error) {
 		}
 		kvs = append(kvs, listed...)
 	}
+	o.epochs = indexEpochs(kvs)
 	return keys.Parse(r.opts.Root, group, kvs), r.modes.update(group, res.Revision, res.Items), nil
 }
 
@@ -178,7 +181,8 @@ func (o *observation) applyKeys(ctx context.Context, g *keys.Group) error {
 				CommittedAt:  f.Time,
 			}
 			h.Superseded, h.HasSuperseded = superseded[key.Partition]
-			if err := applyKey(f, key, h); err != nil {
+			epoch := position.EpochInKey(o.epochs[g.Paths.Epoch(key.Partition)], key.Record, topic.ID)
+			if err := applyKey(f, key, epoch, h); err != nil {
 				return err
 			}
 		}
@@ -187,7 +191,7 @@ func (o *observation) applyKeys(ctx context.Context, g *keys.Group) error {
 }
 
 // applyKey replaces the topic's offset in f if the key counts. It fails if that key is unreadable.
-func applyKey(f *api.OffsetFetch, key keys.Key[int64], h position.History) error {
+func applyKey(f *api.OffsetFetch, key keys.Key[int64], epoch int32, h position.History) error {
 	inRegistry := key.Record
 	if key.Err != nil {
 		inRegistry = math.MaxInt64 // it is in the way if any offset in its place would count
@@ -198,6 +202,7 @@ func applyKey(f *api.OffsetFetch, key keys.Key[int64], h position.History) error
 	}
 	if key.Err == nil {
 		setOffset(f, offset)
+		f.Epoch = epoch
 	}
 	return key.Err
 }

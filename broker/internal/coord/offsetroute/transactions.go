@@ -23,7 +23,7 @@ func (r *Router) CopyCommitted(ctx context.Context, group string, commits []api.
 	case to.Registry || to.Copy:
 		return r.copyToKeys(ctx, group, commits, ofAnyOwner)
 	case to.OldKey:
-		return r.replaceKeys(ctx, group, client.Version, commits)
+		return r.replaceKeys(ctx, group, replacer{version: client.Version}, commits)
 	}
 	return nil
 }

@@ -73,11 +73,11 @@ func afterLoading(ctx context.Context, f func() error) error {
 }
 
 // fetchOne reads an offset in the topic, wherever the group is coordinated. fence may be zero.
-func (r *Router) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence, why purpose) (int64, error) {
+func (r *Router) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence, why purpose) (api.OffsetFetch, error) {
 	topic, _ := r.opts.Cluster.Snapshot().Topics.Get(p.Topic)
-	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Fence: fence}}
+	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Epoch: -1, Fence: fence}}
 	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list, why) })
-	return list[0].Offset, cmp.Or(err, list[0].Err)
+	return list[0], cmp.Or(err, list[0].Err)
 }
 
 // commitOne completes c and stores it in the topic. It returns false if c's fence or
@@ -106,18 +106,18 @@ func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Parti
 		return err
 	}
 	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
-	offset, err := r.fetchOne(ctx, group, p, offsets.Fence{Token: token}, toConsume)
+	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{Token: token}, toConsume)
 	if errors.Is(err, kerr.IllegalGeneration) {
 		return nil // the claim is over, or has commits already
 	}
-	if err != nil || offset < 0 || k.written != 0 || k.rule() == position.RegistryOnly {
+	if err != nil || inTopic.Offset < 0 || k.written != 0 || k.rule() == position.RegistryOnly {
 		return err
 	}
 	// A client that can read the node expects that it can set it.
 	paths := r.opts.Root.Group(group)
 	_, err = r.opts.Store.Txn(ctx, registry.Txn{
 		If:   []registry.Cond{registry.CreatedAt(paths.Owner(p), token), registry.Absent(paths.Offset(p))},
-		Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(offset), 0)},
+		Then: keyWrites(paths, p, inTopic),
 	})
 	return err
 }
@@ -175,10 +175,10 @@ func (r *Router) carryKey(ctx context.Context, group string, p registry.Partitio
 			return err
 		}
 		newOwner, deleted := k.token > revision, k.offset == offsets.None
-		if newOwner || deleted || k.offset <= inTopic && !(rewinds && k.written == revision) {
+		if newOwner || deleted || k.offset <= inTopic.Offset && !(rewinds && k.written == revision) {
 			return nil
 		}
-		stored, err := r.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic >= offsets.None, Expected: inTopic})
+		stored, err := r.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic.Offset >= offsets.None, Expected: inTopic.Offset})
 		if stored || err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Par
 		why = toConsume
 	}
 	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{}, why)
-	offset, _ := k.rule().Apply(k.offset, inTopic)
+	offset, _ := k.rule().Apply(k.offset, inTopic.Offset)
 	if err == nil && offset < 0 && k.offset >= 0 {
 		return r.insteadOfExpired(ctx, group, p, k)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/registry"
@@ -52,6 +53,12 @@ type Committer struct {
 	IsMember bool
 	// Registered means that the sender is a member in the registry, and has sent no fences.
 	Registered bool
+}
+
+// IsReset reports whether a commit comes from one of Muster's tools or from an admin client. Any other commit
+// that repeats an offset without a leader epoch leaves the stored epoch in place.
+func IsReset(req *api.OffsetCommitRequest) bool {
+	return req.Caller == api.CallerTool || req.Inspects && req.Member == ""
 }
 
 // Members is what a topic store knows of the members of a Kafka group.
