@@ -247,7 +247,7 @@ func (t *narrator) tell() Line {
 		t.mixed()
 	case registry.KindJoining:
 		t.joining()
-	case registry.KindEpoch: // each commit writes it
+	case registry.KindEpoch, registry.KindSince: // they come with each commit, and with a first join
 		t.raw()
 		t.line.Detail = true
 	default:

@@ -96,7 +96,7 @@ func (f *front) readTransactions() {
 	f.reads("--isolation-level read_uncommitted", "a b x c y d e")
 	f.reads("--tail 2", "b c")
 	f.reads("-g shop --from-beginning", "a b c")
-	f.reads("-g late", "")
+	f.reads("-g late --set auto.offset.reset=latest", "")
 	f.want(0, "offsets export shop --format json", `"offset": 9`)
 	f.want(0, "offsets reset reset --topic orders:0 --to-latest", " 0 11 none 9 ", "an open transaction begins there")
 	// An offset inside the open transaction is in the log, so the reset policy does not apply.
