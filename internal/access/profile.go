@@ -120,7 +120,12 @@ func (t *Table) need(c Client, op Operation, r Resource) error {
 func (t *Table) Root() registry.Root { return t.root }
 
 // Packages keys and cutover, which are above this one, have a key for each group below these paths.
-const committersPath, keptPath, wantedPath = "/cluster/committers/", "/cluster/kept/", "/cluster/cutover/wanted/"
+const (
+	committersPath = "/cluster/committers/"
+	keptPath       = "/cluster/kept/"
+	wantedPath     = "/cluster/cutover/wanted/"
+	startsPath     = "/cluster/cutover/starts/"
+)
 
 // Each daemon holds a value several times, so a profile's keys and values have limits. Package layout has
 // those of a group's values.
@@ -160,6 +165,9 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 	}
 	if group, ok := t.groupBelow(wantedPath, op.Key); ok && !op.Prefix && op.Lease == 0 {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
+	}
+	if group, ok := t.groupBelow(startsPath, op.Key); ok && put && op.Lease == 0 {
+		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, layout.OfKind(registry.KindOffset).ProfileLimit))
 	}
 	prefix := t.root.Group(at.Group).Prefix()
 	wholeGroup := op.Prefix && op.Key == prefix

@@ -16,6 +16,8 @@ func TestWhoeverMayResetAnOffsetMayClearItsMark(t *testing.T) {
 		op      registry.Op
 		allowed bool
 	}{
+		{registry.Put("/cluster/cutover/starts/g/t/0", []byte("1"), 0), true},
+		{registry.Put("/cluster/cutover/starts/other/t/0", []byte("1"), 0), false},
 		{registry.Delete("/consumers/g/lost_logs/t/1-0"), true},
 		{registry.Delete("/consumers/g/lost_logs/other/1-0"), false},
 		{registry.Delete("/consumers/other/lost_logs/t/1-0"), false},

@@ -17,6 +17,7 @@ import (
 
 // Muster can prove only that a group's offsets reached the new side, not that the consumers started at them. A
 // fetch request names no group, and a consumer's first commit does not show at which offset the consumer began.
+// Only Muster's own consumer tells more; see Start.
 
 const (
 	// A Findings value lists up to maxRanges partitions one by one. After that it adds only one entry for
@@ -34,7 +35,8 @@ type Result string
 
 const (
 	// Intact means that the move skipped no records. Before the first consumer started on the new side, that side
-	// had an offset for each partition, and the offset was within the log and no larger than the old side's.
+	// had an offset for each partition, and the offset was within the log and no larger than the old side's. A partition
+	// without an offset counts too, if it has a Start.
 	Intact  Result = "intact"
 	Gap     Result = "gap"
 	Unknown Result = "unknown"
@@ -300,7 +302,7 @@ func (e Estate) Handovers(group string) []Handover {
 	slices.SortStableFunc(list, func(a, b Handover) int { return cmp.Compare(a.Revision, b.Revision) })
 	var moves []Handover
 	for i, h := range list {
-		h.Findings = e.OfReadTopics(group, h.Findings, h.Time)
+		h.Findings = e.OfReadTopics(group, h.withoutStarts(e.Starts[group]), h.Time)
 		if h.Idle {
 			h.Findings = e.Copies[group].withoutUnusedOffsets(h.Findings, list[i+1:])
 		}
@@ -330,6 +332,7 @@ func readDetails(ctx context.Context, st registry.Store, root registry.Root, gro
 	ops := []registry.Op{
 		{Kind: registry.OpGet, Key: p.Sources(), Prefix: true},
 		{Kind: registry.OpGet, Key: p.Dir(DirIgnored), Prefix: true},
+		{Kind: registry.OpGet, Key: p.Starts(group), Prefix: true},
 	}
 	for _, key := range []string{p.Census(), p.Record(group), p.Pending(group), p.Moves(group), p.Copies(group), p.Accepted(group)} {
 		ops = append(ops, registry.Get(key))

@@ -19,6 +19,7 @@
 //	ignored/<pattern>  empty: a pattern of "muster cutover ignore"
 //	moves/<group>      the history of the group's moves between the old ZooKeeper and Muster, as Handovers; see DeleteMoves
 //	bypasses/<group>   each Bypass of the group that "muster cutover verify" has found
+//	starts/<group>/…   <topic>/<partition>: the time of a Start in milliseconds, which the consumer itself writes
 //	extra/<group>      which of the group's ZooKeeper nodes outside Kafka's layout have been copied; see package extra
 //	aside/<name>       the offsets that a group had before a topic got a new id, in the format of an export
 //	copier             ephemeral: the id of the daemon that copies offsets to Kafka
@@ -63,6 +64,7 @@ const (
 	DirRecopy   = "recopy"
 	DirAccepted = "accepted"
 	DirBypasses = "bypasses"
+	DirStarts   = "starts"
 )
 
 func (p Paths) Prefix() string              { return p.base }
@@ -98,12 +100,12 @@ func (p Paths) Accepted(group string) string {
 	return p.ofGroup(DirAccepted, group)
 }
 
-// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside or DirAccepted. The values of
-// these keys are large, and they do not decide whether Muster or the old ZooKeeper has a group.
+// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted or DirStarts.
+// These keys are large or many, and they do not decide whether Muster or the old ZooKeeper has a group.
 func (p Paths) IsDetail(key string) bool {
 	rest, ok := strings.CutPrefix(key, p.base)
 	dir, _, _ := strings.Cut(rest, "/")
-	return ok && (dir == DirCopies || dir == DirMoves || dir == DirBypasses || dir == DirAside || dir == DirAccepted)
+	return ok && slices.Contains([]string{DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts}, dir)
 }
 
 func (p Paths) ofGroup(dir, group string) string {
@@ -263,6 +265,7 @@ type Estate struct {
 	Copies   map[string]Copies
 	Moves    map[string][]Handover
 	Bypasses map[string][]Bypass
+	Starts   map[string][]Start
 	// Accepted has the findings that an operator has accepted, by group; see Paths.Accepted.
 	Accepted map[string]Acceptances
 
@@ -286,7 +289,7 @@ func (e Estate) Source() string {
 func (p Paths) Parse(kvs []registry.KV) Estate {
 	e := Estate{paths: p, Sources: map[int32]string{}, Records: map[string]Record{}, Reports: map[string]Report{},
 		Pending: map[string]bool{}, Wanted: map[string]bool{}, Copies: map[string]Copies{}, Moves: map[string][]Handover{},
-		Bypasses: map[string][]Bypass{}, Accepted: map[string]Acceptances{}}
+		Bypasses: map[string][]Bypass{}, Accepted: map[string]Acceptances{}, Starts: map[string][]Start{}}
 	for _, kv := range kvs {
 		dir, group, _ := p.Locate(kv.Key)
 		switch id, isSource := strings.CutPrefix(kv.Key, p.Sources()); {
@@ -323,6 +326,10 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Moves[group] = ParseMoves(kv)
 		case dir == DirBypasses:
 			e.Bypasses[group] = parseBypasses(kv)
+		case dir == DirStarts:
+			if group, s, ok := p.parseStart(kv); ok {
+				e.Starts[group] = append(e.Starts[group], s)
+			}
 		case dir == DirReports:
 			var r Report
 			if json.Unmarshal(kv.Value, &r) == nil {

@@ -99,8 +99,8 @@ func TestLargestStartsOnlyYoungerPartitionsAtTheirStart(t *testing.T) {
 
 	grow(old, 3)
 	createTopic(t, young, 1)
+	produce(t, young, 1, 0, 4) // a daemon that knows this topic also knows the new partition
 	produce(t, old, 3, 0, 4)
-	produce(t, young, 1, 0, 4)
 	// The deletion of a topic deletes the group's offsets of that topic.
 	_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{{Kind: registry.OpDelete, Key: root.Group(forgetful).Offsets(), Prefix: true}}})
 	must(t, err)

@@ -265,6 +265,7 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 	var commits []offsets.Commit
 	var ready []*delivery
 	var epochs []int32
+	var atLogStart []registry.Partition
 	for i, o := range list {
 		d.noteStart(o, "cannot find where to start, trying again", resolved[i].err)
 		if resolved[i].err != nil {
@@ -277,8 +278,12 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 			commit.Epoch, commit.TopicID = offsets.EpochOf(resolved[i].epoch), o.topicID()
 		}
 		commits = append(commits, commit)
+		if timestamps[i] == timestampEarliest {
+			atLogStart = append(atLogStart, o.Partition)
+		}
 	}
 	if !d.c.cfg.commitsStart() {
+		d.tellCutover(atLogStart)
 		for i, o := range ready {
 			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}, skipsNone: true}
 		}
@@ -291,6 +296,11 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 	if err != nil && d.sessionContext().Err() == nil {
 		d.log.Warn("cannot commit the start, trying again", "error", err)
 	}
+	stored := map[registry.Partition]bool{}
+	for i, out := range outcomes {
+		stored[commits[i].Partition] = out.Stored
+	}
+	d.tellCutover(slices.DeleteFunc(atLogStart, func(p registry.Partition) bool { return !stored[p] }))
 	for i, o := range ready {
 		if i < len(outcomes) && outcomes[i].Err != nil && d.sessionContext().Err() == nil {
 			d.warnings.Waiting("cannot commit the start, trying again", "error", outcomes[i].Err)

@@ -23,7 +23,8 @@ func verifyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "verify", ArgsUsage: "[GROUP…]", Usage: "show whether each move has kept the offsets; the exit status is 1 if one may have lost records",
 		Description: `A move is intact if the new side had each offset before its first consumer came, within the log and no larger than
-the old side's. It has a gap if an offset was larger, or had left the log. Otherwise it is unknown. The command fails for a gap,
+the old side's. A partition without an offset is intact too, once Muster's own consumer has started it at the log's start.
+A move has a gap if an offset was larger, or had left the log. Otherwise it is unknown. The command fails for a gap,
 and for an unknown move in which a consumer started without an offset, until muster cutover accept ends that finding.
 A return to ZooKeeper counts as such a start. The command also fails if it cannot ask Kafka. The time not-yet marks a start at
 Kafka that has not happened, and that would not be intact; it fails only as a gap. An offset that was outside the log at a take without
