@@ -9,7 +9,7 @@ import (
 )
 
 // ErrOutOfRange accompanies ErrRefused if an offset is outside its log. A consumer would
-// discard such an offset, and by default skip to the log end.
+// discard such an offset, and a Kafka client by default skips to the log end.
 var ErrOutOfRange = errors.New("outside of the log")
 
 // OutOfRange says what to write for an offset outside its log. The zero value refuses it.
