@@ -218,6 +218,8 @@ type Config struct {
 	// AwaitRestore makes Start wait, instead of failing, while the registry has lost its keys or
 	// is being restored.
 	AwaitRestore bool
+	// RecoveryWait is how long Recover waits for the former owners.
+	RecoveryWait registry.RecoveryWait
 
 	// FS is where logs are kept; nil for the machine's own file system. For tests.
 	FS storage.FS

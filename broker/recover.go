@@ -28,8 +28,7 @@ type Recovered struct {
 // data, or from a backup if that is not nil. The node then starts with the same configuration, and
 // the others join it when they start without etcd data. See [etcd.Recover].
 //
-// Unlike muster recover, Recover does not wait for the former owners. Start the node no sooner than
-// [registry.MaxTTL] after the last node of the former cluster has stopped.
+// Recover waits for the former owners, as Config.RecoveryWait says.
 func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovered, err error) {
 	if _, _, err := cfg.check(); err != nil {
 		return result, err
@@ -37,7 +36,7 @@ func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovere
 	if len(cfg.Etcd.Endpoints) > 0 {
 		return result, errors.New("a node with --etcd-external has no etcd of its own: use that etcd's tools, or muster registry restore")
 	}
-	from := etcd.Recovery{Root: cfg.Root}
+	from := etcd.Recovery{Root: cfg.Root, Wait: cfg.RecoveryWait}
 	if backup != nil {
 		if result.Backup, from.Keys, err = registry.ReadBackup(cfg.Root, backup); err != nil {
 			return result, err
@@ -67,7 +66,7 @@ func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovere
 
 // etcdServer returns the options of the embedded etcd.
 func (c *Config) etcdServer(dir *datadir.Dir) etcd.ServerOptions {
-	return etcd.ServerOptions{Name: c.EtcdName, Dir: dir.Etcd(),
+	return etcd.ServerOptions{Name: c.EtcdName, Dir: dir.Etcd(), RevisionFile: dir.RevisionFile(),
 		ListenClient: c.EtcdListenClient, ListenPeer: c.EtcdListenPeer, AdvertiseClient: c.EtcdAdvertiseClient,
 		InitialCluster: c.EtcdInitialCluster, InitialClusterState: c.EtcdInitialClusterState, MaxTxnOps: uint(c.maxTxnOps()),
 		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, ViewerCACert: c.EtcdViewerCACert, ProfileCACert: c.EtcdProfileCACert, Insecure: c.Insecure}

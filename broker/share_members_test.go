@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -212,7 +213,7 @@ func TestShareGroupMovesBetweenStores(t *testing.T) {
 		move(registry.StoreEtcd)
 		var backup strings.Builder
 		_, err := registry.Backup(t.Context(), a.store, "", &backup)
-		_, restoring := registry.Restore(t.Context(), a.store, "/copy", strings.NewReader(backup.String()))
+		_, restoring := restoretest.Unguarded(t.Context(), a.store, "/copy", strings.NewReader(backup.String()))
 		if err := errors.Join(err, restoring); err != nil {
 			t.Fatal(err)
 		}

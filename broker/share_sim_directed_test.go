@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
@@ -436,7 +437,7 @@ func (s *shareSim) restoredRegistry(a, b *shareMember) {
 	for n := range s.nodes {
 		s.stop(n)
 	}
-	_, err = registry.Restore(ctx, s.store, root, &backup)
+	_, err = restoretest.Unguarded(ctx, s.store, root, &backup)
 	s.must(err)
 	for n := range s.nodes {
 		s.start(n, realFiles())

@@ -295,7 +295,7 @@ func TestRestoreOfCoordinators(t *testing.T) {
 	for _, n := range c.nodes {
 		c.ready(n.daemon)
 	}
-	c.tool("registry", "restore", "--wait", "0", "registry.backup")
+	c.tool("registry", "restore", "--wait", "0", "--force", "tokens", "registry.backup")
 	c.stopAll()
 	for _, n := range c.nodes {
 		if err := os.RemoveAll(filepath.Join(n.data, "etcd")); err != nil {

@@ -61,6 +61,8 @@ var (
 	ErrBackup = errors.New("not a valid backup")
 	// ErrNotEmpty means that the root already has keys.
 	ErrNotEmpty = errors.New("registry is not empty")
+	// ErrLowerTokens means that the store's revision is below the backup's. Nothing was written.
+	ErrLowerTokens = errors.New("fencing tokens would go back")
 )
 
 // Backup reads the persistent keys under root into memory, all at one revision, and writes

@@ -68,7 +68,7 @@ func TestBackupAndRestore(t *testing.T) {
 	st := memory.New()
 	someKeys(t, st, "/a", 500)
 	text := backUp(t, st, "/a")
-	h, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text))
+	h, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text))
 	if err != nil || h.Root != "/a" || h.Keys != 502 {
 		t.Fatalf("%+v, error %v", h, err)
 	}
@@ -87,7 +87,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Error("a backup of what was restored differs")
 	}
 	empty := backUp(t, st, "/nothing")
-	if h, err := registry.Restore(t.Context(), memory.New(), "", strings.NewReader(empty)); err != nil || h.Keys != 0 {
+	if h, err := unguarded.Restore(t.Context(), memory.New(), "", strings.NewReader(empty)); err != nil || h.Keys != 0 {
 		t.Errorf("an empty one: %+v, error %v", h, err)
 	}
 }
@@ -106,7 +106,7 @@ func TestBackupHasTargetAndHistory(t *testing.T) {
 	txn(t, st, registry.Put(g.Target(), []byte("target"), 0), registry.Put(g.HistoryEntry(1796009568591, "c1", 7), []byte("entry"), 0),
 		registry.Put(g.Offset(p), []byte("42"), 0), registry.Put(g.ID("c1"), []byte("{}"), lease.ID), registry.Put(g.Owner(p), []byte("c1-0"), lease.ID))
 	text := backUp(t, st, "/a")
-	if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
+	if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
 		t.Fatal(err)
 	}
 	g = group("/b")
@@ -129,7 +129,7 @@ func TestRestoreRefusesWhatIsNotEmpty(t *testing.T) {
 	st := memory.New()
 	someKeys(t, st, "/a", 10)
 	text := backUp(t, st, "/a")
-	if _, err := registry.Restore(t.Context(), st, "/a", strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {
+	if _, err := unguarded.Restore(t.Context(), st, "/a", strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {
 		t.Errorf("onto itself, with keys under leases: %v", err)
 	}
 	lease, err := st.Grant(t.Context(), registry.DefaultTTL)
@@ -141,13 +141,13 @@ func TestRestoreRefusesWhatIsNotEmpty(t *testing.T) {
 			t.Fatal(err)
 		}
 		root := registry.Root(op.Key[:2])
-		_, err := registry.Restore(t.Context(), st, root, strings.NewReader(text))
+		_, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(text))
 		if !errors.Is(err, registry.ErrNotEmpty) || !strings.Contains(err.Error(), op.Key) || len(listed(t, st, root)) != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for range 2 {
-		if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
+		if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -163,7 +163,7 @@ func TestRestoreRefusesDamage(t *testing.T) {
 	text := backUp(t, st, "/a")
 	refused := func(what, text string) {
 		t.Helper()
-		if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text)); !errors.Is(err, registry.ErrBackup) {
+		if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text)); !errors.Is(err, registry.ErrBackup) {
 			t.Errorf("%s: %v", what, err)
 		}
 		if n := len(listed(t, st, "/b")); n != 0 {
@@ -220,7 +220,7 @@ func TestRestoreAfterACrash(t *testing.T) {
 		done := false
 		for _, after := range []bool{false, true} {
 			st := memory.New()
-			_, err := registry.Restore(t.Context(), &failing{Store: st, left: steps, after: after}, "/b", strings.NewReader(text))
+			_, err := unguarded.Restore(t.Context(), &failing{Store: st, left: steps, after: after}, "/b", strings.NewReader(text))
 			if done = err == nil; done {
 				continue
 			}
@@ -230,14 +230,14 @@ func TestRestoreAfterACrash(t *testing.T) {
 			}
 			_, marked := listed(t, st, "/b")["/restoring"]
 			if marked {
-				if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(other)); !errors.Is(err, registry.ErrNotEmpty) {
+				if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(other)); !errors.Is(err, registry.ErrNotEmpty) {
 					t.Errorf("%d steps: another backup: %v", steps, err)
 				}
 				if _, err := registry.Backup(t.Context(), st, "/b", &bytes.Buffer{}); err == nil {
 					t.Errorf("%d steps: half a registry was backed up", steps)
 				}
 			}
-			if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
+			if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text)); err != nil {
 				t.Errorf("%d steps, after %v: again: %v", steps, after, err)
 			}
 			if got := len(listed(t, st, "/b")); got != 252 {
@@ -301,12 +301,12 @@ func TestRestoreRefusesWhatNobodyWrote(t *testing.T) {
 		"a field that nobody knows":    sealed(1, `{"key":"/x","lease":"7"}`),
 		"fewer keys than it speaks of": strings.Replace(sealed(1, one), `"keys":1`, `"keys":2`, 1),
 	} {
-		_, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text))
+		_, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text))
 		if !errors.Is(err, registry.ErrBackup) || len(listed(t, st, "/b")) != 0 {
 			t.Errorf("%s: error %v, keys %v", name, err, listed(t, st, "/b"))
 		}
 	}
-	if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(sealed(1, one))); err != nil || len(listed(t, st, "/b")) != 1 {
+	if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(sealed(1, one))); err != nil || len(listed(t, st, "/b")) != 1 {
 		t.Errorf("what is right: error %v, keys %v", err, listed(t, st, "/b"))
 	}
 }
@@ -327,7 +327,7 @@ func TestRestoreRefusesAPart(t *testing.T) {
 		if _, err := st.Txn(t.Context(), registry.Txn{Then: ops}); err != nil {
 			t.Fatal(err)
 		}
-		_, err := registry.Restore(t.Context(), st, root, strings.NewReader(text))
+		_, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(text))
 		if !errors.Is(err, registry.ErrNotEmpty) || len(listed(t, st, root)) != len(ops) {
 			t.Errorf("%s: error %v, keys %v", root, err, listed(t, st, root))
 		}
@@ -351,7 +351,7 @@ func (s *thief) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 
 func TestRestoreWritesNothingWithoutItsMarker(t *testing.T) {
 	st := memory.New()
-	_, err := registry.Restore(t.Context(), &thief{Store: st}, "/b", strings.NewReader(sealed(1, `{"key":"/x","value":"1"}`)))
+	_, err := unguarded.Restore(t.Context(), &thief{Store: st}, "/b", strings.NewReader(sealed(1, `{"key":"/x","value":"1"}`)))
 	if err == nil || !strings.Contains(err.Error(), "marker") || len(listed(t, st, "/b")) != 0 {
 		t.Errorf("error %v, keys %v", err, listed(t, st, "/b"))
 	}

@@ -138,7 +138,7 @@ func TestRestoreVacatesPartitionsInEtcd(t *testing.T) {
 	for lost := 1; lost <= 4; lost++ {
 		st := &failsOnce{memory.New(), lost}
 		for try := range 3 {
-			if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(text)); (err != nil) != (try == 0) {
+			if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(text)); (err != nil) != (try == 0) {
 				t.Fatalf("answer %d lost, try %d: %v", lost, try, err)
 			}
 		}

@@ -52,7 +52,7 @@ func TestWhatBecomesOfEachKeyOfAGroup(t *testing.T) {
 			}
 			txn(t, st, registry.Put(key, []byte("1"), lease.ID))
 			txn(t, source, registry.Put(root.Key("/other"), nil, 0))
-			_, err := registry.Restore(ctx, st, root, strings.NewReader(backUp(t, source, root)))
+			_, err := unguarded.Restore(ctx, st, root, strings.NewReader(backUp(t, source, root)))
 			if err != nil && !errors.Is(err, registry.ErrNotEmpty) {
 				t.Fatal(err)
 			}

@@ -45,7 +45,7 @@ func TestBackupOmitsProtocolKeys(t *testing.T) {
 	if _, err := st.Txn(t.Context(), registry.Txn{Then: puts}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(backUp(t, st, "/a"))); err != nil {
+	if _, err := unguarded.Restore(t.Context(), st, "/b", strings.NewReader(backUp(t, st, "/a"))); err != nil {
 		t.Fatal(err)
 	}
 	if got := listed(t, st, "/b"); !maps.Equal(got, map[string]string{"/consumers/g/since": "1"}) {

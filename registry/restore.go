@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/layout"
-	"github.com/muster-io/muster/internal/recoverywait"
 )
 
 // Restored returns the key that holds the time at which the registry was last restored from a
@@ -37,12 +36,25 @@ func restoredAt(root Root, now time.Time) KV {
 //
 // Transactions are not restored; see [Root.OfTransaction].
 //
-// Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
-// may be lower than those from before the restore.
+// Fencing tokens are revisions, and st assigns new ones. So Restore refuses a store whose revision is
+// below the backup's, with [ErrLowerTokens].
 //
-// Unlike muster registry restore, Restore does not wait for the former owners. A member that is cut off
-// works until its session timeout has passed, so let [MaxTTL] pass between the loss of the keys and this call.
+// Restore waits for [MaxTTL] before it writes the keys, because a member that is cut off works until
+// its session timeout has passed. [RestoreOptions] changes both rules.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
+	return RestoreOptions{}.Restore(ctx, st, root, r)
+}
+
+// RestoreOptions loosen the rules of [Restore].
+type RestoreOptions struct {
+	Wait RecoveryWait
+	// AllowLowerTokens accepts a store whose revision is below the backup's. The systems that remember
+	// fencing tokens must then be reset.
+	AllowLowerTokens bool
+}
+
+// Restore is the function [Restore] with these options.
+func (o RestoreOptions) Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
 	if err := root.Check(ctx, st, nil); err != nil {
 		return BackupHeader{}, err
 	}
@@ -59,7 +71,7 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 			return BackupHeader{}, err
 		}
 	}
-	marker, err := beginRestore(ctx, st, root, b)
+	marker, err := o.beginRestore(ctx, st, root, b)
 	if err != nil {
 		return BackupHeader{}, fmt.Errorf("restore to %s: %w", root, err)
 	}
@@ -67,7 +79,7 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 		return b.BackupHeader, nil
 	}
 	// The marker holds the daemons back, and members find no topic. Each write checks the marker.
-	err = recoverywait.Await(ctx, func(context.Context) error { return nil })
+	err = o.Wait.Await(ctx, func(context.Context) error { return nil })
 	if err == nil {
 		err = b.write(ctx, st, root, marker)
 	}
@@ -113,6 +125,11 @@ func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
 	}
 	return writes, nil
 }
+
+// RevisionGap is how far a recovery raises the revision at least, to get above the fencing tokens that it
+// does not know of. It is the writes of a day at 10,000 a second. Clients recognize a survivor of the
+// former cluster by it.
+const RevisionGap = 1_000_000_000
 
 // restoredEpochGap is added to a restored partition's leader epoch, to put it above the epochs
 // that began after the backup. Clients ignore a leader whose epoch is lower than one that they
@@ -188,14 +205,21 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 // beginRestore creates the key [Root.Restoring], which marks an unfinished restore, or finds
 // the one from an earlier try. It returns the condition that this key still exists, or the
 // zero Cond if the restore is already complete.
-func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
+func (o RestoreOptions) beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
 	key := root.Restoring()
 	mark := []Op{Put(key, []byte(b.hash), 0)}
-	// Try the common case, an empty root, in one transaction without listing it. Writing first
-	// also means that a user who may not write gets the permission error before any other.
-	res, err := st.Txn(ctx, Txn{If: []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}}, Then: mark})
-	if err != nil || res.Succeeded {
-		return CreatedAt(key, res.Revision), err
+	_, revision, err := GetKey(ctx, st, key)
+	if err != nil {
+		return Cond{}, err
+	}
+	lowersTokens := revision < b.Revision && !o.AllowLowerTokens
+	if !lowersTokens {
+		// Try the common case, an empty root, in one transaction without listing it. A user who may
+		// not write then gets the permission error, and no advice about the keys.
+		res, err := st.Txn(ctx, Txn{If: []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}}, Then: mark})
+		if err != nil || res.Succeeded {
+			return CreatedAt(key, res.Revision), err
+		}
 	}
 	kvs, _, err := List(ctx, st, root.Prefix(), 0)
 	if err != nil {
@@ -224,15 +248,20 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 		}
 	}
 	switch {
-	case other == "" && marker.Key != "":
+	case other == "" && marker.Key != "": // the try that has set the marker has passed the check of the revision
 		return marker, nil
 	case other == "" && same != "" && missing == 0:
 		return Cond{}, nil // an earlier try has finished, but its reply was lost
 	case other != "" || same != "":
 		return Cond{}, fmt.Errorf("%w: it has %d keys, such as %s: stop what uses it, and delete them or choose another --registry-root",
 			ErrNotEmpty, len(kvs), cmp.Or(other, same))
+	case lowersTokens:
+		// Writes could reach the backup's revision, but not the unknown ones that were issued after the backup.
+		return Cond{}, fmt.Errorf("%w: etcd is at revision %d, and the backup is of revision %d: for an embedded etcd, run muster recover --backup FILE instead; "+
+			"for an external one, save a snapshot, and restore it on each member with etcdutl snapshot restore --bump-revision %d --mark-compacted",
+			ErrLowerTokens, revision, b.Revision, b.Revision+RevisionGap)
 	}
-	res, err = st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: mark})
+	res, err := st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: mark})
 	if err == nil && !res.Succeeded {
 		err = fmt.Errorf("%w: a daemon or another restore has just begun there", ErrNotEmpty)
 	}

@@ -6,12 +6,51 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/internal/recoverywait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
+
+// unguarded restores at once, and into any store.
+var unguarded = registry.RestoreOptions{Wait: registry.RecoveryWait{For: registry.NoWait}, AllowLowerTokens: true}
+
+func TestRestoreOutlastsAnySessionByDefault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		st := memory.New()
+		txn(t, st, registry.Put("/a/key", nil, 0))
+		began := time.Now()
+		if _, err := registry.Restore(t.Context(), st, "/b", strings.NewReader(backUp(t, st, "/a"))); err != nil || time.Since(began) < registry.MaxTTL {
+			t.Errorf("the restore ended after %s, with the error %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestRestoreRefusesToLowerTokens(t *testing.T) {
+	source, st := memory.New(), memory.New()
+	someKeys(t, source, "/a", 3)
+	text := backUp(t, source, "/a")
+	_, saved, _ := registry.GetKey(t.Context(), source, "/a")
+	o := registry.RestoreOptions{Wait: unguarded.Wait}
+	for {
+		_, before, _ := registry.GetKey(t.Context(), st, "/b")
+		_, err := o.Restore(t.Context(), st, "/b", strings.NewReader(text))
+		if before >= saved {
+			if err != nil {
+				t.Fatalf("at the backup's revision: %v", err)
+			}
+			return
+		}
+		if !errors.Is(err, registry.ErrLowerTokens) || !strings.Contains(err.Error(), fmt.Sprint("--bump-revision ", saved+registry.RevisionGap)) {
+			t.Fatalf("at revision %d of %d: %v", before, saved, err)
+		}
+		if _, after, _ := registry.GetKey(t.Context(), st, "/b"); after != before {
+			t.Fatalf("the refused restore has written: revision %d, then %d", before, after)
+		}
+		txn(t, st, registry.Put("/elsewhere", nil, 0))
+	}
+}
 
 func TestRestoreToTheDefaultRoot(t *testing.T) {
 	const root = registry.Root("")
@@ -32,7 +71,7 @@ func TestRestoreToTheDefaultRoot(t *testing.T) {
 	}
 	st := beside()
 	for range 2 {
-		if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(text)); err != nil {
+		if _, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(text)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -45,12 +84,12 @@ func TestRestoreToTheDefaultRoot(t *testing.T) {
 	for _, key := range []string{root.ClusterID(), root.Topic("t"), root.Broker(1), g.Offsets() + "t/1-0", root.Coordination() + "x", "/zookeeper/nodes/x"} {
 		st := beside()
 		txn(t, st, registry.Put(key, []byte("1"), 0))
-		if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {
+		if _, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {
 			t.Errorf("beside %s: %v", key, err)
 		}
 	}
 	st = beside()
-	if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(backUp(t, st, "/none"))); !errors.Is(err, registry.ErrNotEmpty) {
+	if _, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(backUp(t, st, "/none"))); !errors.Is(err, registry.ErrNotEmpty) {
 		t.Errorf("to the root /, beside the cluster of the backup: %v", err)
 	}
 }
@@ -64,7 +103,7 @@ func TestRestoreOrdersRevisions(t *testing.T) {
 	}
 	txn(t, st, registry.Put(g.Migration(), nil, 0), registry.Put(root.Topic("t"), nil, 0))
 	to := memory.New()
-	if _, err := registry.Restore(t.Context(), to, root, strings.NewReader(backUp(t, st, root))); err != nil {
+	if _, err := unguarded.Restore(t.Context(), to, root, strings.NewReader(backUp(t, st, root))); err != nil {
 		t.Fatal(err)
 	}
 	var before int64
@@ -83,10 +122,12 @@ func TestRestoreWaitsBehindItsMarker(t *testing.T) {
 	text := backUp(t, source, "/a")
 	waits := 0
 	restore := func(ctx context.Context, root registry.Root, text string, during func()) error {
-		_, err := registry.Restore(recoverywait.With(ctx, recoverywait.Wait{For: time.Nanosecond, Begins: func() {
+		o := unguarded
+		o.Wait = registry.RecoveryWait{For: time.Nanosecond, Begins: func(time.Duration) {
 			waits++
 			during()
-		}}), st, root, strings.NewReader(text))
+		}}
+		_, err := o.Restore(ctx, st, root, strings.NewReader(text))
 		return err
 	}
 	wantOnlyMarker := func() {

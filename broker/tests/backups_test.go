@@ -47,6 +47,7 @@ func TestRecoversFromItsOwnBackup(t *testing.T) {
 	must(t, err)
 
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	cfg.RecoveryWait.For = registry.NoWait
 	_, err = broker.Recover(t.Context(), cfg, bytes.NewReader(saved))
 	must(t, err)
 	d = daemontest.Start(t, cfg)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -306,7 +307,7 @@ func TestRegistryThatLostItsKeys(t *testing.T) {
 	}
 	_, err = st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(root.Restoring())}})
 	must(t, err)
-	_, err = registry.Restore(t.Context(), st, root, strings.NewReader(file.String()))
+	_, err = restoretest.Unguarded(t.Context(), st, root, strings.NewReader(file.String()))
 	must(t, err)
 	must(t, daemontest.Start(t, cfg).Close())
 }

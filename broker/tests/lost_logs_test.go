@@ -454,6 +454,7 @@ func TestTopicThatARestoreBringsBackEmptyReusesNoOffset(t *testing.T) {
 	must(t, d.Close())
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "logs", "lost-0")))
+	cfg.RecoveryWait.For = registry.NoWait
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
 	d = daemontest.Start(t, cfg)
@@ -485,6 +486,7 @@ func TestRestoreFromBeforeALostLogMarksItsGroupsAgain(t *testing.T) {
 	must(t, d.Close())
 
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	cfg.RecoveryWait.For = registry.NoWait
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
 	d = daemontest.Start(t, cfg)

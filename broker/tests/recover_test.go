@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
@@ -101,6 +102,7 @@ func TestRestoreInPlace(t *testing.T) {
 	must(t, err)
 	restore := func(want string) {
 		t.Helper()
+		cfg.RecoveryWait.For = registry.NoWait
 		if _, err := broker.Recover(t.Context(), cfg, strings.NewReader(backup.String())); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Fatalf("error %v, want %q", err, want)
 		}
@@ -139,7 +141,7 @@ func TestRestoreInPlace(t *testing.T) {
 	temporary := cfg
 	temporary.DataDir, temporary.Root, temporary.Listen = daemontest.Dir(t), "/none", "127.0.0.1:0"
 	d = daemontest.Start(t, temporary)
-	_, err = registry.Restore(t.Context(), openStore(t, d), "", strings.NewReader(backup.String()))
+	_, err = restoretest.Unguarded(t.Context(), openStore(t, d), "", strings.NewReader(backup.String()))
 	must(t, errors.Join(err, d.Close(), os.Rename(filepath.Join(temporary.DataDir, "etcd"), dir)))
 	restart()
 	group := registry.Root("").Group("g")
@@ -158,6 +160,25 @@ func TestRestoreInPlace(t *testing.T) {
 	o.reads("0", times+1)
 	put(t, openStore(t, d), "/config/topics/seen", `{"version":1,"config":{}}`)
 	o.sees("/config/topics/seen")
+}
+
+func TestOlderBackupLowersNoToken(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.RecoveryWait.For = registry.NoWait
+	var backups []string
+	var token int64
+	for _, restored := range []int{0, 1, 0} {
+		d := daemontest.Start(t, cfg)
+		var backup strings.Builder
+		h, err := registry.Backup(t.Context(), openStore(t, d), "", &backup)
+		must(t, errors.Join(err, d.Close(), os.RemoveAll(filepath.Join(cfg.DataDir, "etcd"))))
+		backups, token = append(backups, backup.String()), h.Revision
+		r, err := broker.Recover(t.Context(), cfg, strings.NewReader(backups[restored]))
+		if err != nil || r.Revision <= token {
+			t.Fatalf("backup %d: revision %d follows %d; error %v", restored, r.Revision, token, err)
+		}
+	}
 }
 
 func TestDaemonOutlivesTheRestoreOfAnExternalEtcd(t *testing.T) {
@@ -183,7 +204,7 @@ func TestDaemonOutlivesTheRestoreOfAnExternalEtcd(t *testing.T) {
 	must(t, d.Close())
 	cfg.AwaitRestore = true
 	cfg.Waiting = func(error) {
-		_, err := registry.Restore(t.Context(), st, root, strings.NewReader(backup.String()))
+		_, err := restoretest.Unguarded(t.Context(), st, root, strings.NewReader(backup.String()))
 		must(t, err)
 	}
 	if offset := produce(t, producer(t, daemontest.Start(t, cfg)), "t", 0, "after"); offset != 1 {

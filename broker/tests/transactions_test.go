@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -237,7 +238,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	_, err = registry.Backup(t.Context(), st, "", &backup)
 	must(t, err)
 	for range 2 {
-		_, err = registry.Restore(t.Context(), st, "/copy", strings.NewReader(backup.String()))
+		_, err = restoretest.Unguarded(t.Context(), st, "/copy", strings.NewReader(backup.String()))
 		must(t, err)
 	}
 	all := keys(t, st, "/")
@@ -249,6 +250,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 
 	must(t, c.d.Close())
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	cfg.RecoveryWait.For = registry.NoWait
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
 	s := dial(t, daemontest.Start(t, cfg))

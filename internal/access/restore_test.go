@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -32,7 +33,7 @@ func TestRestoreGrantsLast(t *testing.T) {
 	var backup bytes.Buffer
 	_, err = registry.Backup(t.Context(), from, root, &backup)
 	must(t, err)
-	if _, err := registry.Restore(t.Context(), to, root, &backup); err != nil {
+	if _, err := restoretest.Unguarded(t.Context(), to, root, &backup); err != nil {
 		t.Fatal(err)
 	}
 	kvs, _, err := registry.List(t.Context(), to, root.Prefix(), 0)
@@ -56,7 +57,7 @@ func TestRestoreIgnoresTheKeyOfAnOlderBackup(t *testing.T) {
 	text := `{"muster_backup":1,"root":"/","keys":2}` + "\n" + `{"key":"/a"}` + "\n" + `{"key":"` + KeyPath("") + `","value":"old"}` + "\n"
 	text += fmt.Sprintf(`{"end":2,"sha256":"%x"}`, sha256.Sum256([]byte(text)))
 	st := memory.New()
-	_, err := registry.Restore(t.Context(), st, "", strings.NewReader(text))
+	_, err := restoretest.Unguarded(t.Context(), st, "", strings.NewReader(text))
 	must(t, err)
 	if kvs, _, err := registry.List(t.Context(), st, "/", 0); err != nil || len(kvs) != 1 {
 		t.Errorf("restored %v: %v", kvs, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -140,7 +141,7 @@ func outliveRestore(t *testing.T, strategy string, writes int) {
 	time.Sleep(time.Second)
 
 	a.st = memory.New()
-	_, err = registry.Restore(t.Context(), a.st, a.root, strings.NewReader(backup.String()))
+	_, err = restoretest.Unguarded(t.Context(), a.st, a.root, strings.NewReader(backup.String()))
 	a.must(err)
 	age(writes)
 	before := a.st.Revision()

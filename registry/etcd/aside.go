@@ -195,7 +195,7 @@ func moveDraft(o ServerOptions, s swap) error {
 			return err
 		}
 	}
-	if err := errors.Join(saveMember(o, ""), setMark(o.Dir, markRecovered)); err != nil {
+	if err := errors.Join(o.noteRevision(s.Revision), saveMember(o, ""), setMark(o.Dir, markRecovered)); err != nil {
 		return err
 	}
 	return movePart(draft, member, log)

@@ -50,7 +50,12 @@ func (c *luckless) wantKept(dir string, before []uint32) {
 }
 
 func backupOf(id string, revision int64) etcd.Recovery {
-	return etcd.Recovery{Keys: []registry.KV{{Key: registry.Root("").ClusterID(), Value: []byte(id)}}, Revision: revision}
+	return etcd.Recovery{Keys: []registry.KV{{Key: registry.Root("").ClusterID(), Value: []byte(id)}}, Revision: revision, Wait: ownData().Wait}
+}
+
+// ownData is a recovery from the member's data that does not wait.
+func ownData() etcd.Recovery {
+	return etcd.Recovery{Wait: registry.RecoveryWait{For: registry.NoWait}}
 }
 
 func (c *luckless) wantID(st registry.Store, want string) {
@@ -83,7 +88,7 @@ func TestRecoverKeepsLinksAndFormerData(t *testing.T) {
 		damage func() error
 		from   etcd.Recovery
 	}{
-		{"from its own data", func() error { return nil }, etcd.Recovery{}},
+		{"from its own data", func() error { return nil }, ownData()},
 		{"without a log", func() error { return os.RemoveAll(filepath.Join(member, "wal")) }, backupOf("id", 5)},
 		{"from another backup before a start", func() error { return nil }, backupOf("id", 6)},
 	} {
@@ -126,7 +131,7 @@ func TestRecoverGoesOnAfterAKill(t *testing.T) {
 	c.stop(0, 1)
 	member := filepath.Join(c.options[0].Dir, "member")
 	draft, before := filepath.Join(member, "recovering", "member"), contents(t, member)
-	r, err := etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})
+	r, err := etcd.Recover(c.ctx, c.options[0], ownData())
 	c.must(err)
 	for undone := 0; undone <= 4; undone++ {
 		c.must(os.MkdirAll(draft, 0o700))
@@ -137,7 +142,7 @@ func TestRecoverGoesOnAfterAKill(t *testing.T) {
 		if undone > 0 && undone < 4 {
 			c.refused(c.admit(0, "new"), "run muster recover again")
 		}
-		r, err = etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})
+		r, err = etcd.Recover(c.ctx, c.options[0], ownData())
 		c.must(err)
 		c.wantKept(r.Former, before)
 	}
@@ -160,7 +165,7 @@ func TestUnreadableDataIsNotTakenForNone(t *testing.T) {
 			link := filepath.Join(dir, unreadable)
 			c.must(errors.Join(os.RemoveAll(link), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(link, link)))
 
-			_, fromOwn := etcd.Recover(c.ctx, c.options[0], etcd.Recovery{})
+			_, fromOwn := etcd.Recover(c.ctx, c.options[0], ownData())
 			_, fromBackup := etcd.Recover(c.ctx, c.options[0], backupOf("id", 5))
 			for what, err := range map[string]error{"a recovery": fromOwn, "a restore": fromBackup, "a start": c.admit(0, "new")} {
 				if !errors.Is(err, syscall.ELOOP) {

@@ -150,6 +150,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		s.Close()
 		return nil, err
 	}
+	if err := o.noteRevision(e.Server.KV().Rev()); err != nil { // a start must work on a full disk
+		core.log.Warn("a recovery from a backup on this node may lower fencing tokens, until a start has succeeded in this write", "error", err)
+	}
 	s.work.Go(func() { s.compact(o.compaction) })
 	if envproxy.IsSet() {
 		s.work.Go(s.watchProxy)

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/relay"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
@@ -530,7 +531,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil || h.Keys != 303 {
 		t.Fatalf("%+v, error %v", h, err)
 	}
-	if _, err := registry.Restore(t.Context(), st, to, bytes.NewReader(file.Bytes())); err != nil {
+	if _, err := restoretest.Unguarded(t.Context(), st, to, bytes.NewReader(file.Bytes())); err != nil {
 		t.Fatal(err)
 	}
 	read := func(root registry.Root) map[string]string {
@@ -548,7 +549,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Error("what was restored differs")
 	}
 	put(t, st, to.Key("/more"), "")
-	if _, err := registry.Restore(t.Context(), st, to, &file); !errors.Is(err, registry.ErrNotEmpty) {
+	if _, err := restoretest.Unguarded(t.Context(), st, to, &file); !errors.Is(err, registry.ErrNotEmpty) {
 		t.Errorf("onto what is there: %v", err)
 	}
 }

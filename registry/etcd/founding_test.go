@@ -42,7 +42,8 @@ func founderOptions(t *testing.T, members int) []ServerOptions {
 }
 
 func restoreKey(t *testing.T, o ServerOptions) error {
-	_, err := Recover(within(t, longEnough), o, Recovery{Keys: []registry.KV{{Key: registry.Root("").ClusterID(), Value: []byte("restored")}}, Revision: 7})
+	_, err := Recover(within(t, longEnough), o, Recovery{Keys: []registry.KV{{Key: registry.Root("").ClusterID(), Value: []byte("restored")}}, Revision: 7,
+		Wait: registry.RecoveryWait{For: registry.NoWait}})
 	return err
 }
 

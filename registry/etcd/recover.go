@@ -6,9 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -26,7 +29,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/muster-io/muster/internal/recoverywait"
+	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -37,6 +40,7 @@ type Recovery struct {
 	// member's own data is used.
 	Keys     []registry.KV
 	Revision int64
+	Wait     registry.RecoveryWait
 }
 
 // Recovered describes the result of [Recover].
@@ -53,9 +57,8 @@ type Recovered struct {
 // deletes none of the former data. It can be called again after a crash. The caller must keep the
 // member from starting meanwhile.
 //
-// Unlike muster recover, Recover does not wait for the former owners. A member of a group that is cut off
-// works until its session timeout has passed. So start the recovered member no sooner than
-// [registry.MaxTTL] after the last member of the former cluster has stopped.
+// Recover waits as r.Wait says, by default for [registry.MaxTTL], because a member of a group that is
+// cut off works until its session timeout has passed.
 func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered, err error) {
 	cfg, err := serverConfig(o)
 	if err != nil {
@@ -92,13 +95,17 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	case !had && r.Keys == nil:
 		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
 	}
+	reached, err := o.reachedRevision()
+	if err != nil {
+		return Recovered{}, err
+	}
 	cfg.Dir = draftDir(o.Dir)
-	revision, others, err := buildDraft(ctx, cfg, o.Dir, r)
+	revision, others, err := buildDraft(ctx, cfg, o.Dir, r, reached)
 	if err == nil && r.Keys != nil { // an empty member would found a cluster if it started after an interruption
 		err = setMark(o.Dir, markRestoring)
 	}
 	if err == nil { // a start deletes a draft that has no record of a swap
-		err = recoverywait.Await(ctx, func(ctx context.Context) error { return refuseLivePeers(ctx, cfg, others) })
+		err = r.Wait.Await(ctx, func(ctx context.Context) error { return refuseLivePeers(ctx, cfg, others) })
 	}
 	if err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
@@ -113,8 +120,8 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 }
 
 // buildDraft makes cfg.Dir the directory of a recovered member. It returns its revision, and the peer URLs
-// of the former cluster's other members.
-func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) (revision int64, others []string, _ error) {
+// of the former cluster's other members. reached is a revision that this node has seen.
+func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery, reached int64) (revision int64, others []string, _ error) {
 	if err := errors.Join(dropDraft(dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
 		return 0, nil, err
 	}
@@ -125,7 +132,7 @@ func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) 
 		if err := runAlone(ctx, *cfg); err != nil {
 			return err
 		}
-		revision, err = rewriteKeys(ctx, cfg.Dir, r, time.Now())
+		revision, err = rewriteKeys(ctx, cfg.Dir, r, reached, time.Now())
 		return err
 	})
 	return revision, others, err
@@ -331,20 +338,49 @@ func runAlone(ctx context.Context, cfg embed.Config) error {
 	return nil
 }
 
-// revisionGap is for a clock that is behind: it is the writes of a day at 10,000 a second. Clients
-// recognize a survivor of the former cluster by it.
-const revisionGap = 1_000_000_000
+// revisionFile returns the file with a revision that the registry has reached. Recoveries in quick
+// succession put the revision ahead of the clock, and an older backup knows nothing of them.
+func (o ServerOptions) revisionFile() string {
+	return cmp.Or(o.RevisionFile, filepath.Join(o.Dir, "revision"))
+}
+
+// reachedRevision returns what noteRevision has stored, or 0.
+func (o ServerOptions) reachedRevision() (int64, error) {
+	data, err := os.ReadFile(o.revisionFile())
+	if err != nil {
+		return 0, unlessAbsent(err)
+	}
+	revision, err := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
+	if err != nil || revision > math.MaxInt64/2 {
+		return 0, fmt.Errorf("%s has no revision: copy that file from another node, or delete it", o.revisionFile())
+	}
+	return revision, nil
+}
+
+// noteRevision stores a revision that has jumped. The gap of the next recovery covers a small rise, so most
+// starts write nothing.
+func (o ServerOptions) noteRevision(revision int64) error {
+	reached, _ := o.reachedRevision() // a damaged file is replaced
+	if revision-reached < registry.RevisionGap/1000 {
+		return nil
+	}
+	if err := atomicfile.WriteFile(o.revisionFile(), fmt.Appendln(nil, revision), 0o600); err != nil {
+		return fmt.Errorf("record etcd's revision: %w", err)
+	}
+	return nil
+}
 
 // rewriteKeys changes the database of a stopped member, and returns its new revision.
 //
 // Revisions are fencing tokens, so they must not repeat, even if one backup is restored twice. They
-// go on from the microseconds since 1970, which grow faster than etcd can write. The history before
-// is marked as compacted, which makes every watcher list again.
-func rewriteKeys(ctx context.Context, dir string, r Recovery, now time.Time) (_ int64, err error) {
+// go on from the microseconds since 1970, which grow faster than etcd can write, and at least a gap above
+// each revision that this node knows of. The history before is marked as compacted, which makes every
+// watcher list again.
+func rewriteKeys(ctx context.Context, dir string, r Recovery, reached int64, now time.Time) (_ int64, err error) {
 	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(dir))
 	defer func() { err = errors.Join(err, db.Close()) }()
 	store := mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
-	floor := max(now.UnixMicro(), max(store.Rev(), r.Revision)+revisionGap)
+	floor := max(now.UnixMicro(), max(store.Rev(), r.Revision, reached)+registry.RevisionGap)
 	if err := store.Close(); err != nil {
 		return 0, err
 	}

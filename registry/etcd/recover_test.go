@@ -124,7 +124,7 @@ func (c *luckless) admit(i int, state string) error {
 }
 
 func (c *luckless) recover(i int) error {
-	_, err := etcd.Recover(c.ctx, c.options[i], etcd.Recovery{})
+	_, err := etcd.Recover(c.ctx, c.options[i], ownData())
 	return err
 }
 
@@ -214,4 +214,35 @@ func TestStartWithAnotherMembersSettings(t *testing.T) {
 	c.options[1].Dir = c.options[0].Dir
 	c.must(os.Remove(filepath.Join(c.options[0].Dir, "muster.json")))
 	c.refused(c.admit(1, "new"), "belong to member n0")
+}
+
+// Recoveries in quick succession put the revision ahead of the clock. Neither the old backup nor the clock
+// then knows how far it has come, and a node that has only joined knows it from its own start.
+func TestTokensRiseThroughRecoveriesOnAnyNode(t *testing.T) {
+	t.Parallel()
+	c := planLuckless(t)
+	for i := range c.options {
+		c.options[i].RevisionFile = filepath.Join(t.TempDir(), "revision")
+	}
+	var token int64
+	ahead := time.Now().Add(24 * time.Hour).UnixMicro()
+	for _, step := range []struct {
+		node   int
+		backup int64
+		joins  []int
+	}{{0, ahead, nil}, {0, 5, []int{1}}, {1, 5, nil}} {
+		c.lose(0, 1, 2)
+		r, err := etcd.Recover(c.ctx, c.options[step.node], backupOf("id", step.backup))
+		c.must(err)
+		if r.Revision <= token {
+			t.Fatalf("%+v: revision %d follows the token %d", step, r.Revision, token)
+		}
+		c.start(step.node)
+		c.start(step.joins...)
+		token = c.write(c.store(step.node), registry.Put("/owner", nil, 0))
+	}
+	c.lose(0, 1, 2)
+	c.must(os.WriteFile(c.options[1].RevisionFile, []byte("?"), 0o600))
+	_, err := etcd.Recover(c.ctx, c.options[1], backupOf("id", 5))
+	c.refused(err, c.options[1].RevisionFile+" has no revision")
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/etcdstart"
-	"github.com/muster-io/muster/internal/recoverywait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -25,12 +24,16 @@ func (c *luckless) killedInItsWait(r etcd.Recovery) etcd.ServerOptions {
 	killed.Dir = c.t.TempDir()
 	ctx, interrupt := context.WithCancel(c.ctx)
 	defer interrupt()
-	_, err := etcd.Recover(recoverywait.With(ctx, recoverywait.Wait{For: time.Hour, Begins: func() {
+	r.Wait = registry.RecoveryWait{Begins: func(length time.Duration) {
+		if length != registry.MaxTTL {
+			c.t.Errorf("by default a recovery waits for %s", length)
+		}
 		if err := os.CopyFS(killed.Dir, os.DirFS(c.options[0].Dir)); err != nil {
 			c.t.Error(err)
 		}
 		interrupt()
-	}}), c.options[0], r)
+	}}
+	_, err := etcd.Recover(ctx, c.options[0], r)
 	if !errors.Is(err, context.Canceled) {
 		c.t.Fatalf("the interrupted recovery returns %v", err)
 	}
@@ -76,11 +79,13 @@ func TestInterruptedRestoreFoundsNoCluster(t *testing.T) {
 func TestRecoveryAsksThePeersAgainAfterItsWait(t *testing.T) {
 	t.Parallel()
 	c := planLuckless(t)
-	_, err := etcd.Recover(recoverywait.With(c.ctx, recoverywait.Wait{For: time.Nanosecond, Begins: func() {
+	r := backupOf("id", 5)
+	r.Wait = registry.RecoveryWait{For: time.Nanosecond, Begins: func(time.Duration) {
 		peer, err := forksafe.Listen("tcp", strings.TrimPrefix(c.options[2].ListenPeer, "http://"))
 		c.must(err)
 		t.Cleanup(func() { peer.Close() })
-	}}), c.options[0], backupOf("id", 5))
+	}}
+	_, err := etcd.Recover(c.ctx, c.options[0], r)
 	c.refused(err, c.options[2].ListenPeer+" runs")
 	if left := contents(t, c.options[0].Dir); len(left) > 0 {
 		t.Errorf("the refused recovery has left %d files", len(left))
@@ -90,9 +95,9 @@ func TestRecoveryAsksThePeersAgainAfterItsWait(t *testing.T) {
 func TestRecoveryRefusesWithoutAWait(t *testing.T) {
 	t.Parallel()
 	c := planLuckless(t)
-	ctx := recoverywait.With(c.ctx, recoverywait.Wait{For: time.Nanosecond, Begins: func() { t.Error("it waits") }})
-	_, err := etcd.Recover(ctx, c.options[0], etcd.Recovery{})
+	wait := registry.RecoveryWait{For: time.Nanosecond, Begins: func(time.Duration) { t.Error("it waits") }}
+	_, err := etcd.Recover(c.ctx, c.options[0], etcd.Recovery{Wait: wait})
 	c.refused(err, "has no etcd data")
-	_, err = etcd.Recover(ctx, c.options[0], etcd.Recovery{Root: "/other", Keys: backupOf("id", 5).Keys})
+	_, err = etcd.Recover(c.ctx, c.options[0], etcd.Recovery{Wait: wait, Root: "/other", Keys: backupOf("id", 5).Keys})
 	c.refused(err, "--registry-root")
 }

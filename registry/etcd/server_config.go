@@ -32,6 +32,9 @@ type ServerOptions struct {
 	// cluster to which it was added. "all" needs [Admit], which then founds a cluster only when each
 	// member of InitialCluster has said that it is empty, and otherwise waits for a cluster to join.
 	InitialClusterState string
+	// RevisionFile is where the member notes the revision after a recovery, so that a later [Recover] stays
+	// above it. Empty means a file in Dir. A file elsewhere outlasts the loss of Dir.
+	RevisionFile string
 	// PEM files of this member's certificate and of the authority that must have
 	// signed those of clients and other members. Needed with https URLs.
 	CACert, Cert, Key string

@@ -8,12 +8,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// lineage tells which registry an etcd carries, and how far that has come.
+//
 // A recovery from a backup gives etcd new ids, unless its nodes are still those that founded it. The registry's
 // id stays, but so it does at a survivor of the former cluster. Only the revision tells the two apart, because
-// a recovery raises it by at least recoveryJump.
-const recoveryJump = 1_000_000_000
-
-// lineage tells which registry an etcd carries, and how far that has come.
+// a recovery raises it by at least [registry.RevisionGap].
 type lineage struct {
 	registry string // its id; empty if that is unknown
 	revision int64
@@ -27,7 +26,7 @@ func (l lineage) continues(known lineage) bool {
 // precedesRecovery reports whether l is from before a recovery that known has seen. A member that only
 // lags is never nearly so far behind.
 func (l lineage) precedesRecovery(known lineage) bool {
-	return l.revision > 0 && known.revision-l.revision > recoveryJump/2
+	return l.revision > 0 && known.revision-l.revision > registry.RevisionGap/2
 }
 
 // identity is what a Store has last read from the member in use. A Store does not know the registry's root,

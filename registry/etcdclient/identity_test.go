@@ -3,10 +3,12 @@ package etcdclient
 import (
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/registry"
 )
 
 func TestFailoverFollowsOnlyALaterStateOfItsRegistry(t *testing.T) {
-	const early, recovered = 100, 100 + recoveryJump
+	const early, recovered = 100, 100 + registry.RevisionGap
 	for _, c := range []struct {
 		name            string
 		known, found    lineage

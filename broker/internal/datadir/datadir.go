@@ -27,6 +27,7 @@ import (
 //	muster.json   identity
 //	reserve       space held back for a full disk
 //	etcd/         the embedded server
+//	revision      a revision that the embedded server has reached, for a recovery that has lost etcd/
 //	backups/      backups of the registry
 //	journal/      records of internal topics that their logs have not synced yet
 //	logs/         a directory for each partition
@@ -231,6 +232,9 @@ func (d *Dir) ClusterID() string { return d.id.ClusterID }
 // Etcd returns the directory of the embedded etcd.
 func (d *Dir) Etcd() string { return filepath.Join(d.path, "etcd") }
 
+// RevisionFile returns the file in which the embedded etcd notes its revision.
+func (d *Dir) RevisionFile() string { return filepath.Join(d.path, "revision") }
+
 // FirstUsed returns when a daemon first opened the directory, or the zero time if that is unknown.
 // That daemon created the lock, and nothing writes to it.
 func (d *Dir) FirstUsed() time.Time {
@@ -261,7 +265,7 @@ func (d *Dir) HandOver() error {
 			return fmt.Errorf("find the owner of %s: %w", d.path, err)
 		}
 	}
-	return errors.Join(chownTree(root, "lock", owner), chownTree(root, "etcd", owner))
+	return errors.Join(chownTree(root, "lock", owner), chownTree(root, "revision", owner), chownTree(root, "etcd", owner))
 }
 
 // chownTree gives a tree to owner. It follows a link in the place of etcd's directory or its member's.

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -57,11 +58,11 @@ func TestMirrorRefusesDaemonsOfAnotherKind(t *testing.T) {
 	var backup bytes.Buffer
 	_, err := registry.Backup(t.Context(), r.store, root, &backup)
 	r.must(err)
-	if _, err := registry.Restore(t.Context(), r.store, root, bytes.NewReader(backup.Bytes())); err == nil || strings.Contains(err.Error(), "another backup") {
+	if _, err := restoretest.Unguarded(t.Context(), r.store, root, bytes.NewReader(backup.Bytes())); err == nil || strings.Contains(err.Error(), "another backup") {
 		t.Errorf("restore over the cluster: %v", err)
 	}
 	restored := memory.New()
-	_, err = registry.Restore(t.Context(), restored, root, &backup)
+	_, err = restoretest.Unguarded(t.Context(), restored, root, &backup)
 	r.must(err)
 	if id, err := registry.KafkaClusterID(t.Context(), restored, root); id != "blue" {
 		t.Errorf("the restored registry belongs to %q, %v", id, err)

@@ -122,7 +122,12 @@ func TestAccessBackup(t *testing.T) {
 	defer file.Close()
 	var stderr strings.Builder
 	app.Run(t.Context(), []string{"muster", "registry", "backup", "--registry-root", string(r.root), "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]}, nil, file, &stderr)
-	says(t, stderr.String(), "chmod 600")
+	if info, err := file.Stat(); err != nil || info.Mode() != 0o600 || info.Size() == 0 || strings.Contains(stderr.String(), "everybody") {
+		t.Errorf("want a backup of mode 0600 in the shell's file: %+v, %v, %q", info, err, stderr.String())
+	}
+	if err := file.Chmod(0o644); err != nil {
+		t.Fatal(err)
+	}
 	r.expect(0, "registry backup "+file.Name(), "!chmod")
 	if info, err := os.Stat(file.Name()); err != nil || info.Mode() != 0o600 {
 		t.Errorf("want mode 0600: %+v, %v", info, err)

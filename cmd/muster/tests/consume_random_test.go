@@ -424,6 +424,7 @@ func (w *groupLife) restoreBackup() {
 	w.step("restore the registry")
 	w.whileDown(func() {
 		w.must(os.RemoveAll(filepath.Join(w.cfg.DataDir, "etcd")))
+		w.cfg.RecoveryWait.For = registry.NoWait
 		_, err := broker.Recover(w.Context(), w.cfg, bytes.NewReader(w.backup))
 		w.must(err)
 	})

@@ -57,3 +57,23 @@ func TestCheckOfABackupNeedsNoCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreIntoAYoungerEtcdNeedsForce(t *testing.T) {
+	t.Parallel()
+	source := memory.New()
+	for range 1000 {
+		plant(t, source, "/prod/cluster/id", "id", 0)
+	}
+	var backup strings.Builder
+	if _, err := registry.Backup(t.Context(), source, "/prod", &backup); err != nil {
+		t.Fatal(err)
+	}
+	d := daemontest.Start(t, daemontest.Config(t))
+	restore := []string{"registry", "restore", "--wait", "0", "--registry-root", "/copy", "--etcd-endpoints", d.EtcdEndpoints()[0]}
+	status, _, stderr := feed(t, backup.String(), append(restore, "-")...)
+	says(t, stderr, "fencing tokens would go back", "muster recover --backup", "--bump-revision", "--force tokens")
+	forced, _, stderr := feed(t, backup.String(), append(restore, "--force", "tokens", "-")...)
+	if status != 1 || forced != 0 {
+		t.Errorf("status %d, and %d with --force: %s", status, forced, stderr)
+	}
+}

@@ -63,7 +63,7 @@ func TestManualOnKubelets(t *testing.T) {
 	r.restoreBesideRecords()
 	r.replaceClaim()
 	r.restoreWithLatePod()
-	r.recoverFromOneClaim() // It puts the tokens ahead of the clock, so no restore may follow soon; see docs/limits.md.
+	r.recoverFromOneClaim()
 
 	for heading, blocks := range r.blocks {
 		for _, b := range blocks {

@@ -178,11 +178,13 @@ func SomeGroups(c *cli.Context) ([]string, error) {
 }
 
 // ForceReadersFlag is the --force of a command that refuses a group with a reader that never registers.
-func ForceReadersFlag() cli.Flag {
-	const readers = string(authority.ByReaders)
-	return &cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + readers, Action: func(_ *cli.Context, name string) error {
-		if name != readers {
-			return WrongUse("--force %q: want %s", name, readers)
+func ForceReadersFlag() cli.Flag { return ForceFlag(string(authority.ByReaders)) }
+
+// ForceFlag is the --force of a command with one refusal that can be overridden.
+func ForceFlag(refusal string) cli.Flag {
+	return &cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + refusal, Action: func(_ *cli.Context, name string) error {
+		if name != refusal {
+			return WrongUse("--force %q: want %s", name, refusal)
 		}
 		return nil
 	}}

@@ -1,13 +1,13 @@
 package connect
 
 import (
-	"context"
+	"cmp"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/recoverywait"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -17,13 +17,13 @@ func RecoveryWaitFlag() cli.Flag {
 		Usage: "how long to wait until the former owners have stopped; at least the longest session timeout of your members, or 0 if none can still run"}
 }
 
-// WithRecoveryWait returns the command's context with the wait of RecoveryWaitFlag.
-func WithRecoveryWait(c *cli.Context) (context.Context, error) {
+// RecoveryWait returns the wait of RecoveryWaitFlag.
+func RecoveryWait(c *cli.Context) (registry.RecoveryWait, error) {
 	wait := c.Duration("wait")
 	if wait < 0 {
-		return nil, cmdline.WrongUse("--wait %s: want 0 or more", wait)
+		return registry.RecoveryWait{}, cmdline.WrongUse("--wait %s: want 0 or more", wait)
 	}
-	return recoverywait.With(c.Context, recoverywait.Wait{For: wait, Begins: func() {
+	return registry.RecoveryWait{For: cmp.Or(wait, registry.NoWait), Begins: func(wait time.Duration) {
 		output.Notice(c, "waiting %gs, because a member that is cut off works on its partitions until its session timeout has passed; --wait sets this time", wait.Seconds())
-	}}), nil
+	}}, nil
 }

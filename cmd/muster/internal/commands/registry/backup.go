@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/atomicfile"
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,11 +31,15 @@ func backupCommand() *cli.Command {
 	}
 }
 
+// forceTokens is the name by which --force accepts lower fencing tokens.
+const forceTokens = "tokens"
+
 func restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", Usage: "write the keys of a backup to an empty root of a running etcd; for the embedded etcd, see muster recover", ArgsUsage: "FILE|-",
 		Flags: connect.Flags(&cli.StringFlag{Name: "file", Usage: "`FILE` to read; - is stdin"},
-			&cli.BoolFlag{Name: "check", Usage: "only test the backup and say what it has; needs no cluster"}, connect.RecoveryWaitFlag()),
+			&cli.BoolFlag{Name: "check", Usage: "only test the backup and say what it has; needs no cluster"}, connect.RecoveryWaitFlag(),
+			cmdline.ForceFlag(forceTokens)),
 		Action: registryRestore,
 	}
 }
@@ -58,12 +64,12 @@ func registryBackup(c *cli.Context) error {
 	}
 	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
 		if file == "-" {
-			noticeExposedBackup(ctx, c, cl)
-			return nameBackupRight(ctx, cl, printBackup(ctx, cl, c.App.Writer))
+			protectOutput(ctx, c, cl)
+			return nameBackupRight(ctx, cl, printBackup(ctx, c, cl))
 		}
 		var h registry.BackupHeader
 		err := atomicfile.Write(file, 0o600, func(w io.Writer) (err error) {
-			h, err = registry.Backup(ctx, cl.Store, cl.Root, w)
+			h, err = backUp(ctx, c, cl.Store, cl.Root, w)
 			return err
 		})
 		if err != nil {
@@ -76,6 +82,26 @@ func registryBackup(c *cli.Context) error {
 	})
 }
 
+// A backup that meets a compaction is made up to backupTries times, with backupPause in between.
+const backupTries, backupPause = 10, 100 * time.Millisecond
+
+// backUp tries again after a compaction. That is safe for any writer, because a backup reads all keys before it writes.
+func backUp(ctx context.Context, c *cli.Context, st registry.Store, root registry.Root, w io.Writer) (registry.BackupHeader, error) {
+	for try := 1; ; try++ {
+		h, err := registry.Backup(ctx, st, root, w)
+		if !errors.Is(err, registry.ErrCompacted) {
+			return h, err
+		}
+		if try == backupTries {
+			return h, fmt.Errorf("%w; in each of %d tries, etcd dropped its history before all keys were read: let it keep more, as with --auto-compaction-retention", err, try)
+		}
+		output.Notice(c, "etcd has compacted its history during the backup; trying again")
+		if !pause.Sleep(ctx, backupPause) {
+			return h, fmt.Errorf("back up %s: %w", root, ctx.Err())
+		}
+	}
+}
+
 // nameBackupRight tells a worker that no ACL would help. Package connect explains the refusal of a viewer.
 func nameBackupRight(ctx context.Context, cl *connect.Client, err error) error {
 	if errors.Is(err, registry.ErrPermission) && cl.IsWorker(ctx) {
@@ -84,8 +110,9 @@ func nameBackupRight(ctx context.Context, cl *connect.Client, err error) error {
 	return err
 }
 
-// noticeExposedBackup warns if the shell has given a backup with users a file that all may read.
-func noticeExposedBackup(ctx context.Context, c *cli.Context, cl *connect.Client) {
+// protectOutput takes the rights of other users away from a file that the shell has opened for all to read,
+// unless the backup is known to have no password hashes.
+func protectOutput(ctx context.Context, c *cli.Context, cl *connect.Client) {
 	out, ok := c.App.Writer.(*os.File)
 	if !ok {
 		return
@@ -94,18 +121,22 @@ func noticeExposedBackup(ctx context.Context, c *cli.Context, cl *connect.Client
 		return
 	}
 	res, err := cl.Store.Range(ctx, registry.RangeRequest{Key: access.UsersPrefix(cl.Root), Prefix: true, Limit: 1, KeysOnly: true})
-	if err == nil && len(res.KVs) > 0 {
-		output.Notice(c, "everybody may read the output file, which gets the users' password hashes: run chmod 600 on it, or name it as the argument")
+	if err == nil && len(res.KVs) == 0 {
+		return
+	}
+	if err := out.Chmod(0o600); err != nil {
+		output.Notice(c, "everybody may read the output file, which gets the users' password hashes: %v", err)
 	}
 }
 
-func printBackup(ctx context.Context, cl *connect.Client, out io.Writer) error {
+func printBackup(ctx context.Context, c *cli.Context, cl *connect.Client) error {
+	out := c.App.Writer
 	if !terminal.Is(out) {
-		_, err := registry.Backup(ctx, cl.Store, cl.Root, out)
+		_, err := backUp(ctx, c, cl.Store, cl.Root, out)
 		return err
 	}
 	var text strings.Builder
-	if _, err := registry.Backup(ctx, cl.Store, cl.Root, &text); err != nil {
+	if _, err := backUp(ctx, c, cl.Store, cl.Root, &text); err != nil {
 		return err
 	}
 	_, err := io.WriteString(out, safetext.EscapeJSON(text.String()))
@@ -133,7 +164,7 @@ func registryRestore(c *cli.Context) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	waiting, err := connect.WithRecoveryWait(c)
+	wait, err := connect.RecoveryWait(c)
 	if err != nil {
 		return err
 	}
@@ -146,7 +177,10 @@ func registryRestore(c *cli.Context) error {
 		return checkBackup(c, name, in)
 	}
 	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
-		h, err := registry.Restore(waiting, cl.Store, cl.Root, in)
+		h, err := registry.RestoreOptions{Wait: wait, AllowLowerTokens: c.String("force") == forceTokens}.Restore(ctx, cl.Store, cl.Root, in)
+		if errors.Is(err, registry.ErrLowerTokens) {
+			return fmt.Errorf("%w; or add --force %s, and reset the systems that remember tokens", err, forceTokens)
+		}
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func recoverNode(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, err := connect.WithRecoveryWait(c)
+	cfg.RecoveryWait, err = connect.RecoveryWait(c)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func recoverNode(c *cli.Context) error {
 		}
 		defer backup.Close()
 	}
-	r, err := broker.Recover(ctx, cfg, backup)
+	r, err := broker.Recover(c.Context, cfg, backup)
 	if err != nil {
 		return err
 	}
@@ -63,9 +63,9 @@ func recoverNode(c *cli.Context) error {
 		output.Say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
 	}
 	output.Say(w, "recovered %s at revision %d: start this node, and then any others without their etcd data", cfg.DataDir, r.Revision)
-	// A restore knows only the clock and its backup, so it cannot stay above these revisions.
+	// A node that has not seen these revisions knows only the clock and its backup, so it cannot stay above them.
 	if caughtUp := time.UnixMicro(r.Revision); caughtUp.After(time.Now()) {
-		output.Notice(c, "fencing tokens are now ahead of the clock; if you restore a backup before %s, reset the systems that remember tokens", caughtUp.UTC().Format(time.RFC3339))
+		output.Notice(c, "fencing tokens are now ahead of the clock; until %s, recover again only in the data directory of a node that has run since now, or tokens may go back", caughtUp.UTC().Format(time.RFC3339))
 	}
 	if r.Warning != "" {
 		output.Notice(c, "%s", r.Warning)
