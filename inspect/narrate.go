@@ -319,6 +319,8 @@ func (t *narrator) member() {
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
 	} else if s := rec.StandIn; s != nil {
 		asks += "; proxy member for " + shown([]byte(s.Protocol+" client "+s.ClientID))
+	} else if rec.Stopping {
+		asks = "only until its stop has ended"
 	} else if rec.Drained != nil {
 		asks = "drained of " + subscription(*rec.Drained)
 	}

@@ -23,8 +23,10 @@ type MemberInfo struct {
 	// regular expression; Subscription then holds the topics that the filter selects. Filter is
 	// empty if the member names its topics.
 	Filter string
-	// Drained is set if Subscription is empty because an operator has drained the member.
+	// Drained is set if Subscription is empty because an operator has drained the member, or because it is Stopping.
 	Drained bool
+	// Stopping is set if the member is registered only until the work on its last partitions has ended.
+	Stopping bool
 }
 
 // Thread returns the id of the member's n-th stream.

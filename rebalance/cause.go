@@ -21,7 +21,7 @@ func Changes(before, after Snapshot) []registry.HistoryCause {
 	if was != is && len(before.Members) > 0 && len(after.Members) > 0 {
 		strategy = history.About(history.StrategyChanged, is)
 	}
-	gone, joined, resubscribed := memberChanges(before.Members, after.Members)
+	gone, joined, resubscribed := memberChanges(withoutStopping(before.Members), withoutStopping(after.Members))
 	drained, undrained, resubscribed := drainChanges(before.Members, after.Members, resubscribed)
 	list := slices.Concat(strategy, history.OfAll(gone, history.Gone), history.OfAll(joined, history.Joined),
 		history.OfAll(drained, history.Drained), history.OfAll(undrained, history.Undrained),
@@ -60,6 +60,15 @@ func memberChanges(before, after []MemberInfo) (gone, joined, resubscribed []str
 		}
 	}
 	return gone, joined, resubscribed
+}
+
+// withoutStopping leaves out the members that take no partition any more, and so count as gone.
+func withoutStopping(members []MemberInfo) []MemberInfo {
+	isStopping := func(m MemberInfo) bool { return m.Stopping }
+	if !slices.ContainsFunc(members, isStopping) {
+		return members
+	}
+	return slices.DeleteFunc(slices.Clone(members), isStopping)
 }
 
 // drainChanges sorts the ids of members with a changed subscription by the reason for the change.

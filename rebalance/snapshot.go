@@ -225,7 +225,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 		return reg, err
 	}
 	reg.usable = true
-	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy, Drained: rec.Drained != nil}
+	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy, Drained: rec.Drained != nil, Stopping: rec.Stopping}
 	if rec.Pattern != registry.PatternWhiteList && rec.Pattern != registry.PatternBlackList {
 		// A pattern other than white list or black list means that the subscription names its
 		// topics, as in Kafka 0.8.2.

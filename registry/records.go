@@ -274,6 +274,8 @@ type ConsumerRecord struct {
 	Reserved string `json:"reserved,omitempty"`
 	// Drained has the former subscription of a drained member, whose own Subscription is empty.
 	Drained *ConsumerRecord `json:"drained,omitempty"`
+	// Stopping is set together with Drained if the member has given up its subscription because its stop takes long.
+	Stopping bool `json:"stopping,omitempty"`
 }
 
 // ExcludesInternal reports whether a subscription by regular expression (white_list or

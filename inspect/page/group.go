@@ -61,6 +61,7 @@ type memberRow struct {
 	Address    name   `json:"address,omitempty"`
 	Reserved   bool   `json:"reserved,omitempty"`
 	Drained    bool   `json:"drained,omitempty"`
+	Stopping   bool   `json:"stopping,omitempty"`
 	Owns       int    `json:"owns"`
 	Partitions text   `json:"partitions"`
 	Lag        *int64 `json:"lag"`
@@ -191,7 +192,7 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 		}
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
-			Address: name(m.Address), Reserved: m.Reserved, Drained: m.Drained,
+			Address: name(m.Address), Reserved: m.Reserved, Drained: m.Drained, Stopping: m.Stopping,
 			Client: client, Stalled: stalled[m.ID], Failing: m.Failing, Command: command}})
 	}
 	return rows

@@ -14,7 +14,7 @@ import (
 )
 
 // LeaveMargin is how long killed processes may take to disappear after their grace. After that a stop
-// reports the partitions as lost.
+// reports the partitions as lost, but their next owners still wait for those processes.
 const LeaveMargin = 20 * time.Second
 
 // A Gate stands between a consumer's batches and its handler. The handler's work can outlive the
@@ -23,6 +23,8 @@ type Gate interface {
 	// Admit waits until the handler may take a batch, and returns how many of its records. The
 	// consumer calls done after the handler. Admit returns 0 and nil if the ownership starts no more batches.
 	Admit(o *membership.Ownership, records int) (admitted int, done func())
+	// StopLimit returns how long a stop may take before the consumer reports its partitions as lost.
+	StopLimit() time.Duration
 }
 
 // ErrNotStarted means that a hand-over or a stop has come before a command's start. That is no failure.

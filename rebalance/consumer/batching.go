@@ -51,7 +51,7 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 	setDefault(&b.Bytes, 4<<20)
 	setDefault(&b.Wait, time.Second)
 	if b.Gate != nil {
-		cfg.tree = vigil.FindTree()
+		cfg.tree, cfg.stopLimit = vigil.FindTree(), b.Gate.StopLimit()
 	}
 	c, err := New(cfg, nil)
 	if err != nil {

@@ -131,8 +131,10 @@ type Config struct {
 	// failed commit. Zero means 5, and a negative value means never. Automatic commits are
 	// retried as long as the partition is owned.
 	CommitRetries int
-	// LeaveTimeout bounds how long a stop waits for handlers to finish their current records.
-	// After it the partitions are lost, but Run still waits for the handlers to end. Zero means 30 s.
+	// LeaveTimeout, if not zero, bounds how long a stop waits for the current records. After it the
+	// partitions are lost and their next owners start, but Run still waits for the handlers to end. With zero,
+	// the handlers' contexts end after 30 s, and nothing more is committed. Each next owner then still waits
+	// until its partition's handler has returned, and its held records or that of a [Stream] are finished.
 	LeaveTimeout time.Duration
 	// ReleaseTimeout bounds how long the release of a partition waits for the application.
 	// After it the partition is lost: the handler's context ends, and the next owner starts at
@@ -179,7 +181,8 @@ type Config struct {
 	// of a process share one.
 	Metrics *membership.Metrics
 
-	tree *vigil.Tree // not nil if the work can outlive the process
+	tree      *vigil.Tree   // not nil if the work can outlive the process
+	stopLimit time.Duration // of a Gate
 }
 
 // A Listener receives a consumer's events. Any of its functions may be nil. They are called
@@ -213,7 +216,7 @@ type Listener struct {
 	Denied func(topic string, err error)
 	// Left reports that the consumer is out of the group, owns nothing and commits no more. err
 	// is nil if it has left cleanly. Run still waits for the handlers, so a program whose handler
-	// cannot be interrupted may exit instead.
+	// cannot be interrupted may exit instead. In a stop, such a program needs a Config.LeaveTimeout to get here.
 	Left func(err error)
 }
 
@@ -412,7 +415,7 @@ func (c *Consumer) Standing(ctx context.Context) (membership.Standing, error) {
 // latest commit will repeat.
 //
 // A handler that does not return blocks Run and its stream. It also keeps its partition from
-// the next owner, until Config.ReleaseTimeout or, in a stop, Config.LeaveTimeout. The consumer
+// the next owner, unless you set Config.ReleaseTimeout or, for a stop, Config.LeaveTimeout. The consumer
 // logs the partition and offset after 5 s of that, and for any call that has taken 30 s. Once a call
 // has blocked other partitions or a release for 30 s, muster status names it as failing work.
 //

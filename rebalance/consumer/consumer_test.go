@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -572,6 +574,56 @@ func TestStuckHandlerIsLeftBehind(t *testing.T) {
 	// What was finished before it, or a part of that, or only where it began.
 	if got := committed(t, group, p); len(got) != 1 || got > "3" {
 		t.Errorf("committed %s: the record in hand was not finished in time", got)
+	}
+}
+
+// Without a LeaveTimeout, a record that outlasts the stop's time keeps its partition, and only that one, from the next owner.
+func TestSlowStopKeepsThePartitionOfAnUnfinishedRecord(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"handler", "hold", "stream"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			topic, group := name(t, "t"), name(t, "g")
+			slow := createTopic(t, topic, 2)[0]
+			produce(t, topic, 1, 0, 1)
+			inHand, lost, finish := make(chan struct{}), make(chan struct{}), make(chan struct{})
+			work := func() { close(inHand); <-finish }
+			finishOnce := sync.OnceFunc(func() { close(finish) })
+			defer finishOnce()
+			handlers := map[string]consumer.Handler{
+				"handler": func(context.Context, *consumer.Record) error { work(); return nil },
+				"hold": func(_ context.Context, r *consumer.Record) error {
+					done := r.Hold()
+					go func() { work(); done(nil) }()
+					return nil
+				},
+			}
+			cfg := consumer.Config{ID: "a", Group: group, Topics: map[string]int32{topic: 1}}
+			cfg.Listener.Lost = func(p registry.Partition, _ string) {
+				if p == slow {
+					close(lost)
+				}
+			}
+			a := start(t, cfg.WithStopLimit(100*time.Millisecond), handlers[way])
+			for _, s := range a.Streams() {
+				go func() {
+					for range s.All(t.Context()) {
+						work()
+					}
+				}()
+			}
+			receive(t, "the record", inHand)
+			a.cancel()
+			receive(t, "the end of the ownership", lost)
+			start(t, consumer.Config{ID: "b", Group: group, Topics: cfg.Topics}, func(context.Context, *consumer.Record) error { return nil })
+			ownedAs(t, group, topic, "0:a 1:b")
+			finishOnce()
+			ownedAs(t, group, topic, "0:b 1:b")
+			a.wait(t)
+			if !errors.Is(a.err, membership.ErrLeftBehind) {
+				t.Errorf("Run returned %v", a.err)
+			}
+		})
 	}
 }
 

@@ -30,6 +30,8 @@ type delivery struct {
 	settled chan struct{}
 	earlier <-chan struct{}
 	queue   *queue
+	// kept is the record that a Stream's reader had when the partition was lost, or nil. Read it only after the worker's end.
+	kept *offer
 	progress
 	activity
 

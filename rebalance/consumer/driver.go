@@ -119,14 +119,30 @@ func (d *driver) fail(err error) {
 }
 
 var (
-	_ reporting.Fallible = (*driver)(nil)
-	_ reporting.Reader   = (*driver)(nil)
-	_ reporting.Retrier  = (*driver)(nil)
-	_ reporting.Parent   = (*driver)(nil)
+	_ reporting.Fallible  = (*driver)(nil)
+	_ reporting.Reader    = (*driver)(nil)
+	_ reporting.Retrier   = (*driver)(nil)
+	_ reporting.Parent    = (*driver)(nil)
+	_ reporting.Outlaster = (*driver)(nil)
 )
 
 // Tree implements reporting.Parent.
 func (d *driver) Tree() *vigil.Tree { return d.c.cfg.tree }
+
+// StopLimit implements reporting.Parent.
+func (d *driver) StopLimit() time.Duration { return d.c.cfg.stopLimit }
+
+// FollowWork implements reporting.Outlaster.
+func (d *driver) FollowWork(p registry.Partition) reporting.Wait {
+	o := d.table.get(p)
+	if o == nil {
+		return reporting.NoWait
+	}
+	workers := reporting.WaitFor(d.workers[p])
+	return func(ctx context.Context) bool {
+		return workers(ctx) && (o.kept == nil || reporting.WaitFor(o.kept.finished)(ctx))
+	}
+}
 
 // Failed implements reporting.Fallible.
 func (d *driver) Failed() bool { return d.failure.Load() != nil }

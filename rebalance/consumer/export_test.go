@@ -45,3 +45,9 @@ func (c *Consumer) BufferedBytes(partitions ...registry.Partition) (n int) {
 	}
 	return n
 }
+
+// WithStopLimit returns the configuration with another time in place of DefaultLeaveTimeout.
+func (c Config) WithStopLimit(limit time.Duration) Config {
+	c.stopLimit = limit
+	return c
+}

@@ -17,7 +17,7 @@ import (
 // its own goroutine.
 //
 // A record counts as consumed when the caller asks for the next one. Until then the consumer
-// neither commits it nor releases its partition.
+// neither commits it nor releases its partition, and so a stop does not end.
 type Stream struct {
 	Topic  string // empty if a filter selects the topics
 	Number int32
@@ -143,6 +143,7 @@ func (s *Stream) hand(ctx context.Context, t *ticket, r *Record) error {
 				return nil
 			}
 		case <-ctx.Done():
+			t.o.kept = o
 			return ErrNotOwned
 		}
 	}

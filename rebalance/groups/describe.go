@@ -104,6 +104,8 @@ type Member struct {
 	Failing int `json:"failing,omitempty"`
 	// Drained reports that it takes no partitions. Subscription is what it would read otherwise.
 	Drained bool `json:"drained,omitempty"`
+	// Stopping reports that it is Drained because it stops, and waits for the work on its last partitions.
+	Stopping bool `json:"stopping,omitempty"`
 
 	ClientID   *string `json:"client_id,omitempty"`   // of a Kafka client
 	InstanceID *string `json:"instance_id,omitempty"` // of a static member
@@ -423,6 +425,7 @@ func (d *describer) members() []Member {
 		m := Member{ID: info.ID, Host: d.hostOf(info.ID), Pattern: rec.Pattern, Subscription: info.Subscription,
 			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID], ZooKeeperClient: d.picture.clients[info.ID]}
 		m.Address, m.Reserved, m.Drained = rec.Address, rec.Reserved != "", rec.Drained != nil
+		m.Stopping = rec.Stopping
 		if m.Subscription == nil {
 			m.Subscription = map[string]int32{}
 		}

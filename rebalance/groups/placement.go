@@ -189,6 +189,13 @@ func (p *Picture) onlyDrained(topic string) bool {
 	return len(p.drained.Topology[topic]) > 0 && len(p.Snapshot.Topology[topic]) == 0 && p.TooCostly == nil
 }
 
+// onlyStopping reports whether the topic's only subscribers are drained because they stop, and not by an operator.
+func (p *Picture) onlyStopping(topic string) bool {
+	return p.onlyDrained(topic) && !slices.ContainsFunc(p.drained.Members, func(m rebalance.MemberInfo) bool {
+		return m.Subscription[topic] > 0 && !p.Members[m.ID].Stopping
+	})
+}
+
 // keptFor returns the reserved member that a partition without an owner waits for, or "".
 func (p *Picture) keptFor(pl Place) string {
 	if len(p.reserved) == 0 {
@@ -283,7 +290,7 @@ func (p *Picture) findIgnoring() (list []ignoring) {
 func (p *Picture) findUnread() (list []unreadTopic) {
 	for _, topic := range slices.Sorted(maps.Keys(p.drained.Topology)) {
 		unpaused := slices.ContainsFunc(p.drained.Topology[topic], func(partition registry.Partition) bool { return !p.paused(partition) })
-		if !unpaused || !p.onlyDrained(topic) {
+		if !unpaused || !p.onlyDrained(topic) || p.onlyStopping(topic) {
 			continue
 		}
 		u := unreadTopic{topic: topic}

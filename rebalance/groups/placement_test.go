@@ -525,3 +525,19 @@ func TestPlanMovesNoPartitionThatReturnsToItsReservedPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberThatStopsSlowlyIsNotTakenForDrained(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t)
+		s.put(root.Topic("t"), `{"version":1,"partitions":{"0":[],"1":[]},"home":{"0":1,"1":1},"no_log":true}`, 0)
+		rec := drained(reading("t"))
+		rec.Stopping = true
+		s.register("a", rec)
+		s.own("a", 0, "t", 0)
+		o := observe(t, s.st)
+		time.Sleep(20 * time.Second)
+		if troubles := o.Latest().Groups[0].Troubles; len(troubles) > 0 {
+			t.Errorf("troubles: %+v", troubles)
+		}
+	})
+}

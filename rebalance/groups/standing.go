@@ -96,6 +96,8 @@ func (p *Picture) Place(partition registry.Partition) Place {
 		pl.Standing, pl.Why = StandingPaused, whyPaused
 	case p.paused(partition):
 		pl.Standing, pl.Why = StandingMoving, "paused, but owned by "+pl.Owner.Value
+	case pl.Owner == nil && p.onlyStopping(partition.Topic):
+		pl.Standing, pl.Why = StandingOwnerless, "its only subscribers are stopping"
 	case pl.Owner == nil && p.onlyDrained(partition.Topic):
 		pl.Standing, pl.Why = StandingOwnerless, "its only subscribers are drained"
 	case pl.Owner == nil && p.Refusal != nil && p.subscribed(partition):

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,29 +83,16 @@ func (m *Membership) run(ctx context.Context) error {
 			stop = nil
 			m.advance(registration.Stop{WorkFailed: m.workFailed()})
 		case <-patience:
-			m.warnOfLateStop()
-			m.advance(registration.GiveUp{Err: ErrLeftBehind})
+			m.endLateStop()
+		}
+		if m.registration.MayMakeWay() && m.isInTheWay() {
+			m.advance(registration.InTheWay{})
 		}
 		if m.registration.Stopping() && m.registration.Entered() && patience == nil {
-			patience = time.After(m.cfg.LeaveTimeout)
+			patience = time.After(m.stopLimit())
 		}
 	}
 	return m.registration.Err()
-}
-
-// warnOfLateStop says what has used up the LeaveTimeout.
-func (m *Membership) warnOfLateStop() {
-	attrs := []any{"timeout", m.cfg.LeaveTimeout}
-	var failure error
-	for _, o := range m.owned {
-		due, err := m.lastCommit(o)
-		if !due {
-			m.log.Warn("work did not finish in time; leaving without it", attrs...)
-			return
-		}
-		failure = cmp.Or(failure, err)
-	}
-	m.log.Warn("the last commits or releases were not stored in time; leaving without them", withError(attrs, failure)...)
 }
 
 // lastCommit reports whether the work on a partition is finished, so that only its last commit or
@@ -256,6 +242,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 	case rebalance.Revoke:
 		if o := m.owned[a.Partition]; o != nil && o.Token == a.Token {
 			o.revoke()
+			o.revokedAt, o.drained = time.Now(), make(chan struct{})
 			m.tasks.Go(func() { m.drain(o) })
 			m.tasks.Go(func() { m.superviseDrain(o) })
 		}
@@ -324,6 +311,7 @@ func (m *Membership) lose(a rebalance.Lose) {
 // release it. The ownership thus outlasts all of the Work's effects.
 func (m *Membership) drain(o *Ownership) {
 	finished := o.withheld || m.work.Drain(o)
+	close(o.drained)
 	if !finished || !m.storeLastCheckpoint(o) {
 		return // the partition was lost, and the member already knows
 	}

@@ -27,6 +27,9 @@ type Ownership struct {
 	revoked chan struct{}
 	revokes sync.Once
 	fenced  func()
+	// The loop sets these at the revocation. drained is closed when Work.Drain has returned.
+	revokedAt time.Time
+	drained   chan struct{}
 
 	partitions atomic.Int32
 	checkpoint *checkpoint // nil without Config.Checkpoints

@@ -25,8 +25,9 @@ import (
 // The context of work has the values of ctx. It is canceled when work must return:
 //
 //   - The partition moves to another member, or ctx has ended. The partition stays owned
-//     until work returns, so work can save its state under [Ownership.Context]. After
-//     [Config.ReleaseTimeout], or [Config.LeaveTimeout] in a stop, the next owner starts anyway.
+//     until work returns, so work can save its state under [Ownership.Context]. In a stop, that
+//     context ends after 30 s, but the next owner still waits until work returns. It starts earlier
+//     only if you set [Config.ReleaseTimeout] or [Config.LeaveTimeout].
 //   - The partition is lost, for example with the session. [Ownership.Alive] is then false,
 //     and another member may own it already. [Ownership.Token] can fence late writes.
 //
@@ -39,7 +40,7 @@ import (
 //
 // Two calls for one partition never overlap within a Run, and Run returns only after all
 // calls have. It returns nil if ctx has ended and the member has left cleanly. If that takes
-// longer than [Config.LeaveTimeout], the partitions are lost and it returns [ErrLeftBehind].
+// longer than 30 s, or [Config.LeaveTimeout], the partitions are lost and it returns [ErrLeftBehind].
 // If the store is closed, they are lost at once, and it returns [registry.ErrStoreClosed].
 func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Ownership) error) error {
 	var flushLog func()
@@ -85,8 +86,9 @@ type failure struct {
 }
 
 var (
-	_ reporting.Fallible = (*workers)(nil)
-	_ reporting.Retrier  = (*workers)(nil)
+	_ reporting.Fallible  = (*workers)(nil)
+	_ reporting.Retrier   = (*workers)(nil)
+	_ reporting.Outlaster = (*workers)(nil)
 )
 
 func (w *workers) Failing() *retry.Board { return w.failing }
@@ -192,6 +194,13 @@ func (w *workers) Drain(o *Ownership) bool {
 		}
 	}
 	return o.Alive()
+}
+
+func (w *workers) FollowWork(p registry.Partition) reporting.Wait {
+	if latest, runs := w.latest.Load(p); runs {
+		return reporting.WaitFor(latest.(*worker).done)
+	}
+	return reporting.NoWait
 }
 
 func (*workers) Narrow() {}

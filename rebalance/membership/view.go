@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -182,7 +183,7 @@ func (m *Membership) admissible(s *seat) error {
 	if !strategy.AnyMayRefuse(m.cfg.Strategies) {
 		return nil // the group will use another strategy, and those can divide any group
 	}
-	value, err := registry.Encode(m.record(m.drainIn(s.View, s.view.Snapshot()) != nil, ""))
+	value, err := registry.Encode(m.record(registration.Request{Drained: m.drainIn(s.View, s.view.Snapshot()) != nil}, ""))
 	if err != nil {
 		return err
 	}

@@ -2,10 +2,12 @@ package run
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -38,19 +40,26 @@ func (p *reporter) Failure() []history.Cause { return nil }
 // work is the Runner as its membership sees it. The reporter's methods are not the Runner's own,
 // because they are not for programs.
 type work struct {
-	membership.NarrowWork
+	*Runner
 	*reporter
-	tree *vigil.Tree
 }
 
 var (
-	_ reporting.Fallible = work{}
-	_ reporting.Retrier  = work{}
-	_ reporting.Parent   = work{}
+	_ reporting.Fallible    = work{}
+	_ reporting.Retrier     = work{}
+	_ reporting.Parent      = work{}
+	_ reporting.Outlaster   = work{}
+	_ membership.NarrowWork = work{}
 )
 
 // Tree implements reporting.Parent.
 func (w work) Tree() *vigil.Tree { return w.tree }
+
+// StopLimit implements reporting.Parent.
+func (w work) StopLimit() time.Duration { return w.cfg.Grace + batchexec.LeaveMargin }
+
+// FollowWork implements reporting.Outlaster.
+func (w work) FollowWork(p registry.Partition) reporting.Wait { return w.followChildren(p) }
 
 // Metrics returns the metrics of the children, for the application to register.
 func (r *Runner) Metrics() []prometheus.Collector {

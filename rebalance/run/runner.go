@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -116,7 +115,7 @@ type unit struct {
 	o       *membership.Ownership
 	child   *child
 	id      uint64        // of its process; 0 if it has none
-	drained chan struct{} // closed when the child has ended for good; nil if nobody waits
+	drained chan struct{} // closed when the child has ended for good
 	// partitions is the number of partitions that its last process was told; 0 before the first.
 	partitions int
 	batch      *batch // nil unless the child is the command of one batch
@@ -239,8 +238,8 @@ func (c *Config) complete() error {
 	if c.limits == (limits{}) {
 		c.limits = usualLimits()
 	}
-	c.Membership.LeaveTimeout = c.Grace + batchexec.LeaveMargin
-	c.Membership.Watched = true // together with the children; see work.Tree
+	c.Membership.LeaveTimeout = 0 // see work.StopLimit
+	c.Membership.Watched = true   // together with the children; see work.Tree
 	return nil
 }
 
@@ -259,7 +258,7 @@ func maxLeaseGrace(timeout time.Duration) time.Duration {
 // With [Config.Prefix], Run finally waits until the children's last lines are written. Once ctx has
 // ended, it gives up on a reader that takes nothing for 5 s, or needs more than 20 s.
 func (r *Runner) Run(ctx context.Context) error {
-	return r.supervise(ctx, func(ctx context.Context) error { return r.member.Run(ctx, work{r, r.reporter, r.tree}) })
+	return r.supervise(ctx, func(ctx context.Context) error { return r.member.Run(ctx, work{r, r.reporter}) })
 }
 
 // supervise looks after the watchdog and the children while runMember runs, and until all children have ended.
@@ -396,7 +395,7 @@ func (r *Runner) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
 func (r *Runner) Begin(list []*membership.Ownership) {
 	r.post(func() {
 		for _, o := range list {
-			u := &unit{o: o, child: newChild(r.cfg.OnExit, r.cfg.Grace)}
+			u := &unit{o: o, child: newChild(r.cfg.OnExit, r.cfg.Grace), drained: make(chan struct{})}
 			u.child.leaseGrace = r.cfg.LeaseGrace
 			r.addUnit(u)
 		}
@@ -415,25 +414,34 @@ func (r *Runner) addUnit(u *unit) {
 
 // Drain implements membership.Work.
 func (r *Runner) Drain(o *membership.Ownership) bool {
-	over := make(chan struct{})
 	r.post(func() {
 		u := r.unitOf(o)
 		if u == nil {
-			close(over)
 			return
 		}
-		u.drained = over
 		r.step(u, input{kind: inRevoke})
 		if r.hurried {
 			r.step(u, input{kind: inHurry})
 		}
 	})
+	return r.followChildren(o.Partition)(o.Context()) && o.Context().Err() == nil
+}
+
+// followChildren returns the wait for the end of the children that a partition has now.
+func (r *Runner) followChildren(p registry.Partition) reporting.Wait {
+	wait := reporting.Wait(reporting.NoWait)
+	answered := make(chan struct{})
+	r.post(func() {
+		defer close(answered)
+		if units := r.turns[p]; len(units) > 0 {
+			wait = reporting.WaitFor(units[len(units)-1].drained)
+		}
+	})
 	select {
-	case <-over:
-		return o.Context().Err() == nil
-	case <-o.Context().Done():
-		return false
+	case <-answered:
+	case <-r.ended:
 	}
+	return wait
 }
 
 // Revoked implements membership.Work.
@@ -516,9 +524,7 @@ func (r *Runner) finish(u *unit) {
 	} else {
 		r.turns[p] = rest
 	}
-	if u.drained != nil {
-		close(u.drained)
-	}
+	close(u.drained)
 	if len(rest) > 0 {
 		r.step(rest[0], input{kind: inTurn})
 	}

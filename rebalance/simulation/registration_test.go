@@ -34,6 +34,7 @@ func (p *process) leave() {
 		return
 	}
 	p.advance(registration.Stop{})
+	p.at(p.w.now+sec, free, func() { p.advance(registration.InTheWay{}) }) // which is safe whether it is true or not
 	p.at(p.w.now+leaveTimeout, free, func() { p.advance(registration.GiveUp{Err: errTimeout}) })
 }
 
@@ -78,7 +79,7 @@ func (p *process) send(t *task, r registration.Request) {
 	t.within(r.Limit)
 	a := registration.Answer{}
 	key := idkey.Key{Store: p.link, Group: w.group, ID: p.id}
-	s, rec := p.session, registration.Record(p.record, r.Drained)
+	s, rec := p.session, registration.Record(p.record, r)
 	if s != nil {
 		key.Lease = s.lease
 	}

@@ -127,7 +127,7 @@ function memberRow(m) {
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
       m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
       !!m.reserved && h('span', 'detail', status('idle', 'reserved')),
-      !!m.drained && h('span', 'detail', status('idle', 'drained')),
+      !!m.drained && h('span', 'detail', status('idle', m.stopping ? 'stopping' : 'drained')),
       m.failing !== undefined && h('span', 'detail', status('bad', `failing on ${count(m.failing, 'partition')}`)),
       !!m.stalled && h('span', 'detail', status('bad', 'stalled'))),
     cell('host', 'name', m.host ? h('span', 'word', m.host) : '–', m.address !== undefined && h('span', 'detail name', h('span', 'word', m.address))),

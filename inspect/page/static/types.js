@@ -47,7 +47,7 @@
  * @typedef {{points: {time: number, lag: Amount}[]}} Plot
  * @typedef {{in_flight: number, redelivered: number, given_up: number}} Records of a share group
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
- *   kind?: string, client?: string, address?: string, reserved?: boolean, drained?: boolean, stalled?: boolean, failing?: number, command: string}} Member
+ *   kind?: string, client?: string, address?: string, reserved?: boolean, drained?: boolean, stopping?: boolean, stalled?: boolean, failing?: number, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
  *   waits?: number, producer?: string, overdue?: boolean, share?: {members: number, records: Records | null},
  *   unread?: Unread, slowest?: boolean, overtaken?: boolean, failing?: boolean, failure?: string,

@@ -56,6 +56,8 @@ func (g *Group) Label(group, id string) string {
 			arguments = "-- " + arguments
 		}
 		return id + " (stopped, with its place reserved; muster groups drain " + arguments + " ends that)"
+	case rec.Stopping:
+		return id + " (stopping, but still at work)"
 	case rec.Drained != nil:
 		return id + " (drained, but running)"
 	}

@@ -16,7 +16,8 @@
 //	Withdrawing   AwaitingCutover
 //	     │              │
 //	     └───────── Registered
-//	    a drain         │ a stop, once all partitions are released
+//	 a drain, or a      │
+//	   slow stop        │ a stop, once all partitions are released
 //	         Reserving and Closing, or Unregistering
 //	                    │
 //	                   Left

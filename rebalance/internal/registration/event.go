@@ -49,6 +49,10 @@ type Stop struct {
 	WorkFailed bool
 }
 
+// InTheWay reports that partitions of the member's share are idle, and that other members could take them.
+// The driver looks for that while [Machine.MayMakeWay] is true.
+type InTheWay struct{}
+
 // GiveUp ends a stop that takes too long, with Err. The remaining partitions are lost.
 type GiveUp struct{ Err error }
 
@@ -64,6 +68,7 @@ func (Released) event()     {}
 func (SessionEnded) event() {}
 func (Stop) event()         {}
 func (GiveUp) event()       {}
+func (InTheWay) event()     {}
 
 // An Action is an output of [Machine.Step], which the driver must carry out.
 type Action interface{ action() }
@@ -105,7 +110,8 @@ type Request struct {
 	Call  Call
 	Limit time.Duration // bounds the call; 0 is no limit
 
-	Drained bool // Register and TakePlace write the record of a drained member
+	Drained  bool // Register and TakePlace write the record of a drained member
+	Stopping bool // that record says that a slow stop is the reason
 	// Register lets the application prepare its keys before the write, after it, or both.
 	PrepareBefore, PrepareAfter bool
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
@@ -19,6 +20,7 @@ func (m *Machine) stop(e Stop) {
 		return
 	}
 	m.stopping = true
+	m.slowAt, m.workFailed = m.now+slowStop, e.WorkFailed
 	if m.hasView {
 		m.info("leaving the group")
 	}
@@ -33,6 +35,26 @@ func (m *Machine) stop(e Stop) {
 	default:
 		// The member owns nothing. Its registration may never succeed if another process has the id.
 		m.close("")
+	}
+}
+
+// slowStop is the time after which a stop is slow. Most stops are over by then, and change the group only once.
+const slowStop = 500 * time.Millisecond
+
+// MayMakeWay reports whether the member would give up its subscription, so that the partitions which it has released
+// do not wait for its slowest work. A member that may still reserve its place keeps them for its successor.
+func (m *Machine) MayMakeWay() bool { return m.slow && !m.makesWay && !m.mayReserve(m.workFailed) }
+
+// followSlowStop replaces the registration by one without a subscription. Merely deleting it would leave
+// owner keys without a member, which the tools take for damage.
+func (m *Machine) followSlowStop() {
+	if m.slowAt != 0 && m.now >= m.slowAt {
+		m.slowAt, m.slow = 0, true
+	}
+	if m.makesWay && m.readOwnRecord() && m.session.record.Drained == nil {
+		m.session.withdrawal = history.Left
+		m.info("the stop takes long; handing over each partition as soon as its work has ended")
+		m.become(Withdrawing)
 	}
 }
 

@@ -29,7 +29,7 @@ const (
 	CorrectingView                 // reloads a view that has wrongly shown the registration as gone
 	AwaitingCutover                // waits while the old ZooKeeper has the group
 	Registered                     // takes part in the group
-	Withdrawing                    // deletes its key, because a drain has begun or ended
+	Withdrawing                    // deletes its key, because a drain has begun or ended, or its stop is slow
 	Yielding                       // cannot register again, and releases its partitions in order
 	Reserving                      // keeps its place for a successor
 	Unregistering                  // deletes its key and its lease
@@ -100,6 +100,11 @@ type Machine struct {
 
 	stopping bool
 	err      error
+	// slowAt is the time at which the stop becomes slow; 0 before the stop, and once slow is set.
+	slowAt     time.Duration
+	slow       bool
+	workFailed bool // when the stop began
+	makesWay   bool // the member gives up its subscription for the rest of its stop
 	// freedID is set if the member departs after it has begun to withdraw. A successor may then have the id by right.
 	freedID bool
 }
@@ -115,7 +120,7 @@ type session struct {
 	entered int64
 	// record is the value of that registration; nil until the view has shown it.
 	record *registry.ConsumerRecord
-	// withdrawal is history.Drained or Undrained once the member has begun to delete that registration.
+	// withdrawal is history.Drained, Undrained or Left once the member has begun to delete that registration.
 	withdrawal string
 	// tookPlace is set once the member has tried to take a reserved place.
 	tookPlace bool
@@ -155,8 +160,14 @@ func (m *Machine) Err() error { return m.err }
 
 // Wake returns the time at which the driver must send the next Tick. ok is false if the machine needs none.
 func (m *Machine) Wake() (at time.Duration, ok bool) {
-	return m.sendAt, m.pending == nil && states[m.state].call != 0
+	if m.slowAt != 0 && m.state == Registered {
+		return m.slowAt, true
+	}
+	return m.sendAt, m.hasRequest()
 }
+
+// hasRequest reports whether the state's request is to be sent at sendAt.
+func (m *Machine) hasRequest() bool { return m.pending == nil && states[m.state].call != 0 }
 
 // Step handles one event, and returns the actions that the driver must carry out. now must never decrease.
 // An action may lead to another call of Step. That call takes over the remaining actions, so that all stay in order.
@@ -179,11 +190,14 @@ func (m *Machine) Step(now time.Duration, e Event) iter.Seq[Action] {
 		m.stop(e)
 	case GiveUp:
 		m.giveUp(e.Err)
+	case InTheWay:
+		m.makesWay = m.makesWay || m.MayMakeWay()
 	case StoreClosed:
 		m.loseStore()
 	case Tick:
 	}
-	if at, due := m.Wake(); due && now >= at {
+	m.followSlowStop()
+	if m.hasRequest() && now >= m.sendAt {
 		m.send()
 	}
 	return func(yield func(Action) bool) {
@@ -199,7 +213,8 @@ func (m *Machine) Step(now time.Duration, e Event) iter.Seq[Action] {
 
 // send makes the request of the current state.
 func (m *Machine) send() {
-	r := Request{Call: states[m.state].call, Limit: Patience(m.cfg.SessionTimeout), Drained: m.seen.Drain != nil}
+	r := Request{Call: states[m.state].call, Limit: Patience(m.cfg.SessionTimeout), Stopping: m.makesWay}
+	r.Drained = r.Stopping || m.seen.Drain != nil
 	switch r.Call {
 	case OpenView:
 		r.Limit = 0 // a list may need many reads, and a repetition would begin with the first
@@ -212,7 +227,10 @@ func (m *Machine) send() {
 	case TakePlace:
 		r.Reservation = m.attempt.holder
 	case Withdraw:
-		r.Revision, r.Departure = m.session.entered, m.session.withdrawal
+		r.Revision = m.session.entered
+		if history.IsDrain(m.session.withdrawal) { // a member that stops has not departed yet
+			r.Departure = m.session.withdrawal
+		}
 	case Reserve:
 		r.Limit = CallLimit
 		if m.Entered() {

@@ -111,7 +111,7 @@ func (d *driver) answer(took time.Duration, a Answer) {
 	case r.Call == Register:
 		if a.Registration.Revision == 0 {
 			d.view.Revision++
-			d.view.Key = keyOf(Record(plain, r.Drained), d.leases, d.view.Revision)
+			d.view.Key = keyOf(Record(plain, *r), d.leases, d.view.Revision)
 		}
 		a.Registration.Revision = d.view.Revision
 	}
@@ -185,6 +185,8 @@ func (d *driver) disturb(r *rand.Rand) {
 		d.step(GiveUp{errors.New("too late")})
 	case n < 2:
 		d.step(Stop{})
+	case n < 4 && d.MayMakeWay():
+		d.step(InTheWay{})
 	case n < 5 && d.live:
 		d.step(SessionEnded{})
 	case n < 10 && d.owns && !d.leaving:

@@ -201,13 +201,8 @@ func (m *Machine) replaceVanished() {
 // followDrain replaces the registration if a drain has begun or ended since it was written. A change
 // in place would not do, because a consumer of Kafka 0.8 watches only the list of ids.
 func (m *Machine) followDrain() {
-	if m.state != Registered || m.stopping || m.seen.Key.ModRevision != m.session.entered {
+	if m.stopping || !m.readOwnRecord() {
 		return
-	}
-	if m.session.record == nil {
-		// Only the key tells which of several attempts has written it.
-		rec, _ := registry.ParseConsumer(m.seen.Key) // the view reports a bad record
-		m.session.record = &rec
 	}
 	switch drain := m.seen.Drain; {
 	case (drain != nil) == (m.session.record.Drained != nil):
@@ -220,6 +215,19 @@ func (m *Machine) followDrain() {
 		m.info("the member is no longer drained")
 	}
 	m.become(Withdrawing)
+}
+
+// readOwnRecord sets session.record. It reports false unless the member is registered, and the view shows that.
+func (m *Machine) readOwnRecord() bool {
+	if m.state != Registered || m.seen.Key.ModRevision != m.session.entered {
+		return false
+	}
+	if m.session.record == nil {
+		// Only the key tells which of several attempts has written it.
+		rec, _ := registry.ParseConsumer(m.seen.Key) // the view reports a bad record
+		m.session.record = &rec
+	}
+	return true
 }
 
 func (m *Machine) withdrawAnswered(a Answer) {
@@ -239,10 +247,11 @@ type BatchingWork interface {
 	BatchLimits() (records int, wait time.Duration)
 }
 
-// Record returns the registration of a member that would have rec unless it is drained. A drained
+// Record returns the registration that r writes for a member that would have rec unless it is drained. A drained
 // member subscribes to nothing, and names its former subscription, so that those offsets do not expire.
-func Record(rec registry.ConsumerRecord, drained bool) registry.ConsumerRecord {
-	if drained {
+func Record(rec registry.ConsumerRecord, r Request) registry.ConsumerRecord {
+	rec.Stopping = r.Stopping
+	if r.Drained {
 		rec.Drained = &registry.ConsumerRecord{
 			Version:               rec.Version,
 			Subscription:          rec.Subscription,

@@ -3,6 +3,7 @@
 package reporting
 
 import (
+	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,6 +36,32 @@ type Retrier interface {
 type Parent interface {
 	// Tree returns nil if all work runs in the process itself.
 	Tree() *vigil.Tree
+	// StopLimit returns how long a stop may take before its ownerships end, or 0 for the default.
+	StopLimit() time.Duration
+}
+
+// Outlaster is a Work whose Drain returns when the ownership ends, even if the application's code still runs.
+type Outlaster interface {
+	// FollowWork returns the wait for the end of all that runs for an owned partition. The member's loop calls it.
+	FollowWork(p registry.Partition) Wait
+}
+
+// A Wait returns true when something is over, or false if ctx ends first. It may be called again after false.
+type Wait func(ctx context.Context) bool
+
+// NoWait is the Wait for something that is over already.
+func NoWait(context.Context) bool { return true }
+
+// WaitFor returns the Wait that is over when done yields a value, or is closed.
+func WaitFor[T any](done <-chan T) Wait {
+	return func(ctx context.Context) bool {
+		select {
+		case <-done:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // Requester is a Work with requests of its own, which it ends while the member has no session.

@@ -174,7 +174,7 @@ func (c *Collector) Observe(u roster.Update) {
 		if m.Reserved != "" {
 			g.reserved++
 		}
-		if m.Drained != nil {
+		if m.Drained != nil && !m.Stopping {
 			g.drained++
 		}
 	}

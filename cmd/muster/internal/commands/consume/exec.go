@@ -76,13 +76,13 @@ func newExecConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p
 	e := &executor{
 		recordPrinter: p,
 		runner:        runner,
+		grace:         c.Duration("grace"),
 		stopping:      ctx.Done(),
 		streams:       make(chan struct{}, streams),
 		admitted:      map[registry.Partition]*admission{},
 		returned:      make(chan struct{}),
 	}
 	cfg.Retry = true
-	cfg.LeaveTimeout = c.Duration("grace") + batchexec.LeaveMargin
 	cfg.Listener.Registered = runner.Registered
 	batching := consumer.Batching{Records: int(min(int64(c.Int("batch")), p.left)), Wait: batchWait(c), Gate: e}
 	cons, err := consumer.NewBatch(cfg, batching, e.execBatch)
@@ -115,6 +115,7 @@ func batchWait(c *cli.Context) time.Duration {
 type executor struct {
 	*recordPrinter
 	runner   batchexec.Runner
+	grace    time.Duration
 	stopping <-chan struct{}
 	streams  chan struct{} // has a token for each busy stream
 	inputs   sync.Pool     // of *[]byte
@@ -131,6 +132,9 @@ type admission struct {
 	records  int64
 	finished bool
 }
+
+// StopLimit implements batchexec.Gate.
+func (e *executor) StopLimit() time.Duration { return e.grace + batchexec.LeaveMargin }
 
 // Admit implements batchexec.Gate.
 func (e *executor) Admit(o *membership.Ownership, records int) (admitted int, done func()) {

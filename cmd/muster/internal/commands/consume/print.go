@@ -66,6 +66,8 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 
 // newPrintingConsumer returns a consumer that writes to stdout, and the function that runs it until ctx ends.
 func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
+	// A write to a blocked stdout may never return. The command exits as soon as it has left, which ends that write.
+	cfg.LeaveTimeout = consumer.DefaultLeaveTimeout
 	var cons *consumer.Consumer
 	cons, err := consumer.New(cfg, func(ctx context.Context, r *consumer.Record) error {
 		if !p.period.Admits(cons, r) {

@@ -235,6 +235,8 @@ func memberState(m groups.Member) string {
 	switch {
 	case m.Reserved:
 		return "reserved"
+	case m.Stopping:
+		return "stopping"
 	case m.Drained:
 		return "drained"
 	}
