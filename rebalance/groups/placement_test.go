@@ -536,7 +536,8 @@ func TestMemberThatStopsSlowlyIsNotTakenForDrained(t *testing.T) {
 		s.own("a", 0, "t", 0)
 		o := observe(t, s.st)
 		time.Sleep(20 * time.Second)
-		if troubles := o.Latest().Groups[0].Troubles; len(troubles) > 0 {
+		troubles := o.Latest().Groups[0].Troubles
+		if len(troubles) != 1 || !strings.HasPrefix(troubles[0].Why, "t:1: its only subscribers are stopping") {
 			t.Errorf("troubles: %+v", troubles)
 		}
 	})
