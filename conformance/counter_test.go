@@ -74,10 +74,7 @@ func TestCounterService(t *testing.T) {
 	r.awaitShares(counterPartitions, counterIDs...)
 
 	t.Log("growth")
-	c.tool("groups", "pause", "counter")
-	r.grownAt = c.revision()
 	c.tool("topics", "alter", "counters", "--partitions", strconv.Itoa(counterGrown))
-	c.tool("groups", "resume", "counter")
 	r.awaitShares(counterGrown, counterIDs...)
 
 	stopCalls()
@@ -95,7 +92,6 @@ type counterRun struct {
 	delay   *writeDelay
 	copies  map[string]*counterCopy // by id
 	callers []*counterCaller
-	grownAt int64 // a revision in the pause for the growth; 0 before it
 
 	// Each call holds entering for reading. No call enters at a copy that the test disturbs, so
 	// each must succeed at its first attempt.
@@ -297,9 +293,13 @@ func (r *counterRun) freezeInAWrite() {
 func (r *counterRun) judgeWrites() map[string]bool {
 	r.caughtUp(r.history)
 	tokens, stored := map[string]int64{}, map[string]bool{}
+	partitions := counterPartitions
 	for _, ch := range r.history.all() {
 		if strings.HasPrefix(ch.key, counterOwners) {
 			tokens[ch.key[strings.LastIndex(ch.key, "-")+1:]] = ch.CreateRevision // 0 for a deletion
+		}
+		if ch.key == "/brokers/topics/counters" && ch.ModRevision != ch.CreateRevision {
+			partitions = counterGrown
 		}
 		call, isCall := strings.CutPrefix(ch.key, "/counter/")
 		if !isCall {
@@ -307,10 +307,7 @@ func (r *counterRun) judgeWrites() map[string]bool {
 		}
 		stored[call] = true
 		key, _, _ := strings.Cut(call, "/")
-		partition := counterPartition(key, counterPartitions)
-		if r.grownAt != 0 && ch.ModRevision > r.grownAt {
-			partition = counterPartition(key, counterGrown)
-		}
+		partition := counterPartition(key, partitions)
 		if token := tokens[strconv.Itoa(partition)]; string(ch.Value) != fmt.Sprint(token) {
 			r.t.Errorf("revision %d: call %s is written with token %s, but partition %d has token %d", ch.ModRevision, call, ch.Value, partition, token)
 		}

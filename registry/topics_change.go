@@ -36,6 +36,8 @@ func AddPartitions(ctx context.Context, st Store, root Root, topic string, total
 // record is changed by compare-and-swap. States that do not fit into that transaction are
 // written afterwards, as in [CreateTopic].
 //
+// GrowTopic pauses no worker, as muster topics alter does for a topic without a log.
+//
 // Growing __consumer_offsets does not move any group to another of its partitions: see
 // TopicRecord.GroupPartitions. The error wraps [ErrInKafka] for a topic that is mirrored from Kafka.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {

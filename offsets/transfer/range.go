@@ -54,7 +54,7 @@ func (in Import) choice() OutOfRange {
 }
 
 // wholeTopics adds a line for each partition of a log in which a group has only other partitions.
-// Without an offset, a consumer would by default start at the log end.
+// Without an offset, a Kafka client would by default start at the log end.
 func wholeTopics(lines []Line, topics map[string]registry.TopicRecord) []Line {
 	type reader struct{ group, topic, store string }
 	has := map[reader]map[int32]bool{}

@@ -92,9 +92,9 @@ func (o *Ownership) Left() time.Duration {
 }
 
 // Partitions returns the number of partitions that the topic has now, for work that is divided by
-// hash. The number can grow during an ownership, and the owners do not learn that at the same
-// moment. To grow without an overlap, pause the topic, add the partitions, and resume it. An
-// ownership from [NewOwnership] has 0.
+// hash. muster topics alter ends all ownerships of a topic without a log before the number grows.
+// Otherwise the number can grow during an ownership, and the owners do not learn that at the same
+// moment, so pause the topic first. An ownership from [NewOwnership] has 0.
 func (o *Ownership) Partitions() int { return int(o.partitions.Load()) }
 
 // Revoked returns a channel that is closed when the member wants to release the partition.

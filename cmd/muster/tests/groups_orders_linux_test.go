@@ -134,11 +134,30 @@ func TestRunTellsTheNumberOfPartitions(t *testing.T) {
 	g.run("--group", "other", "--", "sh", "-c", `partitions=same; echo "${partitions} {partition}" >>$JOURNAL; exec sleep 1000`)
 	lines := func(text string) int { return strings.Count(g.journalText(), text) }
 	g.eventually("the children do not start", func() bool { return lines("of 4 4\n") == 4 && lines("same") == 4 })
-	g.muster(0, "topics alter shards --partitions 5")
+	// Unlike topics alter, this pauses nobody.
+	if _, err := registry.AddPartitions(t.Context(), g.st, "", "shards", 5, nil); err != nil {
+		t.Fatal(err)
+	}
 	g.eventually("the children do not start again", func() bool { return lines("of 5 5\n") == 5 && lines("same 4") == 1 })
 	if lines("same") != 5 {
 		t.Errorf("a child without the placeholder has started again:\n%s", g.journalText())
 	}
+}
+
+// The first child needs a moment to stop, in which a child with the new number must not start.
+func TestAlterGivesNoItemTwoOwners(t *testing.T) {
+	parallel(t)
+	g := newRunGroup(t)
+	child := `trap 'sleep 0.$((MUSTER_PARTITION ? 0 : 5)); echo "stop $MUSTER_PARTITIONS" >>$JOURNAL; exit' TERM; echo "start $MUSTER_PARTITIONS" >>$JOURNAL; sleep 1000 & wait`
+	g.run("--", "sh", "-c", child)
+	lines := func(text string) int { return strings.Count(g.journalText(), text) }
+	g.eventually("the children do not start", func() bool { return lines("start 4") == 4 })
+	g.muster(0, "topics alter shards --partitions 6", "now has 6 partitions, 2 more")
+	g.eventually("the children do not start with the new number", func() bool { return lines("start 6") >= 2 })
+	if before, _, _ := strings.Cut(g.journalText(), "start 6"); strings.Count(before, "stop 4") != 4 {
+		t.Fatalf("children with both numbers have run together:\n%s", g.journalText())
+	}
+	g.eventually("a partition has no child", func() bool { return lines("start 6") == 6 })
 }
 
 // With a worker's profile a member obeys and keeps its place, but gives no orders. An offset can be reset

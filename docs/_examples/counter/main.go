@@ -9,11 +9,9 @@
 // The caller names each call, and a name counts only once. A call that has failed may have been
 // counted, so repeat it under the same name. A real service would forget old names.
 //
-// More partitions move most keys. Add them during a pause, so that no key has two owners:
+// More partitions move most keys. This command pauses the group meanwhile, so no key has two owners:
 //
-//	muster groups pause counter
 //	muster topics alter counters --partitions 9
-//	muster groups resume counter
 package main
 
 import (

@@ -14,17 +14,31 @@ const Format = 5
 // The methods in this file return a changed copy, and leave their receiver as it is.
 
 // WithPause returns r with the scope paused. A pause that has the same scope already keeps its
-// order, and so its age.
+// order, and so its age. A pause for a growth ends by itself, so it never stands for an operator's.
 func (r Record) WithPause(s Scope, o Order) Record {
 	r.Pauses = slices.Clone(r.Pauses)
 	i := slices.IndexFunc(r.Pauses, func(p Pause) bool {
-		return p.Topic == s.Topic && p.TopicID == s.TopicID && slices.Equal(p.Partitions, s.Partitions)
+		sameKind := (p.Reason == GrowthReason) == (o.Reason == GrowthReason)
+		return sameKind && p.Topic == s.Topic && p.TopicID == s.TopicID && slices.Equal(p.Partitions, s.Partitions)
 	})
 	if i < 0 {
 		r.Pauses = append(r.Pauses, Pause{Scope: s, Order: o})
 	} else {
 		r.Pauses[i].Except = nil
 	}
+	return r
+}
+
+// GrowthReason marks a pause that lasts only while partitions are added to its topic. The text is
+// stored, and whoever finds such a pause reads it.
+const GrowthReason = "muster topics alter is adding partitions; repeat that command if it was cut off"
+
+// IsForGrowthOf reports whether the pause lasts only while partitions are added to the topic.
+func (p Pause) IsForGrowthOf(topic string) bool { return p.Topic == topic && p.Reason == GrowthReason }
+
+// WithoutGrowthPause returns r without the pauses for the growth of the topic.
+func (r Record) WithoutGrowthPause(topic string) Record {
+	r.Pauses = slices.DeleteFunc(slices.Clone(r.Pauses), func(p Pause) bool { return p.IsForGrowthOf(topic) })
 	return r
 }
 

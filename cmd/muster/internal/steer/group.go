@@ -65,7 +65,7 @@ func (s Steerer) readGroup(ctx context.Context, name string) (*group, error) {
 	}
 	g.revision, g.exists = first.Revision, len(first.KVs) > 0
 	var all []registry.KV
-	for _, prefix := range []string{g.paths.IDs(), g.paths.Owners(), g.paths.Paused(), g.paths.Protocol()} {
+	for _, prefix := range prefixesOf(g.paths) {
 		kvs, _, err := registry.List(ctx, s.Store, prefix, g.revision)
 		if err != nil {
 			return nil, fmt.Errorf("read group %s: %w", safetext.Name(name), err)
@@ -74,6 +74,43 @@ func (s Steerer) readGroup(ctx context.Context, name string) (*group, error) {
 	}
 	g.parse(s.Root, all)
 	return g, nil
+}
+
+// prefixesOf returns the keys of a group on which an order depends.
+func prefixesOf(paths registry.GroupPaths) []string {
+	return []string{paths.IDs(), paths.Owners(), paths.Paused(), paths.Protocol()}
+}
+
+// eachGroup calls f for each group, with the topics added. One request reads many groups.
+func (s Steerer) eachGroup(ctx context.Context, t topics, f func(*group)) error {
+	names, err := s.listGroups(ctx)
+	if err != nil {
+		return err
+	}
+	each := len(prefixesOf(s.Root.Group("")))
+	for part := range slices.Chunk(names, registry.MaxTxnOps/each) {
+		var read registry.Txn
+		for _, name := range part {
+			for _, prefix := range prefixesOf(s.Root.Group(name)) {
+				read.Then = append(read.Then, registry.Op{Kind: registry.OpGet, Key: prefix, Prefix: true})
+			}
+		}
+		res, err := s.Store.Txn(ctx, read)
+		if err != nil {
+			return fmt.Errorf("read the groups: %w", err)
+		}
+		for i, name := range part {
+			g := &group{name: name, paths: s.Root.Group(name), revision: res.Revision}
+			var kvs []registry.KV
+			for _, item := range res.Items[i*each:][:each] {
+				kvs = append(kvs, item.KVs...)
+			}
+			g.parse(s.Root, kvs)
+			g.addTopics(s.Root, t)
+			f(g)
+		}
+	}
+	return nil
 }
 
 func (g *group) parse(root registry.Root, kvs []registry.KV) {
@@ -144,6 +181,12 @@ func (s Steerer) readTopics(ctx context.Context) (topics, error) {
 		}
 	}
 	return t, nil
+}
+
+// only returns t without the other topics, so that a look at each group does not parse them all.
+func (t topics) only(key, topic string) topics {
+	kvs := slices.DeleteFunc(slices.Clone(t.kvs), func(kv registry.KV) bool { return kv.Key != key })
+	return topics{kvs, map[string]registry.TopicRecord{topic: t.records[topic]}}
 }
 
 // listGroups returns the names of all groups that have keys. It reads one key of each.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -15,8 +16,10 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/steer"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -50,7 +53,11 @@ func alterTopic(c *cli.Context) error {
 	case !c.IsSet("partitions") && len(set)+len(remove) == 0:
 		return cmdline.WrongUse("nothing to alter: give --partitions, --config or --delete-config")
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	limit := connect.CallLimit
+	if total > 0 {
+		limit += 2 * releaseWait // workers may have to release the topic, and many groups to be read
+	}
+	return connect.WithLimit(c, limit, func(ctx context.Context, cl *connect.Client) error {
 		before, err := topicadmin.Read(ctx, cl, name)
 		if err != nil {
 			return err
@@ -62,10 +69,14 @@ func alterTopic(c *cli.Context) error {
 			}
 			return output.Show(c, out, func(w io.Writer) { printAltered(w, out, set, remove) })
 		}
-		if total > 0 {
-			if err := addPartitions(ctx, c, cl, &out, int32(total)); err != nil {
-				return err
-			}
+		switch {
+		case total > 0 && before.NoLog:
+			err = addPartitionsInPause(ctx, c, cl, &out, int32(total))
+		case total > 0:
+			err = addPartitions(ctx, c, cl, &out, int32(total))
+		}
+		if err != nil {
+			return err
 		}
 		if len(set)+len(remove) > 0 {
 			if out.Config, err = registry.AlterTopicConfig(ctx, cl.Store, cl.Root, name, set, remove); err != nil {
@@ -118,6 +129,26 @@ func addPartitions(ctx context.Context, c *cli.Context, cl *connect.Client, out 
 	out.Added = len(rec.Partitions) - out.Partitions
 	out.Partitions = len(rec.Partitions)
 	return nil
+}
+
+// releaseWait is how long the workers may take to release a topic that is about to grow.
+const releaseWait = time.Minute
+
+// addPartitionsInPause is addPartitions for a topic without a log.
+func addPartitionsInPause(ctx context.Context, c *cli.Context, cl *connect.Client, out *alteredTopic, total int32) error {
+	if err := cl.RequireAdministrator(ctx); err != nil {
+		return err
+	}
+	order := placement.Order{By: connect.Operator(), Time: time.Now().UnixMilli()}
+	growth, err := steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: releaseWait}.Grow(ctx, out.Topic, total)
+	if n := len(growth.Resumed); n > 0 {
+		output.Notice(c, "paused and resumed topic %s in %s: %s", out.Topic, safetext.Count(n, "group"), safetext.List(growth.Resumed, 5))
+	}
+	if err != nil && growth.Partitions > out.Partitions {
+		return fmt.Errorf("added %s; %w", safetext.Count(growth.Partitions-out.Partitions, "partition"), err)
+	}
+	out.Partitions, out.Added = growth.Partitions, growth.Partitions-out.Partitions
+	return err
 }
 
 func printAltered(w io.Writer, out alteredTopic, set map[string]string, remove []string) {
