@@ -96,6 +96,7 @@ const (
 	onlyCompact   = "compact"
 	flushMessages = "flush.messages"
 	flushMS       = "flush.ms"
+	minInSync     = "min.insync.replicas"
 )
 
 // All returns the topic's effective settings, sorted by name, for display.
@@ -140,4 +141,14 @@ func ValidateTopicDefaults(config map[string]string) error {
 		}
 	}
 	return nil
+}
+
+// checkCopies refuses a change of a topic's settings that promises more copies than its log has.
+// A value that is stored already stays, so that the topic's other settings can still be changed.
+func checkCopies(before, after map[string]string) error {
+	value, set := after[minInSync]
+	if !set || value == before[minInSync] {
+		return nil
+	}
+	return ValidateTopicDefaults(map[string]string{minInSync: value})
 }

@@ -152,7 +152,7 @@ func checkSpec(spec TopicSpec, brokers []int32) error {
 	case len(brokers) == 0:
 		return ErrNoBroker
 	}
-	return ValidateTopicConfig(spec.Config)
+	return cmp.Or(ValidateTopicConfig(spec.Config), checkCopies(nil, spec.Config))
 }
 
 func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec TopicRecord) error {

@@ -263,6 +263,9 @@ func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, v
 		if err := change(config); err != nil {
 			return fail(err)
 		}
+		if err := checkCopies(rec.Config, config); err != nil {
+			return fail(err)
+		}
 		if err := checkStore(ctx, st, root, topic, rec.Config, config); err != nil {
 			return fail(err)
 		}

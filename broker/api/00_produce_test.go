@@ -333,17 +333,16 @@ func TestProduceUsesMemoryAgain(t *testing.T) {
 	}
 }
 
-// carefulPartition has min.insync.replicas=2, and is never synced before a request waits.
+// carefulPartition is never synced before a request waits.
 type carefulPartition struct{ partition.Partition }
 
-func (carefulPartition) MinInSync() int       { return 2 }
 func (carefulPartition) HighWatermark() int64 { return 0 }
 
 func (p carefulPartition) AwaitHighWatermark(ctx context.Context, offset int64) error {
 	return errors.Join(ctx.Err(), p.Partition.AwaitHighWatermark(ctx, offset))
 }
 
-func TestProduceNeedsOneReplicaAndNoTimeout(t *testing.T) {
+func TestProduceNeedsNoTimeout(t *testing.T) {
 	b := start(t, api.Options{})
 	b.addTopic("orders", 1)
 	b.replace("orders", 0, func(p partition.Partition) partition.Partition { return carefulPartition{p} })

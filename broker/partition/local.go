@@ -23,8 +23,6 @@ type Local struct {
 	retired atomic.Pointer[kerr.Error]
 	damaged func(*storage.CorruptionError)
 	told    sync.Map // damage, by where it is
-
-	minInSync atomic.Int32
 }
 
 var _ Partition = (*Local)(nil)
@@ -86,8 +84,7 @@ type LocalOptions struct {
 
 // Settings are those of a topic, as its partitions take them.
 type Settings struct {
-	MinInSync int                    // min.insync.replicas; 0 means 1
-	Log       func(*storage.Options) // sets those that Log.Change can change; nil for none
+	Log func(*storage.Options) // sets those that Log.Change can change; nil for none
 }
 
 // OpenLocal opens the partition in a directory and repairs what a crash has left;
@@ -136,19 +133,15 @@ func OpenLocal(opts LocalOptions) (*Local, storage.Recovery, error) {
 		return nil, recovery, err
 	}
 	p := &Local{log: log, epoch: log.LeaderEpoch(), now: opts.Now, journal: opts.Journal != nil, damaged: opts.Damaged}
-	p.minInSync.Store(int32(max(opts.Settings.MinInSync, 1)))
 	return p, recovery, nil
 }
 
 // Change takes in other settings of the topic while the partition is used.
 func (p *Local) Change(s Settings) error {
-	if s.Log != nil {
-		if err := p.log.Change(s.Log); err != nil {
-			return err
-		}
+	if s.Log == nil {
+		return nil
 	}
-	p.minInSync.Store(int32(max(s.MinInSync, 1)))
-	return nil
+	return p.log.Change(s.Log)
 }
 
 // Append implements Partition.
@@ -261,9 +254,6 @@ func (p *Local) LeaderEpoch() int32 { return p.epoch }
 
 // MaxBatchBytes implements Partition.
 func (p *Local) MaxBatchBytes() int { return p.log.MaxBatchBytes() }
-
-// MinInSync implements Partition.
-func (p *Local) MinInSync() int { return int(p.minInSync.Load()) }
 
 // LatestEpoch is the leader epoch that was written last, -1 if there is none. Where
 // it is above LeaderEpoch nothing can be appended.

@@ -82,7 +82,6 @@ type Partition interface {
 	HighWatermark() int64 // one past the last record that readers may see
 	LeaderEpoch() int32   // the epoch that Append writes into batches
 	MaxBatchBytes() int   // no larger batch is appended
-	MinInSync() int       // min.insync.replicas, as the topic sets it
 
 	// Close makes what was appended durable and releases the files.
 	Close() error

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -97,11 +98,33 @@ func TestRetention(t *testing.T) {
 	})
 }
 
-// As in Kafka, the smaller of the setting and the replication factor counts.
+// A log with one copy takes no new promise of more. A stored value stays, and stops no producer.
 func TestMinInSyncReplicas(t *testing.T) {
 	t.Parallel()
 	d := daemontest.Start(t, config(t))
-	withSettings(t, d, "careful", map[string]string{"min.insync.replicas": "2"})
+	ctx, st := t.Context(), openStore(t, d)
+	withSettings(t, d, "careful", map[string]string{"min.insync.replicas": "1"})
+	two := map[string]string{"min.insync.replicas": "2"}
+	_, created := registry.CreateTopic(ctx, st, "", registry.TopicSpec{Name: "new", Partitions: 1, ReplicationFactor: 1, Config: two}, []int32{1})
+	_, altered := registry.AlterTopicConfig(ctx, st, "", "careful", two, nil)
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: new("2")}}}}
+	response, err := req.RequestWith(ctx, producer(t, d))
+	must(t, err)
+	told := *cmp.Or(response.Topics[0].ErrorMessage, new("no error"))
+	for way, got := range map[string]any{"create": created, "alter": altered, "Kafka client": told, "default": registry.ValidateTopicDefaults(two)} {
+		if !strings.Contains(fmt.Sprint(got), "one copy") {
+			t.Errorf("%s: got %v, want a refusal", way, got)
+		}
+	}
+
+	stored := registry.Put(registry.Root("").TopicConfig("careful"), []byte(`{"version":1,"config":{"min.insync.replicas":"2"}}`), 0)
+	_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{stored}})
+	must(t, err)
+	if got, err := registry.AlterTopicConfig(ctx, st, "", "careful", map[string]string{"retention.ms": "-1"}, nil); err != nil || got["min.insync.replicas"] != "2" {
+		t.Errorf("beside a stored value, another setting gives %v, %v", got, err)
+	}
 	if at := produce(t, producer(t, d), "careful", 0, "a"); at != 0 {
 		t.Errorf("offset %d", at)
 	}

@@ -21,8 +21,7 @@ type Settings struct {
 	retention                             retention
 	flushMessages                         int64         // records are acknowledged before a sync if it is above 1
 	flushAfter                            time.Duration // 0 for never
-	minInSync                             int
-	compressed                            bool // recompress batches with compression
+	compressed                            bool          // recompress batches with compression
 	compression                           storage.Compression
 	times                                 storage.Times
 }
@@ -31,7 +30,7 @@ type Settings struct {
 func (s Settings) MaxBatchBytes() int { return int(s.maxBatch) }
 
 func (s Settings) forPartition() partition.Settings {
-	return partition.Settings{MinInSync: s.minInSync, Log: func(o *storage.Options) {
+	return partition.Settings{Log: func(o *storage.Options) {
 		o.SegmentBytes, o.IndexIntervalBytes, o.MaxBatchBytes = s.segmentBytes, s.indexInterval, int(s.maxBatch)
 		o.Compacted = s.compacted
 		o.FlushMessages, o.FlushAfter = s.flushMessages, s.flushAfter
@@ -164,7 +163,6 @@ func ParseSettings(config registry.TopicConfigs) (s Settings, err error) {
 		}
 		s.retention.bytes = max(r.signed("retention.bytes"), -1)
 	}
-	s.minInSync = int(r.number("min.insync.replicas", 1, math.MaxInt32))
 	r.flushPolicy(&s)
 	if !registry.IsInternal(config.Topic, config.ID) {
 		r.batches(&s)

@@ -12,7 +12,7 @@ import (
 
 // standardSettings are those of a topic that sets nothing.
 func standardSettings() Settings {
-	return Settings{segmentBytes: 1 << 30, indexInterval: 4096, maxBatch: 1<<20 + 12, flushMessages: 1, minInSync: 1,
+	return Settings{segmentBytes: 1 << 30, indexInterval: 4096, maxBatch: 1<<20 + 12, flushMessages: 1,
 		retention: retention{age: 7 * 24 * time.Hour, bytes: -1, segmentAge: 7 * 24 * time.Hour}, times: storage.Times{Ahead: time.Hour}}
 }
 
@@ -49,7 +49,7 @@ func TestReadSettings(t *testing.T) {
 			s.retention = retention{age: -1, bytes: -1, segmentAge: 5 * time.Millisecond}
 		}, true},
 		{"flush.ms=1000;min.insync.replicas=2", func(s *Settings) {
-			s.flushMessages, s.flushAfter, s.minInSync = math.MaxInt64, time.Second, 2
+			s.flushMessages, s.flushAfter = math.MaxInt64, time.Second
 		}, false},
 		{"message.timestamp.type=LogAppendTime;message.timestamp.before.max.ms=5", func(s *Settings) {
 			s.times = storage.Times{LogAppend: true, Ahead: time.Hour, Behind: 5 * time.Millisecond}

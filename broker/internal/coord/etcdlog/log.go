@@ -305,9 +305,6 @@ func (l *Log) EpochEnd(epoch int32) (known int32, end int64) {
 // Start implements partition.Partition.
 func (l *Log) Start() int64 { return 0 }
 
-// MinInSync implements partition.Partition.
-func (l *Log) MinInSync() int { return 1 }
-
 // Producers implements partition.Partition.
 func (l *Log) Producers() []partition.Producer { return nil }
 
