@@ -59,6 +59,9 @@ func TestBoundsOfFlags(t *testing.T) {
 			}
 		}
 		for _, n := range []int64{math.MinInt64, -1, least - 1, most + 1} {
+			if n == 0 && s.zero == zeroIsUnset { // the range says "or 0 for the default"
+				continue
+			}
 			if err := s.Set(n); err == nil || !strings.HasPrefix(err.Error(), "--"+s.Flag+" ") {
 				t.Errorf("--%s %d: got %v", s.Flag, n, err)
 			}

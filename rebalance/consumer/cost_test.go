@@ -160,7 +160,8 @@ func TestRequestsOfAStart(t *testing.T) {
 		prepare func(*bench)
 		want    map[string]int
 	}{
-		"new group": {func(*bench) {}, map[string]int{"Range": 5, "Txn": 9, "Watch": 8,
+		// One Range is that of tellCutover, which only a partition's very first owner sends.
+		"new group": {func(*bench) {}, map[string]int{"Range": 6, "Txn": 9, "Watch": 8,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 1, "OffsetForLeaderEpoch": 1}},
 		// One Txn is that of compareStores, which only the owner of a first partition sends.
 		"committed offsets": {committed, map[string]int{"Range": 5, "Txn": 8, "Watch": 8,
