@@ -91,7 +91,7 @@ var (
 
 var pairings = []pairing{
 	{"acks=1, page cache : page cache", "1", flushNever, flushDefault},
-	{"acks=1, fsync after it : page cache", "1", flushDefault, flushDefault}, // the defaults
+	{"acks=1, fsync : page cache", "1", flushDefault, flushDefault}, // the defaults
 	bothSynced,
 	bothCached,
 	asByDefault,

@@ -103,8 +103,8 @@ func (at place) begin(ctx context.Context, topic string, partitions int) ([]int6
 	}
 }
 
-// verify waits until all partitions end as expected: with acks=1 records are acknowledged before
-// consumers may have them.
+// verify waits until all partitions end as expected: Kafka acknowledges acks=1 before
+// consumers may have the records.
 func (at place) verify(ctx context.Context, topic string, want []int64) error {
 	ctx, cancel := context.WithTimeout(ctx, endLimit)
 	defer cancel()

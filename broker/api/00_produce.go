@@ -18,10 +18,10 @@ import (
 // Produce (key 0): appends record batches to partitions of this broker.
 //
 // All partitions of a request are appended to at once, by the connection's reader;
-// then acks=-1 waits, in the order of the connection, until the high watermark has
-// passed them all, or the request's timeout, but at least produceMinWait. As in Kafka,
-// min.insync.replicas asks for no more replicas than there are. Pipelined requests
-// share an fsync. acks=1 answers after the append. acks=0 has no response; where
+// then the answer waits, in the order of the connection, until the high watermark has
+// passed them all, or the request's timeout, but at least produceMinWait. A log has one
+// copy, so acks=1 is the same as acks=-1: the topic's flush settings decide whether the
+// sync comes first. Pipelined requests share an fsync. acks=0 has no response; where
 // one would tell an error the connection is closed, so that the client notices and
 // asks for metadata, as Kafka does.
 //
@@ -68,7 +68,7 @@ const (
 	acksAll    = -1
 )
 
-// produceMinWait is the least time that acks=-1 waits for the disk. In Kafka the client's
+// produceMinWait is the least time that an answer waits for the disk. In Kafka the client's
 // timeout bounds only the wait for other replicas, so clients set short ones, and after a
 // timeout they send the stored batch again.
 const produceMinWait = 10 * time.Second
@@ -107,7 +107,7 @@ func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 		}
 		return nil
 	}
-	if req.Acks == acksLeader || len(stored) == 0 {
+	if len(stored) == 0 {
 		return wire.Ready(resp)
 	}
 	timeout := min(max(time.Duration(req.TimeoutMillis)*time.Millisecond, produceMinWait), h.opts.ProduceMaxWait)
@@ -226,7 +226,7 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, writes transactionalWrite
 	if err != nil {
 		return appended{}, outsideTransaction(err, req.Version >= produceAbortable)
 	}
-	if req.Acks <= acksAll {
+	if req.Acks != acksNone {
 		partition.WillAwait(p, a)
 	}
 	out.BaseOffset = a.Base

@@ -52,12 +52,12 @@ func TestProduceSyncsItsPartitionsTogether(t *testing.T) {
 	})
 }
 
-func TestOnlyAnEarlierRequestDelaysTheSyncOfAcksAll(t *testing.T) {
+func TestOnlyAnEarlierRequestDelaysTheSyncOfAnAnswer(t *testing.T) {
 	for _, test := range []struct {
 		acks         int16
 		earlierWaits bool
 		synced       int64
-	}{{-1, true, 1}, {-1, false, 2}, {0, true, 2}, {1, true, 2}} {
+	}{{-1, true, 1}, {-1, false, 2}, {0, true, 2}, {1, true, 1}, {1, false, 2}} {
 		bubble.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			c.addTopic("orders", 3)

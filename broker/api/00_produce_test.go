@@ -178,17 +178,13 @@ func TestProduceTimesOutWhenNothingIsAcknowledged(t *testing.T) {
 	b.replace("orders", 0, func(p partition.Partition) partition.Partition { return newStuck(p) })
 	topic := b.topic("orders")
 	c := b.dial(t)
-	for _, timeout := range []int32{-5, 0, 20} {
-		req := produceRequest(9, -1, topic, map[int32][]byte{0: testBatch(1, 5, "v")})
+	for timeout, acks := range map[int32]int16{-5: -1, 0: -1, 20: -1, 21: 1} {
+		req := produceRequest(9, acks, topic, map[int32][]byte{0: testBatch(1, 5, "v")})
 		req.TimeoutMillis = timeout
 		resp := ask[*kmsg.ProduceResponse](c, req)
 		if got := resp.Topics[0].Partitions[0]; got.ErrorCode != kerr.RequestTimedOut.Code || got.BaseOffset != -1 {
 			t.Fatalf("timeout %d: %+v", timeout, got)
 		}
-	}
-	resp := ask[*kmsg.ProduceResponse](c, produceRequest(9, 1, topic, map[int32][]byte{0: testBatch(1, 5, "v")}))
-	if got := resp.Topics[0].Partitions[0]; got.ErrorCode != 0 || got.BaseOffset != 3 {
-		t.Fatalf("acks=1 does not wait: %+v", got)
 	}
 }
 
@@ -352,6 +348,24 @@ func TestProduceNeedsNoTimeout(t *testing.T) {
 		req.TimeoutMillis = timeout
 		if got := ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0]; got.ErrorCode != 0 || got.BaseOffset != int64(i) {
 			t.Errorf("timeout %d: %+v", timeout, got)
+		}
+	}
+}
+
+// unsyncable takes appends, and fails their sync.
+type unsyncable struct{ partition.Partition }
+
+func (unsyncable) HighWatermark() int64                            { return 0 }
+func (unsyncable) AwaitHighWatermark(context.Context, int64) error { return kerr.KafkaStorageError }
+
+func TestProduceAcknowledgesNothingBeforeItsSync(t *testing.T) {
+	b := start(t, api.Options{})
+	b.addTopic("orders", 1)
+	b.replace("orders", 0, func(p partition.Partition) partition.Partition { return unsyncable{p} })
+	for _, acks := range []int16{1, -1} {
+		req := produceRequest(9, acks, b.topic("orders"), map[int32][]byte{0: testBatch(1, 5, "v")})
+		if got := ask[*kmsg.ProduceResponse](b.dial(t), req).Topics[0].Partitions[0]; got.ErrorCode != kerr.KafkaStorageError.Code {
+			t.Errorf("acks=%d: %+v", acks, got)
 		}
 	}
 }

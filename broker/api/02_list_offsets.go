@@ -18,7 +18,7 @@ import (
 // ListOffsets (key 2): the offset of a partition's start, end, or of a time.
 //
 // The end is the high watermark. With read_committed it is the last stable offset, and no
-// record at or after that is found by time. What was acknowledged with acks=1 before the
+// record at or after that is found by time. What was produced with acks=0 before the
 // question is in the end: the answer waits for its sync. A time that no record reaches, and the
 // questions about remote storage, which there is none of, are answered with offset
 // -1 and no error, as Kafka does. Kafka itself answers for its topics; see relayListOffsets.

@@ -196,7 +196,7 @@ type Options struct {
 	// UTF-16, as Kafka counts them. Kafka: offset.metadata.max.bytes, 4096.
 	OffsetMetadataMaxBytes int
 
-	// ProduceMaxWait bounds how long a Produce with acks=-1 waits for the high
+	// ProduceMaxWait bounds how long a Produce waits for the high
 	// watermark, whatever timeout the client asks for. 5 minutes.
 	ProduceMaxWait time.Duration
 

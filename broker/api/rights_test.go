@@ -108,11 +108,11 @@ func hotPaths(t testing.TB, enforce bool) map[kmsg.Key]func() {
 		srv, at := serveWithACLs(t, acls)
 		req := reqtest.Usual(key, key.Request().MaxVersion(), at)
 		if produce, ok := req.(*kmsg.ProduceRequest); ok {
-			produce.Acks = 1
+			produce.Acks = 0 // it waits for no disk, and a refusal ends the request with an error
 		}
 		paths[key] = func() {
-			if codes := reqtest.Codes(do(t, srv, req)); codes != nil {
-				t.Fatal(key.Name(), codes)
+			if resp := do(t, srv, req); resp != nil && reqtest.Codes(resp) != nil {
+				t.Fatal(key.Name(), reqtest.Codes(resp))
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // gatherTime is how long appends are left to gather while nobody waits for them to be
-// durable: producers that do not ask for it (acks=1) would have the disk sync without a
+// durable: producers that do not ask for it (acks=0) would have the disk sync without a
 // pause, and pay for it. It bounds what such a producer loses with the machine's power.
 const gatherTime = 10 * time.Millisecond
 
