@@ -76,7 +76,7 @@ func (d *Daemon) assemble() {
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
 		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
 		SetClosed: d.registration.SetClosed, VerifyCluster: d.registration.VerifyStrays, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
-		Failures: d.failures,
+		ClusterID: d.dir.ClusterID, Failures: d.failures,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)

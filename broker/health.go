@@ -209,6 +209,7 @@ func (d selfCheck) Report() checkup.Report {
 	}
 	r.Failing = firstCauses(failing)
 	r.Replaced = d.logs.Replaced(time.Now())
+	r.Foreign = d.logs.Foreign()
 	if c := d.checkDisk(); c.Reason == "" {
 		r.Logs = d.logs.Failures()
 	} else if c.OK {

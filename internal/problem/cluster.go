@@ -144,6 +144,14 @@ var ofCluster = []Row{
 		See:      "brokers describe BROKER",
 	},
 	{
+		Kind:     "logs_foreign",
+		Code:     "log-foreign",
+		Severity: Warning,
+		Means:    "a daemon has found logs that its registry does not know, and that may belong to another cluster; it serves none of them, and never deletes them",
+		Do:       "if the daemon has started with the wrong or an empty registry, stop it and bring the right one back; otherwise delete the named directories, or move them elsewhere",
+		See:      "brokers describe BROKER",
+	},
+	{
 		// The delay lets an outage show as one.
 		Kind:     "kafka_slow",
 		Code:     "kafka-slow",

@@ -84,6 +84,7 @@ const (
 	TroubleLogsFailed   TroubleKind = "logs_failed"
 	TroubleWorkFailing  TroubleKind = "work_failing"
 	TroubleLogsReplaced TroubleKind = "logs_replaced"
+	TroubleLogsForeign  TroubleKind = "logs_foreign"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
 	TroubleTLSFile      TroubleKind = "tls_file_unused"
 	TroubleCertificate  TroubleKind = "certificate_expiring"

@@ -213,6 +213,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Logs != "" {
 			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
+		if a.Foreign != "" {
+			add(TroubleLogsForeign, "keeps logs that may be another cluster's", a.Foreign+"; bring back their registry, or delete them")
+		}
 		if a.Replaced != "" {
 			add(TroubleLogsReplaced, "has lost logs", "the records of "+a.Replaced+
 				" are gone, and consumers go on with the new ones; if the disk is only unmounted, stop the daemon and mount it")

@@ -27,7 +27,7 @@ type node struct {
 }
 
 func newNode(t testing.TB, configure ...func(*logs.Options)) *node {
-	o := logs.Options{DataDir: scratch.Dir(t), MaxOpen: 1000, Pulse: new(monitor.Pulse), Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
+	o := logs.Options{DataDir: scratch.Dir(t), ClusterID: func() string { return "c" }, MaxOpen: 1000, Pulse: new(monitor.Pulse), Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
 	for _, f := range configure {
 		f(&o)
 	}

@@ -28,13 +28,15 @@ import (
 // removed, so that a crash cannot leave part of a log under a partition's name.
 //
 //	logs/       <topic>-<number>
-//	stray/      <topic>-<number>.<milliseconds>: unknown to the registry, or moved to etcd; kept for a day
+//	stray/      <topic>-<number>.<milliseconds>: unknown to the registry, or moved to etcd; kept for a day, unless foreign
 //	deleting/   <topic>-<number>.<nanoseconds>: of a topic that was deleted
 type directories struct {
 	path string
 	log  *slog.Logger
 	disk *disk.Budget  // may be nil
 	kick chan struct{} // wakes sweepLoop
+	// clusterID returns the id of the daemon's cluster; see foreign.go.
+	clusterID func() string
 	// verifyCluster must succeed before stray logs are removed.
 	verifyCluster func(ctx context.Context) error
 	// forget, if set, is called for each stray log that is removed.
@@ -42,6 +44,7 @@ type directories struct {
 
 	mu       sync.Mutex
 	strays   map[string][]string // asideBase -> directories in stray/
+	foreign  map[string]bool     // those directories that may be another cluster's
 	failures *lasting.Tracker
 }
 
@@ -54,8 +57,17 @@ const (
 	sweepInterval = time.Hour
 )
 
-func newDirectories(path string, log *slog.Logger, verifyCluster func(ctx context.Context) error) *directories {
-	return &directories{failures: lasting.NewTracker(log), path: path, log: log, verifyCluster: verifyCluster, kick: make(chan struct{}, 1), strays: map[string][]string{}}
+func newDirectories(path string, log *slog.Logger, clusterID func() string, verifyCluster func(ctx context.Context) error) *directories {
+	return &directories{
+		path:          path,
+		log:           log,
+		kick:          make(chan struct{}, 1),
+		clusterID:     clusterID,
+		verifyCluster: verifyCluster,
+		strays:        map[string][]string{},
+		foreign:       map[string]bool{},
+		failures:      lasting.NewTracker(log),
+	}
 }
 
 func (d *directories) logs() string     { return filepath.Join(d.path, "logs") }
@@ -118,16 +130,20 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	if err := d.move(from, to); err != nil {
 		return fmt.Errorf("move %s aside: %w", from, err)
 	}
+	kept := strayKept
 	if keep {
 		d.mu.Lock()
-		d.strays[base] = append(d.strays[base], to)
+		d.addStray(base, to)
+		if d.foreign[to] {
+			kept = "until you delete it, because it may belong to another cluster"
+		}
 		d.mu.Unlock()
 	}
 	switch why {
 	case Moved:
-		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayKept)
+		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", kept)
 	case Vanished:
-		d.log.Warn("log was moved aside: its topic is not in the registry", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", strayKept)
+		d.log.Warn("log was moved aside: its topic is not in the registry", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", kept)
 	}
 	d.wake()
 	return nil
@@ -183,12 +199,21 @@ func (d *directories) findStrays() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	clear(d.strays)
+	clear(d.foreign)
 	for _, name := range names {
 		if base, _, ok := parseStrayName(name); ok {
-			d.strays[base] = append(d.strays[base], filepath.Join(d.stray(), name))
+			d.addStray(base, filepath.Join(d.stray(), name))
 		}
 	}
 	return nil
+}
+
+// addStray indexes a directory in stray/. The caller holds mu.
+func (d *directories) addStray(base, dir string) {
+	d.strays[base] = append(d.strays[base], dir)
+	if !d.isOwn(dir) {
+		d.foreign[dir] = true
+	}
 }
 
 // restoreStray moves a stray log back if its topic id matches and the partition has no
@@ -210,6 +235,7 @@ func (d *directories) restoreStray(topic string, number int32, id uuid.UUID) err
 			return fmt.Errorf("bring back %s: %w", from, err)
 		}
 		d.strays[base] = slices.Delete(d.strays[base], i, i+1)
+		delete(d.foreign, from)
 		d.log.Info("log that had been moved aside is back: its topic is in the registry again", "topic", topic, "partition", number)
 		return nil
 	}
@@ -293,16 +319,17 @@ func (d *directories) removeStrays(ctx context.Context, now time.Time) error {
 	return d.expireStrays(now)
 }
 
-func strayExpired(stray string, now time.Time) bool {
+// hasExpired reports whether a stray may be removed. The caller holds mu.
+func (d *directories) hasExpired(stray string, now time.Time) bool {
 	_, since, _ := parseStrayName(filepath.Base(stray))
-	return now.Sub(since) >= strayRetention
+	return !d.foreign[stray] && now.Sub(since) >= strayRetention
 }
 
 func (d *directories) anyExpired(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, dirs := range d.strays {
-		if slices.ContainsFunc(dirs, func(dir string) bool { return strayExpired(dir, now) }) {
+		if slices.ContainsFunc(dirs, func(dir string) bool { return d.hasExpired(dir, now) }) {
 			return true
 		}
 	}
@@ -316,7 +343,7 @@ func (d *directories) expireStrays(now time.Time) error {
 	defer d.mu.Unlock()
 	for base, dirs := range d.strays {
 		for _, from := range slices.Clone(dirs) {
-			if !strayExpired(from, now) {
+			if !d.hasExpired(from, now) {
 				continue
 			}
 			id, idErr := storage.ReadIdentity(storage.OS{}, from)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,17 +18,20 @@ import (
 	"github.com/muster-io/muster/internal/base/lasting"
 )
 
+func ownCluster() string { return "own" }
+
 // Of what was put aside only that is removed later which did not come back, and nothing
 // else is said. The log of another topic of the same name is not taken for it.
 func TestStraysThatCameBack(t *testing.T) {
 	var said bytes.Buffer
-	d := newDirectories(t.TempDir(), slog.New(slog.NewTextHandler(&said, nil)), nil)
+	d := newDirectories(t.TempDir(), slog.New(slog.NewTextHandler(&said, nil)), ownCluster, nil)
 	first, second := uuid.New(), uuid.New()
 	make := func(id uuid.UUID) {
 		t.Helper()
 		if err := storage.EnsureIdentity(storage.OS{}, d.partition("t", 0), storage.TopicID(id)); err != nil {
 			t.Fatal(err)
 		}
+		d.markOwn("t", 0)
 	}
 	is := func(want uuid.UUID) {
 		t.Helper()
@@ -79,10 +83,11 @@ func TestStraysThatCameBack(t *testing.T) {
 // A registry that has lost its keys is no reason to remove anything for good.
 func TestStraysOfAWipedRegistryStay(t *testing.T) {
 	var trust error
-	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), func(context.Context) error { return trust })
+	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), ownCluster, func(context.Context) error { return trust })
 	if err := storage.EnsureIdentity(storage.OS{}, d.partition("t", 0), storage.TopicID(uuid.New())); err != nil {
 		t.Fatal(err)
 	}
+	d.markOwn("t", 0)
 	if err := d.setAside("t", 0, Vanished); err != nil {
 		t.Fatal(err)
 	}
@@ -97,10 +102,11 @@ func TestStraysOfAWipedRegistryStay(t *testing.T) {
 }
 
 func TestStraysThatCannotBeRemovedAreReported(t *testing.T) {
-	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), func(context.Context) error { return nil })
+	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), ownCluster, func(context.Context) error { return nil })
 	if err := storage.EnsureIdentity(storage.OS{}, d.partition("t", 0), storage.TopicID(uuid.New())); err != nil {
 		t.Fatal(err)
 	}
+	d.markOwn("t", 0)
 	// A file takes the place of the directory to which strays move.
 	if err := errors.Join(d.setAside("t", 0, Vanished), os.WriteFile(d.deleting(), nil, 0o600)); err != nil {
 		t.Fatal(err)
@@ -117,5 +123,37 @@ func TestStraysThatCannotBeRemovedAreReported(t *testing.T) {
 	}
 	if done := d.sweep(t.Context(), now); !done || len(d.failures.Lasting(now)) > 0 {
 		t.Errorf("after the mend, the sweep returns %t, and the report is %v", done, d.failures.Lasting(now))
+	}
+}
+
+// A log without a mark was last served by Muster 0.9, or by Kafka.
+func TestForeignLogsStayUntilTheyAreDeleted(t *testing.T) {
+	path := t.TempDir()
+	open := func(cluster string) *directories {
+		return newDirectories(path, slog.New(slog.DiscardHandler), func() string { return cluster }, func(context.Context) error { return nil })
+	}
+	for topic, cluster := range map[string]string{"deleted": "own", "other": "another", "unmarked": ""} {
+		d := open(cluster)
+		if err := storage.EnsureIdentity(storage.OS{}, d.partition(topic, 0), storage.TopicID(uuid.New())); err != nil {
+			t.Fatal(err)
+		}
+		if cluster != "" {
+			d.markOwn(topic, 0)
+		}
+	}
+	var d *directories
+	for range 2 { // the second start finds them in stray/
+		d = open("own")
+		if err := d.setAsideStrays(func(string, int32, uuid.UUID) bool { return true }); err != nil {
+			t.Fatal(err)
+		}
+		d.sweep(t.Context(), time.Now().Add(1000*strayRetention))
+		names, err := readNames(d.stray())
+		if err != nil || len(names) != 2 || !slices.Equal(d.foreignNames(), names) || !strings.HasPrefix(names[0], "other-0.") {
+			t.Fatalf("stray/ has %v, %v, and the report has %v", names, err, d.foreignNames())
+		}
+	}
+	if err := os.RemoveAll(d.stray()); err != nil || len(d.foreignNames()) > 0 {
+		t.Errorf("after their deletion the report has %v, %v", d.foreignNames(), err)
 	}
 }

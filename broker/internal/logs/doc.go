@@ -11,6 +11,8 @@
 //     by hand, or the daemon was down during the deletion. The daemon moves the log to stray/ and
 //     logs that. It removes the log after 24 hours, but only if the registry has this cluster's
 //     /cluster/id, and not within 30 days of a restore.
+//   - The registry does not know a log that this cluster has never served. The daemon moves the log
+//     to stray/, and muster status names it until an operator deletes it.
 //   - The topic reappears with the same id. The daemon moves the log back from stray/.
 //   - A topic has the same name but another id. The daemon starts a new log and treats the old one
 //     as above.

@@ -48,6 +48,8 @@ type Options struct {
 	RetentionCheck time.Duration
 	// SetClosed is told when a log cannot be opened, and when that is over. It must not block.
 	SetClosed func(topic uuid.UUID, number int32, closed bool)
+	// ClusterID returns the id of the daemon's cluster, once logs are opened.
+	ClusterID func() string
 	// VerifyCluster must succeed before logs unknown to the registry are removed.
 	VerifyCluster func(context.Context) error
 	Pulse         *monitor.Pulse // beats for each log of a long operation
@@ -140,7 +142,7 @@ type Manager struct {
 // New returns a Manager without logs. It does not touch the disk.
 func New(o Options) *Manager {
 	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
-	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
+	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.ClusterID, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
 	m.marked, m.newLoss = map[ID]Replacement{}, make(chan struct{}, 1)

@@ -116,6 +116,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
+	m.dirs.markOwn(e.Topic, e.Partition)
 	if m.mustExist(e) {
 		m.noteFound(e, p.End())
 	}

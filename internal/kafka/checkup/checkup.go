@@ -27,6 +27,8 @@ type Report struct {
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
 	// Replaced names the missing logs that it has replaced by empty ones within the last hour.
 	Replaced string `json:"replaced,omitempty"`
+	// Foreign names the logs that it keeps although they may be another cluster's, and their place.
+	Foreign string `json:"foreign,omitempty"`
 	// Failing names the work that it keeps trying without success, with the causes.
 	Failing string `json:"failing,omitempty"`
 	// Certificates names those that have expired, or soon will.

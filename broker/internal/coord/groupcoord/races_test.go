@@ -67,7 +67,7 @@ func race(t *testing.T) *raced {
 		t.Fatal(err)
 	}
 	r.session = registration.New(registration.Options{BrokerID: 9, SessionTimeout: registry.MaxTTL, Store: r.st, Dir: dir, Metrics: metrics, Logger: log})
-	local := logs.New(logs.Options{DataDir: dir.Path(), MaxOpen: 100, Pulse: pulse, Metrics: metrics, Logger: log})
+	local := logs.New(logs.Options{DataDir: dir.Path(), ClusterID: dir.ClusterID, MaxOpen: 100, Pulse: pulse, Metrics: metrics, Logger: log})
 	r.state = cluster.NewState(9, local, metrics)
 	h := host.New(host.Options{BrokerID: 9, Topic: Topic(1), Store: r.st, Cluster: r.state, Session: r.session, Logger: log})
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)

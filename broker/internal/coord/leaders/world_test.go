@@ -187,7 +187,7 @@ func (w *world) start(id int32) {
 	w.must(err)
 	n := &node{id: id, link: &link{Store: w.etcd, w: w}}
 	n.session = registration.New(registration.Options{BrokerID: id, Host: "node", Port: id, SessionTimeout: sessionTimeout, Store: n.link, Dir: dir, Metrics: metrics, Logger: log})
-	local := logs.New(logs.Options{DataDir: dir.Path(), FS: unsyncedFS{}, MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
+	local := logs.New(logs.Options{DataDir: dir.Path(), ClusterID: dir.ClusterID, FS: unsyncedFS{}, MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
 	n.state = cluster.NewState(id, local, metrics)
 	n.host = host.New(host.Options{BrokerID: id, Topic: groupcoord.Topic(w.partitions), Store: n.link, Cluster: n.state, Session: n.session, Logger: log})
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)

@@ -225,7 +225,7 @@ func (w *world) startDaemon(index int) {
 	collector := groupmetrics.New(metrics)
 	allGroups := roster.NewRoster(store, root, viewing, collector.Observe)
 	session := registration.New(registration.Options{BrokerID: id, Host: p.name, Port: kafkaPort, SessionTimeout: sessionTimeout, Store: store, Dir: dir, Metrics: metrics, Logger: log})
-	local := logs.New(logs.Options{DataDir: dir.Path(), FS: w.disks[id], MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
+	local := logs.New(logs.Options{DataDir: dir.Path(), ClusterID: dir.ClusterID, FS: w.disks[id], MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
 	state := cluster.NewState(id, local, metrics)
 	hosted := host.New(host.Options{BrokerID: id, Topic: groupcoord.Topic(1), Store: store, Cluster: state, Session: session, Logger: log})
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)
