@@ -64,6 +64,8 @@ func (u *unit) batchResult() error {
 	switch b, c := u.batch, u.child; {
 	case b.refused, b.stdin == nil && !c.owned:
 		return batchexec.ErrNotStarted
+	case c.interrupted:
+		return errors.New("the command was killed, because it may have started a process that cannot be traced and had to end with another command; keep such a program in the foreground")
 	case !c.ownEnd && !c.owned:
 		return errors.New("the command was killed, because it had not finished when its partition was given up; raise --grace or lower --batch")
 	case !c.ownEnd:

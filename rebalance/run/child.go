@@ -48,8 +48,9 @@ type child struct {
 	status  int           // its exit status
 	ownEnd  bool          // it ended by itself
 
-	outdated bool // it was stopped because its command line has changed
-	streak   retry.Streak
+	outdated    bool // it was stopped because its command line has changed
+	interrupted bool // it was stopped for another child's sake
+	streak      retry.Streak
 }
 
 type childState int
@@ -88,6 +89,8 @@ const (
 	inAsked // the watchdog has sent the stop signal, because the lease is about to end
 	// inOutdated says that the command line of the last process is no longer right.
 	inOutdated
+	// inEntangled says that the watchdog stops the child, because it may have started a process that must end.
+	inEntangled
 )
 
 // order holds the actions that a step asks for.
@@ -133,6 +136,8 @@ func (c *child) step(now time.Duration, in input) order {
 		}
 	case inOutdated:
 		return c.replace(now)
+	case inEntangled:
+		c.interrupt(now)
 	case inRevoke:
 		return c.revoke(now)
 	case inLose:
@@ -180,6 +185,21 @@ func (c *child) replace(now time.Duration) order {
 	return order{}
 }
 
+// interrupt notes that the watchdog stops a working process for another child's sake. That is no failure, and
+// how the process then exits says nothing about its work.
+func (c *child) interrupt(now time.Duration) {
+	if !c.working() {
+		return
+	}
+	if c.state == childUp {
+		c.until = now + c.grace
+	}
+	c.state, c.interrupted = childClosing, true
+}
+
+// working reports whether the child's own process runs, as far as is known, and has got no signal.
+func (c *child) working() bool { return c.state == childUp || c.state == childFinishing }
+
 // running reports whether a process of the child may be running.
 func (c *child) running() bool {
 	return c.state == childUp || c.inGrace() || c.state == childKilling
@@ -195,13 +215,14 @@ func (c *child) begin(now time.Duration) order {
 	}
 	c.state, c.began, c.ownEnd, c.failure = childUp, now, false, ""
 	c.status, c.outdated = 0, false
+	c.interrupted = false
 	return order{start: true}
 }
 
 // exited stops the processes that the child has left behind. Otherwise they would run beside
 // the restarted child and do the same work twice.
 func (c *child) exited(now time.Duration, in input) order {
-	if c.state != childUp && c.state != childFinishing {
+	if !c.working() {
 		return order{}
 	}
 	c.ownEnd, c.failure = !in.ours, in.failure
@@ -262,7 +283,7 @@ func (c *child) end(now time.Duration, fatal bool) order {
 		c.state = childResting
 		return order{}
 	}
-	if c.outdated {
+	if c.outdated || c.interrupted {
 		return c.begin(now)
 	}
 	c.state, c.until = childPausing, now+c.streak.NextDelay(now-c.began)

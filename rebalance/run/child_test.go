@@ -146,6 +146,19 @@ func TestChild(t *testing.T) {
 			{25 * s, input{kind: inTick}, childKilling, "kill"},
 			{25 * s, input{kind: inGone}, childPausing, ""},
 		}},
+		"stopped for another child's sake, which is no end of its own": {Stop, []line{
+			{0, input{kind: inTurn}, childUp, "start"},
+			{5 * s, input{kind: inEntangled}, childClosing, ""},
+			{6 * s, input{kind: inExited}, childClosing, ""},
+			{15 * s, input{kind: inTick}, childKilling, "kill"},
+			{15 * s, input{kind: inGone}, childUp, "start"},
+		}},
+		"entangled after its own end": {Stop, []line{
+			{0, input{kind: inTurn}, childUp, "start"},
+			{0, input{kind: inExited}, childClosing, "term"},
+			{0, input{kind: inEntangled}, childClosing, ""},
+			{0, input{kind: inGone}, childResting, "stop"},
+		}},
 		"died with the watchdog": {Stop, []line{
 			{0, input{kind: inTurn}, childUp, "start"},
 			{0, input{kind: inGone, ours: true}, childPausing, ""},
@@ -385,5 +398,16 @@ func TestOutdatedChildStartsAgain(t *testing.T) {
 	}
 	if do := done.step(0, input{kind: inOutdated}); !do.start {
 		t.Errorf("a child that was done does not get its new share of the work: %+v", do)
+	}
+}
+
+// Its helper may have been killed before the command has exited.
+func TestInterruptedBatchFailsWhateverItsStatus(t *testing.T) {
+	u := &unit{child: newChild(once, time.Second), batch: &batch{stdin: &inputPipe{}}}
+	for _, kind := range []inputKind{inTurn, inEntangled, inExited, inGone} {
+		u.child.step(0, input{kind: kind})
+	}
+	if err := u.batchResult(); u.child.state != childOver || err == nil || !strings.Contains(err.Error(), "cannot be traced") {
+		t.Errorf("state %d, error %v", u.child.state, err)
 	}
 }

@@ -58,6 +58,21 @@
 // process has exited, and either it was the first process of its pid namespace, or its control group of
 // cgroup version 2 is empty. Move the process to another control group only before [New].
 //
+// # A child's descendants
+//
+// The watchdog is a subreaper, so each descendant of a child stays below it. A process belongs to the child of
+// its living ancestors. One that has lost its parents is traced by its soft limit of file locks, its process
+// group, or the variable MUSTER_CHILD. A daemon that su or sudo has started may have none of these, and a hard
+// limit of file locks leaves only the last two.
+//
+// Such a process counts for every child that is older than it, and ends with the first of them. The others get the
+// same signal, or are killed with it, because any of them may need that process. They start again under every
+// policy, once all of them have ended. The command of a batch gets no signal: the process waits for it during the
+// grace. After that the command is killed too, and its batch comes again.
+//
+// A subreaper for each child would need no tracing. But each would be a process of this program, which takes
+// about 7 MiB of private memory, and 30 ms of processor time to start.
+//
 // # Limits of the watchdog
 //
 // The watchdog cannot cover these cases:
@@ -70,8 +85,9 @@
 //   - The child only starts its work elsewhere, as docker run, ssh and systemd-run do. That work is no
 //     descendant, and SIGKILL ends only the client.
 //   - A request that a child sent before it was killed arrives later.
-//   - A process is stuck in the kernel, for example on a dead network file system. Its partition
-//     stays owned while the lease is renewed.
+//   - A process cannot be killed: it is stuck in the kernel, for example on a dead network file system, or
+//     runs as a user whose processes muster run may not kill. Its partition stays owned while the lease is
+//     renewed, also in a stop, and the log names the process.
 //   - muster run and the watchdog are both frozen. The children keep running.
 //   - Both are killed at the same moment, or the watchdog is killed while muster run is frozen. The
 //     kernel kills the children, but their descendants keep running, unless a container or service
@@ -80,11 +96,6 @@
 //   - Both are killed, and the child has changed its user or group, or has executed a file with
 //     capabilities or a set-id bit. The kernel then no longer kills that child. setpriv --pdeathsig keep
 //     changes the user without that effect.
-//   - A descendant leaves its process group, loses its parents, and drops both marks of its child: the
-//     variable MUSTER_CHILD, and the soft limit of file locks. A login by su or sudo may do that. The
-//     watchdog cannot trace it to a child, so it runs until muster run exits. The log has its pid and
-//     name, from the next end of any child.
 //   - A descendant has moved to another control group, and the watchdog is killed. Nothing ends that
 //     descendant, and the watcher does not wait for it.
-//   - A descendant runs as a user whose processes muster run may not kill.
 package run

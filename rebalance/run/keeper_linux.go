@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -27,7 +28,7 @@ type keeper struct {
 
 // startKeeper starts a watchdog by the given command line.
 func startKeeper(cfg *Config) (_ *keeper, err error) {
-	if err := becomeSubreaper(); err != nil {
+	if err := cmp.Or(checkProc(), becomeSubreaper()); err != nil {
 		return nil, err
 	}
 	pipes, pipesThere, err := socketPair()

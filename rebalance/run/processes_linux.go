@@ -2,31 +2,42 @@ package run
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// process holds fields of /proc/<pid>/stat. start distinguishes the process from a later one
-// with the same pid.
+// process holds fields of /proc/<pid>/stat.
 type process struct {
-	pid, parent, group int
-	threads            int
-	state              byte
-	name, start        string
+	identity
+	parent, group, session int
+	threads                int
+	state                  byte
+	name                   string
+}
+
+// An identity distinguishes a process from a later one with the same pid.
+type identity struct {
+	pid   int
+	start uint64 // in ticks since the boot
 }
 
 // dead reports whether the process has exited and only waits to be reaped. The state is that of the first
 // thread, which may end and leave the work to others.
 func (p process) dead() bool { return (p.state == 'Z' || p.state == 'X') && p.threads <= 1 }
 
-func (p process) key() string { return strconv.Itoa(p.pid) + " " + p.start }
+// hidden reports whether only the pid is known, as with a /proc that shows no processes of other users.
+func (p process) hidden() bool { return p.state == 0 }
 
-// readProcess reports false if the process no longer exists.
+// readProcess reports false if the process no longer exists, or /proc hides it.
 func readProcess(pid int) (p process, ok bool) {
+	p.pid = pid
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return p, false
@@ -37,82 +48,131 @@ func readProcess(pid int) (p process, ok bool) {
 	if len(rest) < 20 || to < from {
 		return p, false
 	}
-	p = process{pid: pid, name: string(data[from:to]), state: rest[0][0], start: string(rest[19])}
+	p.name, p.state = string(data[from:to]), rest[0][0]
 	p.parent, _ = strconv.Atoi(string(rest[1]))
 	p.group, _ = strconv.Atoi(string(rest[2]))
+	p.session, _ = strconv.Atoi(string(rest[3]))
 	p.threads, _ = strconv.Atoi(string(rest[17]))
+	p.start, _ = strconv.ParseUint(string(rest[19]), 10, 64)
 	return p, true
 }
 
-// descendants are the processes below this one, by their ids.
-func descendants() (map[int]process, error) {
-	dir, err := os.Open("/proc")
+// checkProc refuses a /proc whose pids are not those of this process's namespace, because they would name other processes.
+func checkProc() error {
+	self, err := os.Readlink("/proc/self")
+	if err != nil {
+		return fmt.Errorf("children are followed through /proc, which must be mounted: %w", err)
+	}
+	if self != strconv.Itoa(os.Getpid()) {
+		return errors.New("children are followed through /proc, but that belongs to another pid namespace; mount it again, as unshare --mount-proc does")
+	}
+	return nil
+}
+
+// A lineage lists the children of a process, including those that wait to be reaped. The list has each process that
+// is a child from before the lineage was opened until the list is complete, provided that the parent reaps none meanwhile.
+type lineage func(pid int) ([]int, error)
+
+// openLineage returns the cheapest lineage that the kernel offers.
+func openLineage() (lineage, error) {
+	if _, err := os.Stat(fmt.Sprintf("/proc/self/task/%d/children", os.Getpid())); errors.Is(err, fs.ErrNotExist) {
+		return readAllParents()
+	}
+	return readChildren, nil
+}
+
+// readChildren is the lineage of a kernel that lists each thread's children.
+func readChildren(pid int) (children []int, _ error) {
+	threads, err := readNumbers(fmt.Sprintf("/proc/%d/task", pid))
+	if err != nil {
+		return nil, err
+	}
+	for _, thread := range threads {
+		data, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, thread))
+		ended := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH)
+		if err != nil && !ended {
+			return nil, err
+		}
+		for field := range bytes.FieldsSeq(data) {
+			child, _ := strconv.Atoi(string(field))
+			children = append(children, child)
+		}
+	}
+	return children, nil
+}
+
+// readAllParents returns the lineage of any other kernel, for which it reads all processes of the machine.
+func readAllParents() (lineage, error) {
+	pids, err := readNumbers("/proc")
+	if err != nil {
+		return nil, err
+	}
+	children := map[int][]int{}
+	for _, pid := range slices.Backward(pids) { // the newest first, since they are the most likely to change
+		if p, ok := readProcess(pid); ok {
+			children[p.parent] = append(children[p.parent], pid)
+		}
+	}
+	for _, list := range children {
+		slices.Reverse(list)
+	}
+	return func(pid int) ([]int, error) { return children[pid], nil }, nil
+}
+
+// readNumbers returns the names in a directory that are numbers.
+func readNumbers(path string) (numbers []int, _ error) {
+	dir, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
 	names, err := dir.Readdirnames(-1)
-	if err != nil {
-		return nil, err
-	}
-	all := make(map[int]process, len(names))
 	for _, name := range names {
-		pid, err := strconv.Atoi(name)
-		if err != nil {
-			continue
-		}
-		if p, ok := readProcess(pid); ok {
-			all[pid] = p
+		if n, err := strconv.Atoi(name); err == nil {
+			numbers = append(numbers, n)
 		}
 	}
-	self := os.Getpid()
-	below := map[int]process{}
-	for pid, p := range all {
-		// A parent may exit, and its pid be reused, while the list is read. That can form a
-		// cycle, so bound the walk.
-		for at, hops := p, 0; hops <= len(all); hops++ {
-			if at.parent == self {
-				below[pid] = p
-				break
-			}
-			next, ok := all[at.parent]
-			if !ok {
-				break
-			}
-			at = next
-		}
-	}
-	return below, nil
+	return numbers, err
 }
 
-// countChildren returns the number of this process's children, including those that wait to be reaped. That is
-// much cheaper than descendants, but not every kernel offers it. The caller must reap none meanwhile.
-func countChildren() (n int, ok bool) {
-	threads, err := os.ReadDir("/proc/self/task")
-	if err != nil {
-		return 0, false
-	}
-	for _, thread := range threads {
-		data, err := os.ReadFile("/proc/self/task/" + thread.Name() + "/children")
-		if err != nil {
-			return 0, false
+// tree returns the live processes among root and its descendants. It may miss those that fork or exit meanwhile,
+// so it serves to send signals, and proves nothing.
+func (l lineage) tree(root process) []process {
+	all := []process{root}
+	for i := 0; i < len(all); i++ {
+		parent := all[i].pid
+		children, _ := l(parent) // a process that is gone has none
+		for _, pid := range children {
+			// The pid may belong to a stranger by now.
+			if p, ok := readProcess(pid); ok && p.parent == parent {
+				all = append(all, p)
+			}
 		}
-		n += len(bytes.Fields(data))
 	}
-	return n, true
+	return slices.DeleteFunc(all, process.dead)
 }
 
-// signal sends sig to the process, and never to a later one with the same pid.
+// signal sends sig to the process, and never to a later one with the same pid. A process that survives is found by the next scan.
 func (p process) signal(sig unix.Signal) {
-	fd, err := unix.PidfdOpen(p.pid, 0)
-	if err != nil {
+	if p.hidden() { // only a child of this process is known without /proc, and its pid lasts until it is reaped
+		_ = unix.Kill(p.pid, sig)
 		return
 	}
-	defer unix.Close(fd)
-	if now, ok := readProcess(p.pid); ok && now.start == p.start {
-		_ = unix.PidfdSendSignal(fd, sig, nil, 0) // a process that survives is found by the next scan
+	fd, err := unix.PidfdOpen(p.pid, 0)
+	if err == nil {
+		defer unix.Close(fd)
+	}
+	switch now, ok := readProcess(p.pid); {
+	case !ok || now.identity != p.identity:
+	case err == nil:
+		_ = unix.PidfdSendSignal(fd, sig, nil, 0)
+	default: // an old kernel, or a filter of system calls
+		_ = unix.Kill(p.pid, sig)
 	}
 }
+
+// reapProcess forgets a child of this process, if it has exited.
+func reapProcess(pid int) { _, _ = unix.Wait4(pid, nil, unix.WNOHANG|unix.WALL, nil) }
 
 // maxSignal is SIGRTMAX.
 const maxSignal = 64
@@ -148,22 +208,30 @@ func boottime() time.Duration {
 // sweepPause is the pause between two scans for killed processes.
 const sweepPause = 5 * time.Millisecond
 
-// sweep kills all descendants of this process, and returns when none is left.
+// sweep kills all descendants of this process, and returns when none is left. Only the kernel can tell that,
+// because a scan misses a process whose parent forks and exits meanwhile.
 func sweep() error {
 	for {
-		below, err := descendants()
+		var info unix.Siginfo
+		if err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT|unix.WALL, nil); errors.Is(err, unix.ECHILD) {
+			return nil
+		}
+		l, err := openLineage()
+		var children []int
+		if err == nil {
+			children, err = l(os.Getpid())
+		}
 		if err != nil {
 			return fmt.Errorf("look for processes left behind: %w", err)
 		}
-		if len(below) == 0 {
-			return nil
-		}
-		for _, p := range below {
-			if !p.dead() {
-				p.signal(unix.SIGKILL)
-			} else if p.parent == os.Getpid() {
-				_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
+		for _, pid := range slices.Backward(children) {
+			if root, _ := readProcess(pid); root.hidden() || root.parent == os.Getpid() {
+				root.signal(unix.SIGSTOP) // or it may hand over to a new process while its tree is read
+				for _, p := range l.tree(root) {
+					p.signal(unix.SIGKILL)
+				}
 			}
+			reapProcess(pid)
 		}
 		time.Sleep(sweepPause)
 	}

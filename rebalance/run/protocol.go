@@ -63,11 +63,13 @@ type report struct {
 	Exited  *exitedReport  `json:"exited,omitempty"`
 	Gone    uint64         `json:"gone,omitempty"`  // nothing is left of that child
 	Asked   uint64         `json:"asked,omitempty"` // that child has got its signal, because its deadline is near
-	// Untraced is a descendant that belongs to no known child, and so outlives its partition.
-	Untraced *untracedReport `json:"untraced,omitempty"`
-	Copied   bool            `json:"copied,omitempty"`
-	Dropped  lineCounts      `json:"dropped,omitzero"` // of the children's lines, since the watchdog's start
-	Number   uint64          `json:"number,omitempty"`
+	// Entangled says that a child gets its signal or is killed, because it may have started a process that must end.
+	Entangled *processReport `json:"entangled,omitempty"`
+	// Survivor is a process of a child that SIGKILL has not ended for a while.
+	Survivor *processReport `json:"survivor,omitempty"`
+	Copied   bool           `json:"copied,omitempty"`
+	Dropped  lineCounts     `json:"dropped,omitzero"` // of the children's lines, since the watchdog's start
+	Number   uint64         `json:"number,omitempty"`
 }
 
 // lineCounts has a number of lines for each stream.
@@ -76,7 +78,9 @@ type lineCounts struct {
 	Stderr uint64 `json:"stderr,omitempty"`
 }
 
-type untracedReport struct {
+// processReport names a process, and the child with which it is concerned.
+type processReport struct {
+	ID   uint64 `json:"id"`
 	PID  int    `json:"pid"`
 	Name string `json:"name"`
 }

@@ -87,27 +87,28 @@ type Runner struct {
 	tree     *vigil.Tree
 
 	// Run's goroutine owns the fields below.
-	keeper   *keeper // nil while the watchdog is being replaced
-	units    map[*unit]struct{}
-	byID     map[uint64]*unit // by the id of the unit's current process
-	turns    map[registry.Partition][]*unit
-	lease    registry.LeaseID // 0 or below for none
-	lastID   uint64
-	queue    []*unit         // to be started
-	starting map[uint64]bool // start commands that have no answer yet
-	timer    *time.Timer
-	sent     uint64        // number of the last command that is to be answered
-	missed   int           // feeds in a row without an answer
-	answered bool          // the current watchdog has sent a report
-	feeds    []sentFeed    // those that have no answer yet, oldest first
-	trusted  time.Duration // the earliest deadline that the watchdog is known to have; 0 for none
-	urgent   urgency
-	losses   losses
-	sweeping bool
-	hurried  bool
-	stop     context.CancelFunc
-	stopping <-chan struct{} // closed when the member is to leave
-	err      error
+	keeper    *keeper // nil while the watchdog is being replaced
+	units     map[*unit]struct{}
+	byID      map[uint64]*unit // by the id of the unit's current process
+	turns     map[registry.Partition][]*unit
+	lease     registry.LeaseID // 0 or below for none
+	lastID    uint64
+	queue     []*unit            // to be started
+	starting  map[uint64]bool    // start commands that have no answer yet
+	entangled map[*unit]struct{} // whose processes the watchdog stops together
+	timer     *time.Timer
+	sent      uint64        // number of the last command that is to be answered
+	missed    int           // feeds in a row without an answer
+	answered  bool          // the current watchdog has sent a report
+	feeds     []sentFeed    // those that have no answer yet, oldest first
+	trusted   time.Duration // the earliest deadline that the watchdog is known to have; 0 for none
+	urgent    urgency
+	losses    losses
+	sweeping  bool
+	hurried   bool
+	stop      context.CancelFunc
+	stopping  <-chan struct{} // closed when the member is to leave
+	err       error
 }
 
 // unit is one ownership and its child.
@@ -174,16 +175,17 @@ func newRunner(cfg Config) *Runner {
 	var flushLog func()
 	cfg.Membership.Logger, flushLog = logqueue.OrDefault(cfg.Membership.Logger)
 	return &Runner{
-		cfg:      cfg,
-		flushLog: flushLog,
-		posts:    make(chan func()),
-		ended:    make(chan struct{}),
-		starting: map[uint64]bool{},
-		units:    map[*unit]struct{}{},
-		byID:     map[uint64]*unit{},
-		turns:    map[registry.Partition][]*unit{},
-		timer:    time.NewTimer(time.Hour),
-		reporter: newReporter(cfg.Membership.Group),
+		cfg:       cfg,
+		flushLog:  flushLog,
+		posts:     make(chan func()),
+		ended:     make(chan struct{}),
+		starting:  map[uint64]bool{},
+		units:     map[*unit]struct{}{},
+		entangled: map[*unit]struct{}{},
+		byID:      map[uint64]*unit{},
+		turns:     map[registry.Partition][]*unit{},
+		timer:     time.NewTimer(time.Hour),
+		reporter:  newReporter(cfg.Membership.Group),
 	}
 }
 
@@ -554,7 +556,7 @@ func (r *Runner) notice() time.Duration {
 // startSome starts queued children, up to maxStarting at a time. A child that would be asked to stop
 // at once waits for the lease's renewal; each report of the watchdog leads here again.
 func (r *Runner) startSome() {
-	for len(r.queue) > 0 && len(r.starting) < maxStarting {
+	for len(r.queue) > 0 && len(r.starting) < maxStarting && !r.awaitsEntangled() {
 		u := r.queue[0]
 		if r.cfg.LeaseGrace > 0 && u.o.Left() <= r.cfg.LeaseGrace {
 			return
@@ -643,9 +645,15 @@ func (r *Runner) take(p report) {
 			r.warnings.Happened("child is asked to stop: the lease has not been renewed", u.attrs()...)
 			r.step(u, input{kind: inAsked})
 		}
-	case p.Untraced != nil:
-		r.warnings.Happened("a process cannot be traced to its child, so it works on after that child's partition has moved; stop it yourself",
-			"pid", p.Untraced.PID, "name", p.Untraced.Name)
+	case p.Entangled != nil:
+		if u := r.byID[p.Entangled.ID]; u != nil {
+			r.noteEntangled(u, p.Entangled)
+		}
+	case p.Survivor != nil:
+		if u := r.byID[p.Survivor.ID]; u != nil {
+			r.warnings.Waiting("a process outlasts SIGKILL, so its partition waits; it may belong to another user, or hang in the kernel",
+				append(u.attrs(), "pid", p.Survivor.PID, "name", p.Survivor.Name)...)
+		}
 	case p.Gone != 0:
 		if u := r.drop(p.Gone); u != nil {
 			r.step(u, input{kind: inGone})
@@ -662,6 +670,27 @@ func (r *Runner) take(p report) {
 		r.urgent = urgency{}
 	}
 	r.startSome()
+}
+
+// noteEntangled handles a child that the watchdog stops together with others.
+func (r *Runner) noteEntangled(u *unit, cause *processReport) {
+	if u.child.working() {
+		r.warnings.Happened("restarting the child, because it may have started a process that cannot be traced and must end with another child",
+			append(u.attrs(), "pid", cause.PID, "name", cause.Name)...)
+	}
+	r.entangled[u] = struct{}{}
+	r.step(u, input{kind: inEntangled})
+}
+
+// awaitsEntangled reports whether children that stop together are still in their grace. No child starts meanwhile:
+// its own untraceable process would count for them too, and the children would keep restarting each other.
+func (r *Runner) awaitsEntangled() bool {
+	for u := range r.entangled {
+		if u.child.inGrace() {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *Runner) noteExit(u *unit, e *exitedReport) {
@@ -690,6 +719,7 @@ func (r *Runner) drop(id uint64) *unit {
 		return nil
 	}
 	u.id = 0
+	delete(r.entangled, u)
 	if u.closePipe != nil {
 		u.closePipe() // takes the last checkpoints, before a restart or a release
 		u.closePipe = nil

@@ -39,7 +39,7 @@ type bench struct {
 
 func newBench(t *testing.T, script string) *bench {
 	t.Helper()
-	return newBenchWith(t, Config{Command: []string{"sh", "-c", script}, Watchdog: watchdogCommand(patience), limits: patientLimits})
+	return newBenchWith(t, Config{Command: []string{"sh", "-c", script}, Watchdog: watchdogCommand(), limits: patientLimits})
 }
 
 func newBenchWith(t *testing.T, cfg Config) *bench {
@@ -161,7 +161,7 @@ func TestRunnerWaitsForTheFormerChild(t *testing.T) {
 }
 
 // While a process executes a program it has no environment that would tell whose it is.
-// Here that lasts long enough to be seen: the mark comes back with the second program.
+// Here that lasts long enough to be seen, and the mark would come back with the second program.
 func TestRunnerWaitsForAProcessWithoutEnvironment(t *testing.T) {
 	b := newBench(t, `if [ -s $D/former ]; then echo $$ >$D/second; exec sleep 100; fi
 		(setsid `+unmarkLimit+` env -i /bin/sh -c "echo \$\$ >$D/former; sleep 0.1; exec env `+childVariable+`=$`+childVariable+` sleep 100" &)
@@ -173,27 +173,43 @@ func TestRunnerWaitsForAProcessWithoutEnvironment(t *testing.T) {
 	loseSecond()
 }
 
-// One that never shows a mark is not waited for: it may be anybody's. The log names it, and it ends
-// with the run.
-func TestRunnerDoesNotWaitForWhatNeverShows(t *testing.T) {
+// A process that never shows a mark ends with the first partition that may have started it. The other child
+// starts again, also under a policy that restarts nothing, and only when the first has ended.
+func TestRunnerRestartsTheOtherChildrenOfAnUntracedProcess(t *testing.T) {
 	var log locked.Buffer
-	b := newBenchWith(t, Config{Watchdog: watchdogCommand(100 * time.Millisecond), limits: patientLimits,
+	b := newBenchWith(t, Config{Watchdog: watchdogCommand(), limits: patientLimits, Grace: patience, OnExit: Stop,
 		Membership: membership.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))},
-		Command: []string{"sh", "-c", `if [ -s $D/former ]; then echo $$ >$D/second; exec sleep 100; fi
-		(setsid ` + unmarkLimit + ` env -i /bin/sh -c "echo \$\$ >$D/former; while :; do sleep 1; done" &)
-		exec sleep 100`}})
-	former, loseSecond := b.ownedAgain()
-	if !running(former) {
-		t.Error("it was ended, so this test shows nothing")
+		Command: []string{"sh", "-c", `if [ {fence} = 1 ]; then
+			trap 'while [ ! -e $D/finish ]; do sleep 0.01; done; echo $$ >$D/finished; exit' TERM
+			echo $$ >$D/first; while :; do sleep 0.01; done
+		fi
+		if [ -s $D/helper ]; then [ -s $D/finished ] || echo $$ >$D/early; echo $$ >$D/again; exec sleep 100; fi
+		(setsid ` + unmarked + ` /bin/sh -c "echo \$\$ >$D/helper; exec /bin/sleep 100" &)
+		echo $$ >$D/second; exec sleep 100`}})
+	first, endFirst := b.own(1)
+	defer endFirst()
+	b.pid("first")
+	second, _, endSecond := membership.NewOwnership(b.session, rebalance.Want{Partition: registry.Partition{Topic: "t", Number: 1}}, 2, nil)
+	b.r.Begin([]*membership.Ownership{second})
+	defer b.r.Lost(second, "test")
+	defer endSecond()
+	helper, neighbour := b.pid("helper"), b.pid("second")
+	drained := make(chan bool)
+	go func() { drained <- b.r.Drain(first) }()
+	await(t, helper, neighbour)
+	wait.Until(t, "the next start in the queue", func() (queued bool) {
+		b.within(func() { queued = len(b.r.queue) > 0 })
+		return queued
+	})
+	if err := os.WriteFile(b.dir+"/finish", nil, 0o600); err != nil || !<-drained {
+		t.Errorf("the partition was lost; error %v", err)
 	}
-	if want := fmt.Sprintf("pid=%d name=sh", former); !log.Contains(want) {
-		t.Errorf("the log lacks %q:\n%s", want, log.String())
+	b.pid("again")
+	if _, err := os.Stat(b.dir + "/early"); err == nil {
+		t.Error("the other child has started again before the first had ended")
 	}
-	loseSecond()
-	b.cancel()
-	b.end()
-	if running(former) {
-		t.Error("it outlives the run")
+	if !log.HasLine("restarting the child", "fence=2", fmt.Sprintf("pid=%d", helper)) {
+		t.Errorf("the log does not name the process:\n%s", log.String())
 	}
 }
 
@@ -410,7 +426,7 @@ func TestSignalGoesToTheVeryProcess(t *testing.T) {
 	id, pid := k.start("exec sleep 100", 10*patience)
 	p, _ := readProcess(pid)
 	other := p
-	other.start += "1"
+	other.start++
 	other.signal(unix.SIGKILL)
 	p.signal(unix.SIGTERM)
 	if e := k.exited(id); e.Failure != "signal: terminated" {
@@ -518,7 +534,7 @@ func TestRunnerIsNotWatchedWithoutItsChildren(t *testing.T) {
 		t.Fatal(err)
 	}
 	registered := make(chan struct{})
-	r, err := New(Config{Command: []string{"true"}, Watchdog: watchdogCommand(patience), Stdout: os.Stderr, Stderr: os.Stderr, limits: patientLimits,
+	r, err := New(Config{Command: []string{"true"}, Watchdog: watchdogCommand(), Stdout: os.Stderr, Stderr: os.Stderr, limits: patientLimits,
 		Membership: membership.Config{Store: st, Group: "g", ID: "c", SessionTimeout: registry.MaxTTL, Subscription: membership.Subscription{Topics: map[string]int32{"t": 1}}, Watched: true,
 			Listener: membership.Listener{Registered: func(string, registry.LeaseID) { close(registered) }}}})
 	if err != nil {

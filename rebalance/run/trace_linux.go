@@ -8,15 +8,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// This file traces each descendant of the watchdog to its child. A process that has left its group and lost
-// its parents has two marks left. One is the variable childVariable. But /proc shows only the memory that held the
-// environment at the exec, which a program overwrites when it sets its title for ps. So the first mark is
+// This file traces the watchdog's descendants to its children. Each one descends either from a child's own process, or from
+// an orphan that the watchdog has adopted. So only the orphans need tracing, and their descendants belong where they do.
+//
+// An orphan that has left its child's process group has two marks left. One is the variable childVariable. But /proc shows only
+// the memory that held the environment at the exec, which a program overwrites when it sets its title for ps. So the first mark is
 // the soft RLIMIT_LOCKS: the kernel ignores that limit, descendants inherit it, and everybody may read it.
+// An orphan without a mark counts for every child that may have started it.
 
 // idBits is the part of a limitMark that has the child's id. It lasts for 30 years of 1,000 children a second.
 const idBits = 40
@@ -46,115 +48,140 @@ func limitMarkOf(pid int) (id uint64) {
 	return soft - limitMark(0)
 }
 
-// unclearLimit is how long an unmarked process with an empty environment keeps a child from being
-// reported as gone. During exec a process has no environment for a moment, and shows its mark
-// again afterwards. If it has none for longer, it was probably started without one.
-const unclearLimit = 2 * time.Second
-
-// find returns the live processes of each child: the members of its process group, their
-// descendants, and processes with one of its marks. Those without a mark are listed under 0, except
-// that unclear has those with an empty environment, which may still show a mark.
-func (w *watchdog) find() (left map[uint64][]process, unclear []process, err error) {
-	below, err := descendants()
-	if err != nil {
-		return nil, nil, fmt.Errorf("look for processes of children: %w", err)
-	}
-	self := os.Getpid()
-	groups := make(map[int]uint64, len(w.children))
-	for _, p := range w.children {
-		groups[p.pid] = p.id
-	}
-	marks := make(map[string]uint64, len(below))
-	left = map[uint64][]process{}
-	for _, p := range below {
-		if p.dead() {
-			if _, ours := groups[p.pid]; !ours && p.parent == self {
-				_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
-			}
-			continue
-		}
-		id, told := w.childOf(p, below, groups)
-		if !told {
-			unclear = append(unclear, p)
-			continue
-		}
-		marks[p.key()] = id
-		left[id] = append(left[id], p)
-	}
-	w.marks = marks
-	return left, unclear, nil
-}
-
-// childOf returns the id of the child to which p belongs, or 0 if it is unknown; the final
-// sweep kills such a process. told is false if p has an empty environment, and so may still
-// show a mark.
-func (w *watchdog) childOf(p process, below map[int]process, groups map[int]uint64) (id uint64, told bool) {
-	for at, hops := p, 0; hops <= len(below); hops++ {
-		if id := cmp.Or(groups[at.group], w.marks[at.key()]); id != 0 {
-			return id, true
-		}
-		next, ok := below[at.parent]
-		if !ok {
+// variableMarkOf returns the child whose variable a process has, or 0.
+func variableMarkOf(pid int) (id uint64) {
+	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // that of another user is not readable
+	prefix := fmt.Sprintf("%s=%d-", childVariable, os.Getpid())
+	for v := range strings.SplitSeq(string(data), "\x00") {
+		if text, ok := strings.CutPrefix(v, prefix); ok {
+			id, _ = strconv.ParseUint(text, 10, 64)
 			break
 		}
-		at = next
 	}
-	if id := limitMarkOf(p.pid); id != 0 {
-		return id, true
-	}
-	return markOf(p.pid)
+	return id
 }
 
-// markOf reads the child's id from a process's environment. told is false if the environment
-// is empty.
-func markOf(pid int) (id uint64, told bool) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+// An orphan is a process that the watchdog has adopted. It may be dead, and its descendants may have lived on.
+type orphan struct {
+	process
+	// origins has the child that has started it or, if that is unknown, all that may have.
+	origins []*watched
+}
+
+// A scan has the orphans at one moment. The watchdog alone reaps them, and not during a scan, so
+// each descendant that lived at the scan's start had one of these orphans, or a child's own process, above it.
+// A child that had exited before, and is the origin of none, thus has no process left.
+type scan struct {
+	lineage
+	orphans []orphan
+}
+
+// maxScans bounds how often findOrphans scans again.
+const maxScans = 3
+
+// findOrphans scans for orphans. A dead one may have passed its children to the watchdog too late for the scan,
+// so findOrphans reaps it and scans again, and finally returns it with the others.
+func (w *watchdog) findOrphans() (s scan, err error) {
+	for range maxScans {
+		if s, err = w.scanOnce(); err != nil {
+			return s, fmt.Errorf("look for processes of children: %w", err)
+		}
+		complete := true
+		for _, o := range s.orphans {
+			if o.dead() || o.hidden() {
+				complete = false
+				reapProcess(o.pid)
+			}
+		}
+		if complete {
+			break
+		}
+	}
+	return s, nil
+}
+
+func (w *watchdog) scanOnce() (s scan, err error) {
+	if s.lineage, err = w.openLineage(); err != nil {
+		return s, err
+	}
+	pids, err := s.lineage(os.Getpid())
 	if err != nil {
-		return 0, true // the process is gone, or its environment is not readable
+		return s, err
 	}
-	if len(data) == 0 {
-		return 0, false
-	}
-	prefix := fmt.Sprintf("%s=%d-", childVariable, os.Getpid())
-	for _, v := range strings.Split(string(data), "\x00") {
-		if text, ok := strings.CutPrefix(v, prefix); ok {
-			id, _ := strconv.ParseUint(text, 10, 64)
-			return id, true
-		}
-	}
-	return 0, true
-}
-
-// mayShow reports whether one of the processes is so new that it may still show a child's
-// mark.
-func (w *watchdog) mayShow(unclear []process, now time.Duration) bool {
-	seen := make(map[string]time.Duration, len(unclear))
-	young := false
-	for _, p := range unclear {
-		since, ok := w.unclear[p.key()]
-		if !ok {
-			since = now
-		}
-		seen[p.key()] = since
-		young = young || now-since < w.limit
-	}
-	w.unclear = seen
-	return young
-}
-
-// nameUntraced reports each process that shows no mark, and will show none, once. Nothing ends it before the final sweep.
-func (w *watchdog) nameUntraced(unmarked, unclear []process, now time.Duration) {
-	unclear = slices.DeleteFunc(unclear, func(p process) bool { return now-w.unclear[p.key()] < w.limit })
-	named := map[string]bool{}
-	for _, p := range slices.Concat(unmarked, unclear) {
-		// A process that has ended during the scan shows no mark either.
-		if again, ok := readProcess(p.pid); !ok || again.dead() {
+	traced := map[identity][]*watched{}
+	for _, pid := range slices.Backward(pids) { // the newest first, before it hands over to another
+		if w.leaders[pid] != nil {
 			continue
 		}
-		if !w.named[p.key()] {
-			w.reports.send(report{Untraced: &untracedReport{PID: p.pid, Name: p.name}})
+		p, _ := readProcess(pid)
+		o := orphan{p, w.originsOf(p)}
+		doomed := slices.ContainsFunc(o.origins, (*watched).isDying)
+		if doomed {
+			_ = unix.Kill(pid, unix.SIGSTOP) // the pid stays this process's until the watchdog reaps it
 		}
-		named[p.key()] = true
+		// Any other orphan may show its variable later, since a process has no environment during an exec.
+		if (doomed || len(o.origins) == 1) && !p.hidden() {
+			traced[p.identity] = o.origins
+		}
+		s.orphans = append(s.orphans, o)
 	}
-	w.named = named
+	w.traced = traced
+	return s, nil
+}
+
+// originsOf returns the children that may have started an orphan.
+func (w *watchdog) originsOf(p process) []*watched {
+	if origins := w.traced[p.identity]; origins != nil {
+		return origins
+	}
+	if c := w.trace(p); c != nil {
+		return []*watched{c}
+	}
+	return w.startedBefore(p)
+}
+
+// trace returns the child that has started an orphan, or nil if nothing shows that.
+func (w *watchdog) trace(p process) *watched {
+	if c := cmp.Or(w.children[limitMarkOf(p.pid)], w.leaders[p.group]); c != nil {
+		return c
+	}
+	for _, c := range w.children {
+		if c.seen[p.identity] || c.families[w.familyOf(p)] {
+			return c
+		}
+	}
+	return w.children[variableMarkOf(p.pid)]
+}
+
+// familyOf returns the session of a process, whose members all descend from one process. The children share the
+// watchdog's session, so there it returns the process group.
+func (w *watchdog) familyOf(p process) int {
+	if p.session == w.session {
+		return p.group
+	}
+	return p.session
+}
+
+// remember notes the processes of a child before they get a signal. Their parents may then die, and with them the only trace.
+func (w *watchdog) remember(c *watched, processes []process) {
+	c.seen, c.families = map[identity]bool{}, map[int]bool{}
+	for _, p := range processes {
+		if !p.hidden() {
+			c.seen[p.identity], c.families[w.familyOf(p)] = true, true
+		}
+	}
+}
+
+// startedBefore returns the children that may have started a process.
+func (w *watchdog) startedBefore(p process) (origins []*watched) {
+	for _, c := range w.children {
+		if c.start == 0 {
+			leader, _ := readProcess(c.pid) // only now, since that would slow down each batch
+			c.start = leader.start
+		}
+		if c.start <= p.start || p.hidden() {
+			origins = append(origins, c)
+		}
+	}
+	return origins
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -25,29 +25,24 @@ const (
 	pipesFD    = 5
 )
 
-// The pause between scans for an ending child's processes doubles between these bounds. It
-// starts short, because most children end at once.
-const (
-	minLookPause = 2 * time.Millisecond
-	maxLookPause = 100 * time.Millisecond
-)
-
 // watchdog owns the children. One goroutine does all work that cannot block.
 type watchdog struct {
 	reports  *lines
 	lease    registry.LeaseID // 0 or below for none
 	children map[uint64]*watched
-	marks    map[string]uint64        // the child of each known process, by process.key
-	unclear  map[string]time.Duration // when each process with an empty environment was first seen
-	named    map[string]bool          // the processes that were reported as untraced
-	limit    time.Duration            // unclearLimit, except in tests
-	null     *os.File
-	timerFD  int
-	timer    *os.File // timerFD; unlike Go's timers, it runs while the machine is suspended
-	pause    time.Duration
-	look     time.Duration // the time of the next scan; 0 if no child is ending
-	asked    []*watched    // are to get their signal in this turn
-	copier   *copier
+	leaders  map[int]*watched // the children by their pids
+	session  int
+	traced   map[identity][]*watched // the origins of the last scan's orphans, where they are final
+	// signaled has the processes of several possible children that have got a stop signal.
+	signaled    map[identity]bool
+	openLineage func() (lineage, error)
+	null        *os.File
+	timerFD     int
+	timer       *os.File // timerFD; unlike Go's timers, it runs while the machine is suspended
+	pause       time.Duration
+	look        time.Duration // the time of the next scan; 0 if no child is ending
+	asked       []*watched    // are to get their signal in this turn
+	copier      *copier
 }
 
 // watched is a child, from its start until all its processes have ended.
@@ -61,7 +56,13 @@ type watched struct {
 	exited  bool          // has exited, but is not reaped yet
 	dying   bool          // all its processes must be killed
 	overdue bool
-	empty   bool // the last scan found no process
+	// entangled is set once the child must end together with others, because any of them may have started a process.
+	entangled  bool
+	complainAt time.Duration // when the processes that have outlasted SIGKILL are named next
+	start      uint64        // that of its own process; 0 until it is needed
+	// seen and families describe its processes when they were last looked for.
+	seen     map[identity]bool
+	families map[int]bool
 	// input is the writing end of its stdin, which is closed at EndInput; nil for a child without input.
 	input *os.File
 }
@@ -73,10 +74,10 @@ type watched struct {
 // it returns, it writes what it still has of the children's output.
 //
 // Call Watchdog from the main goroutine of a process that does nothing else.
-func Watchdog(revoke func(registry.LeaseID) error) error { return guard(revoke, unclearLimit) }
+func Watchdog(revoke func(registry.LeaseID) error) error { return guard(revoke, openLineage) }
 
-// guard is Watchdog with unclearLimit as a parameter.
-func guard(revoke func(registry.LeaseID) error, unclear time.Duration) error {
+// guard is Watchdog with openLineage as a parameter, for tests.
+func guard(revoke func(registry.LeaseID) error, open func() (lineage, error)) error {
 	// A child is killed when the thread that started it ends, so use a thread that lasts as
 	// long as the process.
 	runtime.LockOSThread()
@@ -89,8 +90,12 @@ func guard(revoke func(registry.LeaseID) error, unclear time.Duration) error {
 	if err := becomeSubreaper(); err != nil {
 		return err
 	}
-	w := &watchdog{reports: newLines(), children: map[uint64]*watched{}, marks: map[string]uint64{}, unclear: map[string]time.Duration{}, limit: unclear}
+	w := &watchdog{reports: newLines(), children: map[uint64]*watched{}, leaders: map[int]*watched{},
+		signaled: map[identity]bool{}, openLineage: open}
 	var err error
+	if w.session, err = unix.Getsid(0); err != nil {
+		return fmt.Errorf("get the watchdog's session: %w", err)
+	}
 	if w.null, err = os.OpenFile(os.DevNull, os.O_RDWR, 0); err != nil {
 		return err
 	}
@@ -156,7 +161,7 @@ func (w *watchdog) serve(commands <-chan command, exits <-chan os.Signal) error 
 func (w *watchdog) turn(now time.Duration) error {
 	w.endOverdue(now)
 	w.askBeforeDeadlines(now)
-	return cmp.Or(w.signalAsked(), w.lookAfter(now), w.setTimer())
+	return cmp.Or(w.lookAfter(now), w.setTimer())
 }
 
 // tick sends on ticks each time that the timer fires.
@@ -205,12 +210,14 @@ func (w *watchdog) obey(c *command) {
 // condemn halts a child's group at once, and has lookAfter kill it in the same turn. A parent that died before
 // that scan could leave a process which nothing leads to the child.
 func (w *watchdog) condemn(p *watched) {
-	p.dying = true
+	if !p.dying {
+		p.dying, p.complainAt = true, boottime()+reporting.Patience
+	}
 	w.pause = 0
 	_ = unix.Kill(-p.pid, unix.SIGSTOP)
 }
 
-// askToStop has signalAsked send a child its signal, but only once: many programs take a second one as the order to
+// askToStop has lookAfter send a child its signal, but only once: many programs take a second one as the order to
 // exit at once.
 func (w *watchdog) askToStop(p *watched) {
 	if p.asked {
@@ -263,6 +270,7 @@ func (w *watchdog) fork(s *startCommand, stdin *os.File, extra ...uintptr) {
 		withLimitMark(s.ID, func() { pid, err = syscall.ForkExec(s.Path, s.Args, attr) })
 		if err == nil {
 			w.children[s.ID] = &watched{id: s.ID, pid: pid, until: s.Until, signal: cmp.Or(s.Signal, unix.SIGTERM), notice: s.Notice}
+			w.leaders[pid] = w.children[s.ID]
 			w.reports.send(report{Started: &startedReport{ID: s.ID, PID: pid, NoStdout: out.child == w.null, NoStderr: errOut.child == w.null}})
 			return
 		}
@@ -275,28 +283,6 @@ func (w *watchdog) fork(s *startCommand, stdin *os.File, extra ...uintptr) {
 		Late: errors.Is(err, errBacklog)}})
 }
 
-// signalAsked sends the stop signal to all processes of the children that are to stop. It looks for those that
-// have left the group first, while their parents still live.
-func (w *watchdog) signalAsked() error {
-	if len(w.asked) == 0 {
-		return nil
-	}
-	left, _, err := w.find()
-	for _, p := range w.asked {
-		_ = unix.Kill(-p.pid, p.signal)
-		if !p.dying {
-			_ = unix.Kill(-p.pid, unix.SIGCONT) // a stopped process would not handle the signal
-		}
-		for _, stray := range left[p.id] {
-			if stray.group != p.pid {
-				stray.signal(p.signal)
-			}
-		}
-	}
-	w.asked = nil
-	return err
-}
-
 // endOverdue kills the children whose deadline has passed.
 func (w *watchdog) endOverdue(now time.Duration) {
 	for _, p := range w.children {
@@ -306,6 +292,8 @@ func (w *watchdog) endOverdue(now time.Duration) {
 		}
 	}
 }
+
+func (p *watched) isDying() bool { return p.dying }
 
 // noticeAt returns when the watchdog asks the child to stop, unless its deadline moves.
 func (p *watched) noticeAt() (at time.Duration, ok bool) {
@@ -323,24 +311,20 @@ func (w *watchdog) askBeforeDeadlines(now time.Duration) {
 }
 
 // collectExits handles a SIGCHLD. It reaps the orphans that the watchdog has adopted, up to the first
-// child that has exited. That one hides the orphans behind it, so find reaps those while it lasts.
+// child that has exited. That one hides the orphans behind it, so findOrphans reaps those while it lasts.
 func (w *watchdog) collectExits() {
 	w.pause = 0
-	leaders := make(map[int]bool, len(w.children))
-	for _, p := range w.children {
-		leaders[p.pid] = true
-	}
 	for {
 		var info unix.Siginfo
 		if err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil || info.Signo == 0 {
 			return
 		}
 		pid, _ := exitOf(&info)
-		if leaders[pid] {
+		if w.leaders[pid] != nil {
 			w.noteExits()
 			return
 		}
-		_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil)
+		reapProcess(pid)
 	}
 }
 
@@ -359,11 +343,9 @@ func (w *watchdog) noteExits() {
 		w.pause = 0
 		failure, status := failureOf(&info)
 		exit := &exitedReport{ID: p.id, Failure: failure, Status: status, Overdue: p.overdue}
-		// The next batch waits for this one, so a command that has left nothing behind skips the scans.
-		gone := p.input != nil && w.hasNoOrphans()
-		if p.input != nil && !gone {
-			left, _, _ := w.find() // lookAfter meets the same error
-			exit.Left = len(left[p.id])
+		gone := false
+		if p.input != nil {
+			exit.Left, gone = w.countLeft(p)
 		}
 		w.reports.send(report{Exited: exit})
 		if gone {
@@ -372,20 +354,14 @@ func (w *watchdog) noteExits() {
 	}
 }
 
-// hasNoOrphans reports whether the watchdog has certainly adopted no process. A child that has exited then
-// has no descendants, because the kernel passes them to the watchdog before it reports the exit.
-func (w *watchdog) hasNoOrphans() bool {
-	n, ok := countChildren()
-	return ok && n == len(w.children)
-}
-
 // reap forgets a child of which nothing is left.
 func (w *watchdog) reap(p *watched) {
-	_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
+	reapProcess(p.pid)
 	if p.input != nil {
 		p.input.Close()
 	}
 	delete(w.children, p.id)
+	delete(w.leaders, p.pid)
 	w.reports.send(report{Gone: p.id})
 }
 
@@ -410,59 +386,6 @@ func failureOf(info *unix.Siginfo) (failure string, status int) {
 		return fmt.Sprintf("exit status %d", status), status
 	}
 	return "", 0
-}
-
-// lookAfter scans, when a scan is due, for the remaining processes of ending children. It
-// kills those of dying children.
-func (w *watchdog) lookAfter(now time.Duration) error {
-	ending := false
-	for _, p := range w.children {
-		ending = ending || p.exited || p.dying
-	}
-	if !ending {
-		w.look, w.pause = 0, 0
-		return nil
-	}
-	if w.pause != 0 && now < w.look {
-		return nil
-	}
-	w.pause = pause.Backoff{Min: minLookPause, Max: maxLookPause}.After(w.pause)
-	left, unclear, err := w.find()
-	if err != nil {
-		return err
-	}
-	wait := w.mayShow(unclear, now)
-	w.nameUntraced(left[0], unclear, now)
-	for _, p := range w.children {
-		rest := left[p.id]
-		if p.dying {
-			_ = unix.Kill(-p.pid, unix.SIGKILL)
-			for _, r := range rest {
-				r.signal(unix.SIGKILL)
-			}
-		}
-		if p.exited {
-			w.settle(p, len(rest) == 0 && !wait)
-		}
-	}
-	w.look = now + w.pause
-	return nil
-}
-
-// settle reaps a child that has no processes left. One empty scan is not enough, because it
-// may have missed a process that was being forked. So settle first kills the process group,
-// which reaches every member, and waits for a second empty scan.
-func (w *watchdog) settle(p *watched, empty bool) {
-	switch {
-	case !empty:
-		p.empty = false
-	case !p.empty:
-		p.empty = true
-		w.pause = minLookPause
-		_ = unix.Kill(-p.pid, unix.SIGKILL)
-	default:
-		w.reap(p)
-	}
 }
 
 // setTimer wakes serve at the next child's notice or deadline, or at the next scan if that comes first.

@@ -25,19 +25,21 @@ const patience = time.Minute
 var patientLimits = limits{missed: int(patience / feedPause), start: int(patience / feedPause), urgent: patience, closing: patience}
 
 // watchdogCommand is the test binary, which is its own watchdog.
-func watchdogCommand(unclear time.Duration) []string {
-	return []string{"/proc/self/exe", "watchdog", unclear.String()}
-}
+func watchdogCommand() []string { return []string{"/proc/self/exe", "watchdog", "usual"} }
+
+// oldKernelWatchdog is a watchdog on a kernel that does not list a process's children.
+func oldKernelWatchdog() []string { return []string{"/proc/self/exe", "watchdog", "old"} }
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "watchdog" {
-		unclear, err := time.ParseDuration(os.Args[2])
-		if err == nil {
-			// What it revokes it writes into the directory of the test, where that looks.
-			err = guard(func(lease registry.LeaseID) error {
-				return os.WriteFile(filepath.Join(os.Getenv("D"), "revoked"), []byte(registry.LeaseText(lease)), 0o600)
-			}, unclear)
+		open := openLineage
+		if os.Args[2] == "old" {
+			open = readAllParents
 		}
+		// What it revokes it writes into the directory of the test, where that looks.
+		err := guard(func(lease registry.LeaseID) error {
+			return os.WriteFile(filepath.Join(os.Getenv("D"), "revoked"), []byte(registry.LeaseText(lease)), 0o600)
+		}, open)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "watchdog:", err)
 			os.Exit(1)
@@ -59,7 +61,7 @@ type kennel struct {
 
 func newKennel(t *testing.T) *kennel {
 	t.Helper()
-	return newKennelWith(t, Config{Watchdog: watchdogCommand(patience), Stdout: os.Stderr, Stderr: os.Stderr})
+	return newKennelWith(t, Config{Watchdog: watchdogCommand(), Stdout: os.Stderr, Stderr: os.Stderr})
 }
 
 func newKennelWith(t *testing.T, cfg Config) *kennel {
@@ -447,7 +449,7 @@ func TestWatchdogCopiesLines(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	k := newKennelWith(t, Config{Watchdog: watchdogCommand(patience), Stdout: out, Stderr: out})
+	k := newKennelWith(t, Config{Watchdog: watchdogCommand(), Stdout: out, Stderr: out})
 	const n = 20
 	for i := range n {
 		k.send(command{Start: &startCommand{ID: uint64(i + 1), Path: "/bin/sh", Prefix: fmt.Sprintf("p%d ", i), Until: boottime() + 10*patience,
@@ -496,6 +498,8 @@ func init() {
 		os.Exit(1)
 	}
 	switch os.Args[2] {
+	case "writer":
+		writeRetitled(os.Args[3])
 	case "title":
 		overwriteEnvironment()
 	case "thread":
@@ -551,11 +555,12 @@ func TestWatchdogEndsADisguisedProcessWithItsChild(t *testing.T) {
 		"another environment":       {"env -i A=b", "none"},
 		"no first thread":           {"", "thread"},
 		"another limit for locks":   {unmarkLimit, "none"},
+		"no mark but its parent's":  {`sh -c '"$@"; exit' sh ` + unmarked, "none"},
 		"the mark of another child": {"env " + childVariable + "=$PPID-1", "none"},
 	} {
 		for _, asked := range []bool{true, false} {
 			t.Run(fmt.Sprint(name, " asked ", asked), func(t *testing.T) {
-				k := newKennelWith(t, Config{Watchdog: watchdogCommand(unclearLimit), Stdout: os.Stderr, Stderr: os.Stderr})
+				k := newKennel(t)
 				_, neighbour := k.start(sleeper, 10*patience)
 				id, _ := k.start(disguised(t, c.wrapper, c.disguise)+sleeper, 10*patience)
 				k.pid("leader")
@@ -567,8 +572,8 @@ func TestWatchdogEndsADisguisedProcessWithItsChild(t *testing.T) {
 					k.send(command{Kill: id})
 				}
 				k.next(func(p report) bool {
-					if p.Untraced != nil {
-						t.Errorf("not traced: %+v", p.Untraced)
+					if p.Entangled != nil {
+						t.Errorf("not traced: %+v", p.Entangled)
 					}
 					return p.Gone == id
 				})
@@ -592,25 +597,180 @@ func TestWatchdogEndsAProcessWithoutItsFirstThreadWhenLeftAlone(t *testing.T) {
 // unmarkLimit is a command that starts another without the mark in its limits.
 const unmarkLimit = "prlimit --locks=1000:"
 
-func TestWatchdogNamesOnceWhatItCannotTrace(t *testing.T) {
-	for _, wrapper := range []string{"env -i", "env -i A=b"} {
-		k := newKennelWith(t, Config{Watchdog: watchdogCommand(100 * time.Millisecond), Stdout: os.Stderr, Stderr: os.Stderr})
-		first, _ := k.start(disguised(t, unmarkLimit+" "+wrapper, "none")+sleeper, 10*patience)
-		second, _ := k.start(sleeper, 10*patience)
-		k.pid("leader")
-		stray := k.pid("stray")
-		var named []untracedReport
-		for _, id := range []uint64{first, second} {
-			k.send(command{Kill: id})
-			k.next(func(p report) bool {
-				if p.Untraced != nil {
-					named = append(named, *p.Untraced)
+// unmarked is a command that starts another without any mark.
+const unmarked = unmarkLimit + " env -i"
+
+// awaitNextTick waits until a new process gets a later start time than all before it.
+func awaitNextTick(t *testing.T) {
+	const tick = 10 * time.Millisecond
+	next := boottime() + 2*tick
+	wait.Until(t, "the next tick", func() bool { return boottime() > next })
+}
+
+// awaitAdoption waits until a process has lost its parents.
+func (k *kennel) awaitAdoption(pid int) {
+	k.t.Helper()
+	wait.Until(k.t, "the adoption", func() bool {
+		p, _ := readProcess(pid)
+		return p.parent == k.cmd.Process.Pid
+	})
+}
+
+// entangledUntil returns the children that are reported as entangled before one is gone, sorted.
+func (k *kennel) entangledUntil(gone uint64) (ids []uint64) {
+	k.t.Helper()
+	k.next(func(p report) bool {
+		if p.Entangled != nil {
+			ids = append(ids, p.Entangled.ID)
+		}
+		return p.Gone == gone
+	})
+	slices.Sort(ids)
+	return ids
+}
+
+// Of three children, the second starts a process that cannot be traced, and the third starts after that process.
+func TestWatchdogEndsAnUntracedProcessWithTheFirstChildThatMayHaveStartedIt(t *testing.T) {
+	for name, end := range map[string]func(id uint64) command{
+		"asked":   func(id uint64) command { return command{Term: id} },
+		"killed":  func(id uint64) command { return command{Kill: id} },
+		"overdue": func(id uint64) command { return command{Until: map[uint64]time.Duration{id: 1}} },
+	} {
+		for first := range uint64(2) {
+			t.Run(fmt.Sprint(name, " child ", first+1), func(t *testing.T) {
+				k := newKennel(t)
+				_, one := k.start(sleeper, 10*patience)
+				_, two := k.start(disguised(t, unmarked, "none")+sleeper, 10*patience)
+				stray := k.pid("stray")
+				k.awaitAdoption(stray)
+				awaitNextTick(t)
+				young, _ := k.start(sleeper, 10*patience)
+				_, younger := k.start(sleeper, 10*patience)
+				k.send(end(young))
+				if ids := k.entangledUntil(young); len(ids) > 0 || !running(stray) {
+					t.Errorf("a child that cannot have started it has entangled %v; the stray runs: %t", ids, running(stray))
 				}
-				return p.Gone == id
+				k.send(end(first + 1))
+				if ids := k.entangledUntil(first + 1); !slices.Equal(ids, []uint64{1, 2}) || running(stray) {
+					t.Errorf("entangled: %v; the stray runs: %t", ids, running(stray))
+				}
+				await(t, one, two)
+				if !running(younger) {
+					t.Error("a child was ended that cannot have started it")
+				}
 			})
-			if want := (untracedReport{PID: stray, Name: "run.test"}); !slices.Equal(named, []untracedReport{want}) {
-				t.Errorf("%s: named %v, want %v", wrapper, named, want)
-			}
 		}
 	}
+}
+
+// startBatch starts a command that has its whole input.
+func (k *kennel) startBatch(script string) uint64 {
+	k.t.Helper()
+	k.ids++
+	stdin, err := k.startWithInput(&startCommand{ID: k.ids, Path: "/bin/sh", Args: []string{"sh", "-c", script},
+		Env: append(os.Environ(), "D="+k.dir), Until: boottime() + 10*patience}, nil)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	k.t.Cleanup(stdin.close)
+	k.next(func(p report) bool { return p.Started != nil && p.Started.ID == k.ids })
+	return k.ids
+}
+
+func TestUntracedProcessWaitsForARunningBatch(t *testing.T) {
+	k := newKennel(t)
+	slow := k.startBatch(`while [ ! -e $D/finish ]; do sleep 0.01; done`)
+	quick := k.startBatch(disguised(t, unmarked, "none") + `while [ ! -s $D/stray ]; do sleep 0.01; done`)
+	if e := k.exited(quick); e.Left != 1 {
+		t.Errorf("%+v", e)
+	}
+	k.send(command{Term: quick})
+	for n := range uint64(2) { // it has looked by the second answer
+		k.send(command{Number: n + 1})
+		k.next(func(p report) bool {
+			if p.Entangled != nil || p.Gone != 0 {
+				t.Fatalf("%+v", p)
+			}
+			return p.Number == n+1
+		})
+	}
+	stray := k.pid("stray")
+	if err := os.WriteFile(k.dir+"/finish", nil, 0o600); err != nil || !running(stray) {
+		t.Fatalf("the stray runs: %t; error %v", running(stray), err)
+	}
+	if e := k.exited(slow); e.Failure != "" {
+		t.Errorf("%+v", e)
+	}
+	k.gone(quick)
+	if running(stray) {
+		t.Error("it runs on")
+	}
+}
+
+// No process can get the mark in its limits under a hard limit.
+func TestWatchdogEndsARetitledProcessUnderAHardLimitOfLocks(t *testing.T) {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	limited := slices.Concat([]string{"prlimit", "--locks=100000", self}, watchdogCommand()[1:])
+	k := newKennelWith(t, Config{Watchdog: limited, Stdout: os.Stderr, Stderr: os.Stderr})
+	id, _ := k.start(disguised(t, "", "title")+sleeper, 10*patience)
+	stray := k.pid("stray")
+	k.send(command{Term: id})
+	k.gone(id)
+	if running(stray) {
+		t.Error("it runs on")
+	}
+}
+
+// A process that ignores the stop signal gets it once, however often the watchdog looks.
+func TestUntracedProcessGetsItsSignalOnce(t *testing.T) {
+	k := newKennel(t)
+	first, _ := k.start(forever, 10*patience)
+	k.pid("leader")
+	second, _ := k.start(`(setsid `+unmarked+` /bin/sh -c "trap 'echo 1 >>$D/asked' TERM; trap 'echo 1 >$D/done' USR1; echo \$\$ >$D/stray
+		while :; do /bin/sleep 0.01; done" &); `+sleeper, 10*patience)
+	stray := k.pid("stray")
+	k.awaitAdoption(stray)
+	k.send(command{Term: first})
+	k.pid("asked")
+	k.exited(second)
+	for n := range uint64(2) { // it has looked by the second answer
+		k.send(command{Number: n + 1})
+		k.next(func(p report) bool { return p.Number == n+1 })
+	}
+	if err := unix.Kill(stray, unix.SIGUSR1); err != nil {
+		t.Fatal(err)
+	}
+	k.pid("done")
+	k.send(command{Kill: first})
+	k.gone(second)
+	if asked, _ := os.ReadFile(k.dir + "/asked"); string(asked) != "1\n" || running(stray) {
+		t.Errorf("its signals: %q; it runs: %t", asked, running(stray))
+	}
+}
+
+func TestWatchdogWaitsForAProcessThatItMayNotKillAndNamesIt(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("only root changes the user of a process")
+	}
+	if !isolate.Run(t, nil) {
+		return
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	weak := slices.Concat([]string{"setpriv", "--bounding-set", "-kill", self}, watchdogCommand()[1:])
+	k := newKennelWith(t, Config{Watchdog: weak, Stdout: os.Stderr, Stderr: os.Stderr})
+	id, _ := k.start(`(setsid setpriv --reuid 65534 `+unmarked+` /bin/sh -c 'echo $$; exec /bin/sleep 100' >$D/stray &); `+sleeper, 10*patience)
+	stray, _ := readProcess(k.pid("stray"))
+	defer stray.signal(unix.SIGKILL)
+	k.send(command{Kill: id})
+	if p := k.next(func(p report) bool { return p.Survivor != nil || p.Gone != 0 }); p.Survivor == nil || p.Survivor.PID != stray.pid {
+		t.Fatalf("%+v", p)
+	}
+	stray.signal(unix.SIGKILL)
+	k.gone(id)
 }
