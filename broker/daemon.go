@@ -322,9 +322,12 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.phase.enter(stepConnect)
 	store, err := etcd.Open(ctx, o)
-	// To give up on a slow embedded member would stop it, and take its vote from a cluster under load.
-	for d.server != nil && errors.Is(err, registry.ErrSlow) && ctx.Err() == nil {
+	// To give up on the embedded member would stop it, and take its vote from a cluster that is slow or lacks a leader.
+	for d.server != nil && (errors.Is(err, registry.ErrSlow) || errors.Is(err, registry.ErrNoLeader)) && ctx.Err() == nil {
 		d.log.Warn("start waits for the embedded etcd", "error", err)
+		if d.cfg.Waiting != nil {
+			d.cfg.Waiting(err)
+		}
 		o.DialTimeout = max(o.DialTimeout, startLimit)
 		store, err = etcd.Open(ctx, o)
 	}

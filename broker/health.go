@@ -191,6 +191,7 @@ func (d selfCheck) Report() checkup.Report {
 	if d.server != nil {
 		r.SilentVoters = strings.Join(d.server.SilentVoters(), " ")
 		r.Voters = d.server.Voters()
+		r.Overlooked = d.server.Overlooked(d.cfg.etcdServer(d.dir))
 	}
 	if err := d.alarms.Err(); err != nil {
 		r.Alarm = err.Error()

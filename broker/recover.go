@@ -77,19 +77,7 @@ func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
 	o := d.cfg.etcdServer(d.dir)
 	o.Reserve, o.Logger = d.disk, d.log
 	o.Rights = d.guard
-	o, err := etcd.Admit(ctx, o, d.dir.ClusterID() != "", d.cfg.Etcd)
-	if err != nil {
-		return nil, err
-	}
-	server, err := etcd.StartServer(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	if err := server.Promote(ctx); err != nil {
-		server.Close()
-		return nil, err
-	}
-	return server, nil
+	return etcd.Start(ctx, o, d.dir.ClusterID() != "", d.cfg.Etcd)
 }
 
 // awaitsRestore reports whether a start is to wait for a restore that mends err.

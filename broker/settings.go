@@ -86,7 +86,7 @@ func (c *Config) etcdSettings() []Setting {
 		{Flag: "etcd-initial-cluster", field: &c.EtcdInitialCluster, Default: "", DefaultText: "this etcd alone",
 			Help: "`NAME=URL,…` with the peer URL of every etcd member, including this one"},
 		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
-			Help: `what a node without etcd data does: "all" joins a running cluster, or founds one if each member is empty; "existing" only joins; "new" founds one if no member answers`},
+			Help: `what a node without etcd data does: "new" or "all" joins a running cluster, or founds one if each member is empty; "existing" only joins`},
 		{Flag: "etcd-viewer-cacert", field: &c.EtcdViewerCACert, Default: "",
 			Help: "PEM `FILE` of a second CA for the embedded etcd, whose clients may only read and get no secrets"},
 		{Flag: "etcd-profile-cacert", field: &c.EtcdProfileCACert, Default: "",

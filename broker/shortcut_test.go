@@ -41,7 +41,7 @@ func startMembers(t *testing.T) []*etcd.Server {
 	var starting sync.WaitGroup
 	for i, o := range options {
 		o.InitialCluster = strings.Join(peers, ",")
-		starting.Go(func() { servers[i], errs[i] = etcd.StartServer(t.Context(), o) })
+		starting.Go(func() { servers[i], errs[i] = etcd.Start(t.Context(), o, false, etcd.Options{}) })
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {

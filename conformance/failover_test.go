@@ -32,7 +32,7 @@ func TestThreeDaemonsAreOneCluster(t *testing.T) {
 	}
 	nodes[0].daemon = b.start("daemon-1", nil, nil, args(nodes[0])...)
 	until(t, patience, "the first daemon says what it waits for", func() bool {
-		return strings.Contains(tail(nodes[0].daemon.stderr), "waiting for most members of the etcd cluster")
+		return strings.Contains(tail(nodes[0].daemon.stderr), "so this node waits for node-2")
 	})
 	for _, c := range nodes[1:] {
 		c.daemon = b.start(fmt.Sprintf("daemon-%d", c.id), nil, nil, args(c)...)

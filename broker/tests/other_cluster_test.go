@@ -4,7 +4,6 @@ package tests
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
 // planMembers returns the settings of three daemons that form one etcd cluster.
@@ -29,6 +29,25 @@ func planMembers(t *testing.T) (nodes [3]broker.Config) {
 		nodes[i].EtcdInitialCluster = strings.Join(members, ",")
 	}
 	return nodes
+}
+
+// removeMember stops a daemon, and takes its member out of etcd.
+func removeMember(t *testing.T, d, other *broker.Daemon, cfg broker.Config) {
+	must(t, d.Close())
+	client := openStore(t, other).Client()
+	wait.For(t, func() string {
+		list, err := client.MemberList(t.Context())
+		if err != nil {
+			return err.Error()
+		}
+		for _, m := range list.Members {
+			if m.PeerURLs[0] == cfg.EtcdListenPeer {
+				_, err := client.MemberRemove(t.Context(), m.ID)
+				return fmt.Sprint("the member is listed: ", err)
+			}
+		}
+		return ""
+	})
 }
 
 // A single daemon has run in the directory that a node of a new cluster gets.
@@ -52,13 +71,11 @@ func TestDirectoryOfATrialIsRefusedBeforeItJoins(t *testing.T) {
 	otherName.EtcdInitialCluster = strings.Replace(first.EtcdInitialCluster, "muster-1=", "node1=", 1)
 	refused("with another name", otherName)
 
-	third := make(chan error)
-	go func() {
-		_, err := daemontest.TryStart(t, nodes[2])
-		third <- err
-	}()
-	second, err := daemontest.TryStart(t, nodes[1])
-	must(t, errors.Join(err, <-third))
+	own := first
+	own.DataDir = daemontest.Dir(t)
+	daemons := daemontest.StartAll(t, []broker.Config{own, nodes[1], nodes[2]})
+	second := daemons[1]
+	removeMember(t, daemons[0], second, own)
 	refused("while the others run", first)
 	external := first
 	external.EtcdInitialCluster, external.Etcd.Endpoints = "", second.EtcdEndpoints()
@@ -83,7 +100,6 @@ func TestReadinessNamesTheMembersThatAFounderWaitsFor(t *testing.T) {
 	nodes := planMembers(t)
 	for i := range nodes {
 		nodes[i].HTTP = daemontest.Address(t)
-		nodes[i].EtcdInitialClusterState = "all"
 	}
 	start := func(cfg broker.Config) {
 		starts.Go(func() {
@@ -104,7 +120,7 @@ func TestReadinessNamesTheMembersThatAFounderWaitsFor(t *testing.T) {
 
 func TestWaitsForOtherMembersReachTheSupervisor(t *testing.T) {
 	t.Parallel()
-	for state, want := range map[string]string{"new": "most members", "existing": "no other member runs", "all": "this node waits for"} {
+	for state, want := range map[string]string{"new": "this node waits for", "existing": "no other member runs", "all": "this node waits for"} {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), patience)

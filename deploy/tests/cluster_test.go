@@ -119,7 +119,7 @@ test $($page -u oncall:$(cat oncall.password)) = 200`))
 	commits()
 
 	add := titled(t, operate, "Add a node").blocks
-	// node1 gets its folder again, and no restart.
+	// node1 gets its folder before the others start, and restarts after them.
 	files, start := install[:len(install)-1], install[len(install)-1]
 	step(slices.Concat(add[:1], files, []*block{script("node2", start.text), script("node3", start.text)}, add[1:])...)
 

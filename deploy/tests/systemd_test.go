@@ -102,7 +102,7 @@ const threeMembers = "MUSTER_ETCD_INITIAL_CLUSTER=muster-1=http://127.0.0.1:2380
 func TestJournalKnowsWarningsAndErrors(t *testing.T) {
 	m := bootWithUnit(t, "10.90.16.0/24", threeMembers)
 	m.step(`systemctl start --no-block muster`)
-	m.await(`journalctl -u muster -o cat -p warning..warning | grep '^time=.* level=WARN .*most members'`)
+	m.await(`journalctl -u muster -o cat -p warning..warning | grep '^time=.* level=WARN .*waits for muster-2'`)
 	m.step(`echo MUSTER_LOG_LEVEL=loud >>/etc/muster/muster.env; systemctl restart --no-block muster`)
 	m.await(`journalctl -t muster -o cat -p err | grep '^muster: --log-level'`)
 }
@@ -110,7 +110,7 @@ func TestJournalKnowsWarningsAndErrors(t *testing.T) {
 func TestUnitSaysThatItWaitsForAQuorum(t *testing.T) {
 	m := bootWithUnit(t, "10.90.17.0/24", threeMembers)
 	m.step(`systemctl start --no-block muster`)
-	m.await(`show StatusText | grep '^waiting: .*most members'`)
+	m.await(`show StatusText | grep '^waiting: .*waits for muster-2'`)
 }
 
 // exec runs a command on the machine to its end; it must succeed.

@@ -80,6 +80,14 @@ var ofCluster = []Row{
 		See:      "cluster members",
 	},
 	{
+		Kind:     "etcd_members_unlisted",
+		Code:     "etcd-members-unlisted",
+		Severity: Warning,
+		Means:    "the cluster has grown, and a daemon's --etcd-initial-cluster lacks the new members, so the nodes that it lists would found a second cluster after the loss of their disks",
+		Do:       "install the node's current folder, or list all members in that setting; then restart the daemon",
+		See:      "cluster members",
+	},
+	{
 		// The delay lets all daemons notice, so that Kafka's outage is not reported as that of one daemon.
 		Kind:     "kafka_down",
 		Code:     "kafka-unreachable",

@@ -78,6 +78,7 @@ const (
 	TroubleDaemonDown   TroubleKind = "daemon_down"
 	TroubleDaemonSilent TroubleKind = "daemon_silent"
 	TroubleVoterSilent  TroubleKind = "etcd_voter_silent"
+	TroubleEtcdUnlisted TroubleKind = "etcd_members_unlisted"
 	TroubleKafkaDown    TroubleKind = "kafka_down"
 	TroubleOldZooKeeper TroubleKind = "old_zookeeper_unreachable"
 	TroubleDisk         TroubleKind = "disk"

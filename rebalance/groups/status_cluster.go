@@ -201,6 +201,10 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Delays != "" && kafka == "" {
 			add(TroubleKafkaSlow, "has clients that wait for Kafka", a.Delays)
 		}
+		if len(a.Overlooked) > 0 {
+			add(TroubleEtcdUnlisted, "could found a second cluster after a loss of disks", "its --etcd-initial-cluster lacks "+safetext.List(a.Overlooked, 5)+
+				"; install its current folder, or list all members there, and restart it")
+		}
 		if a.UnusableFiles != "" {
 			add(TroubleTLSFile, "does not use a replaced file", a.UnusableFiles)
 		}

@@ -78,7 +78,7 @@ func TestRecoverKeepsLinksAndFormerData(t *testing.T) {
 	member := filepath.Join(dir, "member")
 	c.must(os.Symlink(t.TempDir(), dir))
 	c.must(os.Symlink(t.TempDir(), member))
-	c.start(0, 1)
+	c.startUnasked(0, 1)
 	c.write(c.store(0), registry.Put(registry.Root("").ClusterID(), []byte("id"), 0))
 	c.stop(0, 1)
 
@@ -126,7 +126,7 @@ func TestRecoverKeepsLinksAndFormerData(t *testing.T) {
 func TestRecoverGoesOnAfterAKill(t *testing.T) {
 	t.Parallel()
 	c := planLuckless(t)
-	c.start(0, 1)
+	c.startUnasked(0, 1)
 	c.write(c.store(0), registry.Put(registry.Root("").ClusterID(), []byte("id"), 0))
 	c.stop(0, 1)
 	member := filepath.Join(c.options[0].Dir, "member")
@@ -206,7 +206,7 @@ func TestRejoinKeepsADatabaseWithoutALog(t *testing.T) {
 func TestAClientFollowsARestoreToAnotherNode(t *testing.T) {
 	t.Parallel()
 	c := planLuckless(t)
-	c.start(0, 1)
+	c.startUnasked(0, 1)
 	st := c.store(0)
 	c.write(st, registry.Put(registry.Root("").ClusterID(), []byte("id"), 0))
 	c.wantID(st, "id")

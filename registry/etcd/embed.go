@@ -18,6 +18,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/storage/datadir"
 	"go.etcd.io/raft/v3"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -132,7 +133,10 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		pages.fill(e)
 		s.work.Go(func() { s.moveHorizon(cmp.Or(o.recentHistory, recentHistory)) })
 	}
-	differs, err := checkMembers(o, e, ownPeerURL(cfg))
+	var differs string
+	if err = s.awaitReplay(ctx); err == nil {
+		differs, err = checkMembers(o, e, ownPeerURL(cfg))
+	}
 	if err == nil {
 		core.starting.Store(false)
 		if differs != "" {
@@ -166,6 +170,23 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	return s, nil
 }
 
+// checkAdmitted keeps a caller that has left out Admit from founding a cluster without asking the other members.
+func checkAdmitted(o ServerOptions) error {
+	if o.admitted || o.InitialClusterState == embed.ClusterStateFlagExisting || !strings.Contains(o.InitialCluster, ",") {
+		return nil
+	}
+	had, err := hasData(o.Dir)
+	if err == nil && !had {
+		return fmt.Errorf("%s is empty, and its cluster has other members: start it with the options that Admit returns", o.Dir)
+	}
+	return err
+}
+
+// notJoined is the failure of an empty member to learn its cluster from the others. It has left no files.
+type notJoined struct{ error }
+
+func (e notJoined) Unwrap() error { return e.error }
+
 // startEtcd turns what ends a process into an error: a write-ahead log that cannot be
 // read, data of a newer version. What etcd had opened by then stays open; the process
 // is about to end.
@@ -175,8 +196,48 @@ func startEtcd(cfg *embed.Config) (e *embed.Etcd, err error) {
 			e, err = nil, fmt.Errorf("%v", r)
 		}
 	}()
-	return embed.StartEtcd(cfg)
+	hadDatabase, errBefore := exists(datadir.ToBackendFileName(cfg.Dir))
+	e, err = embed.StartEtcd(cfg)
+	if err == nil || hadDatabase || !strings.Contains(cfg.InitialCluster, ",") {
+		return e, err
+	}
+	// etcd's errors have no types. But it asks the others after it has created the database, and before it creates the log.
+	hasDatabase, errAfter := exists(datadir.ToBackendFileName(cfg.Dir))
+	hasLog, errLog := hasData(cfg.Dir)
+	if errors.Join(errBefore, errAfter, errLog) != nil || !hasDatabase || hasLog {
+		return nil, err
+	}
+	if errDrop := dropUnused(cfg.Dir); errDrop != nil {
+		return nil, errors.Join(err, errDrop)
+	}
+	return nil, notJoined{err}
 }
+
+// awaitReplay waits until etcd has applied what its log has as committed. Before that, it may know only some of the members.
+func (s *Server) awaitReplay(ctx context.Context) error {
+	server := s.etcd.Server
+	storage, _, err := raftInternals(server)
+	if err != nil {
+		return err
+	}
+	for committed := s.raft.Status().GetCommit(); ; {
+		first, _ := storage.FirstIndex() // it never fails
+		// etcd does not count the snapshot with which it starts as applied.
+		if max(server.AppliedIndex(), first-1) >= committed {
+			return nil
+		}
+		select {
+		case <-server.StopNotify():
+			return nil // awaitReady explains that
+		case <-ctx.Done():
+			return fmt.Errorf("start embedded etcd: read its log: %w", ctx.Err())
+		case <-time.After(replayPoll):
+		}
+	}
+}
+
+// replayPoll is the pause between two looks at etcd's progress, of which it gives no notice.
+const replayPoll = 2 * time.Millisecond
 
 // waitSaid is how often a wait for the other members is said.
 const waitSaid = 5 * time.Second

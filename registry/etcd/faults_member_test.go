@@ -31,17 +31,17 @@ type testMember struct {
 
 func startMember(ctx context.Context, o memberOptions) (*testMember, error) {
 	if !o.External {
+		var s *Server
 		var err error
 		if o.InitialClusterState != "" {
-			if o.ServerOptions, err = Admit(ctx, o.ServerOptions, false, Options{}); err != nil {
-				return nil, err
-			}
+			s, err = Start(ctx, o.ServerOptions, false, Options{})
+		} else {
+			s, err = StartServer(ctx, Unasked(o.ServerOptions))
 		}
-		s, err := StartServer(ctx, o.ServerOptions)
 		if err != nil {
 			return nil, err
 		}
-		return &testMember{s.etcd, s, o}, s.Promote(ctx)
+		return &testMember{s.etcd, s, o}, nil
 	}
 	cfg, err := serverConfig(o.ServerOptions)
 	if err != nil {

@@ -1,67 +1,75 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/version"
-	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	"go.etcd.io/etcd/server/v3/storage/datadir"
 
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/registry/etcd/internal/founding"
 )
 
-// stateAll is the initial cluster state in which an empty member founds a cluster only if, in one round
-// of questions, each other member of its settings is empty too. A member with data never counts as
-// empty, and neither does one that is away. So no cluster is founded beside one that has its data.
-//
-// Two kinds of member count as empty:
-//   - One that waits in Admit, and may itself found. It says so at its peer port.
-//   - One whose etcd has begun to found the same cluster, while nobody in its list has started. It cannot
-//     start without the others, so they would otherwise wait for ever.
-//
-// A founder that stops before any election has promised nothing, and is empty again at its next start.
-// It then asks anew, because another node may have been recovered meanwhile.
-const stateAll = "all"
+// This file has the questions and answers at the peer port, from which package founding decides.
 
 // The headers of a waiting member's answer.
 const (
 	headerMember   = "Muster-Member"   // its id among the founders
-	headerFounding = "Muster-Founding" // the id of the cluster that its settings would found
-	headerWaits    = "Muster-Waits"    // waitsToFound or waitsToJoin
+	headerFounding = "Muster-Founding" // the id of the cluster that it would found
+	headerWaits    = "Muster-Waits"    // waitsToFound, waitsToJoin or waitsRestored
+	headerRevision = "Muster-Revision" // of its restored data
 
-	waitsToFound = "to-found"
-	waitsToJoin  = "to-join"
+	waitsToFound  = "to-found"
+	waitsToJoin   = "to-join"
+	waitsRestored = "restored" // a release that does not know this word takes it for waitsToJoin
 )
 
-// A waiter is the answer of a member that has no data, and whose etcd does not run.
-type waiter struct {
-	member, founding string
-	mayFound         bool
-}
-
 // waiterOf returns nil for the answer of anything but a waiting member.
-func waiterOf(h http.Header) *waiter {
-	if h.Get(headerWaits) == "" {
+func waiterOf(h http.Header) *founding.Waiter {
+	waits := h.Get(headerWaits)
+	if waits == "" {
 		return nil
 	}
-	return &waiter{member: h.Get(headerMember), founding: h.Get(headerFounding), mayFound: h.Get(headerWaits) == waitsToFound}
+	w := &founding.Waiter{Member: h.Get(headerMember), OnlyJoins: waits != waitsToFound}
+	w.Origin = founding.Origin{Cluster: h.Get(headerFounding), Revision: founding.EmptyRevision}
+	if revision, err := strconv.ParseInt(h.Get(headerRevision), 10, 64); err == nil {
+		w.Origin.Revision = revision
+		w.OnlyJoins = waits != waitsRestored
+	}
+	return w
+}
+
+func setWaiter(h http.Header, w founding.Waiter) {
+	h.Set(headerMember, w.Member)
+	h.Set(headerFounding, w.Origin.Cluster)
+	h.Set(headerWaits, waitsToFound)
+	if w.Origin.Restored() {
+		h.Set(headerWaits, waitsRestored)
+		h.Set(headerRevision, strconv.FormatInt(w.Origin.Revision, 10))
+	}
+	if w.OnlyJoins {
+		h.Set(headerWaits, waitsToJoin)
+	}
 }
 
 // answerPeers serves the peer port until stop, which frees the port for etcd. To etcd, and to Admit of
@@ -82,13 +90,8 @@ func (a *admission) answerPeers(ctx context.Context) (stop func(), err error) {
 		ReadHeaderTimeout: peerAnswerLimit,
 		ErrorLog:          log.New(io.Discard, "", 0), // whoever asks reports a refused handshake
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(headerMember, a.founders.MemberByName(a.cfg.Name).ID.String())
-			w.Header().Set(headerFounding, a.founders.ID().String())
-			w.Header().Set(headerWaits, waitsToFound)
-			if a.joins.Load() {
-				w.Header().Set(headerWaits, waitsToJoin)
-			}
-			http.Error(w, "this member has no data, and waits for the others", http.StatusServiceUnavailable)
+			setWaiter(w.Header(), *a.says.Load())
+			http.Error(w, "this member waits for the others", http.StatusServiceUnavailable)
 		}),
 	}
 	server.SetKeepAlivesEnabled(false)
@@ -110,108 +113,137 @@ func (a *admission) demandPeerCertificate(*tls.ClientHelloInfo) (*tls.Config, er
 	return config, nil
 }
 
-// awaitedFounders names the members that have not said in this round that they are empty, or returns "".
-func (a *admission) awaitedFounders(ctx context.Context, peers []peer) string {
-	var awaited []string
-	for _, p := range peers {
-		m := listedAt(a.founders.Members(), p.url)
-		if why := a.whyNotEmpty(ctx, p, m); why != "" {
-			awaited = append(awaited, fmt.Sprintf("%s at %s (%s)", m.Name, p.url, why))
-		}
+func listOf(members []*membership.Member) (list founding.List) {
+	for _, m := range members {
+		list = append(list, founding.Member{ID: m.ID.String(), Name: m.Name, URLs: m.PeerURLs, Started: started(m), Learner: m.IsLearner})
 	}
-	if len(awaited) == 0 {
-		return ""
-	}
-	slices.Sort(awaited)
-	reason := "a new cluster needs each member to be empty, so this node waits for " + strings.Join(awaited, ", and for ")
-	if refusal := describeRefusals(peers); refusal != "" {
-		return reason + "; " + refusal
-	}
-	return reason
+	return list
 }
 
-// whyNotEmpty returns "" if p is the answer of the founder m, and if that founder is empty.
-func (a *admission) whyNotEmpty(ctx context.Context, p peer, m *membership.Member) string {
-	const (
-		otherList   = "it has another --etcd-initial-cluster, or its name leads to another cluster"
-		otherMember = "another member answers there, so its name may still have an old address"
-	)
-	switch w := p.waiter; {
-	case p.err != nil:
-		return "no answer: " + safetext.Escape(p.err.Error())
-	case w != nil && w.founding != a.founders.ID().String():
-		return otherList
-	case w != nil && w.member != m.ID.String():
-		return otherMember
-	case w != nil && !w.mayFound:
-		return "it has known a cluster, and only joins one; to begin anew, stop all nodes and empty their data directories"
-	case w != nil:
-		return ""
-	case p.cluster == 0:
-		return "what answers there is no member of etcd"
-	case p.cluster != a.founders.ID():
-		return otherList
-	case !a.isFounding(p):
-		return "it has etcd data, and has not started yet"
-	}
-	switch same, err := a.answersAs(ctx, p.url, m.ID); {
-	case err != nil:
-		return "no answer: " + safetext.Escape(err.Error())
-	case !same:
-		return otherMember
-	}
-	return ""
-}
-
-// isFounding reports whether p lists exactly the founders, and none of them has started.
-func (a *admission) isFounding(p peer) bool {
-	isNewFounder := func(m *membership.Member) bool { return a.founders.Member(m.ID) != nil && !started(m) }
-	return len(p.members) == len(a.founders.Members()) && !slices.ContainsFunc(p.members, func(m *membership.Member) bool { return !isNewFounder(m) })
-}
-
-// answersAs reports whether the etcd at url, which lists the member id, is that member. etcd's peer port has no
-// request for that. But etcd opens a stream only for another member: it does not find itself among its
-// peers, and any other member fails at the next check, for the missing addressee. Neither changes anything.
-func (a *admission) answersAs(ctx context.Context, url string, id types.ID) (bool, error) {
-	transport, err := peerTransport(a.cfg, peerLimit)
+// askRound returns what each URL has said, and the facts in that.
+func (a *admission) askRound(ctx context.Context, urls []string) ([]peer, []founding.Answer, error) {
+	peers, err := askPeers(ctx, a.cfg, urls, peerLimit)
 	if err != nil {
-		return false, err
+		return nil, nil, err
 	}
+	answers := make([]founding.Answer, len(peers))
+	var asking sync.WaitGroup
+	for i := range peers {
+		asking.Go(func() {
+			p, answer := &peers[i], &answers[i]
+			*answer = founding.Answer{URL: p.url, Waiter: p.waiter, Members: listOf(p.members)}
+			if p.cluster != 0 {
+				answer.Cluster = p.cluster.String()
+			}
+			if answer.SeemsNew() {
+				answer.IsItself, answer.Revision, p.err = examineFounder(ctx, *p)
+			}
+			answer.Failed = p.err != nil
+		})
+	}
+	asking.Wait()
+	return peers, answers, ctx.Err()
+}
+
+// examineFounder reports whether the etcd of p is the member that it lists at its address, and its revision.
+//
+// etcd's peer port has no request for the first. But etcd opens a stream only for another member: it does not
+// find itself among its peers, and any other member fails at the next check, for the missing addressee. Neither
+// changes anything.
+func examineFounder(ctx context.Context, p peer) (isItself bool, revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, peerAnswerLimit)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+rafthttp.RaftStreamPrefix+"/message/"+id.String(), nil)
-	if err != nil {
-		return false, err
+	get := func(path, body string) (*http.Response, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+path, strings.NewReader(body))
+		if err != nil {
+			return nil, err
+		}
+		req.Header.Set(headerCluster, p.cluster.String())
+		req.Header.Set("X-Server-Version", version.Version)
+		req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
+		return p.way.RoundTrip(req)
 	}
-	req.Header.Set(headerCluster, a.founders.ID().String())
-	req.Header.Set("X-Server-Version", version.Version)
-	req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
-	res, err := transport.RoundTrip(req)
+	stream, err := get(rafthttp.RaftStreamPrefix+"/message/"+p.member(p.url).ID.String(), "")
 	if err != nil {
-		return false, err
+		return false, 0, err
+	}
+	_ = stream.Body.Close() // it was only read
+	if stream.StatusCode != http.StatusNotFound || stream.Header.Get(headerCluster) != p.cluster.String() {
+		return false, 0, nil
+	}
+	res, err := get(etcdserver.PeerHashKVPath, "{}")
+	if err != nil {
+		return false, 0, err
 	}
 	defer res.Body.Close()
-	return res.StatusCode == http.StatusNotFound && res.Header.Get(headerCluster) == a.founders.ID().String(), nil
+	var hash pb.HashKVResponse
+	if json.NewDecoder(io.LimitReader(res.Body, maxMemberList)).Decode(&hash) != nil || hash.Header == nil {
+		return false, 0, fmt.Errorf("it does not tell its revision, and has HTTP status %d", res.StatusCode)
+	}
+	return true, hash.Header.Revision, nil
 }
 
-// dropFounding deletes the files of a founder that has not taken part in any election. They hold only the list of members.
-func (a *admission) dropFounding() error {
-	for _, part := range memberParts() {
-		if err := os.RemoveAll(filepath.Join(datadir.ToMemberDir(a.o.Dir), part)); err != nil {
-			return fmt.Errorf("delete what an interrupted founding has left: %w", err)
-		}
+// describeWait words a step that waits.
+func (a *admission) describeWait(step founding.Step, peers []peer, answers []founding.Answer) string {
+	refusal := describeRefusals(peers)
+	if step.Action == founding.AwaitCluster {
+		return cmp.Or(refusal, a.describeAbsence(peers))
 	}
-	return nil
+	members, need, advice := listOf(a.founders.Members()), "a new cluster needs each member to be empty", refusal
+	switch {
+	case step.Action == founding.AwaitWitnesses:
+		members, need = answers[step.Via].Members, "half of the voters must confirm that this member has not run before"
+		advice = cmp.Or(refusal, "start them; if most nodes have lost their data, run muster recover on one that has it")
+	case a.origin.Restored():
+		need = fmt.Sprintf("data that etcdutl has restored needs the same snapshot, of revision %d, on each member", a.origin.Revision)
+		advice = cmp.Or(refusal, "to go on from this node's data alone, stop it and run muster recover here")
+	}
+	var awaited []string
+	for _, w := range step.Awaited {
+		p := peers[w.Answer]
+		m := members.At(p.url)
+		awaited = append(awaited, fmt.Sprintf("%s at %s (%s)", safetext.Escape(cmp.Or(m.Name, m.ID)), safetext.Escape(p.url), describeReason(w.Why, p)))
+	}
+	if len(awaited) == 0 { // the next round asks the voters that the settings lack
+		awaited = []string{"their answers"}
+	}
+	slices.Sort(awaited)
+	return strings.TrimSuffix(need+", so this node waits for "+strings.Join(awaited, ", and for ")+"; "+advice, "; ")
 }
 
-// checkAdmitted keeps a caller that has left out Admit from founding a cluster without asking the other members.
-func checkAdmitted(o ServerOptions) error {
-	if o.InitialClusterState != stateAll || !strings.Contains(o.InitialCluster, ",") {
-		return nil
+func describeReason(why founding.Reason, p peer) string {
+	if why == founding.NoAnswer && p.err != nil {
+		return "no answer: " + safetext.Escape(cmp.Or(p.proxyErr, p.err).Error())
 	}
-	had, err := hasData(o.Dir)
-	if err == nil && !had {
-		return fmt.Errorf("%s is empty, and its initial cluster state is %s: start it with the options that Admit returns", o.Dir, stateAll)
+	return map[founding.Reason]string{
+		founding.NoAnswer:     "it names no members yet",
+		founding.NoEtcd:       "what answers there is no member of etcd",
+		founding.OtherCluster: "it has another --etcd-initial-cluster, or its name leads to another cluster",
+		founding.OtherMember:  "another member answers there, so its name may still have an old address",
+		founding.OnlyJoins:    "it has known a cluster, and only joins one; to begin anew, stop all nodes and empty their data directories",
+		founding.HasData:      "it has etcd data, and has not started yet",
+		founding.IsEmpty:      "it is empty",
+		founding.IsRestored:   "it has data that this node lacks, as after etcdutl snapshot restore; to go on from that data, stop that node and run muster recover there",
+	}[why]
+}
+
+// describeAbsence words the wait of a node that only joins, while no member runs.
+func (a *admission) describeAbsence(peers []peer) string {
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.silent }); i >= 0 {
+		return peers[i].url + " takes connections and does not answer; it may have the cluster's data"
 	}
-	return err
+	anew := "this node has known a cluster, so to begin anew, stop all nodes and empty their data directories"
+	if marked(a.o.Dir, markRestoring) {
+		anew = "a recovery of this node was interrupted, so run muster recover here again, unless another node has been recovered"
+	} else if a.o.InitialClusterState == embed.ClusterStateFlagExisting {
+		anew = "if the cluster has never run, start all nodes without --etcd-initial-cluster-state"
+	}
+	absence := "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one; " + anew
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.waiter != nil && p.waiter.Origin.Restored() }); i >= 0 {
+		return fmt.Sprintf("no other member runs, and this node waits for %s (%s)", peers[i].url, describeReason(founding.IsRestored, peers[i]))
+	}
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.proxyErr != nil }); i >= 0 {
+		return peers[i].proxyErr.Error() + "; " + absence
+	}
+	return absence
 }

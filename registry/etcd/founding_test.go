@@ -2,9 +2,13 @@ package etcd
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +20,13 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/etcdserver/cindex"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
@@ -25,6 +35,7 @@ import (
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/etcdstart"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -35,7 +46,8 @@ import (
 func founderOptions(t *testing.T, members int) []ServerOptions {
 	var options []ServerOptions
 	for _, o := range clusterOptions(t, members) {
-		o.InitialClusterState = stateAll
+		o.InitialClusterState = "new"
+		o.admitted = false
 		options = append(options, o.ServerOptions)
 	}
 	return options
@@ -96,11 +108,10 @@ func foundInOrder(t *testing.T, random *rand.Rand, order []int, restored bool) {
 			}
 		}
 	}()
-	// A start fails if the member that it joins is killed meanwhile. A supervisor then starts it again.
 	supervise := func() {
 		for _, p := range members {
 			if p.cmd != nil && isClosed(p.ended) {
-				p.start()
+				t.Fatalf("%s has ended by itself", p.o.Name)
 			}
 		}
 	}
@@ -129,13 +140,15 @@ func foundInOrder(t *testing.T, random *rand.Rand, order []int, restored bool) {
 			})
 		}
 		pause.Sleep(t.Context(), time.Duration(random.IntN(20)*random.IntN(50))*time.Millisecond)
-		for _, p := range members {
-			if p == victim || random.IntN(3) == 0 {
-				_ = p.cmd.Process.Signal(syscall.SIGKILL) // it may have ended
-				<-p.ended
-			}
-		}
 		supervise()
+		killed := slices.DeleteFunc(slices.Clone(members), func(p *process) bool { return p != victim && random.IntN(3) != 0 })
+		for _, p := range killed {
+			_ = p.cmd.Process.Signal(syscall.SIGKILL) // it may have ended
+			<-p.ended
+		}
+		for _, p := range killed {
+			p.start()
+		}
 	}
 	wait.Within(t, 2*longEnough, func() string {
 		supervise()
@@ -220,11 +233,10 @@ func (a *applicant) founds() {
 
 // beginFounding runs the etcd of a founder until stop.
 func beginFounding(t *testing.T, o ServerOptions) (stop func()) {
-	o.InitialClusterState = "new"
 	ctx, cancel := context.WithCancel(t.Context())
 	var starting sync.WaitGroup
 	starting.Go(func() {
-		if s, err := StartServer(ctx, o); err == nil {
+		if s, err := StartServer(ctx, Unasked(o)); err == nil {
 			s.Close()
 			t.Errorf("%s has started", o.Name)
 		}
@@ -367,9 +379,216 @@ func TestRestoredSnapshotIsNoInterruptedFounding(t *testing.T) {
 	}
 }
 
-func TestStateAllNeedsAdmit(t *testing.T) {
+func TestFoundingNeedsAdmit(t *testing.T) {
 	t.Parallel()
-	if _, err := StartServer(within(t, longEnough), founderOptions(t, 3)[0]); err == nil || !strings.Contains(err.Error(), "Admit") {
-		t.Errorf("error %v", err)
+	o := founderOptions(t, 3)[0]
+	for _, o.InitialClusterState = range []string{"", "new", stateAll} {
+		if _, err := StartServer(within(t, longEnough), o); err == nil || !strings.Contains(err.Error(), "Admit") {
+			t.Errorf("state %q: error %v", o.InitialClusterState, err)
+		}
+	}
+}
+
+func TestMostMembersFoundNoClusterInAnyState(t *testing.T) {
+	t.Parallel()
+	options := founderOptions(t, 4)
+	for i, state := range []string{"", "new", stateAll} {
+		options[i].InitialClusterState = state
+	}
+	for _, a := range []*applicant{apply(t, options[0], false), apply(t, options[1], false), apply(t, options[2], false)} {
+		a.waitsFor(1, "m4 at")
+	}
+}
+
+// restoreSnapshot writes what etcdutl snapshot restore does, for a snapshot with the cluster's id and so many writes of it.
+func restoreSnapshot(t *testing.T, o ServerOptions, writes int) {
+	t.Helper()
+	cfg, err := serverConfig(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	founded, _, _ := founders(cfg)
+	if err := errors.Join(os.MkdirAll(datadir.ToSnapDir(o.Dir), 0o700), foundingLog(cfg, founded)); err != nil {
+		t.Fatal(err)
+	}
+	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(o.Dir))
+	store := mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
+	for range writes {
+		store.Put([]byte(registry.Root("").ClusterID()), []byte("restored"), lease.NoLease)
+	}
+	founded.SetBackend(schema.NewMembershipBackend(quiet(), db))
+	voters, index, term := new(raftpb.ConfState), uint64(len(founded.Members())), uint64(1)
+	for _, m := range founded.Members() {
+		founded.AddMember(m, true)
+		voters.Voters = append(voters.Voters, uint64(m.ID))
+	}
+	cindex.UpdateConsistentIndexForce(db.BatchTx(), index, term)
+	w, err := wal.Open(quiet(), datadir.ToWALDir(o.Dir), &walpb.Snapshot{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _, _, err = w.ReadAll()
+	err = errors.Join(err, w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: voters}), w.Close(), store.Close(), db.Close())
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitLogUnlocked(datadir.ToWALDir(o.Dir))
+}
+
+// startRestored starts members, and checks that each has the restored key.
+func startRestored(t *testing.T, options ...ServerOptions) {
+	t.Helper()
+	var list []memberOptions
+	for _, o := range options {
+		list = append(list, memberOptions{ServerOptions: o})
+	}
+	for _, m := range startMembers(t, list) {
+		res, err := m.Server.KV().Range(t.Context(), []byte(registry.Root("").ClusterID()), nil, mvcc.RangeOptions{})
+		if err != nil || len(res.KVs) != 1 {
+			t.Errorf("%s lacks the restored key: %v", m.o.Name, err)
+		}
+	}
+}
+
+func TestRestoredMemberIsNotEmpty(t *testing.T) {
+	t.Parallel()
+	options := founderOptions(t, 3)
+	restoreSnapshot(t, options[0], 5)
+	stop := beginFounding(t, options[0]) // as an earlier release does
+	second, third := apply(t, options[1], false), apply(t, options[2], false)
+	second.waitsFor(1, "m1 at", "etcdutl snapshot restore", "run muster recover there")
+	stop()
+	second.waitsFor(1, "m1 at", "connection refused")
+	first := apply(t, options[0], true)
+	first.waitsFor(2, "of revision 6", "it is empty", "run muster recover here")
+	second.waitsFor(1, "m1 at", "etcdutl snapshot restore")
+	first.stop()
+	if _, err := Recover(within(t, longEnough), options[0], Recovery{Wait: registry.RecoveryWait{For: registry.NoWait}}); err != nil {
+		t.Fatal(err)
+	}
+	second.stop()
+	third.stop()
+	startRestored(t, options...)
+}
+
+func TestRestoredMemberAvoidsEmptyFounders(t *testing.T) {
+	t.Parallel()
+	options := founderOptions(t, 2)
+	beginFounding(t, options[1])
+	restoreSnapshot(t, options[0], 5)
+	if err := saveMember(options[0], "1"); err != nil { // the files were moved into the directory of an earlier member
+		t.Fatal(err)
+	}
+	apply(t, options[0], true).waitsFor(1, "m2 at", "it is empty")
+}
+
+func TestMembersWithTheSameSnapshotStartTogether(t *testing.T) {
+	t.Parallel()
+	options := founderOptions(t, 3)
+	for i, writes := range []int{5, 5, 6} {
+		options[i].InitialClusterState = "existing"
+		restoreSnapshot(t, options[i], writes)
+	}
+	applicants := []*applicant{apply(t, options[0], true), apply(t, options[1], true), apply(t, options[2], true)}
+	applicants[0].waitsFor(1, "m3 at", "data that this node lacks")
+	for _, a := range applicants {
+		a.stop()
+	}
+	if err := os.RemoveAll(options[2].Dir); err != nil {
+		t.Fatal(err)
+	}
+	restoreSnapshot(t, options[2], 5)
+	startRestored(t, options...)
+}
+
+// etcd applies the founders one by one, and a kill may have left none of them in its database.
+func TestKilledFounderIsNoClusterOfOneMember(t *testing.T) {
+	t.Parallel()
+	o := founderOptions(t, 3)[0]
+	cfg, err := serverConfig(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	founded, _, _ := founders(cfg)
+	self := founded.MemberByName(o.Name)
+	var entries []*raftpb.Entry
+	add := func(kind raftpb.EntryType, data []byte) {
+		entries = append(entries, &raftpb.Entry{Type: kind.Enum(), Term: new(uint64(2)), Index: new(uint64(len(entries) + 1)), Data: data})
+	}
+	others := slices.DeleteFunc(founded.Members(), func(m *membership.Member) bool { return m.ID == self.ID })
+	for _, m := range append([]*membership.Member{self}, others...) {
+		member, _ := json.Marshal(m)
+		change, _ := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(m.ID)), Context: member})
+		add(raftpb.EntryConfChange, change)
+		for m == self && len(entries) < 100_000 { // these lengthen the moment in which it knows only itself
+			add(raftpb.EntryNormal, nil)
+		}
+	}
+	metadata, _ := proto.Marshal(&pb.Metadata{NodeID: new(uint64(self.ID)), ClusterID: new(uint64(founded.ID()))})
+	w, err := wal.Create(quiet(), datadir.ToWALDir(o.Dir), metadata)
+	if err == nil {
+		err = errors.Join(w.Save(&raftpb.HardState{Term: new(uint64(2)), Commit: new(uint64(len(entries)))}, entries), w.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitLogUnlocked(datadir.ToWALDir(o.Dir))
+	var log locked.Buffer
+	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	awaitWait(t, o, func() bool { return log.Contains("waiting for most members") })
+	if log.Contains("differs from the stored members") {
+		t.Errorf("it has compared its settings with a part of its members:\n%s", log.String())
+	}
+}
+
+// awaitWait runs Start until it says that it waits.
+func awaitWait(t *testing.T, o ServerOptions, says func() bool) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	var err error
+	go func() {
+		defer close(ended)
+		_, err = Start(ctx, o, false, Options{})
+	}()
+	defer func() { cancel(); <-ended }()
+	wait.Until(t, "the start says what it waits for", func() bool {
+		if isClosed(ended) {
+			t.Fatalf("the start has ended: %v", err)
+		}
+		return says()
+	})
+}
+
+// The member that runs answers Admit, and then tells etcd no version, like one that has just been killed.
+func TestJoiningMemberOutlastsTheOthers(t *testing.T) {
+	t.Parallel()
+	o := founderOptions(t, 1)[0]
+	var members []*membership.Member
+	var attempts atomic.Int64
+	other := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/members" {
+			w.Header().Set(headerCluster, "7")
+			_ = json.NewEncoder(w).Encode(members) // the other side reports a failure
+			return
+		}
+		if r.URL.Path == "/version" {
+			attempts.Add(1)
+		}
+		http.NotFound(w, r)
+	}))
+	url := "http://" + other.Listener.Addr().String()
+	o.InitialCluster += ",other=" + url
+	members = []*membership.Member{
+		{ID: 1, RaftAttributes: membership.RaftAttributes{PeerURLs: []string{o.ListenPeer}}},
+		{ID: 2, RaftAttributes: membership.RaftAttributes{PeerURLs: []string{url}}, Attributes: membership.Attributes{Name: "other", ClientURLs: []string{url}}},
+	}
+	other.Start()
+	defer other.Close()
+	var log locked.Buffer
+	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	awaitWait(t, o, func() bool { return attempts.Load() >= 2 && log.Contains("incompatible with current running cluster") })
+	if kept, _ := filepath.Glob(filepath.Join(o.Dir, "member", "before-*")); len(kept) > 0 {
+		t.Errorf("the attempts have left %v", kept)
 	}
 }

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,28 +14,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
-	"go.etcd.io/etcd/server/v3/storage/wal"
-	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/etcdstart"
+	"github.com/muster-io/muster/registry/etcd/internal/founding"
 )
 
-const (
-	// silentPatience is how long a new member waits for one that takes connections and is silent.
-	// That may be a survivor that stands still, but also a proxy with nothing behind it.
-	silentPatience = 15 * time.Second
-	// joinRetry is the pause between attempts to join, and joinLimit bounds one.
-	joinRetry, joinLimit = 250 * time.Millisecond, 10 * time.Second
-)
+// joinRetry is the pause between attempts to join, and joinLimit bounds one.
+const joinRetry, joinLimit = 250 * time.Millisecond, 10 * time.Second
 
 // founders returns the cluster that the settings would found, and the peer URLs of its other members.
 func founders(cfg *embed.Config) (cluster *membership.RaftCluster, others []string, err error) {
@@ -50,14 +43,67 @@ func founders(cfg *embed.Config) (cluster *membership.RaftCluster, others []stri
 
 func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].String() }
 
+// Start returns a voting member of its cluster, by [Admit], [StartServer] and [Server.Promote]. It begins
+// again if the other members have stopped or changed between the first two.
+func Start(ctx context.Context, o ServerOptions, known bool, client Options) (*Server, error) {
+	waits := waitReporter{o: o, hooks: etcdstart.From(ctx)}
+	for {
+		admitted, err := Admit(ctx, o, known, client)
+		if err != nil {
+			return nil, err
+		}
+		s, err := StartServer(ctx, admitted)
+		if _, again := errors.AsType[notJoined](err); again {
+			if err := waits.pause(ctx, err.Error(), rejoinPause); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if err := s.Promote(ctx); err != nil {
+			s.Close()
+			return nil, err
+		}
+		return s, nil
+	}
+}
+
+// rejoinPause is longer than joinRetry, because each attempt creates a database.
+const rejoinPause = time.Second
+
+// A waitReporter tells the hooks and the log why a node has not joined its cluster.
+type waitReporter struct {
+	o     ServerOptions
+	hooks etcdstart.Hooks
+	due   time.Time // of the next line in the log
+}
+
+// pause reports the reason, and returns it as an error if ctx ends.
+func (w *waitReporter) pause(ctx context.Context, reason string, length time.Duration) error {
+	if w.hooks.WaitsToJoin != nil {
+		w.hooks.WaitsToJoin(reason)
+	}
+	if !time.Now().Before(w.due) && w.o.Logger != nil {
+		w.due = time.Now().Add(waitSaid)
+		w.o.Logger.Warn("this node waits to join its cluster", "dir", w.o.Dir, "reason", reason)
+	}
+	if !pause.Sleep(ctx, length) {
+		return fmt.Errorf("the node with %s has not joined its cluster: %s: %w", w.o.Dir, reason, ctx.Err())
+	}
+	return nil
+}
+
 // Admit compares a member's directory with what the other members know, and returns the options
 // for [StartServer]. Call [Server.Promote] after that. known says that the node has been part of
 // a cluster, so that it must not found one. client has the credentials for the other members.
 //
 // A member without data is refused if the cluster still counts on its data. If the cluster does
-// not list it, it is added as a learner, which cannot cost the quorum. Admit waits for the
-// cluster until ctx ends. In the initial cluster state "all", it answers at the peer port meanwhile.
+// not list it, it is added as a learner, which cannot cost the quorum. It founds a cluster only together
+// with all other members. Admit waits for them until ctx ends, and answers at the peer port meanwhile.
 func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (ServerOptions, error) {
+	o.admitted = true
 	cfg, err := serverConfig(o)
 	if err != nil {
 		return o, err
@@ -66,7 +112,8 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err != nil {
 		return o, err
 	}
-	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founders: founded, others: others, began: time.Now()}
+	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founders: founded, others: others}
+	a.origin = founding.Origin{Cluster: founded.ID().String(), Revision: founding.EmptyRevision}
 	if err := checkMemberDir(o); err != nil {
 		return o, err
 	}
@@ -83,6 +130,8 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		if err := a.checkHost(ctx); err != nil {
 			return o, err
 		}
+	}
+	if len(others) > 0 {
 		if err := a.checkLeftover(known); err != nil {
 			return o, err
 		}
@@ -91,7 +140,6 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 		return o, err
 	}
 	restoring := marked(o.Dir, markRestoring)
-	a.joins.Store(known || restoring || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins))
 	if len(others) == 0 && restoring {
 		return o, fmt.Errorf("a recovery of %s from a backup was interrupted: run muster recover again; to start without that backup, delete %s", o.Dir, filepath.Join(o.Dir, markRestoring))
 	}
@@ -101,38 +149,57 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if len(others) == 0 {
 		return o, a.setDataAside()
 	}
-	if err := a.awaitCluster(ctx); err != nil {
+	knowsCluster := known || restoring || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
+	machine := founding.New(founding.Node{URL: ownPeerURL(cfg), Founders: listOf(founded.Members()), Origin: a.origin, KnowsCluster: knowsCluster})
+	action, err := a.awaitCluster(ctx, machine)
+	if err != nil || action == founding.Found && a.origin.Restored() {
 		return a.o, err
 	}
 	return a.o, a.setDataAside()
 }
 
-// awaitCluster returns when a.o has the options with which an empty member joins or founds its cluster.
-func (a *admission) awaitCluster(ctx context.Context) error {
-	if a.o.InitialClusterState == stateAll {
-		stop, err := a.answerPeers(ctx)
-		if err != nil {
-			return err
-		}
-		defer stop()
+// awaitCluster drives the machine until it founds or joins. a.o then has the options for that.
+func (a *admission) awaitCluster(ctx context.Context, machine *founding.Machine) (founding.Action, error) {
+	a.says.Store(new(machine.Says()))
+	stop, err := a.answerPeers(ctx)
+	if err != nil {
+		return 0, err
 	}
-	for due := time.Now(); ; {
-		waits, err := a.try(ctx)
+	defer stop()
+	waits := waitReporter{o: a.o, hooks: a.hooks}
+	for {
+		peers, answers, err := a.askRound(ctx, machine.Asks())
 		if err != nil {
-			return err
+			return 0, err
 		}
-		if a.hooks.WaitsToJoin != nil {
-			a.hooks.WaitsToJoin(waits)
+		step := machine.Decide(answers)
+		a.says.Store(new(machine.Says()))
+		if step.Action == founding.Refuse {
+			return 0, a.refuse(peers[step.Via])
 		}
-		if waits == "" {
-			return nil
+		if err := cmp.Or(a.checkCluster(ctx, peers), ctx.Err()); err != nil { // the end of ctx may have cut the check short
+			return 0, err
 		}
-		if !time.Now().Before(due) && a.o.Logger != nil {
-			due = time.Now().Add(waitSaid)
-			a.o.Logger.Warn("this node's etcd directory is empty, and it waits to join its cluster", "dir", a.o.Dir, "reason", waits)
+		var reason string
+		switch step.Action {
+		case founding.Found, founding.Join:
+			if step.Action == founding.Join {
+				a.join(peers[step.Via])
+			}
+			if a.hooks.WaitsToJoin != nil {
+				a.hooks.WaitsToJoin("")
+			}
+			return step.Action, nil
+		case founding.AskToAdd:
+			if err := setMark(a.o.Dir, markJoins); err != nil {
+				return 0, err
+			}
+			reason = a.add(ctx, peers[step.Via])
+		default:
+			reason = a.describeWait(step, peers, answers)
 		}
-		if !pause.Sleep(ctx, joinRetry) {
-			return fmt.Errorf("%s is empty, and the node has not joined its cluster: %s: %w", a.o.Dir, waits, ctx.Err())
+		if err := waits.pause(ctx, reason, joinRetry); err != nil {
+			return 0, err
 		}
 	}
 }
@@ -145,9 +212,9 @@ type admission struct {
 	hooks    etcdstart.Hooks
 	founders *membership.RaftCluster // the cluster that these settings found
 	others   []string
-	began    time.Time
-	joins    atomic.Bool // the cluster is known to exist
-	checked  bool        // checkCluster has asked a member
+	origin   founding.Origin                 // of the cluster that this node would found
+	says     atomic.Pointer[founding.Waiter] // what the peer port answers
+	checked  bool                            // checkCluster has asked a member
 }
 
 // checkHost refuses the settings of another node. A member dials the others, so it could otherwise
@@ -192,46 +259,6 @@ func isLocal(ctx context.Context, host string) (local, known bool) {
 	return slices.ContainsFunc(ips, net.IP.IsLoopback), err == nil && errOwn == nil
 }
 
-// checkLeftover sets aside what a failed first start with other settings has left, since etcd would go by that.
-// In the state "all", it also drops a founding that has not come to an election.
-func (a *admission) checkLeftover(known bool) error {
-	if ran, err := exists(memberFile(a.o.Dir)); err != nil || ran {
-		return err
-	}
-	if had, err := hasData(a.o.Dir); err != nil || !had {
-		return err
-	}
-	w, err := wal.OpenForRead(zap.NewNop(), datadir.ToWALDir(a.o.Dir), &walpb.Snapshot{})
-	if err != nil {
-		return nil // a log without its beginning is not that of a first start
-	}
-	metadata, state, _, err := w.ReadAll()
-	_ = w.Close() // it was only read
-	var ids pb.Metadata
-	if err != nil || proto.Unmarshal(metadata, &ids) != nil {
-		return nil // the start reports that
-	}
-	owner := a.founders.Member(types.ID(ids.GetNodeID()))
-	ofAnother := owner != nil && owner.Name != a.o.Name
-	otherCluster := types.ID(ids.GetClusterID()) != a.founders.ID()
-	unused := state.GetTerm() <= 1 && !known // it has neither voted nor heard of a leader
-	switch {
-	case unused && (ofAnother || otherCluster):
-		return a.setDataAside()
-	case ofAnother:
-		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or rename %s", a.o.Dir, owner.Name, a.o.Name, datadir.ToMemberDir(a.o.Dir))
-	case unused && a.o.InitialClusterState == stateAll && !hasSnapshot(a.o.Dir):
-		return a.dropFounding()
-	}
-	return nil
-}
-
-// hasSnapshot reports whether a member's log may begin with data, as after etcdutl snapshot restore.
-func hasSnapshot(dir string) bool {
-	snapshots, err := wal.ValidSnapshotEntries(zap.NewNop(), datadir.ToWALDir(dir))
-	return err != nil || len(snapshots) > 1 // each log begins with an empty one
-}
-
 // setDataAside makes room for a new member. etcd would overwrite a database that has lost its log.
 func (a *admission) setDataAside() error {
 	name, err := asideName(a.o.Dir)
@@ -255,9 +282,9 @@ func (a *admission) setDataAside() error {
 	return nil
 }
 
-// keepsData reports whether the member has data that checkData leaves in place.
+// keepsData reports whether the member has a cluster's data, which checkData leaves in place.
 func (a *admission) keepsData(ctx context.Context) (bool, error) {
-	if had, err := hasData(a.o.Dir); err != nil || !had {
+	if had, err := hasData(a.o.Dir); err != nil || !had || a.origin.Restored() {
 		return false, err
 	}
 	if err := a.checkData(ctx); err != nil {
@@ -331,62 +358,6 @@ func (a *admission) findMoved(p peer) *membership.Member {
 	return nil
 }
 
-// try takes one step for a member without data. It returns what it waits for, or "".
-func (a *admission) try(ctx context.Context) (waits string, err error) {
-	peers, err := askPeers(ctx, a.cfg, a.others, peerLimit)
-	if err != nil {
-		return "", err
-	}
-	own, all := ownPeerURL(a.cfg), a.o.InitialClusterState == stateAll
-	if all && slices.ContainsFunc(peers, peer.runs) {
-		a.joins.Store(true)
-	}
-	// All peers count, since the first to answer may be just as empty as this one.
-	if i := slices.IndexFunc(peers, func(p peer) bool { return started(p.member(own)) }); i >= 0 {
-		return "", a.refuse(peers[i], peers[i].member(own))
-	}
-	if err := a.checkCluster(ctx, peers); err != nil {
-		return "", err
-	}
-	if err := ctx.Err(); err != nil { // it may have cut the check short
-		return "", err
-	}
-	for _, p := range peers {
-		switch self := p.member(own); {
-		case !p.runs():
-		case self == nil && p.cluster != a.founders.ID() && !a.joins.Load():
-			return "", fmt.Errorf("%s is empty, and the etcd at %s was founded with another --etcd-initial-cluster: to join it, add --etcd-initial-cluster-state existing", a.o.Dir, p.url)
-		case self == nil:
-			return a.add(ctx, p)
-		case self.Name == "" || a.joins.Load():
-			a.join(p)
-			return "", nil
-		}
-	}
-	if all && !a.joins.Load() {
-		if waits = a.awaitedFounders(ctx, peers); waits == "" {
-			a.o.InitialClusterState = embed.ClusterStateFlagNew
-		}
-		return waits, nil
-	}
-	if i := slices.IndexFunc(peers, func(p peer) bool { return p.silent }); i >= 0 && time.Since(a.began) < silentPatience {
-		return peers[i].url + " takes connections and does not answer; it may have the cluster's data", nil
-	}
-	if refusal := describeRefusals(peers); refusal != "" && a.joins.Load() {
-		return refusal, nil
-	}
-	if !a.joins.Load() {
-		return "", nil
-	}
-	anew := "this node has known a cluster, so to begin anew, stop all nodes and empty their data directories"
-	if marked(a.o.Dir, markRestoring) {
-		anew = "a recovery of this node was interrupted, so run muster recover here again, unless another node has been recovered"
-	} else if a.o.InitialClusterState == embed.ClusterStateFlagExisting {
-		anew = "if the cluster has never run, start all with --etcd-initial-cluster-state all"
-	}
-	return "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one; " + anew, nil
-}
-
 // checkCluster shows the hooks the cluster id of the members that run, once. A refusal after the join
 // would leave a member that the cluster counts on. If no member tells the id within joinLimit, the
 // start goes on, because the cluster may need this member's vote before it can answer.
@@ -439,41 +410,41 @@ func (a *admission) connect(ctx context.Context, p peer) (*Store, error) {
 	return Open(ctx, client)
 }
 
-// refuse explains how to replace a member that has lost its data. The mark keeps two such
-// nodes from founding a cluster while the survivor is stopped for its recovery.
-func (a *admission) refuse(p peer, self *membership.Member) error {
-	return errors.Join(fmt.Errorf("the data directory is empty (no etcd data in %s), but %s knows this node as member %s, which had data. If its disk is not mounted, mount it. "+
+// refuse explains how to replace a member that has lost its data. The mark says at later starts that
+// a cluster exists.
+func (a *admission) refuse(p peer) error {
+	has := fmt.Sprintf("the data directory is empty (no etcd data in %s)", a.o.Dir)
+	if a.origin.Restored() {
+		has = fmt.Sprintf("%s has only a snapshot that etcdutl has restored", a.o.Dir)
+	}
+	return errors.Join(fmt.Errorf("%s, but %s knows this node as member %s, which had data. If its disk is not mounted, mount it. "+
 		"If the data is lost and most nodes still have theirs, run muster cluster remove %[3]s on one of those. If most have lost theirs, stop a node that has its data, run muster recover there and start it. "+
-		"Then start this node again, and it joins (docs/troubleshoot.md)", a.o.Dir, p.url, self.ID), setMark(a.o.Dir, markJoins))
+		"Then start this node again, and it joins (docs/troubleshoot.md)", has, p.url, p.member(ownPeerURL(a.cfg)).ID), setMark(a.o.Dir, markJoins))
 }
 
-// add has the cluster of p add this member as a learner. The next try finds it listed.
-func (a *admission) add(ctx context.Context, p peer) (waits string, err error) {
-	if err := setMark(a.o.Dir, markJoins); err != nil {
-		return "", err
-	}
-	a.joins.Store(true)
+// add has the cluster of p add this member as a learner. It returns what the node waits for.
+func (a *admission) add(ctx context.Context, p peer) (waits string) {
 	if i := slices.IndexFunc(p.members, func(m *membership.Member) bool { return m.IsLearner }); i >= 0 {
-		return fmt.Sprintf("member %s at %s is joining, and etcd takes one at a time", p.members[i].ID, p.members[i].PeerURLs), nil
+		return fmt.Sprintf("member %s at %s is joining, and etcd takes one at a time", p.members[i].ID, p.members[i].PeerURLs)
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinLimit)
 	defer cancel()
 	st, err := a.connect(ctx, p)
 	if err != nil {
-		return err.Error(), nil
+		return err.Error()
 	}
 	defer st.Close()
 	list, err := st.Client().MemberList(ctx)
 	switch {
 	case err != nil:
-		return "list the members: " + err.Error(), nil
+		return "list the members: " + err.Error()
 	case types.ID(list.Header.ClusterId) != p.cluster:
-		return fmt.Sprintf("%s advertises %s, where another etcd answers: correct its --etcd-advertise-client", p.url, p.member(p.url).ClientURLs), nil
+		return fmt.Sprintf("%s advertises %s, where another etcd answers: correct its --etcd-advertise-client", p.url, p.member(p.url).ClientURLs)
 	}
 	if _, err := st.Client().MemberAddAsLearner(ctx, []string{ownPeerURL(a.cfg)}); err != nil {
-		return "etcd does not add a member yet: " + err.Error(), nil
+		return "etcd does not add a member yet: " + err.Error()
 	}
-	return "it has been added as a learner", nil
+	return "it has been added as a learner"
 }
 
 // join sets the options to the members that the cluster has now, as etcd demands.

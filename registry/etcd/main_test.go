@@ -83,7 +83,8 @@ func open(t *testing.T) *testStore {
 
 func freePorts(t *testing.T, dir string) ServerOptions {
 	t.Helper()
-	return ServerOptions{Name: "test", Dir: dir, ListenClient: "http://" + freeport.Must(), ListenPeer: "http://" + freeport.Must()}
+	return ServerOptions{Name: "test", Dir: dir, ListenClient: "http://" + freeport.Must(), ListenPeer: "http://" + freeport.Must(),
+		admitted: true} // only the tests of founding need to ask the other members
 }
 
 // deadAddress is a URL at which nothing listens.

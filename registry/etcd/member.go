@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -164,7 +166,7 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 	listed := o.InitialClusterState == embed.ClusterStateFlagExisting && self != nil && slices.Contains(self.PeerURLs, own)
 	awaitsOthers := listed || marked(o.Dir, markRecovered)
 	switch {
-	case len(said) > 1 && len(actual) == 1 && !awaitsOthers:
+	case len(said) > 1 && len(actual) == 1 && self != nil && !awaitsOthers: // one that joins may know only the first member so far
 		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; "+
 			"if the data directory holds another cluster, such as a trial, move it away whole, or choose an empty --data-dir",
 			o.Dir, len(said))
@@ -192,3 +194,26 @@ func (s *Server) Alone() bool {
 
 // Members returns the size of the cluster.
 func (s *Server) Members() int { return len(s.etcd.Server.Cluster().Members()) }
+
+// Overlooked names the voters without which this node and those of its settings would found a second cluster,
+// after the loss of their disks. They are sorted. o has the settings as they were given, and not as Admit returns them.
+func (s *Server) Overlooked(o ServerOptions) (names []string) {
+	listed, err := parseInitialCluster(o)
+	if err != nil || o.InitialClusterState == embed.ClusterStateFlagExisting {
+		return nil
+	}
+	delete(listed, o.Name)
+	for _, m := range s.etcd.Server.Cluster().Members() {
+		others := len(listed)
+		maps.DeleteFunc(listed, func(_ string, u url.URL) bool { return slices.Contains(m.PeerURLs, u.String()) })
+		isListed := len(listed) < others || m.ID == s.etcd.Server.MemberID()
+		if !isListed && started(m) && !m.IsLearner {
+			names = append(names, nameOf(m))
+		}
+	}
+	if len(listed) > 0 { // a founding would wait for an address that no member has any more
+		return nil
+	}
+	slices.Sort(names)
+	return names
+}

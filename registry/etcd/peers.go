@@ -16,6 +16,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/muster-io/muster/registry/etcd/internal/founding"
 )
 
 const (
@@ -38,7 +40,10 @@ type peer struct {
 	status  int   // of the answer
 	cluster types.ID
 	members []*membership.Member // nil without an answer
-	waiter  *waiter              // nil unless it waits in Admit
+	waiter  *founding.Waiter     // nil unless it waits in Admit
+
+	way      http.RoundTripper // by which it was asked
+	proxyErr error             // why it does not answer through the proxy either
 }
 
 // member returns the entry for a peer URL in this peer's list, or nil.
@@ -78,6 +83,7 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.
 		return nil, err
 	}
 	peers := askPeersBy(ctx, transport, urls, max(limit, peerAnswerLimit))
+	askAgainThroughProxy(ctx, transport, peers)
 	return peers, ctx.Err()
 }
 
@@ -87,7 +93,10 @@ func askPeersBy(ctx context.Context, transport http.RoundTripper, urls []string,
 	peers := make([]peer, len(urls))
 	var asking sync.WaitGroup
 	for i, url := range urls {
-		asking.Go(func() { peers[i] = askPeer(limited, transport, url) })
+		asking.Go(func() {
+			peers[i] = askPeer(limited, transport, url)
+			peers[i].way = transport
+		})
 	}
 	asking.Wait()
 	return peers

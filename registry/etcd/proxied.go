@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/embed"
@@ -37,18 +38,45 @@ func askThroughProxy(ctx context.Context, cfg *embed.Config, urls []string) (pro
 	}
 	transport.Proxy = http.ProxyFromEnvironment
 	for _, p := range askPeersBy(ctx, transport, proxied, peerAnswerLimit) {
-		if p.cluster != 0 || p.waiter != nil {
-			continue
+		if err := p.proxyFailure(); err != nil {
+			return proxied, err
 		}
-		cause := p.err
-		if cause == nil {
-			cause = fmt.Errorf("the answer has HTTP status %d, and is not etcd's", p.status)
-		} else if errors.Is(cause, context.DeadlineExceeded) {
-			cause = errors.New("no answer")
-		}
-		return proxied, envproxy.ForURL(p.url).Wrap(fmt.Errorf("reach %s: %w", p.url, cause))
 	}
 	return proxied, nil
+}
+
+// proxyFailure returns nil if the answer that has come through a proxy is a member's.
+func (p peer) proxyFailure() error {
+	if p.cluster != 0 || p.waiter != nil {
+		return nil
+	}
+	cause := p.err
+	if cause == nil {
+		cause = fmt.Errorf("the answer has HTTP status %d, and is not etcd's", p.status)
+	} else if errors.Is(cause, context.DeadlineExceeded) {
+		cause = errors.New("no answer")
+	}
+	return envproxy.ForURL(p.url).Wrap(fmt.Errorf("reach %s: %w", p.url, cause))
+}
+
+// askAgainThroughProxy goes etcd's way to the peers that have taken no direct connection, since that way may be the only one.
+func askAgainThroughProxy(ctx context.Context, direct *http.Transport, peers []peer) {
+	transport := direct.Clone()
+	transport.Proxy = http.ProxyFromEnvironment
+	var asking sync.WaitGroup
+	for i, p := range peers {
+		if p.listens || !envproxy.ForURL(p.url).Used() {
+			continue
+		}
+		asking.Go(func() {
+			again := askPeersBy(ctx, transport, []string{p.url}, peerAnswerLimit)[0]
+			peers[i].proxyErr = again.proxyFailure()
+			if peers[i].proxyErr == nil {
+				peers[i] = again
+			}
+		})
+	}
+	asking.Wait()
 }
 
 // askProxy returns the failure of a proxy between this member and another, or nil. It works after a stop too.

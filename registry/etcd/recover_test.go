@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/freeport"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -53,16 +54,22 @@ func (c *luckless) must(err error) {
 
 func (c *luckless) start(members ...int) {
 	c.t.Helper()
+	c.startBy(func(o etcd.ServerOptions) (*etcd.Server, error) { return etcd.Start(c.ctx, o, false, etcd.Options{}) }, members...)
+}
+
+// startUnasked lets a majority found a cluster, as earlier releases do.
+func (c *luckless) startUnasked(members ...int) {
+	c.t.Helper()
+	c.startBy(func(o etcd.ServerOptions) (*etcd.Server, error) { return etcd.StartServer(c.ctx, etcd.Unasked(o)) }, members...)
+}
+
+func (c *luckless) startBy(start func(etcd.ServerOptions) (*etcd.Server, error), members ...int) {
+	c.t.Helper()
 	var starting sync.WaitGroup
 	for _, i := range members {
 		starting.Go(func() {
-			o, err := etcd.Admit(c.ctx, c.options[i], false, etcd.Options{})
-			if err == nil {
-				c.servers[i], err = etcd.StartServer(c.ctx, o)
-			}
-			if err == nil {
-				err = c.servers[i].Promote(c.ctx)
-			}
+			var err error
+			c.servers[i], err = start(c.options[i])
 			if err != nil {
 				c.t.Errorf("member %d: %v", i, err)
 			}
@@ -179,13 +186,13 @@ func TestRecoverFromALaggingSurvivor(t *testing.T) {
 	}
 }
 
-// Two empty members that cannot reach the third found a cluster with the same ids.
+// In earlier releases, two empty members that cannot reach the third found a cluster with the same ids.
 func TestSurvivorAvoidsANewCluster(t *testing.T) {
 	t.Parallel()
 	c := newLuckless(t)
 	c.stop(2)
 	c.lose(0, 1)
-	c.start(0, 1)
+	c.startUnasked(0, 1)
 	err := c.admit(2, "new")
 	for err == nil { // a start does not wait for slow answers; the context ends this
 		err = c.admit(2, "new")
@@ -200,12 +207,12 @@ func TestStartWithAnotherMembersSettings(t *testing.T) {
 	wrong.Dir = c.options[1].Dir
 	brief, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
 	defer cancel()
-	_, err := etcd.StartServer(brief, wrong)
+	_, err := etcd.StartServer(brief, etcd.Unasked(wrong))
 	c.refused(err, "timed out waiting")
-	c.start(0, 1)
+	c.start(0, 1, 2)
 
 	wrong.Dir = t.TempDir()
-	for err = nil; err == nil || strings.Contains(err.Error(), "is empty"); c.must(c.ctx.Err()) { // a start does not wait for slow answers
+	for err = nil; err == nil || strings.Contains(err.Error(), "is in use"); c.must(c.ctx.Err()) { // a start does not wait for slow answers
 		_, err = etcd.Admit(c.ctx, wrong, false, etcd.Options{})
 	}
 	c.refused(err, "those of member n0, which runs")
@@ -245,4 +252,27 @@ func TestTokensRiseThroughRecoveriesOnAnyNode(t *testing.T) {
 	c.must(os.WriteFile(c.options[1].RevisionFile, []byte("?"), 0o600))
 	_, err := etcd.Recover(c.ctx, c.options[1], backupOf("id", 5))
 	c.refused(err, c.options[1].RevisionFile+" has no revision")
+}
+
+func TestSettingsThatOverlookVoters(t *testing.T) {
+	t.Parallel()
+	c := newLuckless(t)
+	entries := strings.Split(c.options[0].InitialCluster, ",")
+	for _, want := range []struct{ list, state, names string }{
+		{c.options[0].InitialCluster, "new", ""},
+		{"", "", "n1 n2"},
+		{entries[0], "all", "n1 n2"},
+		{entries[0] + "," + entries[2], "new", "n1"},
+		{entries[0] + "," + entries[2], "existing", ""},
+		{entries[0] + ",moved=http://127.0.0.1:1", "new", ""},
+	} {
+		o := c.options[0]
+		o.InitialCluster, o.InitialClusterState = want.list, want.state
+		wait.For(t, func() string {
+			if got := strings.Join(c.servers[0].Overlooked(o), " "); got != want.names {
+				return fmt.Sprintf("%+v: got %q", want, got)
+			}
+			return ""
+		})
+	}
 }

@@ -43,7 +43,7 @@ func (c *luckless) killedInItsWait(r etcd.Recovery) etcd.ServerOptions {
 func TestInterruptedRecoveryLeavesTheSurvivorAsItWas(t *testing.T) {
 	t.Parallel()
 	c := planLuckless(t)
-	c.start(0, 1)
+	c.startUnasked(0, 1)
 	c.write(c.store(0), registry.Put(registry.Root("").ClusterID(), []byte("id"), 0))
 	c.stop(0, 1)
 	before := contents(t, c.options[0].Dir)

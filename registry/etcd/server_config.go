@@ -28,9 +28,8 @@ type ServerOptions struct {
 	// InitialCluster is NAME=PEERURL,… of all members, this one included; empty means
 	// this member alone. It counts when the data directory is new.
 	InitialCluster string
-	// InitialClusterState is "new" (or empty), or "existing" for a member that joins a
-	// cluster to which it was added. "all" needs [Admit], which then founds a cluster only when each
-	// member of InitialCluster has said that it is empty, and otherwise waits for a cluster to join.
+	// InitialClusterState is "existing" for a member that only joins a cluster. With "new", "all" or none, an empty
+	// member also founds one, but only when each member of InitialCluster has said that it is empty; see [Admit].
 	InitialClusterState string
 	// RevisionFile is where the member notes the revision after a recovery, so that a later [Recover] stays
 	// above it. Empty means a file in Dir. A file elsewhere outlasts the loss of Dir.
@@ -51,6 +50,8 @@ type ServerOptions struct {
 	// ProfileCACert, if set, is that of a third. Its clients are users, with the Rights that a daemon provides.
 	ProfileCACert string
 	Rights        access.Source
+
+	admitted bool // Admit has returned these options
 
 	compaction  compaction // zero means the usual one
 	electionMS  uint       // zero means the usual timeout
@@ -140,6 +141,9 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	cfg.LogLevel = "error"
 	return cfg, nil
 }
+
+// stateAll is another word for the initial cluster state "new".
+const stateAll = "all"
 
 func (o *ServerOptions) setState(cfg *embed.Config, members int) error {
 	switch o.InitialClusterState {

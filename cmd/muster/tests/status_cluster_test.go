@@ -244,3 +244,27 @@ func TestStatusCountsTheDaemonsAfterItsSecondLook(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusFailsForANodeThatListsOnlyItself(t *testing.T) {
+	t.Parallel()
+	first, second := daemontest.Config(t), daemontest.Config(t)
+	first.ID, second.ID = 1, 2
+	first.EtcdInitialCluster = "muster-1=" + first.EtcdListenPeer
+	second.EtcdInitialCluster = first.EtcdInitialCluster + ",muster-2=" + second.EtcdListenPeer
+	d := daemontest.Start(t, first)
+	daemontest.Start(t, second)
+	awaitStatus := func(want int, text string) {
+		t.Helper()
+		wait.For(t, func() string {
+			status, stdout, stderr := call(t, "status", "--settle", "1ms", "--etcd-endpoints", second.EtcdListenClient)
+			return unless(status == want && strings.Contains(stdout, text), stdout, stderr)
+		})
+	}
+	awaitStatus(1, "its --etcd-initial-cluster lacks muster-2")
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	first.EtcdInitialCluster = second.EtcdInitialCluster
+	daemontest.Start(t, first)
+	awaitStatus(0, "healthy: 2 daemons up")
+}

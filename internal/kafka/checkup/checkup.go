@@ -49,6 +49,8 @@ type Report struct {
 	SilentVoters string `json:"silent_voters,omitempty"`
 	// Voters is the number of voting members of the embedded etcd, or 0 if the daemon does not tell.
 	Voters int `json:"voters,omitempty"`
+	// Overlooked names the voters without which its settings would found a second cluster, after a loss of disks.
+	Overlooked []string `json:"overlooked,omitempty"`
 }
 
 // Asked reports whether the tags of a request have the question.

@@ -46,7 +46,7 @@ func clusterInitCommand() *cli.Command {
 	flags := clusterDirFlags(
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the cluster, which the status and the web page show"},
 		&cli.StringSliceFlag{Name: "tls-san", Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"},
-		&cli.StringFlag{Name: stateFlag, Value: "new", Usage: "`STATE` of the nodes: with \"all\", empty nodes found a cluster only together; with \"new\", any majority of them does"})
+		&cli.StringFlag{Name: stateFlag, Value: "new", Usage: "`STATE` of the nodes: \"new\" or \"all\"; with either, empty nodes found a cluster only together"})
 	for _, s := range passedSettings(new(broker.Config)) {
 		switch s.Flag {
 		case "zookeeper-listen":
@@ -232,7 +232,11 @@ func addNode(c *cli.Context) error {
 		output.Say(w, "the old CA's key is gone, so the new CA has signed its certificate: start it only %s", when)
 	}
 	output.Say(w, "while the cluster runs, copy the folder to its host and start it: muster server --config %s", pathIn(d, n.Host, clusterdir.Config))
-	output.Say(w, copyAgain)
+	if c.IsSet("replace") {
+		output.Say(w, copyAgain)
+	} else {
+		output.Say(w, "before that, copy the other nodes' folders and the profiles again, since they list all nodes; afterwards, restart each daemon that muster status names")
+	}
 	noticeEvenSize(c, d)
 	return nil
 }
