@@ -21,7 +21,8 @@ type shareLedger struct {
 	number int32
 
 	mu      sync.Mutex
-	records []*shareRecord // by offset
+	first   int64          // the offset of the log's first record
+	records []*shareRecord // by offset, from first on
 	start   int64          // the highest that was described
 	excused int64          // DeleteRecords or a reset may have skipped the records below it
 }
@@ -59,11 +60,13 @@ func (d shareDelivery) holds(logs shareLogs) bool {
 func (l *shareLedger) lock() (unlock func()) { l.mu.Lock(); return l.mu.Unlock }
 
 func (l *shareLedger) at(offset int64) *shareRecord {
-	for int64(len(l.records)) <= offset {
+	for l.end() <= offset {
 		l.records = append(l.records, &shareRecord{})
 	}
-	return l.records[offset]
+	return l.records[offset-l.first]
 }
+
+func (l *shareLedger) end() int64 { return l.first + int64(len(l.records)) }
 
 func (l *shareLedger) fault(offset int64, format string, args ...any) {
 	l.sim.errorf("offset %d of partition %d %s", offset, l.number, fmt.Sprintf(format, args...))
@@ -162,13 +165,19 @@ func (l *shareLedger) checkFinished(offset int64) {
 // rewind forgets the deliveries from an offset on, after a reset or a loss that the schedule intends.
 func (l *shareLedger) rewind(offset int64) {
 	defer l.lock()()
-	l.records, l.start, l.excused = l.records[:min(offset, int64(len(l.records)))], offset, offset
+	l.records, l.start, l.excused = l.records[:min(offset, l.end())-l.first], offset, offset
+}
+
+// replaceLog forgets all records, because the log is lost and its successor begins at that offset.
+func (l *shareLedger) replaceLog(first int64) {
+	defer l.lock()()
+	l.records, l.first, l.start, l.excused = nil, first, first, first
 }
 
 // checkEnd takes the values in the dead-letter topic, by offset, when the group has finished.
 func (l *shareLedger) checkEnd(letters map[int64]string) {
 	defer l.lock()()
-	for offset := l.excused; offset < int64(len(l.records)); offset++ {
+	for offset := l.excused; offset < l.end(); offset++ {
 		l.checkFinished(offset) // its producer may have got the response late
 		value, copied := letters[offset]
 		switch r := l.at(offset); {
@@ -192,7 +201,7 @@ func (s *shareSim) check() {
 			for m.fetch(100) != "" && m.answerAll(share.Accept) == nil {
 			}
 			p, err := s.describe(l.number)
-			return err == nil && p.Start == p.End && p.Start >= int64(len(l.records)) && p.Lag+p.InFlight == 0
+			return err == nil && p.Start == p.End && p.Start >= l.end() && p.Lag+p.InFlight == 0
 		})
 		m.hangUp()
 		l.checkEnd(s.deadLetters(l.number))

@@ -294,9 +294,9 @@ func (s *shareSim) emptyDisk(a, b *shareMember) {
 	s.must(a.answerAll(share.Accept), s.heartbeat(0).do())
 	s.stop(2)
 	s.start(2, storage.NewMemFS())
-	s.ledgers[2].rewind(0)
+	s.ledgers[2].replaceLog(2_000_000_000)
 	s.must(s.produce(2, 6))
-	b.awaitRecords("0-5#1")
+	b.awaitRecords("2000000000-2000000005#1")
 	s.must(s.leave())
 }
 

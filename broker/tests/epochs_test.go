@@ -71,8 +71,8 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		"power-lost": {"1000", mark, 1, 1, 1},
 		"torn":       {"1", mark, 1.5, 1, 1},
 		"shortened":  {"1", "", 1, 1, 1},
-		"emptied":    {"1", "*", 0, 1, 0},
-		"removed":    {"1", ".", 0, 1, 0},
+		"emptied":    {"1", "*", 0, 1, -1}, // the new log begins beyond the reader
+		"removed":    {"1", ".", 0, 1, -1},
 	}
 	cfg := few(t)
 	cfg.Listen = daemontest.Address(t)
@@ -122,7 +122,7 @@ func TestLostRecordsBeginALeaderEpoch(t *testing.T) {
 		awaitEpoch(t, st, topic, c.epoch)
 	}
 	awaitCheck(t, st)
-	wantMarked(t, st, "emptied", "power-lost", "removed", "shortened", "torn")
+	wantMarked(t, st, "power-lost", "shortened", "torn")
 }
 
 func TestFailedSyncBeginsALeaderEpoch(t *testing.T) {

@@ -38,6 +38,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// afterLoss is the first offset of a log that replaces a short one. A daemon that was down while a log was placed
+// on it cannot tell that from a loss. The product places logs only on live daemons, but tests do otherwise.
+const afterLoss = 2_000_000_000
+
 // appendRecords appends n records to partition 0 of a topic.
 func appendRecords(t *testing.T, d *broker.Daemon, topic string, n int) {
 	t.Helper()
@@ -528,13 +532,14 @@ func TestConsumerThatGoesBackClearsTheMarkOfALostLog(t *testing.T) {
 	reuseOffsets(t, c.cfg[1])
 	c.start(1)
 	appendRecords(t, c.live[1], "t", 5)
+	doctorNames(t, c.st, "outgrown", "to-end", "to-start")
 	consume("outgrown", consumer.Smallest)
 	consume("to-start", consumer.Smallest)
 	consume("to-end", consumer.Largest)
 	for _, group := range []string{"running", "outgrown", "to-start", "to-end"} {
 		awaitOffset(group, "5")
 	}
-	doctorNames(t, c.st, "outgrown", "to-end")
+	doctorNames(t, c.st)
 }
 
 // leadersAre waits until each live daemon names these leaders for the partitions of topic t.

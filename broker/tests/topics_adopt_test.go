@@ -46,7 +46,7 @@ func TestTopicWithoutIDIsAdoptedByItsLogs(t *testing.T) {
 	if at := produce(t, producer(t, outer), "old", 0, "b"); at != 1 {
 		t.Errorf("offset %d", at)
 	}
-	if at := produce(t, producer(t, outer), "old", 1, "b"); at != 0 {
+	if at := produce(t, producer(t, outer), "old", 1, "b"); at != afterLoss {
 		t.Errorf("offset %d", at)
 	}
 	if id := record().TopicID; id != first {

@@ -24,6 +24,8 @@ type topicModel struct {
 	id     uuid.UUID
 	leader map[int32]int32
 	end    map[int32]int64 // by partition
+	// missed has the partitions whose leader has started while they were empty. It may not have had their logs.
+	missed map[int32]bool
 }
 
 // world is two daemons, and what is done to them and to topics.
@@ -69,14 +71,14 @@ func (w *world) step() {
 		id := int32(1 + w.r.IntN(2))
 		w.toggle(id, w.live[id] == nil)
 	case m == nil:
-		m = &topicModel{leader: map[int32]int32{}, end: map[int32]int64{}}
+		m = &topicModel{leader: map[int32]int32{}, end: map[int32]int64{}, missed: map[int32]bool{}}
 		w.learn(m, create(w.t, w.st, name, int32(1+w.r.IntN(4)), 1, 2))
 		w.topics[name] = m
 	case n == 1:
 		w.remove(name)
 	case n == 2: // within one step of the daemons, most of the time
 		w.remove(name)
-		m = &topicModel{leader: map[int32]int32{}, end: map[int32]int64{}}
+		m = &topicModel{leader: map[int32]int32{}, end: map[int32]int64{}, missed: map[int32]bool{}}
 		w.learn(m, create(w.t, w.st, name, 2, 1, 2))
 		w.topics[name] = m
 	case n == 3 && len(m.leader) < 12:
@@ -108,6 +110,11 @@ func (w *world) toggle(id int32, up bool) {
 	switch {
 	case up && d == nil:
 		w.live[id] = daemontest.Start(w.t, w.cfg[id])
+		for _, m := range w.topics {
+			for p, leader := range m.leader {
+				m.missed[p] = m.missed[p] || leader == id && m.end[p] == 0
+			}
+		}
 	case !up && d != nil:
 		must(w.t, d.Close())
 		delete(w.live, id)
@@ -125,7 +132,11 @@ func (w *world) write(name string) {
 	for _, any := range w.live { // a client may ask either, and takes older news for newer
 		shows(w.t, any, name, m.id, len(m.leader))
 	}
-	if at := produce(w.t, producer(w.t, d), name, p, "v"); at != m.end[p] {
+	at := produce(w.t, producer(w.t, d), name, p, "v")
+	if m.missed[p] && m.end[p] == 0 && at == afterLoss {
+		m.end[p] = afterLoss
+	}
+	if at != m.end[p] {
 		w.t.Fatalf("%s-%d: a record got offset %d, want %d", name, p, at, m.end[p])
 	}
 	m.end[p]++

@@ -219,7 +219,7 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 	deleteTopic(t, st, "orders")
 	create(t, st, "orders", 1, 7)
 	d = daemontest.Start(t, cfg)
-	if at := produce(t, producer(t, d), "orders", 0, "newer"); at != 0 {
+	if at := produce(t, producer(t, d), "orders", 0, "newer"); at != afterLoss {
 		t.Errorf("after the restart the first record has offset %d", at)
 	}
 	if names := logDirs(t, dir, "stray"); len(names) != 1 || !strings.HasPrefix(names[0], "orders-0.") {

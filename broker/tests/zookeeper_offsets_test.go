@@ -312,6 +312,7 @@ func TestStaleKeyDoesNotRewindTheTopic(t *testing.T) {
 }
 
 // Kafka 0.8 commits -1 for a partition that it has not fetched yet, and the topic stores any number.
+// The key may then be ahead of a rewind, so a reader gets the start of the log.
 func TestZooKeeperClientsBesideNegativeOffsets(t *testing.T) {
 	atEachDaemon(t, func(t *testing.T, g *movingGroup) {
 		tool, offset := g.connectTo(g.attached), int64(10)
@@ -319,7 +320,7 @@ func TestZooKeeperClientsBesideNegativeOffsets(t *testing.T) {
 		g.moveToTopic()
 		for _, negative := range []int64{-1, -2} {
 			g.commitToTopic(negative)
-			g.wantOffsets("a negative offset", negative, offset)
+			g.wantOffsets("a negative offset", negative, 0)
 			offset++
 			tool.commit(0, offset)
 			g.wantOffsets("the next commit", offset, offset)

@@ -104,7 +104,7 @@ func holdsHandOver(r *holdsRig) {
 	r.want("join", r.once(2, r.joinRequest("")).(*kmsg.JoinGroupResponse).ErrorCode, kerr.CoordinatorLoadInProgress.Code)
 	found, err := r.tool.Fetch(r.Context(), r.group)
 	r.must(err)
-	r.want("what a tool reads", found[r.group][holdsT0], groupapi.Offset{Offset: 20, Metadata: "note"})
+	r.want("what a tool reads", found[r.group][holdsT0], groupapi.Offset{Offset: 20, Epoch: offsets.EpochOf(0), Metadata: "note"})
 	err = r.tool.Commit(r.Context(), r.group, map[groupapi.Partition]groupapi.Offset{holdsT0: {Offset: 1}})
 	r.want("a tool's commit is refused", errors.Is(err, groupapi.ErrInUse), true)
 	r.want("the deletion is refused", errors.Is(r.tool.DeleteGroup(r.Context(), r.group), groupapi.ErrInUse), true)
