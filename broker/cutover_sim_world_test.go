@@ -349,7 +349,7 @@ func (d *estateDaemon) powered(conn net.Conn, err error) (net.Conn, error) {
 func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	readsCopies := func(op registry.Op) bool { return op.Kind == registry.OpGet && isCopiesKey(op.Key) }
 	writesOffset := func(op registry.Op) bool {
-		return op.Txn != nil && len(op.Txn.Then) == 1 && registry.Root("").Locate(op.Txn.Then[0].Key).Kind == registry.KindOffset
+		return op.Txn != nil && len(op.Txn.Then) > 0 && registry.Root("").Locate(op.Txn.Then[0].Key).Kind == registry.KindOffset
 	}
 	writesReport := func(op registry.Op) bool { return op.Kind == registry.OpPut && op.Key == cutover.In("").Report("shop") }
 	listsDaemons := func(op registry.Op) bool { return op.Kind == registry.OpGet && op.Key == daemons.Prefix("") }

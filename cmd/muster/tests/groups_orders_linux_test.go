@@ -149,7 +149,7 @@ func TestAlterGivesNoItemTwoOwners(t *testing.T) {
 	parallel(t)
 	g := newRunGroup(t)
 	child := `trap 'sleep 0.$((MUSTER_PARTITION ? 0 : 5)); echo "stop $MUSTER_PARTITIONS" >>$JOURNAL; exit' TERM; echo "start $MUSTER_PARTITIONS" >>$JOURNAL; sleep 1000 & wait`
-	g.run("--", "sh", "-c", child)
+	g.run("--grace", "1m", "--", "sh", "-c", child)
 	lines := func(text string) int { return strings.Count(g.journalText(), text) }
 	g.eventually("the children do not start", func() bool { return lines("start 4") == 4 })
 	g.muster(0, "topics alter shards --partitions 6", "now has 6 partitions, 2 more")
