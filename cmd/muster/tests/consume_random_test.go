@@ -55,6 +55,8 @@ func TestDefaultConsumerSkipsNoRecord(t *testing.T) {
 				steps[w.rand.IntN(len(steps))]()
 			}
 			w.catchUp()
+			w.fallBelowTheLog()
+			w.catchUp()
 			for value, times := range w.got {
 				if times > 1 && !hasFaults {
 					t.Errorf("record %s was delivered %d times", value, times)
@@ -227,13 +229,26 @@ func (w *groupLife) catchUp() {
 
 // expireRecords deletes the first records of a log, as retention does.
 func (w *groupLife) expireRecords() {
+	w.expireRecordsOf(w.anyPartition(), w.rand.IntN)
+}
+
+// fallBelowTheLog lets records expire that the group has not read, and adds others. Few random lives get there.
+func (w *groupLife) fallBelowTheLog() {
+	w.stopConsumer()
 	p := w.anyPartition()
+	w.produceTo(p)
+	w.expireRecordsOf(p, func(n int) int { return n - 1 })
+	w.produceTo(p)
+}
+
+// expireRecordsOf deletes records up to the one whose index last chooses among n.
+func (w *groupLife) expireRecordsOf(p registry.Partition, last func(n int) int) {
 	_, dump, _ := feed(w.T, "", "consume", p.Topic, "-p", fmt.Sprint(p.Number), "-e", "-f", `%o\n`, "--etcd-endpoints", w.daemon.EtcdEndpoints()[0])
 	offsets := strings.Fields(dump)
 	if len(offsets) == 0 {
 		return
 	}
-	before := parse[int64](w.T, offsets[w.rand.IntN(len(offsets))]) + 1
+	before := parse[int64](w.T, offsets[last(len(offsets))]) + 1
 	w.step("delete the records of %s before %d", p, before)
 	k := w.client()
 	defer k.Close()
