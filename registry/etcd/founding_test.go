@@ -501,7 +501,7 @@ func TestMembersWithTheSameSnapshotStartTogether(t *testing.T) {
 	startRestored(t, options...)
 }
 
-// etcd applies the founders one by one, and a kill may have left none of them in its database.
+// etcd applies the founders one by one, and a kill may have left only the first in its database.
 func TestKilledFounderIsNoClusterOfOneMember(t *testing.T) {
 	t.Parallel()
 	o := founderOptions(t, 3)[0]
@@ -523,6 +523,17 @@ func TestKilledFounderIsNoClusterOfOneMember(t *testing.T) {
 		for m == self && len(entries) < 100_000 { // these lengthen the moment in which it knows only itself
 			add(raftpb.EntryNormal, nil)
 		}
+	}
+	if err := os.MkdirAll(datadir.ToSnapDir(o.Dir), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(o.Dir))
+	founded.SetBackend(schema.NewMembershipBackend(quiet(), db))
+	founded.AddMember(self, true)
+	schema.CreateMetaBucket(db.BatchTx())
+	cindex.UpdateConsistentIndexForce(db.BatchTx(), 1, 2)
+	if err := db.Close(); err != nil {
+		t.Fatal(err)
 	}
 	metadata, _ := proto.Marshal(&pb.Metadata{NodeID: new(uint64(self.ID)), ClusterID: new(uint64(founded.ID()))})
 	w, err := wal.Create(quiet(), datadir.ToWALDir(o.Dir), metadata)
