@@ -250,7 +250,7 @@ func TestStrayLogs(t *testing.T) {
 	must(t, os.MkdirAll(filepath.Join(dir, "logs", "no partition"), 0o750))
 	must(t, os.MkdirAll(filepath.Join(dir, "deleting", "old-0.1", "x"), 0o750))
 	old := filepath.Join(dir, "stray", fmt.Sprintf("old-0.%d", time.Now().Add(-25*time.Hour).UnixMilli()))
-	must(t, os.MkdirAll(filepath.Join(old, "x"), 0o750))
+	must(t, os.CopyFS(old, os.DirFS(filepath.Join(dir, "logs", "pay-ments-0")))) // only a log of this cluster expires
 	d = daemontest.Start(t, cfg)
 	without(t, dir, "logs", "orders-")
 	without(t, dir, "stray", "old-")
