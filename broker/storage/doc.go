@@ -40,6 +40,7 @@
 //     open transactions, each producer's last marker, the offsets of the latest markers, and the
 //     length and CRC of each .txnindex.
 //   - cluster-id (Muster's, as plain text): the cluster that has served the log. The daemon writes it.
+//   - <topic id>.losses (Muster's, as JSON): the daemon's copy of the registry's record of lost records.
 //   - clean-close (Muster's): the end of the log at a clean shutdown.
 //   - log-start-offset (Muster's): the first readable offset after records were deleted.
 //   - recovery-point (Muster's): the first segment that may be unsynced, for topics with flush

@@ -702,6 +702,73 @@ func TestShorterLogMarksTheGroupsThatHaveReadBeyondIt(t *testing.T) {
 	wantMarked(t, st, "in-topic")
 }
 
+func TestRestoreFromBeforeAShorterLogMarksItsGroupsAgain(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "t", 1, 1)
+	appendRecords(t, d, "t", 2)
+	var putBack func()
+	d, st := restartAndCheck(t, d, cfg, func() { putBack = keepCopy(t, cfg) })
+	appendRecords(t, d, "t", 3)
+	put(t, st, formerTopicNote, "1")
+	backUp := func() (restore func()) {
+		var backup strings.Builder
+		_, err := registry.Backup(t.Context(), st, "", &backup)
+		must(t, err)
+		return func() {
+			must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+			cfg.RecoveryWait.For = registry.NoWait
+			_, err := broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
+			must(t, err)
+		}
+	}
+	restoreWithoutGroups := backUp()
+	put(t, st, "/consumers/at-end/offsets/t/1-0", "2")
+	put(t, st, "/consumers/beyond/offsets/t/1-0", "3")
+	restore := backUp()
+	put(t, st, "/consumers/beyond/offsets/t/1-0", "5")
+	d, st = restartAndCheck(t, d, cfg, putBack)
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "beyond", Aim: transfer.ToOffset(2)}))
+	d, _ = restartAndCheck(t, d, cfg, putBack) // this time only the registry knows of a loss
+	appendRecords(t, d, "t", 4)
+	commitOffset(t, d, "later", "t", 4)
+
+	d, st = restartAndCheck(t, d, cfg, restore)
+	wantMarked(t, st, "beyond")
+	adviceIs(t, st, "muster offsets reset beyond --topic t:0 --to-offset 2 --execute")
+
+	// The registry knows the loss again, although it had no group to mark. So later offsets get no mark.
+	d, st = restartAndCheck(t, d, cfg, restoreWithoutGroups)
+	put(t, st, "/consumers/newcomer/offsets/t/1-0", "6")
+	_, st = restartAndCheck(t, d, cfg, nil)
+	wantMarked(t, st)
+}
+
+func TestShiftOfAMarkedOffsetSkipsNothingUnasked(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "t", 1, 1)
+	appendRecords(t, d, "t", 2)
+	var putBack func()
+	d, st := restartAndCheck(t, d, cfg, func() { putBack = keepCopy(t, cfg) })
+	for _, group := range []string{"back", "confirmed"} {
+		put(t, st, "/consumers/"+group+"/offsets/t/1-0", "5")
+	}
+	d, st = restartAndCheck(t, d, cfg, putBack)
+	appendRecords(t, d, "t", 5)
+	for _, n := range []int64{-2, 1} {
+		if err := resetOffsets(t, d, st, transfer.Reset{Group: "back", Aim: transfer.ShiftBy(n)}); !errors.Is(err, transfer.ErrRefused) {
+			t.Errorf("a shift by %d: %v", n, err)
+		}
+	}
+	wantMarked(t, st, "back", "confirmed")
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "back", Aim: transfer.ShiftBy(-3)}))
+	must(t, resetOffsets(t, d, st, transfer.Reset{Group: "confirmed", Aim: transfer.ShiftBy(0)}))
+	wantMarked(t, st)
+}
+
 func TestShorterLogIsServedWhileACoordinatorIsDown(t *testing.T) {
 	t.Parallel()
 	c := startThree(t)

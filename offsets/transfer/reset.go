@@ -32,6 +32,7 @@ type Place struct {
 
 	timeDoubt string // why the age of some records around Timed is unknown
 	doubt     string // why Position may not be the group's own
+	lostFrom  *int64 // where the log has lost records that the group has not gone back to, or nil
 	into      Which  // the stores that the reset writes
 	open      int64  // how many offsets before End the oldest open transaction begins
 	// named, if not nil, receives an offset that the user has named. Only such an offset can be a checkpoint.
@@ -116,6 +117,10 @@ func ShiftBy(n int64) Aim {
 		to := *at.Position + n
 		if n > 0 && to < *at.Position { // beyond what a number can hold
 			to = at.End
+		}
+		if n != 0 && at.lostFrom != nil && to > *at.lostFrom {
+			return 0, false, fmt.Sprintf("the log has lost its records from offset %d, so the group would skip the new ones: "+
+				"go back with %s, or first confirm its offset with --shift-by 0", *at.lostFrom, keys.ResetFlag(*at.lostFrom))
 		}
 		return to, true, ""
 	}
@@ -534,6 +539,11 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed timedStarts) (to int64, 
 	}
 	if r.Store == (Which{}) && g.ownPosition(row.place) != nil {
 		at.doubt = "a ZooKeeper client has its own position: adopt it with --to-position first, or shift the group's offset with --store"
+	}
+	for _, mark := range g.lostLogs {
+		if mark.Partition == row.place && mark.Record.IsOf(g.topics[row.Topic].TopicID) && position.Value(at.Position) > mark.Record.End {
+			at.lostFrom = &mark.Record.End
+		}
 	}
 	if r.Time != nil {
 		start, found := timed.found[onTopic(row.place)]

@@ -3,6 +3,8 @@ package logs
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
@@ -132,4 +135,19 @@ func (m *Manager) TakeFound() []Found {
 	found := m.found
 	m.found = nil
 	return found
+}
+
+// lossesFile names the topic's id, because a later topic may get the directory's name at any moment.
+func (m *Manager) lossesFile(id ID, topicID uuid.UUID) string {
+	return filepath.Join(m.dirs.partition(id.Topic, id.Partition), topicID.String()+".losses")
+}
+
+// SaveLosses keeps the record of a log's losses in its directory. It may be called from any goroutine.
+func (m *Manager) SaveLosses(id ID, topicID uuid.UUID, record []byte) error {
+	return atomicfile.WriteFile(m.lossesFile(id, topicID), record, 0o640)
+}
+
+// LoadLosses returns what SaveLosses has kept. It may be called from any goroutine.
+func (m *Manager) LoadLosses(id ID, topicID uuid.UUID) ([]byte, error) {
+	return os.ReadFile(m.lossesFile(id, topicID))
 }

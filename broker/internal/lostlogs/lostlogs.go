@@ -7,7 +7,7 @@
 // changed, because the disk may only be unmounted.
 //
 // A log that is only shorter than it was is served at once, and reuses offsets. The package marks the groups that have read
-// beyond its end; see shorter.go and keys.LostLog.
+// beyond its end; see shorter.go, recall.go and keys.LostLog.
 package lostlogs
 
 import (
@@ -389,6 +389,7 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ er
 		puts = append(puts, put...)
 	}
 	groups = len(puts)
+	var losses keys.Losses
 	if len(log.all) > 0 || log.getsGap() {
 		loss := m.loss(log.end)
 		if log.getsGap() {
@@ -396,7 +397,8 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ er
 		} else {
 			loss.Offsets = log.all
 		}
-		value, err := registry.Encode(log.known.With(loss))
+		losses = log.known.With(loss)
+		value, err := registry.Encode(losses)
 		if err != nil {
 			return 0, err
 		}
@@ -414,6 +416,9 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ er
 			return 0, errTopicChanged
 		}
 		rest = rest[n:]
+	}
+	if isShorter := log.entry == nil; isShorter && len(losses.Losses) > 0 {
+		m.saveLosses(groupapi.Partition{Topic: log.partition.Topic, Number: log.partition.Number}, log.id(), losses)
 	}
 	return groups, nil
 }

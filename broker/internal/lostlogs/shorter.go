@@ -79,6 +79,8 @@ type check struct {
 	*Marker
 	logs map[groupapi.Partition]foundLog
 
+	hasRecalled      bool
+	forgotten        []*check // see recall
 	searchedRegistry bool
 	searchedGroups   map[string]bool // at their coordinators
 	beyond           map[groupapi.Partition][]excess
@@ -87,6 +89,7 @@ type check struct {
 type foundLog struct {
 	id  keys.LogID
 	end int64
+	had []int64 // the offsets of a forgotten loss
 }
 
 // An excess is an offset from before the start that exceeds the end of its log.
@@ -111,15 +114,36 @@ func (m *Marker) newCheck() *check {
 	if len(found) == 0 {
 		return nil
 	}
-	c := &check{Marker: m, logs: map[groupapi.Partition]foundLog{}, searchedGroups: map[string]bool{}, beyond: map[groupapi.Partition][]excess{}}
+	c := m.emptyCheck()
 	for _, f := range found {
-		c.logs[groupapi.Partition{Topic: f.Topic, Number: f.Partition}] = foundLog{keys.LogID{Topic: f.TopicID, Number: f.Partition}, f.End}
+		c.logs[groupapi.Partition{Topic: f.Topic, Number: f.Partition}] = foundLog{id: keys.LogID{Topic: f.TopicID, Number: f.Partition}, end: f.End}
 	}
 	return c
 }
 
+func (m *Marker) emptyCheck() *check {
+	return &check{Marker: m, logs: map[groupapi.Partition]foundLog{}, searchedGroups: map[string]bool{}, beyond: map[groupapi.Partition][]excess{}}
+}
+
 // attempt goes on where the last attempt has failed. A coordinator that is down holds up only its own groups.
-func (c *check) attempt(ctx context.Context) error {
+func (c *check) attempt(ctx context.Context) (err error) {
+	if !c.hasRecalled {
+		if c.forgotten, err = c.recall(ctx); err != nil {
+			return err
+		}
+		c.hasRecalled = true
+	}
+	for _, earlier := range c.forgotten {
+		err = cmp.Or(err, earlier.search(ctx))
+	}
+	if err := cmp.Or(err, c.search(ctx)); err != nil {
+		return err
+	}
+	return c.tidy(ctx)
+}
+
+// search marks the groups that have read beyond the ends of c.logs.
+func (c *check) search(ctx context.Context) error {
 	if !c.searchedRegistry {
 		if err := c.eachOffsetKey(ctx, c.noteKey); err != nil {
 			return fmt.Errorf("read the offsets in the registry: %w", err)
@@ -136,7 +160,7 @@ func (c *check) attempt(ctx context.Context) error {
 	if searchErr != nil {
 		return fmt.Errorf("ask the coordinators for offsets: %w", searchErr)
 	}
-	return c.tidy(ctx)
+	return nil
 }
 
 func (c *check) note(p groupapi.Partition, e excess) {
@@ -216,7 +240,7 @@ func (c *check) markLog(ctx context.Context, p groupapi.Partition) error {
 		return err
 	}
 	log := newLostLog(*kv, rec, rec.Partition(p.Topic, p.Number))
-	log.end = found.end
+	log.end, log.all = found.end, slices.Clone(found.had)
 	if log.known, err = c.readLosses(ctx, found.id); err != nil {
 		return err
 	}

@@ -75,6 +75,8 @@ type groupLife struct {
 	store  *etcd.Store
 	log    *locked.Buffer // has the steps, and the lines of the daemon and the consumers
 
+	startedAt int // how long log was at the daemon's last start
+
 	written int
 	stop    func()                         // nil unless the consumer runs
 	copies  map[registry.Partition]logCopy // of logs that have lost nothing since
@@ -114,6 +116,7 @@ func (w *groupLife) step(format string, args ...any) {
 }
 
 func (w *groupLife) startDaemon() {
+	w.startedAt = len(w.log.String())
 	w.broker, w.store = startDaemon(w.T, w.cfg)
 	w.daemon, w.st = w.broker, w.store
 }
@@ -270,7 +273,20 @@ func (w *groupLife) replaceTopic() {
 	}
 	w.step("create %s", created)
 	w.expect("topics create "+created, 0)
+	w.awaitID(created)
 	w.produceTo(w.topic(created).List(created)[0])
+}
+
+// awaitID waits until the daemon has the topic that the registry has, and no former one of that name.
+func (w *groupLife) awaitID(name string) {
+	k := w.client()
+	defer k.Close()
+	id := w.topic(name).ID()
+	wait.Until(w.T, "the daemon knows the new topic "+name, func() bool {
+		res, err := kmsg.NewPtrMetadataRequest().RequestWith(w.Context(), k)
+		w.must(err)
+		return slices.ContainsFunc(res.Topics, func(t kmsg.MetadataResponseTopic) bool { return t.TopicID == id })
+	})
 }
 
 func (w *groupLife) addPartition() {
@@ -403,16 +419,18 @@ func (w *groupLife) restoreCopy() {
 	}
 	w.stopConsumer() // as the manual says
 	w.step("restore the copy of %s", p)
-	var mark int
 	w.whileDown(func() {
 		w.must(errors.Join(os.RemoveAll(w.logDir(p)), os.CopyFS(w.logDir(p), os.DirFS(w.copies[p].dir))))
-		mark = len(w.log.String())
 	})
-	wait.Until(w.T, "the daemon has looked for groups to mark", func() bool {
-		return strings.Contains(w.log.String()[mark:], "the offsets of all groups have been compared with the logs")
-	})
-	w.backup = nil // it has offsets from before the loss, and no mark
+	w.awaitMarks()
 	w.refill(p)
+}
+
+// awaitMarks waits until the daemon has looked for groups to mark since its last start.
+func (w *groupLife) awaitMarks() {
+	wait.Until(w.T, "the daemon has looked for groups to mark", func() bool {
+		return strings.Contains(w.log.String()[w.startedAt:], "the offsets of all groups have been compared with the logs")
+	})
 }
 
 func (w *groupLife) loseLog() {
@@ -444,6 +462,9 @@ func (w *groupLife) restoreBackup() {
 		w.must(err)
 	})
 	clear(w.copies)
+	if remembered, _ := filepath.Glob(filepath.Join(w.cfg.DataDir, "logs", "*", "*.losses")); len(remembered) > 0 {
+		w.awaitMarks()
+	}
 }
 
 // endSession ends the consumer's session as a crash does, so that its last records stay uncommitted.

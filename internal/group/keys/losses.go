@@ -141,6 +141,14 @@ func (l Losses) With(loss Loss) Losses {
 	return Losses{Version: 1, Losses: list[max(0, len(list)-maxLosses):]}
 }
 
+// Latest returns the Time of the latest loss, or 0.
+func (l Losses) Latest() (millis int64) {
+	for _, loss := range l.Losses {
+		millis = max(millis, loss.Time)
+	}
+	return millis
+}
+
 // Had reports whether a group had exactly this offset at the loss.
 func (l Loss) Had(offset int64) bool {
 	_, found := slices.BinarySearch(l.Offsets, offset)
