@@ -91,6 +91,8 @@ type Imported struct {
 	// Skips is how many records of the log the group will not read because of a Written
 	// offset: those since its offset Before, or else since the log start.
 	Skips int64 `json:"skips,omitempty"`
+	// OtherTopic is set if the source names the id of its topic, and the topic here has another.
+	OtherTopic bool `json:"other_topic,omitempty"`
 	// CreatedPartitions is the size of the topic if the import creates it, and else 0.
 	CreatedPartitions int32 `json:"created_partitions,omitempty"`
 }
@@ -456,6 +458,7 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
 	r := Imported{Line: l, Into: j.target.name(), Action: Written, CreatedPartitions: j.created[l.Topic]}
 	r.NoLog = j.topics[l.Topic].NoLog
+	r.OtherTopic = l.TopicID != uuid.Nil && j.ids[l.Topic] != uuid.Nil && l.TopicID != j.ids[l.Topic]
 	home, why := j.exists(l)
 	if j.Hidden[l.Topic] && why != "" {
 		if j.Missing != MissingSkipped || r.Into != registry.StorageRegistry || j.ToEarliest {

@@ -93,7 +93,7 @@ func findLostLogs(f *Facts) (what, why string) {
 	if len(f.LostLogs) == 0 {
 		return "", ""
 	}
-	return "may skip new records", keys.LostLogsText(f.LostLogs, f.ShorterLogs)
+	return "may skip new records", keys.LostLogsText(f.LostLogs, f.ShorterLogs) + "; Muster's consumer goes back by itself"
 }
 
 var ownerTroubles = [...]TroubleKind{

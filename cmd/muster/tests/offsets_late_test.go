@@ -14,6 +14,8 @@ func TestLateImportSaysWhatItSkips(t *testing.T) {
 	offsetsSay(t, 0, file, "import - --out-of-range earliest --dry-run", "group forgotten skips 3 records of late", "--to-earliest")
 	offsetsSay(t, 0, file, "import - --out-of-range latest --dry-run -o json", `"skips": 3`, `"skips": 5`)
 	offsetsSay(t, 2, file, "import - --to-earliest --clamp", "want one of")
+	const ofFormerTopic = `{"version":1,"offsets":[{"group":"forgotten","topic":"late","partition":0,"offset":3,"leader_epoch":0,"topic_id":"6f1b5c3e-0000-4000-8000-000000000001"}]}`
+	offsetsSay(t, 0, ofFormerTopic, "import - --dry-run", "skips 3 records of late, which has another id", "--to-earliest")
 
 	// The old consumer would start at the end of partition 2, for which the source has no offset.
 	if out := offsetsSay(t, 0, file, "import - --to-earliest"); out != "3 offsets written, 0 unchanged, 0 kept, 0 skipped\n" {

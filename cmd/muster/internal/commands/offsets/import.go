@@ -516,9 +516,12 @@ func printCreated(w io.Writer, result []transfer.Imported, dry bool) {
 // printSkips says how many records each group skips in each topic. Only the user knows whether it
 // has read them elsewhere. result is sorted.
 func printSkips(w io.Writer, result []transfer.Imported) {
-	skips, advice := map[int32]int64{}, ""
+	skips, advice, remark := map[int32]int64{}, "", ""
 	for i, r := range result {
 		skips[r.Partition] = max(skips[r.Partition], r.Skips) // it may have a line for each store
+		if r.OtherTopic {
+			remark = ", which has another id than the source's topic"
+		}
 		if i+1 < len(result) && result[i+1].Group == r.Group && result[i+1].Topic == r.Topic {
 			continue
 		}
@@ -528,9 +531,10 @@ func printSkips(w io.Writer, result []transfer.Imported) {
 		}
 		clear(skips)
 		if sum > 0 {
-			output.Say(w, "group %s skips %s of %s", safetext.Name(r.Group), safetext.Count(int(sum), "record"), r.Topic)
+			output.Say(w, "group %s skips %s of %s%s", safetext.Name(r.Group), safetext.Count(int(sum), "record"), r.Topic, remark)
 			advice = "if these are not the records that were read at the source, import with --to-earliest --backwards; for a mirror of the source, with --kafka --by-time --backwards"
 		}
+		remark = ""
 	}
 	if advice != "" && result[0].Into != "kafka" {
 		output.Say(w, "%s", advice)

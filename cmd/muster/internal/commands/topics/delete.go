@@ -98,7 +98,7 @@ func checkOffsetsCanStay(ctx context.Context, cl *connect.Client, topic string, 
 		return fmt.Errorf("--keep-offsets cannot keep offsets in __consumer_offsets, and it is unknown whether a group has any: %w", err)
 	case len(groups) > 0:
 		return fmt.Errorf("--keep-offsets cannot keep the offsets in __consumer_offsets of %s %s; save all offsets with: muster offsets export --format json, "+
-			"then delete the topic without that flag, and import them for the next one", "group"+onlyIf(len(groups) > 1, "s"), safetext.List(groups, 10))
+			"then delete the topic without that flag, and import them for the next one with --out-of-range keep", "group"+onlyIf(len(groups) > 1, "s"), safetext.List(groups, 10))
 	}
 	return nil
 }
