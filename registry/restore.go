@@ -131,6 +131,12 @@ func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
 // former cluster by it.
 const RevisionGap = 1_000_000_000
 
+// RecoveryRevision returns the revision at which a registry goes on that is known to have reached another. The
+// clock puts it above earlier recoveries from the same backup, of which nothing else may be left.
+func RecoveryRevision(reached int64, now time.Time) int64 {
+	return max(now.UnixMicro(), reached+RevisionGap)
+}
+
 // restoredEpochGap is added to a restored partition's leader epoch, to put it above the epochs
 // that began after the backup. Clients ignore a leader whose epoch is lower than one that they
 // have seen.
@@ -259,7 +265,7 @@ func (o RestoreOptions) beginRestore(ctx context.Context, st Store, root Root, b
 		// Writes could reach the backup's revision, but not the unknown ones that were issued after the backup.
 		return Cond{}, fmt.Errorf("%w: etcd is at revision %d, and the backup is of revision %d: for an embedded etcd, run muster recover --backup FILE instead; "+
 			"for an external one, save a snapshot, and restore it on each member with etcdutl snapshot restore --bump-revision %d --mark-compacted",
-			ErrLowerTokens, revision, b.Revision, b.Revision+RevisionGap)
+			ErrLowerTokens, revision, b.Revision, RecoveryRevision(b.Revision, time.Now())-revision)
 	}
 	res, err := st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: mark})
 	if err == nil && !res.Succeeded {

@@ -35,6 +35,7 @@ func TestRestoreRefusesToLowerTokens(t *testing.T) {
 	o := registry.RestoreOptions{Wait: unguarded.Wait}
 	for {
 		_, before, _ := registry.GetKey(t.Context(), st, "/b")
+		began := time.Now()
 		_, err := o.Restore(t.Context(), st, "/b", strings.NewReader(text))
 		if before >= saved {
 			if err != nil {
@@ -42,8 +43,14 @@ func TestRestoreRefusesToLowerTokens(t *testing.T) {
 			}
 			return
 		}
-		if !errors.Is(err, registry.ErrLowerTokens) || !strings.Contains(err.Error(), fmt.Sprint("--bump-revision ", saved+registry.RevisionGap)) {
+		if !errors.Is(err, registry.ErrLowerTokens) {
 			t.Fatalf("at revision %d of %d: %v", before, saved, err)
+		}
+		// Only the clock puts a second restore of the same backup above the first.
+		var bump int64
+		_, advice, _ := strings.Cut(err.Error(), "--bump-revision ")
+		if _, _ = fmt.Sscan(advice, &bump); before+bump < began.UnixMicro() || before+bump > time.Now().UnixMicro() {
+			t.Fatalf("at %d, the advice is: %v", began.UnixMicro(), err)
 		}
 		if _, after, _ := registry.GetKey(t.Context(), st, "/b"); after != before {
 			t.Fatalf("the refused restore has written: revision %d, then %d", before, after)

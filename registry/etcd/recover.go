@@ -380,7 +380,7 @@ func rewriteKeys(ctx context.Context, dir string, r Recovery, reached int64, now
 	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(dir))
 	defer func() { err = errors.Join(err, db.Close()) }()
 	store := mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
-	floor := max(now.UnixMicro(), max(store.Rev(), r.Revision, reached)+registry.RevisionGap)
+	floor := registry.RecoveryRevision(max(store.Rev(), r.Revision, reached), now)
 	if err := store.Close(); err != nil {
 		return 0, err
 	}
