@@ -226,7 +226,7 @@ func nothingListens(failure string) bool {
 // only the default address. On a node of a cluster it would found another, empty one.
 func adviseStart(endpoints []string) string {
 	if len(endpoints) > 1 {
-		return "start the daemons or etcd members at these addresses"
+		return "start the daemons or etcd members at these addresses; if they run, their logs say what they wait for"
 	}
 	switch strings.TrimSuffix(strings.TrimPrefix(endpoints[0], "http://"), "/") {
 	case "127.0.0.1:2379", "localhost:2379":
