@@ -276,8 +276,14 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 			c.t.Errorf("%s = %q under lease %x, want %s under its own, %x", kv.Key, kv.Value, kv.Lease, thread, leases[thread])
 		}
 	}
+	c.text(base+"/since", decimalText)
 	for p := range h {
-		c.text(fmt.Sprintf("%s/offsets/%s/%s", base, topic, h.name(p)), decimalText)
+		key := fmt.Sprintf("%s/offsets/%s/%s", base, topic, h.name(p))
+		offset := string(c.left[key].Value)
+		c.text(key, decimalText)
+		if offset != "0" { // an epoch is that of the record before the offset
+			c.text(fmt.Sprintf("%s/epochs/%s/%s", base, topic, h.name(p)), regexp.MustCompile(`^`+regexp.QuoteMeta(offset)+` 0 [0-9a-f-]{36}$`))
+		}
 	}
 }
 

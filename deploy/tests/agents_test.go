@@ -135,7 +135,8 @@ func buildProfileWorker(t *testing.T) string {
 	source := goPageSources(t)[0]
 	for old, text := range map[string]string{
 		`Endpoints: []string{"http://127.0.0.1:2379"}`: `Profile: os.Getenv("MUSTER_PROFILE")`,
-		`membership.Config{`:                           `membership.Config{SessionTimeout: 20 * time.Second,`,
+		`"syscall"`:          `"syscall"; "time"`,
+		`membership.Config{`: `membership.Config{SessionTimeout: 20 * time.Second,`,
 		`log.Printf("working on shard %d with token %d", o.Partition.Number, o.Token)`: `
 			file, err := os.OpenFile("crawl.log", os.O_WRONLY|os.O_APPEND, 0)
 			if err != nil { log.Fatal(err) }
