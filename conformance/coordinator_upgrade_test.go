@@ -160,7 +160,7 @@ func TestUpgradeOfAMemberWithAProfile(t *testing.T) {
 	asAdmin := func(words string) []string {
 		return append([]string{old}, append(strings.Fields(words), "--etcd-endpoints", c.etcd, "--profile", c.path("admin.profile"))...)
 	}
-	c.run(old, "cluster", "init", "127.0.0.1", "--dir", c.dir)
+	c.run(old, "cluster", "init", "127.0.0.1", "--name", "old", "--dir", c.dir)
 	c.startDaemon(flags...)
 	c.run(asAdmin("topics create orders --partitions 1")...)
 	c.run(asAdmin("profiles create worker --dir " + c.dir)...)
