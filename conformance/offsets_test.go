@@ -79,7 +79,8 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 		}
 		p := c.start("import", nil, nil, args...)
 		p.exits(1, patience)
-		if said := tail(p.stderr); strings.Count(said, "is not an offset") != 2 || !strings.Contains(said, zookeeper[strings.IndexByte(zookeeper, '/'):]+"/consumers/bad/offsets/legacy/0") {
+		said := string(must(t, func() ([]byte, error) { return os.ReadFile(p.stderr) }))
+		if strings.Count(said, "is not an offset") != 2 || !strings.Contains(said, zookeeper[strings.IndexByte(zookeeper, '/'):]+"/consumers/bad/offsets/legacy/0") {
 			t.Errorf("dry run %t says %s", dry, said)
 		}
 	}

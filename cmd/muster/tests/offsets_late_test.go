@@ -11,7 +11,8 @@ func TestLateImportSaysWhatItSkips(t *testing.T) {
 	filled(t, st, "late", 5, 5, 5)
 	t.Cleanup(func() { groupGone(t, "forgotten") })
 	const file = "/consumers/forgotten/offsets/late/0:3\n/consumers/forgotten/offsets/late/1:100\n"
-	offsetsSay(t, 0, file, "import - --out-of-range earliest --dry-run", "group forgotten skips 3 records of late", "--to-earliest")
+	offsetsSay(t, 0, file, "import - --out-of-range earliest --dry-run", "group forgotten skips 3 records of late", "--to-earliest",
+		"group forgotten gets no offset of late:2", "set to the latest offset skips")
 	offsetsSay(t, 0, file, "import - --out-of-range latest --dry-run -o json", `"skips": 3`, `"skips": 5`)
 	offsetsSay(t, 2, file, "import - --to-earliest --clamp", "want one of")
 	const ofFormerTopic = `{"version":1,"offsets":[{"group":"forgotten","topic":"late","partition":0,"offset":3,"leader_epoch":0,"topic_id":"6f1b5c3e-0000-4000-8000-000000000001"}]}`

@@ -224,6 +224,9 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 		if unset > shownGroups {
 			output.Notice(c, "%d groups in all lack offsets of some partitions", unset)
 		}
+		if unset > 0 {
+			output.Notice(c, "%s", unsetEffect)
+		}
 		if err == nil && c.IsSet("zookeeper") && !in.DryRun {
 			err = offsetsource.CreateGroupDirectories(ctx, s, from, result)
 		}

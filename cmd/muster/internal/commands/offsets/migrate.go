@@ -186,7 +186,7 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		output.Say(w, "%s", v.Text())
 	}
 	if len(r.Unset) > 0 {
-		output.Say(w, "%s", unsetText(r.Group, r.Unset))
+		output.Say(w, "%s; %s", unsetText(r.Group, r.Unset), unsetEffect)
 	}
 	for _, id := range r.Waiting {
 		output.Say(w, "waits for member %s", safetext.Cite(id))
@@ -210,9 +210,11 @@ func printMigration(w io.Writer, r *migrate.Result) {
 // unsetText names the partitions that a copy or an import leaves without an offset. The group is as young as
 // that copy, so it cannot tell a partition that was added for it from one that is older.
 func unsetText(group string, partitions []string) string {
-	return fmt.Sprintf("group %s gets no offset of %s; Muster's consumer begins there at the log's start, but a client that is set to the latest offset skips what is there",
-		safetext.Name(group), safetext.List(partitions, offsetsource.MaxNotes))
+	return fmt.Sprintf("group %s gets no offset of %s", safetext.Name(group), safetext.List(partitions, offsetsource.MaxNotes))
 }
+
+// unsetEffect follows the lines of unsetText.
+const unsetEffect = "without an offset, Muster's consumer begins at the log's start, but a client that is set to the latest offset skips what is there"
 
 func migrationText(r *migrate.Result) string {
 	now := phaseName(r.Phase, r.To)
