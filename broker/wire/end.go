@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // This file is about how a connection ends. Whichever side finds a reason first
@@ -142,7 +143,7 @@ func (c *conn) name(err error, key, version int16) error {
 
 // blameless tells whether a connection ended in the ordinary course of things.
 func blameless(err error) bool {
-	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped, errRevoked, errMisdirected} {
+	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped, errRevoked, errMisdirected, access.ErrNewSalt} {
 		if errors.Is(err, e) {
 			return true
 		}

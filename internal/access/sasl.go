@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"crypto/hmac"
 	"crypto/subtle"
 	"encoding/base64"
@@ -19,6 +20,9 @@ var (
 	errWrongPassword = errors.New("wrong password")
 )
 
+// ErrNewSalt means that the password was set between the two messages of SCRAM. The client may have the right one, and should try again.
+var ErrNewSalt = errors.New("the password was set during the login")
+
 // An Exchange is the server's side of one login with PLAIN (RFC 4616) or SCRAM (RFC 5802).
 // It does no I/O.
 type Exchange struct {
@@ -31,6 +35,7 @@ type Exchange struct {
 
 	// From the first message of SCRAM.
 	name, header, clientNonce, transcript string
+	salt                                  []byte
 }
 
 // Step takes the client's next token and returns the reply. done means that the user has logged in.
@@ -127,6 +132,7 @@ func (x *Exchange) scramFirst(token string) ([]byte, error) {
 	x.name = strings.ReplaceAll(strings.ReplaceAll(name, "=2C", ","), "=3D", "=")
 	x.header, x.clientNonce = parts[0]+","+parts[1]+",", nonce
 	c, _ := x.credential(x.Mechanism, x.name) // scramFinal reports the error
+	x.salt = c.Salt
 	reply := fmt.Sprintf("r=%s%s,s=%s,i=%d", nonce, x.Nonce, base64.StdEncoding.EncodeToString(c.Salt), c.Iterations)
 	x.transcript = token[len(x.header):] + "," + reply + ","
 	return []byte(reply), nil
@@ -149,6 +155,9 @@ func (x *Exchange) scramFinal(token string) ([]byte, error) {
 	c, err := x.credential(m, x.name) // again, in case the password has changed
 	if err != nil {
 		return nil, err
+	}
+	if !bytes.Equal(c.Salt, x.salt) {
+		return nil, ErrNewSalt
 	}
 	clientKey := m.mac(c.StoredKey, x.transcript+message)
 	subtle.XORBytes(clientKey, clientKey, proof)

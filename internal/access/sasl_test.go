@@ -113,6 +113,16 @@ func TestLoginOutlastsAChangedPasswordButNoDeletion(t *testing.T) {
 	}
 }
 
+func TestPasswordThatIsSetDuringALoginIsNotCalledWrong(t *testing.T) {
+	e := withRFCUser(t)
+	x, _, _, err := exchange(e.Table, ScramSHA256, rfcFirst)
+	same := User{Name: "user"}
+	must(t, errors.Join(err, same.SetPassword("pencil"), e.store(t, same)))
+	if _, done, err := x.Step([]byte(rfcFinal)); done || !errors.Is(err, ErrNewSalt) {
+		t.Errorf("done: %v, error: %v", done, err)
+	}
+}
+
 func FuzzExchange(f *testing.F) {
 	table := withRFCUser(f).Table
 	f.Add(byte(0), "\x00user\x00pencil", "")
