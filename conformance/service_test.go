@@ -51,7 +51,9 @@ func serviceBlock(t testing.TB, language string) string {
 // buildService builds the program in a new module, as a user does.
 func buildService(t *testing.T) string {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(serviceBlock(t, "go")), 0o600); err != nil {
+	// The test follows the assignments in the log, which has only warnings without a Logger.
+	source := strings.NewReplacer(`"log"`, `"log"; "log/slog"`, "consumer.Config{", "consumer.Config{Logger: slog.Default(), ").Replace(serviceBlock(t, "go"))
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	product := must(t, func() (string, error) { return filepath.Abs("..") })
