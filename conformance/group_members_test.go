@@ -73,8 +73,8 @@ var (
 
 var groupClients = []*groupClient{
 	{client: "Java", version: "4.4.0", assignors: allAssignors, static: true, short: true, command: javaMember("4.4.0")},
-	{client: "franz-go", version: "1.22.3", assignors: allAssignors, static: true, short: true, command: goMember("franz-go")},
-	{client: "sarama", version: "1.62.0", assignors: allAssignors, static: true, short: true, command: goMember("sarama")},
+	{client: "franz-go", version: "1.22.6", assignors: allAssignors, static: true, short: true, command: goMember("franz-go")},
+	{client: "sarama", version: "1.63.0", assignors: allAssignors, static: true, short: true, command: goMember("sarama")},
 	{client: "kafka-go", version: "0.4.51", assignors: allAssignors[:2], short: true, command: goMember("kafka-go")},
 	{client: "kcat", version: "1.7.1", assignors: librdkafkaAssignors, static: true, short: true, command: kcatMember},
 	{client: "confluent-kafka", version: "2.16.2", assignors: librdkafkaAssignors, static: true, command: pythonMember("confluent-kafka")},

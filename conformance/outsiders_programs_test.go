@@ -17,10 +17,10 @@ var allCodecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 // outsiders are the clients, with what each cannot say or see. Those that fetch by versions before
 // 10 do not know zstd, and get such batches uncompressed.
 var outsiders = []*outsider{
-	{client: "franz-go", version: "1.22.3", short: true, codecs: allCodecs, write: writeFranz, read: readFranz},
+	{client: "franz-go", version: "1.22.6", short: true, codecs: allCodecs, write: writeFranz, read: readFranz},
 	{client: "sarama", version: "max", short: true, codecs: allCodecs, write: writeSarama(sarama.MaxVersion), read: readSarama(sarama.MaxVersion)},
 	{client: "kafka-go", version: "0.4.51", short: true, codecs: allCodecs, write: writeKafkaGo, read: readKafkaGo, reads: emptyIsNull},
-	{client: "confluent-kafka-go", version: "2.14.1", codecs: allCodecs, write: program(confluent).write, read: program(confluent).read},
+	{client: "confluent-kafka-go", version: "2.16.1", codecs: allCodecs, write: program(confluent).write, read: program(confluent).read},
 	{client: "kcat", version: "1.7.1", short: true, codecs: allCodecs, write: writeKcat, silent: true, writes: kcatWrites, read: readKcat},
 	{client: "kafka-python", version: "2.0.2", codecs: allCodecs, write: program(python).write, writes: pythonWrites, read: program(python).read},
 	{client: "node-rdkafka", version: "3.6.1", codecs: allCodecs, write: nodeClient("rdkafka").write, writes: rdkafkaJSWrites, read: nodeClient("rdkafka").read, reads: rdkafkaJSReads},

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dlclark/regexp2"
+	"github.com/dlclark/regexp2/v2"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -66,7 +66,8 @@ func compileJava(regex string) (match func(topic string) (bool, error), backtrac
 			return func(topic string) (bool, error) { return re.MatchString(topic), nil }, false, nil
 		}
 	}
-	re, err := regexp2.Compile(translated, regexp2.None)
+	// Only the timeout ends a match, as in Muster 0.9, so that all members of a group select the same topics.
+	re, err := regexp2.Compile(translated, regexp2.OptionMaxBacktrackingStackSize(-1))
 	if err != nil {
 		return nil, false, err
 	}

@@ -1,7 +1,7 @@
 // The tool that builds the container image. Raise x509roots/fallback before each release, because it has the image's public CAs.
 module github.com/muster-io/muster/deploy/release/image
 
-go 1.26.4
+go 1.27.0
 
 require (
 	github.com/google/go-containerregistry v0.22.1
