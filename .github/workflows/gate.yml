@@ -19,11 +19,12 @@ jobs:
     timeout-minutes: 90
     # The scripts install Debian's packages, and some tests create namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: ./.github/actions/languages
       - run: .ci/run ${{ matrix.stage }}

@@ -18,7 +18,7 @@ jobs:
     outputs:
       shards: ${{ steps.list.outputs.shards }}
     runs-on: ubuntu-latest
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v4
       - id: list # The shard kubernetes has a job of its own.
@@ -33,20 +33,14 @@ jobs:
     timeout-minutes: 90
     # The scripts install Debian's packages, and some tests create namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
           persist-credentials: false
-      - if: matrix.shard == 'apps' || matrix.shard == 'storm' # Spark and Storm need Java 8. The last version is the default.
-        uses: actions/setup-java@v4
-        with:
-          distribution: temurin
-          java-version: |
-            8
-            17
+      - uses: ./.github/actions/languages
       - run: mkdir /tmp/soak && JAVA8_HOME=${JAVA_HOME_8_X64:-} .ci/soak ${{ matrix.shard }} 2>&1 | tee /tmp/soak/output
       - if: always()
         uses: actions/upload-artifact@v4
@@ -68,7 +62,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: sudo apt-get update -q && sudo apt-get install -q -y busybox-static
       - run: sudo sysctl fs.inotify.max_user_instances=1024 # the default is too low for six nodes
@@ -85,7 +79,7 @@ jobs:
             /tmp/muster-tests.*/*.json
   vulnerabilities:
     runs-on: ubuntu-latest
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: .ci/vulncheck

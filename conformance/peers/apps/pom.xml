@@ -75,7 +75,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.11.0</version>
         <!-- What dependency:copy fetches for the linter. -->
         <configuration>
           <artifactItems>

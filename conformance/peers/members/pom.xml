@@ -27,7 +27,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.11.0</version>
         <!-- What dependency:copy fetches for the linter, which does not need the large jar of RocksDB. -->
         <configuration>
           <artifactItems>

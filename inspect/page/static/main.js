@@ -14,7 +14,7 @@ import { follow } from './stream.js';
 
 const views = { overview, group, cluster, cutover };
 
-/** @type {keyof views} */
+/** @type {keyof typeof views} */
 let view = 'overview';
 /** @type {string | undefined} names the view to the daemon */
 let query;
