@@ -390,12 +390,13 @@ func TestBadHeartbeatsNameTheCause(t *testing.T) {
 			{func(r *request) { r.SubscribedTopicRegex = new("a)|(b") }, kerr.InvalidRegularExpression, "unexpected )"},
 			{func(r *request) { r.SubscribedTopicRegex = new("(?!__).*") }, kerr.InvalidRegularExpression, "RE2"},
 			{func(r *request) { r.SubscribedTopicRegex = new(strings.Repeat(".{999}", 30)) }, kerr.InvalidRegularExpression, "too large"},
-			{func(r *request) { r.SubscribedTopicRegex = new(strings.Repeat("a", 40_000)) }, kerr.InvalidRegularExpression, "limit is 16384"},
+			{func(r *request) { r.SubscribedTopicRegex = new(strings.Repeat("a", 30_000)) }, kerr.InvalidRegularExpression, "limit is 16384"},
 			{func(r *request) { r.ServerAssignor = new("sticky") }, kerr.UnsupportedAssignor, "use uniform or range"},
-			{func(r *request) { r.MemberID = strings.Repeat("m", 40_000) }, kerr.InvalidRequest, "at most 2048 bytes"},
-			{func(r *request) { r.Group = strings.Repeat("g", 40_000) }, kerr.InvalidRequest, "at most 1024 bytes"},
-			{func(r *request) { r.SubscribedTopicNames = []string{strings.Repeat("t", 2<<20)} }, kerr.UnknownServerError, "max.message.bytes"},
-			{func(r *request) { r.SubscribedTopicNames = []string{strings.Repeat("t", 5<<20)} }, kerr.InvalidRequest, "limit of bytes"},
+			{func(r *request) { r.MemberID = strings.Repeat("m", 30_000) }, kerr.InvalidRequest, "at most 2048 bytes"},
+			{func(r *request) { r.Group = strings.Repeat("g", 30_000) }, kerr.InvalidRequest, "at most 1024 bytes"},
+			{func(r *request) { r.SubscribedTopicNames = longNames(100) }, kerr.UnknownServerError, "max.message.bytes"},
+			{func(r *request) { r.SubscribedTopicNames = longNames(200) }, kerr.InvalidRequest, "limit of bytes"},
+			{func(r *request) { r.SubscribedTopicNames = []string{anyreq.TooLong()} }, kerr.InvalidRequest, "limit of bytes"},
 			{func(r *request) { r.Group = "g" }, kerr.GroupMaxSizeReached, "--group-consumer-max-size"},
 			{func(r *request) { r.Group, r.MemberID, r.MemberEpoch = "g", "a", 99 }, kerr.FencedMemberEpoch, "99 is ahead of the coordinator's 2"},
 		} {
@@ -440,4 +441,12 @@ func TestConsumerGroupKeepsItsOffsetsFromWhenItEmptied(t *testing.T) {
 			t.Errorf("after the retention: %+v", groups)
 		}
 	})
+}
+
+// longNames returns n different names of 30,000 bytes.
+func longNames(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("%030000d", i))
+	}
+	return names
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math"
 	"runtime"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -147,8 +149,7 @@ func detail(err error) *string {
 	for err != nil {
 		inner := errors.Unwrap(err)
 		if _, ok := inner.(*kerr.Error); ok {
-			s := err.Error()
-			return &s
+			return new(safetext.Clip(err.Error(), math.MaxInt16)) // it may quote the longest string that a request can have
 		}
 		err = inner
 	}

@@ -186,7 +186,7 @@ func keepOtherGroupSettings(t *testing.T, a requester, st registry.Store) {
 }
 
 func groupSettingsNames(t *testing.T, a requester, _ registry.Store) {
-	for _, name := range []string{"", "a\x00", strings.Repeat("a", 1<<15)} {
+	for _, name := range []string{"", "a\x00"} {
 		res := a.tryAlterGroup(name, false, setTo(sessionSetting, "50000"))
 		a.is("alter", res.ErrorCode, kerr.InvalidRequest, res.ErrorMessage, "group name")
 		_, described := a.setting(groupResource, name, "")

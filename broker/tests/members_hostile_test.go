@@ -13,9 +13,11 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -45,7 +47,7 @@ func TestBadInputOfMembers(t *testing.T) {
 	}
 }
 
-func framed(req kmsg.Request) []byte { return kmsg.NewRequestFormatter().AppendRequest(nil, req, 1) }
+func framed(req kmsg.Request) []byte { return kbin.AppendBytes(nil, anyreq.Frame(req, "test", 1)) }
 
 // wantClosed checks that a frame ends its connection, as one that Kafka cannot parse does.
 func (s *socket) wantClosed(frame []byte) {
@@ -74,20 +76,24 @@ func sendNoSubscription(s *socket) {
 }
 
 func sendLongNames(s *socket) {
-	longest, tooLong := strings.Repeat("x", 32767), strings.Repeat("x", 32768)
-	for _, name := range []string{longest, tooLong} {
-		s.wantCode(newJoin(9, name), kerr.InvalidGroupID)
-		s.wantCode(&kmsg.DescribeGroupsRequest{Version: 6, Groups: []string{name}}, kerr.GroupIDNotFound)
-		s.wantCode(&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{name}}, kerr.GroupIDNotFound)
-		for _, group := range []string{name, "g"} {
-			s.wantCode(&kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: name, InstanceID: &name}, kerr.UnknownMemberID)
-			s.wantCode(&kmsg.SyncGroupRequest{Version: 5, Group: group, MemberID: name, ProtocolType: &name, Protocol: &name}, kerr.UnknownMemberID)
-			s.wantCode(&kmsg.LeaveGroupRequest{Version: 5, Group: group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: name, Reason: &name}}}, kerr.UnknownMemberID)
+	longest, tooLong := strings.Repeat("x", 32767), anyreq.TooLong()
+	s.wantCode(newJoin(9, longest), kerr.InvalidGroupID)
+	s.wantCode(newJoin(9, tooLong), kerr.InvalidRequest)
+	s.wantCode(&kmsg.DescribeGroupsRequest{Version: 6, Groups: []string{longest}}, kerr.GroupIDNotFound)
+	s.wantClosed(framed(&kmsg.DescribeGroupsRequest{Version: 6, Groups: []string{tooLong}}))
+	s.wantCode(&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{longest}}, kerr.GroupIDNotFound)
+	s.wantClosed(framed(&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{tooLong}}))
+	for _, group := range []string{longest, "g"} {
+		s.wantCode(&kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: longest, InstanceID: &longest}, kerr.UnknownMemberID)
+		s.wantClosed(framed(&kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: tooLong}))
+		for name, want := range map[string]error{longest: kerr.UnknownMemberID, tooLong: kerr.InvalidRequest} {
+			s.wantCode(&kmsg.SyncGroupRequest{Version: 5, Group: group, MemberID: name, ProtocolType: &name, Protocol: &name}, want)
+			s.wantCode(&kmsg.LeaveGroupRequest{Version: 5, Group: group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: name, Reason: &name}}}, want)
 		}
 	}
 	req := newJoin(9, "long")
-	req.InstanceID, req.Reason, req.ProtocolType, req.Protocols[0].Name = new(longest), &tooLong, longest, longest
-	for _, field := range []*string{req.InstanceID, &req.ProtocolType, &req.Protocols[0].Name} {
+	req.InstanceID, req.Reason, req.ProtocolType, req.Protocols[0].Name = new(longest), new(longest), longest, longest
+	for _, field := range []*string{req.InstanceID, req.Reason, &req.ProtocolType, &req.Protocols[0].Name} {
 		*field = tooLong
 		s.wantCode(req, kerr.InvalidRequest)
 		*field = longest
@@ -96,7 +102,7 @@ func sendLongNames(s *socket) {
 	_, err := s.exchange(kmsg.NewRequestFormatter(kmsg.FormatterClientID(longest)).AppendRequest(nil, newJoin(3, "client"), 1))
 	must(s.t, err)
 	// Old versions must still be able to encode all that was accepted.
-	s.ask(commitRequest(8, tooLong, at{topic: "t"}))
+	s.wantClosed(framed(commitRequest(8, tooLong, at{topic: "t"})))
 	if s.describe(4, "long").Protocol != longest || s.describe(0, "client").Members[0].ClientID != longest || !slices.Contains(s.groups(), "long") {
 		s.t.Error("the long names are not described")
 	}

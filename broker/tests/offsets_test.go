@@ -10,10 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
@@ -89,7 +91,7 @@ func (s *socket) ask(req kmsg.Request) kmsg.Response {
 
 func (s *socket) try(req kmsg.Request) (kmsg.Response, error) {
 	s.n++
-	b, err := s.exchange(kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, s.n))
+	b, err := s.exchange(kbin.AppendBytes(nil, anyreq.Frame(req, "test", s.n)))
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -265,7 +266,7 @@ func TestRefusedTransactionsDisturbNobody(t *testing.T) {
 	cfg := config(t)
 	cfg.TransactionMaxMemoryBytes = 1 << 20
 	c, st := startTransactional(t, cfg)
-	c.until(initRequest(strings.Repeat("x", 1<<15)), kerr.InvalidRequest)
+	dial(t, c.d).wantClosed(framed(initRequest(anyreq.TooLong())))
 	for _, letter := range "abcdefgh" {
 		c.transactional(strings.Repeat(string(letter), 1<<15-1))
 	}

@@ -472,7 +472,7 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 	case err != nil && c.ctx.Err() != nil:
 		return false, 0, c.ended() // whatever it says, this is why
 	case err != nil:
-		return false, 0, &FrameError{Key: p.req.Body.Key(), Version: p.req.Body.GetVersion(), ClientID: p.req.ClientID, Err: err}
+		return false, 0, p.req.refuse(err)
 	case resp == nil:
 		return false, 0, nil
 	}
@@ -480,7 +480,9 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 	buf := c.srv.buffer()
 	defer c.srv.release(buf)
 	var inserts []Insert
-	*buf, inserts = appendResponse(*buf, p.req.correlationID, resp)
+	if *buf, inserts, err = appendResponse(*buf, p.req.correlationID, resp); err != nil {
+		return false, 0, p.req.refuse(err)
+	}
 	defer releaseAll(inserts)
 	if hook := c.srv.opts.Hooks.OnAnswer; hook != nil { // after the encoding, which may meet an error of its own
 		failed = hook(p.req.Body.Key(), resp)

@@ -40,7 +40,9 @@ func (s *Server) Do(ctx context.Context, frame []byte, remote string) (kmsg.Resp
 	buf := s.buffer()
 	defer s.release(buf)
 	var inserts []Insert
-	*buf, inserts = appendResponse(*buf, h.correlationID, resp)
+	if *buf, inserts, err = appendResponse(*buf, h.correlationID, resp); err != nil {
+		return nil, err
+	}
 	releaseAll(inserts)
 	return resp, nil
 }

@@ -153,9 +153,13 @@ func (h header) refuse(err error) error {
 	return &FrameError{Key: h.key, Version: h.version, ClientID: h.clientID, Err: err}
 }
 
+func (r *Request) refuse(err error) error {
+	return header{key: r.Body.Key(), version: r.Body.GetVersion(), clientID: r.ClientID}.refuse(err)
+}
+
 // appendResponse appends the whole frame of a response to dst, except for its regions,
 // of which it returns where they belong.
-func appendResponse(dst []byte, correlationID int32, resp kmsg.Response) ([]byte, []Insert) {
+func appendResponse(dst []byte, correlationID int32, resp kmsg.Response) ([]byte, []Insert, error) {
 	start := len(dst)
 	dst = append(dst, 0, 0, 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlationID))
@@ -167,13 +171,15 @@ func appendResponse(dst []byte, correlationID int32, resp kmsg.Response) ([]byte
 	var inserts []Insert
 	if s, ok := resp.(Scattered); ok {
 		dst, inserts = s.AppendAround(dst)
+	} else if whole := resp.AppendTo(dst); whole != nil {
+		dst = whole
 	} else {
-		dst = resp.AppendTo(dst)
+		return dst[:start], nil, fmt.Errorf("encode the response: it has a string of more than %d bytes", maxString)
 	}
 	size := len(dst) - start - 4
 	for _, i := range inserts {
 		size += i.Region.Size()
 	}
 	binary.BigEndian.PutUint32(dst[start:], uint32(size))
-	return dst, inserts
+	return dst, inserts, nil
 }

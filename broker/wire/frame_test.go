@@ -6,9 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/testkit/anyreq"
 )
 
 // servedKeys are those of package api; tests of this package answer them emptily.
@@ -213,4 +216,26 @@ func FuzzDecode(f *testing.F) {
 		}
 		appendResponse(nil, h.correlationID, req.ResponseKind())
 	})
+}
+
+func TestAStringBeyondKafkasLimitIsRefused(t *testing.T) {
+	s := everyVersion(Options{})
+	ask := func(topic string) error {
+		req := &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+		_, err := s.Do(t.Context(), anyreq.Frame(req, "test", 1), "127.0.0.1:1")
+		return err
+	}
+	if err := ask(strings.Repeat("x", math.MaxInt16)); err != nil {
+		t.Errorf("the longest string: %v", err)
+	}
+	if err := ask(anyreq.TooLong()); !errors.Is(err, ErrBody) || !strings.Contains(err.Error(), "a string of 32768 bytes, at most 32767") {
+		t.Errorf("one byte more: %v", err)
+	}
+}
+
+func TestAResponseThatCannotBeEncodedIsAnError(t *testing.T) {
+	resp := &kmsg.MetadataResponse{Version: 12, ClusterID: new(strings.Repeat("x", math.MaxInt16+1))}
+	if b, _, err := appendResponse([]byte("before"), 1, resp); err == nil || string(b) != "before" {
+		t.Errorf("got %.20q, %v", b, err)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 )
 
 // This file walks over a request's body without allocating, before the codec decodes
@@ -20,6 +21,10 @@ const maxElements = 200_000
 // itself has never had more than four in a struct.
 const maxTags = 64
 
+// maxString is the longest string that Kafka reads, although the compact encoding has room for more.
+// The codec could write a longer one into neither a response nor a record.
+const maxString = math.MaxInt16
+
 // maxDecoded bounds the memory that decoding takes beside the frame. Records are not
 // copied, so what a Produce request carries is not in it.
 const maxDecoded = 32 << 20
@@ -34,7 +39,7 @@ const (
 
 var (
 	errShort   = errors.New("it ends too early")
-	errHostile = errors.New("it would take too much memory")
+	errHostile = errors.New("it is too large")
 )
 
 // measure checks a body: that its arrays are all there, and not too many. cost is the
@@ -62,6 +67,9 @@ func (w *walker) structure(l layout) {
 			w.skip(f.width)
 		case fieldString:
 			n := w.length(2)
+			if n > maxString && n <= len(w.rest) {
+				w.err = fmt.Errorf("%w: a string of %d bytes, at most %d", errHostile, n, maxString)
+			}
 			w.cost += n + 2*8 // with a pointer to it, perhaps
 			w.skip(n)
 		case fieldBytes:

@@ -102,7 +102,9 @@ func (c *conn) answerLoginRequest(frame []byte) (reply []byte, err error) {
 	}
 	if resp != nil {
 		resp.SetVersion(req.GetVersion())
-		reply, _ = appendResponse(nil, h.correlationID, resp)
+		var unencoded error
+		reply, _, unencoded = appendResponse(nil, h.correlationID, resp)
+		err = cmp.Or(err, unencoded)
 	}
 	return reply, err
 }

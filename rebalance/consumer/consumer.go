@@ -286,6 +286,9 @@ const (
 // hundred times in one etcd request of at most 1.5 MiB.
 const maxGroupBytes = 2048
 
+// maxIDBytes leaves room for the group's name in the member's id, which is a string in each commit to a topic.
+const maxIDBytes = 30_000
+
 // A Consumer is a member of a group that reads records. Create it with [New] or [NewBatch], and
 // call Run once. The other methods may be called at any time, from any goroutine.
 type Consumer struct {
@@ -347,6 +350,9 @@ func (c Config) Validate() error {
 func (c *Config) complete() (group membership.Config, err error) {
 	if name, _ := registry.EscapeName(c.Group); len(name) > maxGroupBytes {
 		return group, fmt.Errorf("group.id takes %d bytes in a registry key: want at most %d", len(name), maxGroupBytes)
+	}
+	if len(c.ID) > maxIDBytes {
+		return group, fmt.Errorf("consumer.id has %d bytes: want at most %d", len(c.ID), maxIDBytes)
 	}
 	if c.Reset != "" && c.Reset != Largest && c.Reset != Smallest {
 		return group, fmt.Errorf("auto.offset.reset %q: want largest or smallest", c.Reset)

@@ -58,12 +58,15 @@ func TestLongNames(t *testing.T) {
 	if err := (consumer.Config{Group: strings.Repeat("x", 2049), Include: ".*"}).Validate(); err == nil {
 		t.Error("a name above the limit is accepted")
 	}
+	if err := (consumer.Config{Group: "g", ID: strings.Repeat("x", 30_001), Include: ".*"}).Validate(); err == nil {
+		t.Error("an id above the limit is accepted")
+	}
 	for length, storage := range map[int]offsets.Storage{257: offsets.InRegistry, 2048: offsets.InBoth} {
 		t.Run(fmt.Sprint(length), func(t *testing.T) {
 			t.Parallel()
 			long := (name(t, "g") + strings.Repeat("x", length))[:length]
 			s := newSequence(t)
-			c := start(t, consumer.Config{Group: long, ID: strings.Repeat(long, 20), Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest, Storage: storage}, s.handle)
+			c := start(t, consumer.Config{Group: long, ID: strings.Repeat(long, 14), Topics: map[string]int32{topic: 1}, Reset: consumer.Smallest, Storage: storage}, s.handle)
 			s.reach(ps, 3)
 			c.stop(t)
 			must(t, c.err)

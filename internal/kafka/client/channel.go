@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"strconv"
@@ -218,8 +219,11 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, timeout time.Dur
 			err = fmt.Errorf("%w (%w)", ctx.Err(), err)
 		}
 	}()
-	c.last++
-	if _, err := c.nc.Write(c.format.AppendRequest(nil, req, c.last)); err != nil {
+	frame, err := c.nextFrame(req)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.nc.Write(frame); err != nil {
 		return nil, err
 	}
 	var size [4]byte
@@ -230,7 +234,7 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, timeout time.Dur
 	if n < 4 || n > maxFrame {
 		return nil, fmt.Errorf("an answer of %d bytes", n)
 	}
-	frame := make([]byte, n)
+	frame = make([]byte, n)
 	if _, err := io.ReadFull(c.nc, frame); err != nil {
 		return nil, err
 	}
@@ -250,4 +254,14 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, timeout time.Dur
 		return nil, fmt.Errorf("answer to request %d: %w", req.Key(), err)
 	}
 	return res, nil
+}
+
+// nextFrame encodes the connection's next request.
+func (c *conn) nextFrame(req kmsg.Request) ([]byte, error) {
+	frame := c.format.AppendRequest(nil, req, c.last+1)
+	if frame == nil {
+		return nil, fmt.Errorf("encode %s: it has a string of more than %d bytes", kmsg.NameForKey(req.Key()), math.MaxInt16)
+	}
+	c.last++
+	return frame, nil
 }

@@ -101,8 +101,11 @@ func (r *Raw) Close() { _ = r.conn.nc.Close() }
 // Send sends a request in the version that it has, and returns when the response begins. The caller
 // must read all of it before the next Send. patience bounds each wait for more bytes.
 func (r *Raw) Send(req kmsg.Request, patience time.Duration) (*Body, error) {
-	r.conn.last++
-	return r.exchange(net.Buffers{r.conn.format.AppendRequest(nil, req, r.conn.last)}, patience)
+	frame, err := r.conn.nextFrame(req)
+	if err != nil {
+		return nil, err
+	}
+	return r.exchange(net.Buffers{frame}, patience)
 }
 
 // exchange is Send for an encoded request.

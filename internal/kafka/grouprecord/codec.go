@@ -32,11 +32,21 @@ func (c *codec) uuid(v *uuid.UUID) {
 }
 
 func (c *codec) string(v *string) {
-	field(c, v, (*kbin.Reader).CompactString, kbin.AppendCompactString)
+	field(c, v, (*kbin.Reader).CompactString, appendString)
+}
+
+// appendString has no limit. kbin would leave out a string beyond Kafka's, such as Muster 0.9 has stored of subscriptions.
+func appendString(b []byte, s string) []byte {
+	return append(kbin.AppendCompactArrayLen(b, len(s)), s...)
 }
 
 func (c *codec) nullable(v **string) {
-	field(c, v, (*kbin.Reader).CompactNullableString, kbin.AppendCompactNullableString)
+	field(c, v, (*kbin.Reader).CompactNullableString, func(b []byte, s *string) []byte {
+		if s == nil {
+			return kbin.AppendCompactNullableString(b, nil)
+		}
+		return appendString(b, *s)
+	})
 }
 
 // optional is a nullable string for whose absence Kafka writes an empty string.

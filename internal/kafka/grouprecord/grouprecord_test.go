@@ -184,3 +184,11 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestStringsBeyondKafkasLimitAreStoredWhole(t *testing.T) {
+	long := strings.Repeat("t", 40_000)
+	want := &Member{Rack: &long, Topics: []string{long, "u"}}
+	if got, err := Decode(TypeMember, Encode(want)); err != nil || !reflect.DeepEqual(got, Value(want)) {
+		t.Errorf("the member has changed; error: %v", err)
+	}
+}

@@ -3,11 +3,14 @@
 package anyreq
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"reflect"
+	"strings"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -36,9 +39,17 @@ func (m *Maker) Request(key, version int16) kmsg.Request {
 	return req
 }
 
+// TooLong stands for a string that is one byte longer than Kafka allows, which the codec does not encode.
+// Frame lengthens it in a request of a flexible version.
+func TooLong() string { return strings.Repeat("!", math.MaxInt16) }
+
 // Frame is a request as it comes over the wire, without the 4 bytes of its size.
 func Frame(req kmsg.Request, clientID string, correlationID int32) []byte {
-	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, correlationID)[4:]
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, correlationID)[4:]
+	if len(frame) < math.MaxInt16 {
+		return frame
+	}
+	return bytes.ReplaceAll(frame, kbin.AppendCompactString(nil, TooLong()), kbin.AppendCompactBytes(nil, []byte(TooLong()+"!")))
 }
 
 func (m *Maker) fill(v reflect.Value) {
