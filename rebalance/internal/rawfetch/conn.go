@@ -15,6 +15,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -295,7 +296,7 @@ func (c *conn) readResponse() ([]byte, error) {
 	if err := readBody(&res, &r); err != nil {
 		return nil, fmt.Errorf("decode a fetch response: %w", err)
 	}
-	var filled []*kmsg.FetchResponseTopicPartition
+	var filled, cut []*kmsg.FetchResponseTopicPartition
 	var batches [][]byte
 	failed := res.ErrorCode != 0
 	for _, t := range res.Topics {
@@ -311,6 +312,8 @@ func (c *conn) readResponse() ([]byte, error) {
 			if whole := wholeBatches(p.RecordBatches); len(whole) > 0 {
 				filled, batches = append(filled, p), append(batches, whole)
 				p.RecordBatches = whole
+			} else if len(p.RecordBatches) > 0 {
+				cut = append(cut, p)
 			}
 		}
 	}
@@ -322,7 +325,12 @@ func (c *conn) readResponse() ([]byte, error) {
 	for i, receipt := range c.shelf.keep(c.broker, batches) {
 		filled[i].RecordBatches = envelope(filled[i].RecordBatches, receipt)
 	}
-	frame = res.AppendTo(bytes.Clone(frame[:len(frame)-len(r.Src)]))
+	for _, p := range cut {
+		p.RecordBatches = nil // the client would fail the partition, whose batch may fit into the next response
+	}
+	if frame = res.AppendTo(bytes.Clone(frame[:len(frame)-len(r.Src)])); frame == nil {
+		return nil, errors.New("the response to a fetch has a string that is too long")
+	}
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	return frame, nil
 }

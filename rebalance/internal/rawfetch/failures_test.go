@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -41,8 +42,12 @@ func inSite(t *testing.T, committed bool, answer func(*kmsg.FetchResponse), test
 			t.Fatal(err)
 		}
 		defer s.cluster.Close()
+		var leftOut atomic.Bool // the client leaves partition 1 out for a while after an error
 		s.cluster.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			s.cluster.KeepControl()
+			if fetch := req.(*kmsg.FetchRequest); fetch.SessionEpoch <= 0 || len(fetch.ForgottenTopics) > 0 || namesPartition(fetch, 1) {
+				leftOut.Store(!namesPartition(fetch, 1))
+			}
 			if s.fetches.Add(1) > 10_000 { // virtual time would never pass
 				s.faulty.Store(false)
 			}
@@ -51,7 +56,10 @@ func inSite(t *testing.T, committed bool, answer func(*kmsg.FetchResponse), test
 			}
 			res := idleResponse(req.(*kmsg.FetchRequest), s.cluster.TopicInfo("t").TopicID)
 			answer(res)
-			if len(res.Topics) == 0 || res.Topics[0].Partitions[1].ErrorCode == 0 {
+			if len(res.Topics) > 0 && leftOut.Load() {
+				res.Topics[0].Partitions = res.Topics[0].Partitions[:1]
+			}
+			if len(res.Topics) == 0 || leftOut.Load() || res.Topics[0].Partitions[1].ErrorCode == 0 {
 				s.cluster.SleepControl(func() { time.Sleep(time.Duration(req.(*kmsg.FetchRequest).MaxWaitMillis) * time.Millisecond) })
 			}
 			return res, nil, true
@@ -82,6 +90,10 @@ func inSite(t *testing.T, committed bool, answer func(*kmsg.FetchResponse), test
 		polling.Wait()
 		time.Sleep(time.Minute) // for the goroutines of both
 	})
+}
+
+func namesPartition(req *kmsg.FetchRequest, number int32) bool {
+	return len(req.Topics) > 0 && slices.ContainsFunc(req.Topics[0].Partitions, func(p kmsg.FetchRequestTopicPartition) bool { return p.Partition == number })
 }
 
 func idleResponse(req *kmsg.FetchRequest, topic [16]byte) *kmsg.FetchResponse {
