@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto"
+	"crypto/sha1"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -104,15 +105,26 @@ func jksPassword(password string) (latin1 []byte) {
 	return latin1
 }
 
+// withoutPassword gives a JKS store the digest of an empty password. The password protects only the digest
+// at the end, which Java does not check without one, but the library does.
+func withoutPassword(jks []byte) []byte {
+	const salt = "Mighty Aphrodite" // a part of the format
+	entries := jks[:max(len(jks)-sha1.Size, 0)]
+	digest := sha1.Sum(slices.Concat([]byte(salt), entries))
+	return slices.Concat(entries, digest[:])
+}
+
 func (s store) readJKS(data []byte, withKeys bool) (c content, err error) {
 	jks := keystore.New(keystore.WithOrderedAliases(), keystore.WithCaseExactAliases())
-	// The password only protects the digest at the end, which Java does not check without one. The
-	// library has all entries by then, and no type for this error.
+	if s.password.value == "" {
+		data = withoutPassword(data)
+	}
+	// The library has no type for a wrong password.
 	switch err := jks.Load(bytes.NewReader(data), jksPassword(s.password.value)); {
 	case err == nil:
-	case !strings.Contains(err.Error(), libtext.InvalidDigest):
+	case !strings.Contains(err.Error(), libtext.InvalidDigest) || s.password.value == "":
 		return c, fmt.Errorf("is a damaged JKS store: %w", err)
-	case s.password.value != "":
+	default:
 		return c, s.wrongPassword()
 	}
 	for _, alias := range jks.Aliases() {
