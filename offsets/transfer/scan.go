@@ -102,6 +102,7 @@ type jsonReader struct {
 	in       io.Reader
 	read     int64 // the bytes that the decoder has got
 	newlines int   // among them
+	ended    bool  // the decoder has wanted more than there is
 	mark     int64 // where the current value begins
 }
 
@@ -119,6 +120,7 @@ func (r *jsonReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.in.Read(p[:min(len(p), 64<<10)])
 	r.read += int64(n)
+	r.ended = n == 0 && err == io.EOF
 	r.newlines += bytes.Count(p[:n], []byte("\n"))
 	return n, err
 }
@@ -148,16 +150,17 @@ func (r *jsonReader) value() (raw json.RawMessage, err error) {
 
 // explain words an error of the decoder in terms of the file.
 func (r *jsonReader) explain(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	syntax, isSyntax := errors.AsType[*json.SyntaxError](err)
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isSyntax && r.ended {
 		return errors.New("it is cut off")
 	}
-	if _, ok := errors.AsType[*json.SyntaxError](err); !ok && !errors.Is(err, errLongValue) {
+	if !isSyntax && !errors.Is(err, errLongValue) {
 		return err
 	}
-	// The decoder's offset leaves the tokens out, so the fault is sought again in the value that has it.
 	text, line := r.unread()
-	if again, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok && again.Error() == err.Error() {
-		line += bytes.Count(text[:min(int(again.Offset), len(text))], []byte("\n"))
+	if isSyntax {
+		fault := int64(len(text)) - (r.read - syntax.Offset) - 1 // the offset counts the wrong byte
+		line += bytes.Count(text[:max(fault, 0)], []byte("\n"))
 	}
 	return fmt.Errorf("line %d: %w", line, err)
 }
