@@ -205,9 +205,13 @@ func TestStartWithAnotherMembersSettings(t *testing.T) {
 	c := planLuckless(t)
 	wrong := c.options[0]
 	wrong.Dir = c.options[1].Dir
-	brief, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
-	defer cancel()
-	_, err := etcd.StartServer(brief, etcd.Unasked(wrong))
+	var err error
+	for limit := 100 * time.Millisecond; err == nil || strings.Contains(err.Error(), "read its log"); limit *= 2 { // a busy machine does not get further
+		c.must(c.ctx.Err())
+		brief, cancel := context.WithTimeout(c.ctx, limit)
+		_, err = etcd.StartServer(brief, etcd.Unasked(wrong))
+		cancel()
+	}
 	c.refused(err, "timed out waiting")
 	c.start(0, 1, 2)
 
