@@ -9,15 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 )
 
 // newApp returns an app with all commands, for tests that replace an action.
-func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
-	return &cli.App{Commands: app.Root().Subcommands, Reader: stdin, Writer: stdout, ErrWriter: stderr}
+func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.Command {
+	return &cli.Command{Commands: app.Root().Commands, Reader: stdin, Writer: stdout, ErrWriter: stderr}
 }
 
 // allCommands returns the visible commands by path, such as "topics create".
@@ -28,18 +28,18 @@ func allCommands() map[string]*cli.Command {
 		for _, c := range commands {
 			if !c.Hidden {
 				all[prefix+c.Name] = c
-				add(prefix+c.Name+" ", c.Subcommands)
+				add(prefix+c.Name+" ", c.Commands)
 			}
 		}
 	}
-	add("", app.Root().Subcommands)
+	add("", app.Root().Commands)
 	return all
 }
 
 func wantLine(t *testing.T, root *cli.Command, typed, want string) {
 	t.Helper()
 	l := cmdline.Parse(root, strings.Fields(typed))
-	if got := strings.Join(l.Words(), " "); got != "muster "+want || l.Err != nil || l.Help || l.Version {
+	if got := strings.Join(slices.Concat([]string{cmdline.FullName(l.Command)}, l.Flags, []string{"--"}, l.Args), " "); got != "muster "+want || l.Err != nil || l.Help || l.Version {
 		t.Errorf("%s\n got  %s (%v)\n want muster %s", typed, got, l.Err, want)
 	}
 }
@@ -107,7 +107,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 	man = strings.ReplaceAll(man, `\-`, "-")
 	for path, c := range allCommands() {
 		forms := []string{"help " + path, path + " help", "-h " + path, path + " --nosuch --help"}
-		if len(c.Subcommands) == 0 && path != "status" { // with a name, that is another command
+		if len(c.Commands) == 0 && path != "status" { // with a name, that is another command
 			forms = append(forms, path+" shop --help", path+" shop -h -o json")
 		}
 		_, want, _ := call(t, strings.Fields(path+" --help")...)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
@@ -56,12 +57,12 @@ func TestDaemonLogsWhoRanADeletion(t *testing.T) {
 
 func TestEveryDeletingCommandIsAudited(t *testing.T) {
 	found := 0
-	for _, menu := range app.Root().Subcommands {
-		for _, c := range menu.Subcommands {
+	for _, menu := range app.Root().Commands {
+		for _, c := range menu.Commands {
 			if slices.Contains(connect.AuditedCommands, menu.Name+" "+c.Name) {
 				found++
 			} else if slices.Contains([]string{"delete", "remove", "reset"}, c.Name) {
-				t.Errorf("%s is not audited", c.HelpName)
+				t.Errorf("%s is not audited", cmdline.FullName(c))
 			}
 		}
 	}

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"os"
@@ -10,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -96,12 +97,12 @@ func TestDefaultLogLevel(t *testing.T) {
 		args := strings.Fields("muster " + want.args)
 		app := newApp(nil, want.stdout, want.stderr)
 		info := !want.info
-		app.Command(args[1]).Action = func(c *cli.Context) error {
+		app.Command(args[1]).Action = func(ctx context.Context, c *cli.Command) error {
 			log, err := output.Logger(c)
-			info = err == nil && log.Enabled(c.Context, slog.LevelInfo)
+			info = err == nil && log.Enabled(ctx, slog.LevelInfo)
 			return err
 		}
-		if err := app.Run(args); err != nil || info != want.info {
+		if err := app.Run(t.Context(), args); err != nil || info != want.info {
 			t.Errorf("case %d, %s: logs info: %t, error %v", i, want.args, info, err)
 		}
 	}

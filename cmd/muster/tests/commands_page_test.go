@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -42,7 +42,7 @@ func TestGeneratedCommands(t *testing.T) {
 // commandSection describes c. It omits the common flags, and links to the server's. explained
 // has the command under which each item stands, so that no flag is explained twice.
 func commandSection(c *cli.Command, common []string, explained map[string]string) string {
-	form := strings.TrimSpace(c.HelpName + " " + c.ArgsUsage)
+	form := strings.TrimSpace(cmdline.FullName(c) + " " + c.ArgsUsage)
 	text := fmt.Sprintf("\n### `%s`\n\n%s%s.", form, strings.ToUpper(c.Usage[:1]), pages.Prose(c.Usage[1:]))
 	if len(c.Aliases) > 0 {
 		text += " Also: `" + strings.Join(c.Aliases, "`, `") + "`."
@@ -62,7 +62,7 @@ func commandSection(c *cli.Command, common []string, explained map[string]string
 		if first, ok := explained[items[0]]; ok {
 			repeated[first] = append(repeated[first], "`--"+f.Names()[0]+"`")
 		} else {
-			explained[items[0]] = strings.TrimPrefix(c.HelpName, "muster ")
+			explained[items[0]] = strings.TrimPrefix(cmdline.FullName(c), "muster ")
 			own = append(own, items[0])
 		}
 	}

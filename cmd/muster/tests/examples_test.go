@@ -25,14 +25,14 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 	for path, c := range all {
 		found := exampleCommand.FindAllStringSubmatch(strings.ReplaceAll(c.UsageText, "\\\n", ""), -1)
 		if len(found) == 0 {
-			t.Errorf("%s has no example", c.HelpName)
+			t.Errorf("%s has no example", cmdline.FullName(c))
 		}
 		_, help, _ := call(t, strings.Fields(path+" --help")...)
 		says(t, help, strings.Split(c.UsageText, "\n")...)
 		for _, m := range found {
 			l := cmdline.Parse(root, strings.Fields(m[1]))
-			if l.Err != nil || cmdline.IsMenu(l.Command) || !strings.HasPrefix(l.Command.HelpName, c.HelpName) {
-				t.Errorf("%s: %q runs %s: %v", c.HelpName, m[0], l.Command.HelpName, l.Err)
+			if l.Err != nil || cmdline.IsMenu(l.Command) || !strings.HasPrefix(cmdline.FullName(l.Command), cmdline.FullName(c)) {
+				t.Errorf("%s: %q runs %s: %v", cmdline.FullName(c), m[0], cmdline.FullName(l.Command), l.Err)
 			}
 			usage := l.Command.ArgsUsage
 			if optional := strings.HasPrefix(usage, "["); !optional && (usage == "") != (len(l.Args) == 0) {

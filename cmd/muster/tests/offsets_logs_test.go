@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
@@ -23,7 +23,7 @@ func TestOffsetsCommandsWaitForADaemonThatLacksATopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer brokers.Close()
-	a := &connect.LogAsker{Command: cli.NewContext(&cli.App{ErrWriter: io.Discard}, nil, nil), Client: brokers, LearnLimit: time.Minute}
+	a := &connect.LogAsker{Command: &cli.Command{ErrWriter: io.Discard}, Client: brokers, LearnLimit: time.Minute}
 	found := make(chan map[groupapi.Partition]int64, 1)
 	late := []groupapi.Partition{{Topic: "late"}}
 	go func() { found <- a.Logs(t.Context(), late, groupapi.Earliest) }()

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	servercmd "github.com/muster-io/muster/cmd/muster/internal/commands/server"
 )
@@ -177,14 +178,14 @@ func TestLastLineOfConfigFileWins(t *testing.T) {
 // configFromFile returns the daemon's configuration or the error, and what was logged.
 func configFromFile(file string, flags ...string) (got, log string) {
 	server := servercmd.Command()
-	server.Action = func(c *cli.Context) error {
+	server.Action = func(_ context.Context, c *cli.Command) error {
 		cfg, err := servercmd.Config(c)
 		got = fmt.Sprintf("%+v", cfg)
 		return err
 	}
 	var stderr strings.Builder
-	app := cli.App{Commands: []*cli.Command{server}, Writer: io.Discard, ErrWriter: &stderr}
-	if err := app.Run(append([]string{"muster", "server", "--config", file}, flags...)); err != nil {
+	app := cli.Command{Commands: []*cli.Command{server}, Writer: io.Discard, ErrWriter: &stderr}
+	if err := app.Run(context.Background(), append([]string{"muster", "server", "--config", file}, flags...)); err != nil {
 		got = err.Error()
 	}
 	return got, stderr.String()

@@ -3,12 +3,13 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	servercmd "github.com/muster-io/muster/cmd/muster/internal/commands/server"
 )
@@ -41,13 +42,13 @@ func TestServerGroupFlags(t *testing.T) {
 	} {
 		var got string
 		server := servercmd.Command()
-		server.Action = func(c *cli.Context) error {
+		server.Action = func(_ context.Context, c *cli.Command) error {
 			cfg, err := servercmd.Config(c)
 			got = fmt.Sprintf("%+v", cfg)
 			return err
 		}
-		app := cli.App{Commands: []*cli.Command{server}, Writer: io.Discard}
-		if err := app.Run(strings.Fields("muster server " + args)); err != nil {
+		app := cli.Command{Commands: []*cli.Command{server}, Writer: io.Discard}
+		if err := app.Run(t.Context(), strings.Fields("muster server "+args)); err != nil {
 			got = err.Error()
 		}
 		if !strings.Contains(got, want) {

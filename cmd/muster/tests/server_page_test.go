@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	servercmd "github.com/muster-io/muster/cmd/muster/internal/commands/server"
@@ -34,7 +34,7 @@ func TestGeneratedSettings(t *testing.T) {
 
 // defaultCell returns a flag's default as code, or as prose if it is a description.
 func defaultCell(f cli.DocGenerationFlag) string {
-	text := f.GetDefaultText()
+	text := cmp.Or(f.GetDefaultText(), f.GetValue())
 	if unquoted, err := strconv.Unquote(text); err == nil {
 		text = unquoted
 	}

@@ -19,7 +19,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
@@ -145,7 +145,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	tried := map[string]bool{}
 	try := func(status int, line string, texts ...string) string {
 		t.Helper()
-		tried[cmdline.Parse(app.Root(), strings.Fields(line)).Command.HelpName] = true
+		tried[cmdline.FullName(cmdline.Parse(app.Root(), strings.Fields(line)).Command)] = true
 		return mustCall(t, status, n.viewer+" "+line, texts...)
 	}
 	for _, line := range []string{"topics list", "topics describe orders", "consume orders --from-beginning -e",
@@ -221,10 +221,10 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 	others := []string{"muster agent", "muster groups watch", "muster registry watch", "muster cutover status"}
 	var check func(c *cli.Command)
 	check = func(c *cli.Command) {
-		if !cmdline.IsMenu(c) && !c.Hidden && cmdline.FindFlag(c, "profile") != nil && !tried[c.HelpName] && !slices.Contains(others, c.HelpName) {
-			t.Errorf("the viewer has not tried %s", c.HelpName)
+		if !cmdline.IsMenu(c) && !c.Hidden && cmdline.FindFlag(c, "profile") != nil && !tried[cmdline.FullName(c)] && !slices.Contains(others, cmdline.FullName(c)) {
+			t.Errorf("the viewer has not tried %s", cmdline.FullName(c))
 		}
-		for _, sub := range c.Subcommands {
+		for _, sub := range c.Commands {
 			check(sub)
 		}
 	}

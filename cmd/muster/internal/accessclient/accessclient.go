@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -27,8 +27,8 @@ type Client struct {
 }
 
 // With is connect.WithTool for the commands of users and ACLs.
-func With(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+func With(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		loaded, err := Load(ctx, cl)
 		if err != nil {
 			return err
@@ -44,7 +44,7 @@ func Load(ctx context.Context, cl *connect.Client) (*Client, error) {
 }
 
 // NoticeDamage tells the user of the unreadable records below prefix.
-func (cl *Client) NoticeDamage(c *cli.Context, prefix string) {
+func (cl *Client) NoticeDamage(c *cli.Command, prefix string) {
 	for _, d := range cl.Table.Damages(prefix) {
 		output.Notice(c, "cannot read %s (%v): %s; to remove it, run: %s", d.Key, d.Err, d.Effect, d.Remedy)
 	}
@@ -70,7 +70,7 @@ func ReadEnforcement(ctx context.Context, cl *connect.Client) (Enforcement, erro
 }
 
 // NoticeGaps names the daemons that do not enforce ACLs.
-func (e Enforcement) NoticeGaps(c *cli.Context) {
+func (e Enforcement) NoticeGaps(c *cli.Command) {
 	if len(e.Brokers) == 0 {
 		output.Notice(c, "no daemon is running; only daemons with --acls enforce apply ACLs")
 	}
@@ -116,7 +116,7 @@ func NoUser(name string) error {
 }
 
 // NoticeUnknownUser points out a name that may be misspelt.
-func (cl *Client) NoticeUnknownUser(c *cli.Context, principal string) {
+func (cl *Client) NoticeUnknownUser(c *cli.Command, principal string) {
 	name := UserName(principal)
 	if _, exists := cl.Table.User(name); !exists && !NeedsNoRecord(name) && principal != access.ViewerUser {
 		output.Notice(c, "there is %v", NoUser(name))
@@ -124,7 +124,7 @@ func (cl *Client) NoticeUnknownUser(c *cli.Context, principal string) {
 }
 
 // NoticeKeptKey says that a user who no longer has the profile of a super user may still have the cluster key.
-func NoticeKeptKey(c *cli.Context) {
+func NoticeKeptKey(c *cli.Command) {
 	output.Notice(c, "a super user can have copied the cluster key and other secrets, and changed users or ACLs; "+
 		"if you distrust it, review those, and run: muster registry rotate-key")
 }

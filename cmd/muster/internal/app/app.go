@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/commands/acls"
@@ -72,25 +72,15 @@ func dispatch(ctx context.Context, root *cli.Command, l *cmdline.Line, stdin io.
 	case l.Help, l.Err == nil && cmdline.IsMenu(l.Command):
 		return cmdline.PrintHelp(stdout, l.Command)
 	case l.Err != nil:
-		return l.Command.OnUsageError(&cli.Context{Command: l.Command}, l.Err, false)
+		return l.Command.OnUsageError(ctx, l.Command, l.Err, false)
 	}
 	p, err := profile.Apply(l)
 	if err != nil {
 		return err
 	}
-	// The app is the one command, so that package cli takes no argument for a subcommand.
 	c := l.Command
-	app := &cli.App{
-		Name: c.Name, HelpName: c.HelpName, ArgsUsage: c.ArgsUsage, Flags: c.Flags,
-		Before: c.Before, Action: output.CompleteErrors(c.Action), After: c.After, OnUsageError: c.OnUsageError,
-		Reader: stdin, Writer: stdout, ErrWriter: stderr,
-		Metadata:       map[string]any{"profile": p},
-		HideHelp:       true,
-		ExitErrHandler: func(*cli.Context, error) {}, // run prints and chooses the status
-		// A comma is part of a value: cleanup.policy=compact,delete.
-		DisableSliceFlagSeparator: true,
-	}
-	return app.RunContext(ctx, l.Words())
+	c.Reader, c.Writer, c.ErrWriter, c.Metadata["profile"] = stdin, stdout, stderr, p
+	return l.Run(ctx, output.CompleteErrors(c.Action))
 }
 
 // readerLeft reports whether err says only that stdout is a pipe without a reader, as after head.
@@ -109,16 +99,15 @@ func readerLeft(err error) bool {
 // Root returns the tree of all commands.
 func Root() *cli.Command {
 	root := &cli.Command{
-		Name:     cmdline.ProgramName,
-		HelpName: cmdline.ProgramName,
-		Usage:    "Kafka's consumer coordination on etcd",
+		Name:  cmdline.ProgramName,
+		Usage: "Kafka's consumer coordination on etcd",
 		Description: `Options may stand anywhere before "--". These shortcuts work too:
   doctor               registry doctor
   status GROUP         groups describe GROUP
   lag GROUP            offsets lag GROUP
   get topics [NAME]    topics list or describe; also groups, brokers, users
   help COMMAND         COMMAND --help`,
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			server.Command(),
 			agent.Command(),
 			status.Command(),
@@ -154,8 +143,8 @@ func prepare(c *cli.Command) {
 	if c.OnUsageError == nil {
 		c.OnUsageError = cmdline.OnUsageError
 	}
-	for _, sub := range c.Subcommands {
-		sub.HelpName = c.HelpName + " " + sub.Name
+	for _, sub := range c.Commands {
+		cmdline.SetParent(sub, c)
 		cmdline.AddSynonyms(c, sub)
 		prepare(sub)
 	}

@@ -3,14 +3,16 @@ package app
 import (
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
+
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 )
 
 // examplesOf returns the examples of c. A menu without its own has those of its first two commands.
 func examplesOf(c *cli.Command) string {
-	text := Examples[c.HelpName]
-	if text == "" && len(c.Subcommands) > 1 {
-		return examplesOf(c.Subcommands[0]) + "\n\n" + examplesOf(c.Subcommands[1])
+	text := Examples[cmdline.FullName(c)]
+	if text == "" && len(c.Commands) > 1 {
+		return examplesOf(c.Commands[0]) + "\n\n" + examplesOf(c.Commands[1])
 	}
 	return strings.ReplaceAll(strings.TrimSpace(text), "\n#", "\n\n#")
 }

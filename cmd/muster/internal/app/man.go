@@ -1,12 +1,13 @@
 package app
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
@@ -18,11 +19,11 @@ func manCommand() *cli.Command {
 		Description: `To install it:
   sudo mkdir -p /usr/local/share/man/man1
   muster man | sudo tee /usr/local/share/man/man1/muster.1 >/dev/null`,
-		Action: func(c *cli.Context) error {
+		Action: func(_ context.Context, c *cli.Command) error {
 			if err := cmdline.NoArguments(c); err != nil {
 				return err
 			}
-			_, err := io.WriteString(c.App.Writer, manPage(Root()))
+			_, err := io.WriteString(c.Writer, manPage(Root()))
 			return err
 		},
 	}

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/muster-io/muster/cmd/muster/internal/commands/run"

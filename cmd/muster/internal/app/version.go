@@ -2,10 +2,11 @@ package app
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"runtime"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -16,7 +17,7 @@ func versionCommand() *cli.Command {
 	return &cli.Command{Name: "version", Usage: "print the version, commit and Go version", Flags: []cli.Flag{output.Flag()}, Action: printVersion}
 }
 
-func printVersion(c *cli.Context) error {
+func printVersion(_ context.Context, c *cli.Command) error {
 	if err := cmp.Or(cmdline.NoArguments(c), output.Check(c)); err != nil {
 		return err
 	}

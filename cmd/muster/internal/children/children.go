@@ -2,13 +2,14 @@
 package children
 
 import (
+	"context"
 	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/process"
@@ -22,14 +23,14 @@ const WatchdogCommandName = "run-watchdog"
 const DefaultGrace = 10 * time.Second
 
 // WarnOfUnread says what follows if stdout is a pipe whose reader has left without some of the children's output.
-func WarnOfUnread(c *cli.Context, consequence string) {
-	if unread := output.AbandonedBytes(c.App.Writer); unread > 0 {
+func WarnOfUnread(c *cli.Command, consequence string) {
+	if unread := output.AbandonedBytes(c.Writer); unread > 0 {
 		output.Notice(c, "warning: the pipe's reader has left %d bytes of output unread, and %s; make the reader a part of the command", unread, consequence)
 	}
 }
 
 // WatchdogArguments has the watchdog find the registry as c does.
-func WatchdogArguments(c *cli.Context) []string {
+func WatchdogArguments(c *cli.Command) []string {
 	args := []string{"/proc/self/exe", WatchdogCommandName}
 	for _, f := range profile.RegistryFlags(profile.DefaultEndpoint) {
 		if name := f.Names()[0]; c.IsSet(name) {
@@ -41,11 +42,10 @@ func WatchdogArguments(c *cli.Context) []string {
 
 // StopAtQuit lets SIGQUIT end the action's context, because an image may have it as its stop signal.
 func StopAtQuit(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		ctx, stop := signal.NotifyContext(c.Context, syscall.SIGQUIT)
+	return func(ctx context.Context, c *cli.Command) error {
+		ctx, stop := signal.NotifyContext(ctx, syscall.SIGQUIT)
 		defer stop()
-		c.Context = ctx
-		return action(c)
+		return action(ctx, c)
 	}
 }
 

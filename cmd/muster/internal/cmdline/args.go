@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 )
 
 // Line is a command line sorted into its parts. People put flags anywhere, while
-// package cli reads them only between the command and its first argument.
+// package cli reads them only after their command.
 type Line struct {
 	Command       *cli.Command
 	Flags         []string // as --name or --name=value
@@ -23,9 +24,15 @@ type Line struct {
 	Err           error    // the first mistake
 }
 
-// Words returns the line in the order that package cli reads.
-func (l *Line) Words() []string {
-	return slices.Concat([]string{l.Command.HelpName}, l.Flags, []string{"--"}, l.Args)
+// Run runs action as the line's command, with streams that the caller has set in it. The caller also
+// prints the error, and chooses the exit status.
+func (l *Line) Run(ctx context.Context, action cli.ActionFunc) error {
+	c := l.Command
+	c.Action, c.HideHelp = action, true
+	c.Commands = nil // or package cli would take an argument for one of them
+	c.ExitErrHandler = func(context.Context, *cli.Command, error) {}
+	c.DisableSliceFlagSeparator = true // a comma is part of a value: cleanup.policy=compact,delete
+	return c.Run(ctx, slices.Concat([]string{c.Name}, l.Flags, []string{"--"}, l.Args))
 }
 
 // Parse sorts the words that follow the program's name.
@@ -90,7 +97,7 @@ func isSwitchBelow(c *cli.Command, name string, words []string) bool {
 // hasSwitch reports whether c or a command below it has the flag without a value.
 func hasSwitch(c *cli.Command, name string) bool {
 	if IsMenu(c) {
-		return slices.ContainsFunc(c.Subcommands, func(sub *cli.Command) bool { return hasSwitch(sub, name) })
+		return slices.ContainsFunc(c.Commands, func(sub *cli.Command) bool { return hasSwitch(sub, name) })
 	}
 	f := FindFlag(c, name)
 	return f != nil && !TakesValue(f)
@@ -182,7 +189,7 @@ func FindFlag(c *cli.Command, name string) cli.Flag {
 		}
 	}
 	if IsMenu(c) {
-		for _, sub := range c.Subcommands {
+		for _, sub := range c.Commands {
 			if f := FindFlag(sub, name); f != nil {
 				return f
 			}

@@ -2,6 +2,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/internal/base/textfile"
 	"github.com/muster-io/muster/internal/group/authority"
@@ -18,7 +19,7 @@ import (
 )
 
 // CommaValues returns the values of a flag that may be repeated and takes commas.
-func CommaValues(c *cli.Context, flag string) (values []string) {
+func CommaValues(c *cli.Command, flag string) (values []string) {
 	for _, list := range c.StringSlice(flag) {
 		for value := range strings.SplitSeq(list, ",") {
 			values = append(values, strings.TrimSpace(value))
@@ -27,9 +28,12 @@ func CommaValues(c *cli.Context, flag string) (values []string) {
 	return values
 }
 
+// Trimmed configures a flag whose values lose the spaces around them.
+func Trimmed() cli.StringConfig { return cli.StringConfig{TrimSpace: true} }
+
 // Env is the environment variable of a flag.
-func Env(flag string) []string {
-	return []string{"MUSTER_" + strings.ToUpper(strings.ReplaceAll(strings.ReplaceAll(flag, "-", "_"), ".", "_"))}
+func Env(flag string) string {
+	return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(strings.ReplaceAll(flag, "-", "_"), ".", "_"))
 }
 
 // GroupEnv is the environment variable of --group. Below muster run, that variable tells a child of
@@ -38,11 +42,11 @@ func GroupEnv() []string {
 	if parents, below := os.LookupEnv("MUSTER_RUN_GROUP"); below && parents == os.Getenv("MUSTER_GROUP") {
 		return nil
 	}
-	return Env("group")
+	return []string{Env("group")}
 }
 
 // GroupArguments returns the command's arguments, which are names of groups, each once.
-func GroupArguments(c *cli.Context) ([]string, error) {
+func GroupArguments(c *cli.Command) ([]string, error) {
 	for _, name := range c.Args().Slice() {
 		if err := registry.ValidateGroupName(name); err != nil {
 			return nil, WrongUse("%w", err)
@@ -52,7 +56,7 @@ func GroupArguments(c *cli.Context) ([]string, error) {
 }
 
 // GroupArgument returns the command's only argument, the name of a group.
-func GroupArgument(c *cli.Context) (string, error) {
+func GroupArgument(c *cli.Command) (string, error) {
 	name, err := OneArgument(c, "the group's name; see: muster groups list")
 	if err != nil {
 		return "", err
@@ -78,6 +82,18 @@ func OneLine(errs []error) error {
 // ProgramName is the name of the root command.
 const ProgramName = "muster"
 
+// FullName returns the words that run c, such as "muster groups list". Package cli knows them only if
+// it has found the command itself.
+func FullName(c *cli.Command) string {
+	name, _ := c.Metadata["name"].(string)
+	return cmp.Or(name, c.Name)
+}
+
+// SetParent makes c's full name that of a command below parent.
+func SetParent(c, parent *cli.Command) {
+	c.Metadata = map[string]any{"name": FullName(parent) + " " + c.Name}
+}
+
 // Exit statuses.
 const (
 	ExitFailed   = 1
@@ -87,9 +103,9 @@ const (
 // UntilStopped is for a command that goes on until a signal: to be told to stop before
 // it has begun is no failure either.
 func UntilStopped(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		err := action(c)
-		if c.Context.Err() != nil && errors.Is(err, context.Canceled) {
+	return func(ctx context.Context, c *cli.Command) error {
+		err := action(ctx, c)
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return nil
 		}
 		return err
@@ -122,12 +138,12 @@ func WrongUse(format string, args ...any) error {
 }
 
 // OnUsageError points from a mistake to the command's help.
-func OnUsageError(c *cli.Context, err error, _ bool) error {
-	return WrongUse("%w; see: %s --help", err, c.Command.HelpName)
+func OnUsageError(_ context.Context, c *cli.Command, err error, _ bool) error {
+	return WrongUse("%w; see: %s --help", err, FullName(c))
 }
 
 // OneArgument returns the command's only argument.
-func OneArgument(c *cli.Context, what string) (string, error) {
+func OneArgument(c *cli.Command, what string) (string, error) {
 	if c.Args().Len() != 1 {
 		return "", WrongUse("want one argument, %s", what)
 	}
@@ -135,29 +151,29 @@ func OneArgument(c *cli.Context, what string) (string, error) {
 }
 
 // NoArguments refuses any argument.
-func NoArguments(c *cli.Context) error {
+func NoArguments(c *cli.Command) error {
 	if c.Args().Present() {
-		return WrongUse("unexpected argument %q; see: %s --help", c.Args().First(), c.Command.HelpName)
+		return WrongUse("unexpected argument %q; see: %s --help", c.Args().First(), FullName(c))
 	}
 	return nil
 }
 
 // Required refuses a call without a flag that has no default.
-func Required(c *cli.Context, flags ...string) error {
+func Required(c *cli.Command, flags ...string) error {
 	for _, f := range flags {
 		if !c.IsSet(f) {
-			return WrongUse("--%s is required; see: %s --help", f, c.Command.HelpName)
+			return WrongUse("--%s is required; see: %s --help", f, FullName(c))
 		}
 	}
 	return nil
 }
 
 // OpenInput opens a file, or stdin for "-". A signal ends each wait for it.
-func OpenInput(c *cli.Context, name string) (io.ReadCloser, error) {
+func OpenInput(ctx context.Context, c *cli.Command, name string) (io.ReadCloser, error) {
 	if name == "-" {
-		return textfile.Borrow(c.Context, c.App.Reader), nil
+		return textfile.Borrow(ctx, c.Reader), nil
 	}
-	return textfile.Open(c.Context, name)
+	return textfile.Open(ctx, name)
 }
 
 // StartError keeps the message to one line and the status to 1.
@@ -169,7 +185,7 @@ func StartError(err error) error {
 func ListItems(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // SomeGroups is GroupArguments for a command that needs at least one.
-func SomeGroups(c *cli.Context) ([]string, error) {
+func SomeGroups(c *cli.Command) ([]string, error) {
 	if c.NArg() > 1 {
 		return GroupArguments(c)
 	}
@@ -182,7 +198,7 @@ func ForceReadersFlag() cli.Flag { return ForceFlag(string(authority.ByReaders))
 
 // ForceFlag is the --force of a command with one refusal that can be overridden.
 func ForceFlag(refusal string) cli.Flag {
-	return &cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + refusal, Action: func(_ *cli.Context, name string) error {
+	return &cli.StringFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + refusal, Action: func(_ context.Context, _ *cli.Command, name string) error {
 		if name != refusal {
 			return WrongUse("--force %q: want %s", name, refusal)
 		}

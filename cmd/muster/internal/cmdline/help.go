@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 )
@@ -38,12 +38,12 @@ func PrintHelp(out io.Writer, c *cli.Command) error {
 			name = ""
 		}
 	}
-	section("NAME", c.HelpName+" - "+c.Usage)
+	section("NAME", FullName(c)+" - "+c.Usage)
 	section("USAGE", Synopsis(c))
 	if c.Description != "" {
 		section("DESCRIPTION", c.Description)
 	}
-	if len(c.Subcommands) > 0 {
+	if len(c.Commands) > 0 {
 		section("COMMANDS", "")
 		for _, sub := range c.VisibleCommands() {
 			item(strings.Join(sub.Names(), ", "), sub.Usage)
@@ -77,9 +77,9 @@ func PrintHelp(out io.Writer, c *cli.Command) error {
 // Synopsis returns the usage line of c.
 func Synopsis(c *cli.Command) string {
 	if IsMenu(c) {
-		return c.HelpName + " COMMAND [options]"
+		return FullName(c) + " COMMAND [options]"
 	}
-	return strings.TrimSpace(c.HelpName + " [options] " + c.ArgsUsage)
+	return strings.TrimSpace(FullName(c) + " [options] " + c.ArgsUsage)
 }
 
 // FlagHelp returns how f is written and what it does.
@@ -97,7 +97,7 @@ func FlagHelp(f cli.Flag) (form, text string) {
 		form += " VALUE"
 	}
 	text = strings.Join(parts, "")
-	value := doc.GetDefaultText()
+	value := cmp.Or(doc.GetDefaultText(), doc.GetValue())
 	if unquoted, err := strconv.Unquote(value); err == nil {
 		value = unquoted
 	}

@@ -4,18 +4,18 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/registry"
 )
 
 // PartitionsFlag returns the --topic that EachPartitions reads.
 func PartitionsFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}
+	return &cli.StringSliceFlag{Name: "topic", Config: Trimmed(), Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}
 }
 
 // EachPartitions calls f for each --topic. numbers is empty for a whole topic.
-func EachPartitions(c *cli.Context, f func(topic string, numbers []int32)) error {
+func EachPartitions(c *cli.Command, f func(topic string, numbers []int32)) error {
 	for _, text := range c.StringSlice("topic") {
 		topic, numbers, err := ParsePartitions(text)
 		if err != nil {

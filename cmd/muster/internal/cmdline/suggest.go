@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 	"github.com/xrash/smetrics"
 )
 
@@ -31,7 +31,7 @@ func unknownFlag(c *cli.Command, typed string) error {
 			return fmt.Errorf("no flag %s: Muster finds the cluster through etcd, so give etcd's URL with --etcd-endpoints", typed)
 		}
 	case "wait":
-		if c.HelpName == "muster groups describe" { // muster status has the flag, but leads here if it gets a name
+		if FullName(c) == "muster groups describe" { // muster status has the flag, but leads here if it gets a name
 			return fmt.Errorf("no flag %s: to wait for one group, run muster groups verify NAME --wait DURATION", typed)
 		}
 	}

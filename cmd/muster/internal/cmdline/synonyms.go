@@ -3,7 +3,7 @@ package cmdline
 import (
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 )
 
 // verbSynonyms are the other names of subcommands.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/demo"
@@ -19,9 +19,9 @@ import (
 
 // CandidatesCommand returns the hidden command that the scripts call. root returns the tree of all commands.
 func CandidatesCommand(root func() *cli.Command) *cli.Command {
-	action := func(c *cli.Context) error {
+	action := func(ctx context.Context, c *cli.Command) error {
 		r := readRequest(c.String("shell"), c.Args().Slice())
-		words, orFiles := candidates(c.Context, root(), r.before, r.last)
+		words, orFiles := candidates(ctx, root(), r.before, r.last)
 		var lines strings.Builder
 		for _, word := range words {
 			if spelled, ok := r.spell(word); ok && strings.HasPrefix(word, r.last) {
@@ -34,7 +34,7 @@ func CandidatesCommand(root func() *cli.Command) *cli.Command {
 		} else if orFiles && lines.Len() == 0 {
 			kind = "files\n"
 		}
-		_, err := io.WriteString(c.App.Writer, kind+lines.String())
+		_, err := io.WriteString(c.Writer, kind+lines.String())
 		return err
 	}
 	return &cli.Command{Name: "__complete", Hidden: true, Flags: []cli.Flag{&cli.StringFlag{Name: "shell"}}, Action: action}
@@ -137,7 +137,9 @@ func arguments(ctx context.Context, root *cli.Command, before []string, typed st
 func listerOf(c *cli.Command) lister {
 	argument, _, _ := strings.Cut(c.ArgsUsage, " ")
 	argument = strings.Trim(argument, "[].…")
-	isBelow := func(noun string) bool { return strings.HasPrefix(c.HelpName, cmdline.ProgramName+" "+noun+" ") }
+	isBelow := func(noun string) bool {
+		return strings.HasPrefix(cmdline.FullName(c), cmdline.ProgramName+" "+noun+" ")
+	}
 	switch {
 	case c.Name == "create":
 	case argument == "GROUP", argument == "NAME" && isBelow("groups"):

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -41,15 +41,14 @@ func askCluster(ctx context.Context, l *cmdline.Line, list lister, typed string)
 	if _, err := profile.Apply(own); err != nil {
 		return nil
 	}
-	app := &cli.App{Name: own.Command.Name, Flags: own.Command.Flags, Writer: io.Discard, ErrWriter: io.Discard, HideHelp: true}
-	app.ExitErrHandler = func(*cli.Context, error) {}
-	app.Action = func(c *cli.Context) error {
-		return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) (err error) {
+	own.Command.Writer, own.Command.ErrWriter = io.Discard, io.Discard
+	err = own.Run(ctx, func(ctx context.Context, c *cli.Command) error {
+		return connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) (err error) {
 			names, err = list(ctx, cl, typed)
 			return err
 		})
-	}
-	if app.RunContext(ctx, own.Words()) != nil {
+	})
+	if err != nil {
 		return nil
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))

@@ -1,12 +1,13 @@
 package complete
 
 import (
+	"context"
 	"io"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -69,12 +70,12 @@ In ~/.config/fish/config.fish:
   muster completion fish | source
 Paths, groups and topics come from the cluster. If that is far away, raise
 MUSTER_COMPLETION_TIMEOUT from its default of 700ms.`,
-		Action: func(c *cli.Context) error {
+		Action: func(_ context.Context, c *cli.Command) error {
 			script, ok := scripts[c.Args().First()]
 			if !ok || c.NArg() != 1 {
 				return cmdline.WrongUse("want one argument: bash, zsh or fish")
 			}
-			_, err := io.WriteString(c.App.Writer, script)
+			_, err := io.WriteString(c.Writer, script)
 			return err
 		},
 	}

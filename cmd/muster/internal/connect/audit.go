@@ -3,13 +3,14 @@ package connect
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/user"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -30,19 +31,19 @@ var AuditedCommands = []string{
 // unauditedFlag matches the flags that say how to connect or print, and not what to change.
 var unauditedFlag = regexp.MustCompile(`^(etcd-.*|kafka-.*|zookeeper-.*|.*password.*|profile|forward|registry-root|log-level|output)$`)
 
-func commandName(c *cli.Context) string {
-	return strings.TrimPrefix(c.Command.HelpName, cmdline.ProgramName+" ")
+func commandName(c *cli.Command) string {
+	return strings.TrimPrefix(cmdline.FullName(c), cmdline.ProgramName+" ")
 }
 
 // isAccepting reports whether the command is one that changes the accepted findings, and does not only list them.
-func isAccepting(c *cli.Context) bool {
+func isAccepting(c *cli.Command) bool {
 	return commandName(c) == "cutover accept" && (c.IsSet("finding") || c.IsSet("former-topic"))
 }
 
 // isAudited reports whether the command may have deleted or reset something before it ended with outcome.
-func isAudited(c *cli.Context, outcome error) bool {
+func isAudited(c *cli.Command, outcome error) bool {
 	_, wrong := errors.AsType[*cmdline.UsageError](outcome)
-	onlyPlans := cmdline.FindFlag(c.Command, "execute") != nil && !c.Bool("execute")
+	onlyPlans := cmdline.FindFlag(c, "execute") != nil && !c.Bool("execute")
 	onlyLists := commandName(c) == "cutover accept" && !isAccepting(c)
 	if wrong || onlyPlans || onlyLists || c.Bool("dry-run") {
 		return false
@@ -54,13 +55,13 @@ func isAudited(c *cli.Context, outcome error) bool {
 
 // RecordGroup audits the command for one group that a pattern has chosen. The record of the whole
 // command has only the pattern, which does not tell later which groups it matched.
-func (cl *Client) RecordGroup(c *cli.Context, group string, outcome error) {
-	cl.recordCommand(c, []string{group}, outcome)
+func (cl *Client) RecordGroup(ctx context.Context, c *cli.Command, group string, outcome error) {
+	cl.recordCommand(ctx, c, []string{group}, outcome)
 }
 
 // recordCommand tells the daemons who has run an audited command. It never fails the command, which
 // may be the one that makes room in a full etcd.
-func (cl *Client) recordCommand(c *cli.Context, arguments []string, outcome error) {
+func (cl *Client) recordCommand(ctx context.Context, c *cli.Command, arguments []string, outcome error) {
 	if !cl.Repaired && !isAudited(c, outcome) {
 		return
 	}
@@ -74,7 +75,7 @@ func (cl *Client) recordCommand(c *cli.Context, arguments []string, outcome erro
 	if outcome != nil {
 		record.Error = outcome.Error()
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), CallLimit) // an interrupted command counts too
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CallLimit) // an interrupted command counts too
 	defer cancel()
 	err := audit.Write(ctx, cl.Store, cl.Root, record)
 	refused := outcome != nil && errors.Is(err, registry.ErrPermission)
@@ -84,19 +85,19 @@ func (cl *Client) recordCommand(c *cli.Context, arguments []string, outcome erro
 }
 
 // auditedLine returns the command line, with the flags that came from the environment.
-func auditedLine(c *cli.Context, arguments []string) string {
-	words := []string{c.Command.HelpName}
+func auditedLine(c *cli.Command, arguments []string) string {
+	words := []string{cmdline.FullName(c)}
 	for _, argument := range arguments {
 		words = append(words, safetext.ShellWord(argument))
 	}
-	for _, f := range c.Command.Flags {
+	for _, f := range c.Flags {
 		name := f.Names()[0]
 		if !c.IsSet(name) || unauditedFlag.MatchString(name) {
 			continue
 		}
 		values := c.StringSlice(name)
 		if values == nil {
-			values = []string{c.String(name)}
+			values = []string{fmt.Sprint(c.Value(name))}
 		}
 		for _, v := range values {
 			words = append(words, "--"+name+"="+safetext.ShellWord(v))

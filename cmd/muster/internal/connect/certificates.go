@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -24,7 +24,7 @@ import (
 )
 
 // profileChain returns the certificates of the command's profile, or nil.
-func profileChain(c *cli.Context) []*x509.Certificate {
+func profileChain(c *cli.Command) []*x509.Certificate {
 	if profile.Of(c) == nil {
 		return nil
 	}
@@ -36,12 +36,12 @@ func profileChain(c *cli.Context) []*x509.Certificate {
 }
 
 // renewCommand names the cluster's directory if the command has it as --dir, or if the profile is in it.
-func renewCommand(c *cli.Context) string {
+func renewCommand(c *cli.Command) string {
 	return "muster cluster renew --dir " + safetext.ShellWord(cmp.Or(c.String("dir"), clusterdir.Around(c.String("etcd-cert"), "DIR")))
 }
 
 // noticeExpiringProfile warns of a certificate that no daemon watches.
-func noticeExpiringProfile(c *cli.Context) {
+func noticeExpiringProfile(c *cli.Command) {
 	chain := profileChain(c)
 	what := pemfile.DescribeExpiry(chain, time.Now())
 	if what == "" {
@@ -59,7 +59,7 @@ func noticeExpiringProfile(c *cli.Context) {
 }
 
 // explainExpiry names the one command that works without the daemons. The errors of gRPC have only the text of their cause.
-func explainExpiry(c *cli.Context, err error) error {
+func explainExpiry(c *cli.Command, err error) error {
 	chain := profileChain(c)
 	if len(chain) == 0 || !clusterdir.HasIssued(chain[0]) || !strings.Contains(err.Error(), libtext.OutOfDate) {
 		return err

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -24,7 +24,7 @@ type timedLine struct {
 type LineFunc = func(time.Time, inspect.Line) bool
 
 // PrintChanges prints the lines that follow emits, up to --count.
-func PrintChanges(c *cli.Context, follow func(ctx context.Context, cl *Client, started func(int64), emit LineFunc) error) error {
+func PrintChanges(ctx context.Context, c *cli.Command, follow func(ctx context.Context, cl *Client, started func(int64), emit LineFunc) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
@@ -32,8 +32,8 @@ func PrintChanges(c *cli.Context, follow func(ctx context.Context, cl *Client, s
 	if left < 0 {
 		return cmdline.WrongUse("--count %d: want 1 or more", left)
 	}
-	started := func(revision int64) { fmt.Fprintf(c.App.ErrWriter, "watching from revision %d on\n", revision) }
-	return WithClient(c, func(ctx context.Context, cl *Client) error {
+	started := func(revision int64) { fmt.Fprintf(c.ErrWriter, "watching from revision %d on\n", revision) }
+	return WithClient(ctx, c, func(ctx context.Context, cl *Client) error {
 		var failed error
 		err := follow(ctx, cl, started, func(when time.Time, l inspect.Line) bool {
 			failed = printLine(c, when, l)
@@ -44,10 +44,10 @@ func PrintChanges(c *cli.Context, follow func(ctx context.Context, cl *Client, s
 	})
 }
 
-func printLine(c *cli.Context, when time.Time, l inspect.Line) error {
+func printLine(c *cli.Command, when time.Time, l inspect.Line) error {
 	if output.WantsData(c) {
 		return output.PrintData(c, timedLine{when.Format("2006-01-02T15:04:05.000Z07:00"), l}, true)
 	}
-	_, err := fmt.Fprintf(c.App.Writer, "%s rev=%d %s\n", when.Format("15:04:05.000"), l.Revision, safetext.Escape(l.Text))
+	_, err := fmt.Fprintf(c.Writer, "%s rev=%d %s\n", when.Format("15:04:05.000"), l.Revision, safetext.Escape(l.Text))
 	return err
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/browse"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -30,7 +30,7 @@ func Flags(more ...cli.Flag) []cli.Flag {
 }
 
 // EtcdOptions returns the command's login for endpoints, a list with commas.
-func EtcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
+func EtcdOptions(c *cli.Command, endpoints string) (etcd.Options, error) {
 	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
 		e = strings.TrimSpace(e)
@@ -59,16 +59,22 @@ type Client struct {
 
 	Repaired bool // the doctor has changed a key
 
-	login       etcd.Options // names the principal in audit records
-	hidesGroups atomic.Bool  // a daemon has listed only the groups that this process may describe
+	command     context.Context // ends with the command, and has none of the limits of its calls
+	login       etcd.Options    // names the principal in audit records
+	hidesGroups atomic.Bool     // a daemon has listed only the groups that this process may describe
 }
 
 // CallLimit bounds one call of a tool to the registry.
 const CallLimit = 10 * time.Second
 
+// NewLimit returns a context for a step with a time limit of its own, whatever the steps before it have used up.
+func (cl *Client) NewLimit(limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(cl.command, limit)
+}
+
 // WithClient opens the registry for f, and tells the user if its root looks wrong.
-func WithClient(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
-	return WithStore(c, func(ctx context.Context, cl *Client) error {
+func WithClient(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
+	return WithStore(ctx, c, func(ctx context.Context, cl *Client) error {
 		empty, rootErr := cl.RootIsEmpty(ctx)
 		if empty {
 			output.Notice(c, "no cluster at --registry-root %s: use the same root as the daemons, or start one there", cl.Root)
@@ -96,14 +102,14 @@ func (cl *Client) RootIsEmpty(ctx context.Context) (bool, error) {
 }
 
 // runsLong reports whether the command is one that people start along with the daemons.
-func runsLong(c *cli.Context) bool {
+func runsLong(c *cli.Command) bool {
 	// status connects anew for each check, and restore waits for members and not for etcd.
-	waits := c.IsSet("wait") && c.Command.Name != "status" && c.Command.Name != "restore"
-	return waits || slices.Contains([]string{"agent", "consume", "produce", "run", "watch"}, c.Command.Name)
+	waits := c.IsSet("wait") && c.Name != "status" && c.Name != "restore"
+	return waits || slices.Contains([]string{"agent", "consume", "produce", "run", "watch"}, c.Name)
 }
 
 // WithStore is WithClient for a command that needs no cluster at the root.
-func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+func WithStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
 	log, err := output.Logger(c)
 	if err != nil {
 		return err
@@ -122,17 +128,17 @@ func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) er
 	}
 	o.Logger, o.FailFast = log, !runsLong(c)
 	noticeExpiringProfile(c)
-	store, err := etcd.Open(c.Context, o)
+	store, err := etcd.Open(ctx, o)
 	if err != nil {
 		return explainForward(c, forwards, explainExpiry(c, err))
 	}
 	defer store.Close()
-	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root), Forwards: forwards, login: o}
-	if err := cl.refuseEarly(c); err != nil {
+	cl := &Client{Store: store, Root: root, Log: log, Dialer: kafkaclient.NewDialer(store, root), Forwards: forwards, command: ctx, login: o}
+	if err := cl.refuseEarly(ctx, c); err != nil {
 		return err
 	}
-	err = cl.explainViewer(c.Context, f(c.Context, cl))
-	cl.recordCommand(c, c.Args().Slice(), err)
+	err = cl.explainViewer(ctx, f(ctx, cl))
+	cl.recordCommand(ctx, c, c.Args().Slice(), err)
 	// What the command has printed may only call that daemon's part unknown.
 	if other := kafkaclient.OtherCluster(cl.Dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {
 		err = errors.Join(err, other)
@@ -147,16 +153,16 @@ func WithStore(c *cli.Context, f func(ctx context.Context, cl *Client) error) er
 }
 
 // WithTool is WithClient for a command that asks and prints: bounded in time.
-func WithTool(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+func WithTool(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return WithinCallLimit(c, f)
+	return WithinCallLimit(ctx, c, f)
 }
 
 // WithinCallLimit is WithTool for a command without --output.
-func WithinCallLimit(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
-	return WithClient(c, func(ctx context.Context, cl *Client) error {
+func WithinCallLimit(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
+	return WithClient(ctx, c, func(ctx context.Context, cl *Client) error {
 		ctx, cancel := context.WithTimeout(ctx, CallLimit)
 		defer cancel()
 		return f(ctx, cl)
@@ -181,11 +187,11 @@ func (cl *Client) Seeds(ctx context.Context) ([]string, error) {
 const LongLimit = 10 * time.Minute
 
 // WithLimit is WithTool for a command that takes longer.
-func WithLimit(c *cli.Context, limit time.Duration, f func(ctx context.Context, cl *Client) error) error {
+func WithLimit(ctx context.Context, c *cli.Command, limit time.Duration, f func(ctx context.Context, cl *Client) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return WithClient(c, func(ctx context.Context, cl *Client) error {
+	return WithClient(ctx, c, func(ctx context.Context, cl *Client) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		return cl.ExplainKafka(c, f(ctx, cl))
@@ -204,11 +210,11 @@ func TableFlags(more ...cli.Flag) []cli.Flag {
 }
 
 // WithTable is WithTool for such a command.
-func WithTable(c *cli.Context, f func(ctx context.Context, cl *Client) error) error {
+func WithTable(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
 	if err := output.Check(c, output.CSV); err != nil {
 		return err
 	}
-	return WithinCallLimit(c, f)
+	return WithinCallLimit(ctx, c, f)
 }
 
 // Tree returns the registry as a tree of paths.

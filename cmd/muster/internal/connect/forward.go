@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/registry"
@@ -18,7 +18,7 @@ import (
 
 // ForwardFlag is the flag of a command that works from outside the cluster's network.
 func ForwardFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "forward", Usage: "reach the cluster through a port-forward to one daemon, at `HOST[:ETCD_PORT,KAFKA_PORT]`; " +
+	return &cli.StringSliceFlag{Name: "forward", Config: cmdline.Trimmed(), Usage: "reach the cluster through a port-forward to one daemon, at `HOST[:ETCD_PORT,KAFKA_PORT]`; " +
 		"the ports are 2379 and 9092 by default; repeat it for more daemons"}
 }
 
@@ -55,7 +55,7 @@ func parseForward(text string) (Forward, error) {
 
 // applyForwards returns the command's forwards, and makes each endpoint lead to the first. The endpoints keep
 // their names, so TLS passes only for an endpoint whose host is in the certificate of the daemon behind the forward.
-func applyForwards(c *cli.Context, o *etcd.Options) (forwards []Forward, _ error) {
+func applyForwards(c *cli.Command, o *etcd.Options) (forwards []Forward, _ error) {
 	for _, text := range c.StringSlice("forward") {
 		f, err := parseForward(strings.TrimSpace(text))
 		if err != nil {
@@ -73,9 +73,9 @@ func applyForwards(c *cli.Context, o *etcd.Options) (forwards []Forward, _ error
 }
 
 // explainForward adds the forward, or the flag for one, to the error of an etcd that is out of reach.
-func explainForward(c *cli.Context, forwards []Forward, err error) error {
+func explainForward(c *cli.Command, forwards []Forward, err error) error {
 	switch {
-	case cmdline.FindFlag(c.Command, "forward") == nil, !errors.Is(err, registry.ErrUnreachable):
+	case cmdline.FindFlag(c, "forward") == nil, !errors.Is(err, registry.ErrUnreachable):
 		return err
 	case len(forwards) > 0:
 		err = fmt.Errorf("through the forward at %s: %w; %s", forwards[0].Etcd, err, CheckForward)

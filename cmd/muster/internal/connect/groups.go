@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/member"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -62,7 +62,7 @@ func (cl *Client) describeWithin(ctx context.Context, limit time.Duration, group
 
 // WithBrokers gives f what the brokers know of groups. Both arguments share one client,
 // which waits only once for a silent broker.
-func (cl *Client) WithBrokers(ctx context.Context, c *cli.Context, f func(groups.Topic, groups.Logs) error) error {
+func (cl *Client) WithBrokers(ctx context.Context, c *cli.Command, f func(groups.Topic, groups.Logs) error) error {
 	return cl.blameKafka(ctx, c, func() error {
 		return cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s Stores) error {
 			if s.Brokers == nil {
@@ -76,7 +76,7 @@ func (cl *Client) WithBrokers(ctx context.Context, c *cli.Context, f func(groups
 // noticingLogs prints why some log ends are unknown.
 type noticingLogs struct {
 	groups.Logs
-	c *cli.Context
+	c *cli.Command
 }
 
 func (l noticingLogs) Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
@@ -90,7 +90,7 @@ func (l noticingLogs) Ends(ctx context.Context, partitions []groupapi.Partition,
 }
 
 // WarnOfGaps prints why a list or description is incomplete.
-func (cl *Client) WarnOfGaps(c *cli.Context, bad []error) {
+func (cl *Client) WarnOfGaps(c *cli.Command, bad []error) {
 	for _, err := range bad {
 		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) {
 			output.Notice(c, "%v", NameRight(err))
@@ -121,10 +121,10 @@ const kindWait, longKindWait = 5 * time.Second, 30 * time.Second
 // FindShare returns one of the groups that is a share group, or "". The registry decides if the
 // coordinator does not answer, because registry groups must work without it. If neither can tell,
 // FindShare fails, unless the command needs only the registry.
-func (cl *Client) FindShare(ctx context.Context, c *cli.Context, names ...string) (string, error) {
+func (cl *Client) FindShare(ctx context.Context, c *cli.Command, names ...string) (string, error) {
 	share, err := cl.findShareWithin(ctx, kindWait, names)
 	// A member waits for a registry that fails, and the protocol key keeps it from share consumers.
-	joins := c.Command.Name == "consume" || c.Command.Name == "run"
+	joins := c.Name == "consume" || c.Name == "run"
 	switch {
 	case joins, errors.Is(err, errUnknownKind) && c.String("store") == "registry":
 		return share, nil
@@ -188,7 +188,7 @@ const (
 )
 
 // RefuseShare fails if one of the groups is a share group, or if FindShare fails.
-func (cl *Client) RefuseShare(ctx context.Context, c *cli.Context, why string, names ...string) error {
+func (cl *Client) RefuseShare(ctx context.Context, c *cli.Command, why string, names ...string) error {
 	name, err := cl.FindShare(ctx, c, names...)
 	if name != "" {
 		return fmt.Errorf("group %s is a share group: %s", safetext.Name(name), why)

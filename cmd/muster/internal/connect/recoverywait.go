@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -18,7 +18,7 @@ func RecoveryWaitFlag() cli.Flag {
 }
 
 // RecoveryWait returns the wait of RecoveryWaitFlag.
-func RecoveryWait(c *cli.Context) (registry.RecoveryWait, error) {
+func RecoveryWait(c *cli.Command) (registry.RecoveryWait, error) {
 	wait := c.Duration("wait")
 	if wait < 0 {
 		return registry.RecoveryWait{}, cmdline.WrongUse("--wait %s: want 0 or more", wait)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -80,7 +80,7 @@ func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupa
 
 // LogAsker asks brokers about logs, and says once why some are unknown.
 type LogAsker struct {
-	Command          *cli.Context
+	Command          *cli.Command
 	*groupapi.Client         // nil if no broker is alive
 	cl               *Client // nil if the brokers are no daemons
 	said             bool
@@ -88,7 +88,7 @@ type LogAsker struct {
 	LearnLimit time.Duration
 }
 
-func (s Stores) Logs(c *cli.Context) transfer.EndAsker {
+func (s Stores) Logs(c *cli.Command) transfer.EndAsker {
 	return &LogAsker{Command: c, Client: s.Brokers, cl: s.Client, LearnLimit: 5 * time.Second}
 }
 

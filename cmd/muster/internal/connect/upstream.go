@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/pause"
@@ -65,7 +65,7 @@ func (cl *Client) KafkaTroubles(ctx context.Context, topics []string, rights ...
 
 // blameKafka runs f, and then says if no daemon reaches Kafka. It asks meanwhile, because f
 // may use up the time of ctx.
-func (cl *Client) blameKafka(ctx context.Context, c *cli.Context, f func() error) error {
+func (cl *Client) blameKafka(ctx context.Context, c *cli.Command, f func() error) error {
 	var asking sync.WaitGroup
 	var troubles []string
 	if cl.InKafka(ctx) {
@@ -136,9 +136,9 @@ func (cl *Client) MonitorKafka(ctx context.Context, topics []string, right strin
 
 // ExplainKafka adds to the error of a command what the Kafka behind the daemons has to do with it.
 // A daemon can only pass on a code.
-func (cl *Client) ExplainKafka(c *cli.Context, err error) error {
+func (cl *Client) ExplainKafka(c *cli.Command, err error) error {
 	code, ok := errors.AsType[*kerr.Error](err)
-	ctx, cancel := context.WithTimeout(c.Context, CallLimit) // the command may have used up its own time
+	ctx, cancel := cl.NewLimit(CallLimit)
 	defer cancel()
 	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.Dialer) || !cl.InKafka(ctx) || cl.isViewer(ctx) || cl.IsWorker(ctx) {
 		return err

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/registry"
@@ -41,20 +41,20 @@ func (cl *Client) hasKey(ctx context.Context, is func(*access.Key) bool) bool {
 
 // wouldWaitToWrite reports whether the command should turn a viewer away by itself. The servers would too, but
 // only after it has waited for input, a daemon or the old ZooKeeper.
-func wouldWaitToWrite(c *cli.Context) bool {
-	return isAccepting(c) || slices.Contains([]string{"produce", "release", "take", "return", "copy-spout", "recommit", "finish"}, c.Command.Name) && !c.Bool("dry-run")
+func wouldWaitToWrite(c *cli.Command) bool {
+	return isAccepting(c) || slices.Contains([]string{"produce", "release", "take", "return", "copy-spout", "recommit", "finish"}, c.Name) && !c.Bool("dry-run")
 }
 
 // refuseEarly turns away who could only fail after a wait.
-func (cl *Client) refuseEarly(c *cli.Context) error {
+func (cl *Client) refuseEarly(ctx context.Context, c *cli.Command) error {
 	switch {
-	case slices.Contains([]string{"status", "registry doctor", "registry repair"}, commandName(c)) && cl.IsWorker(c.Context):
+	case slices.Contains([]string{"status", "registry doctor", "registry repair"}, commandName(c)) && cl.IsWorker(ctx):
 		// It would take what the daemons hide for damage.
 		return errors.New("permission denied: a check of the cluster needs the profile of a viewer or an administrator")
 	case !wouldWaitToWrite(c):
-	case c.Command.Name != "produce":
-		return cl.RequireAdministrator(c.Context)
-	case cl.isViewer(c.Context):
+	case c.Name != "produce":
+		return cl.RequireAdministrator(ctx)
+	case cl.isViewer(ctx):
 		return errViewer
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -33,13 +33,13 @@ func Flags() []cli.Flag {
 	return connect.Flags(
 		&cli.BoolFlag{Name: "fix", Usage: "repair what can be repaired without loss, after showing it and asking"},
 		&cli.BoolFlag{Name: "yes", Usage: "with --fix: repair without asking"},
-		&cli.StringSliceFlag{Name: "only", Usage: "with --fix: repair only findings of this `CODE`, even if the repair loses data; may be repeated"},
+		&cli.StringSliceFlag{Name: "only", Config: cmdline.Trimmed(), Usage: "with --fix: repair only findings of this `CODE`, even if the repair loses data; may be repeated"},
 		&cli.DurationFlag{Name: "settle", Value: inspect.DefaultSettle, Usage: "how long a possible problem must last unchanged to count as a finding"},
 	)
 }
 
 // Examine runs the doctor, and with --fix its repairs. failed has the errors of those.
-func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code, known []groups.Report,
+func Examine(ctx context.Context, c *cli.Command, cl *connect.Client, only []inspect.Code, known []groups.Report,
 	waiting func(int, time.Duration)) (_ *inspect.Report, failed []error, _ error) {
 	d := &inspect.Doctor{Store: cl.Store, Root: cl.Root, Ask: inspect.NetworkWith(cl.Dialer), Settle: c.Duration("settle"), CheckLimits: cl.Store.CheckLimits, Waiting: waiting}
 	if !c.Bool("fix") { // a repair always needs the second look
@@ -63,12 +63,12 @@ func Examine(ctx context.Context, c *cli.Context, cl *connect.Client, only []ins
 }
 
 // NoticeSecondLook tells the user why the doctor waits.
-func NoticeSecondLook(c *cli.Context, problems int, wait time.Duration) {
-	fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(problems, "possible problem"), wait.Round(time.Second))
+func NoticeSecondLook(c *cli.Command, problems int, wait time.Duration) {
+	fmt.Fprintf(c.ErrWriter, "%s; checking again in %s\n", safetext.Count(problems, "possible problem"), wait.Round(time.Second))
 }
 
 // ReadFlags checks the flags and reads the codes of --only.
-func ReadFlags(c *cli.Context) ([]inspect.Code, error) {
+func ReadFlags(c *cli.Command) ([]inspect.Code, error) {
 	if err := errors.Join(cmdline.NoArguments(c), output.Check(c)); err != nil {
 		return nil, err
 	}
@@ -104,11 +104,11 @@ func Remaining(r *inspect.Report) error {
 }
 
 // repair shows on stderr what it is about to do, asks, and does it.
-func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.Report, indexes []int) []error {
+func repair(ctx context.Context, c *cli.Command, d *inspect.Doctor, r *inspect.Report, indexes []int) []error {
 	if len(indexes) == 0 {
 		return nil
 	}
-	err := output.PrintTable(c.App.ErrWriter, func(w io.Writer) {
+	err := output.PrintTable(c.ErrWriter, func(w io.Writer) {
 		fmt.Fprintf(w, "%s:\n", safetext.Count(len(indexes), "repair"))
 		for _, i := range indexes {
 			f := r.Findings[i]
@@ -123,9 +123,9 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 		return []error{err}
 	}
 	if !c.Bool("yes") {
-		fmt.Fprint(c.App.ErrWriter, "type yes to apply them: ")
-		if !terminal.SaysYes(ctx, c.App.Reader) {
-			fmt.Fprintln(c.App.ErrWriter)
+		fmt.Fprint(c.ErrWriter, "type yes to apply them: ")
+		if !terminal.SaysYes(ctx, c.Reader) {
+			fmt.Fprintln(c.ErrWriter)
 			return []error{errors.New("nothing was repaired")}
 		}
 	}

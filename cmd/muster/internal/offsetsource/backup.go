@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -39,7 +39,7 @@ func IsBackup(r io.Reader) (is bool, whole io.Reader, err error) {
 
 // ReadBackup returns the offsets that groups had in a backup. It refuses those of a topic that has been
 // created again since, because they count other records.
-func ReadBackup(ctx context.Context, c *cli.Context, cl *connect.Client, r io.Reader, groups []string) (from Source, _ error) {
+func ReadBackup(ctx context.Context, c *cli.Command, cl *connect.Client, r io.Reader, groups []string) (from Source, _ error) {
 	header, kvs, err := registry.ReadBackup(cl.Root, r)
 	if err != nil {
 		return from, err
@@ -247,7 +247,7 @@ func (b *backup) describeGroups() string {
 
 // withoutRecreated refuses the lines that do not fit a topic whose id differs now, or with --skip-missing
 // leaves them out. Checkpoints count no records of their topic, so they fit any topic without a log.
-func (b *backup) withoutRecreated(c *cli.Context, now *backup, lines []transfer.Line) ([]transfer.Line, error) {
+func (b *backup) withoutRecreated(c *cli.Command, now *backup, lines []transfer.Line) ([]transfer.Line, error) {
 	type misfit struct{ what, advice string }
 	misfits := map[misfit]map[string]bool{}
 	checkpoints := map[string]bool{}
@@ -290,7 +290,7 @@ func (b *backup) withoutRecreated(c *cli.Context, now *backup, lines []transfer.
 
 // warnOfEpochs names the partitions whose logs may have lost records since the backup. An offset
 // with an epoch needs no warning, because its consumer finds that out.
-func (b *backup) warnOfEpochs(c *cli.Context, now *backup, lines []transfer.Line) {
+func (b *backup) warnOfEpochs(c *cli.Command, now *backup, lines []transfer.Line) {
 	var names []string
 	for _, l := range lines {
 		name := safetext.Partition(l.Topic, l.Partition)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -16,7 +16,7 @@ import (
 )
 
 // ReadSpout reads the source of an import from --spout.
-func ReadSpout(ctx context.Context, c *cli.Context, cl *connect.Client, group string) (from Source, err error) {
+func ReadSpout(ctx context.Context, c *cli.Command, cl *connect.Client, group string) (from Source, err error) {
 	path, _ := spout.ParsePath(c.String("spout")) // checkSpoutImport has checked it
 	var names []string
 	err = cl.OpenStores(ctx, transfer.Which{}, false, func(s connect.Stores) (err error) {
@@ -31,7 +31,7 @@ func ReadSpout(ctx context.Context, c *cli.Context, cl *connect.Client, group st
 }
 
 // noticeLeftBehind names what an import of all groups does not copy.
-func noticeLeftBehind(ctx context.Context, c *cli.Context, login oldzk.Login) {
+func noticeLeftBehind(ctx context.Context, c *cli.Command, login oldzk.Login) {
 	found, err := spout.SearchAt(ctx, c.String("zookeeper"), login, nil)
 	if err != nil {
 		output.Notice(c, "whether ZooKeeper has offsets of Storm's spouts is unknown: %v", err)

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -24,7 +24,7 @@ import (
 )
 
 // ReadZooKeeper reads the source of an import from --zookeeper.
-func ReadZooKeeper(ctx context.Context, c *cli.Context, cl *connect.Client, groups []string) (Source, error) {
+func ReadZooKeeper(ctx context.Context, c *cli.Command, cl *connect.Client, groups []string) (Source, error) {
 	behind, err := registry.KafkaClusterID(ctx, cl.Store, cl.Root)
 	if err != nil {
 		return Source{}, err

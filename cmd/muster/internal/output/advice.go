@@ -2,6 +2,7 @@ package output
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -10,8 +11,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/observe/advice"
 )
@@ -28,8 +30,8 @@ func (e completedError) Unwrap() error { return e.error }
 
 // CompleteErrors adds this command's cluster to the commands that an error of action suggests.
 func CompleteErrors(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if err := action(c); err != nil {
+	return func(ctx context.Context, c *cli.Command) error {
+		if err := action(ctx, c); err != nil {
 			return completedError{err, profile.Commands(c)}
 		}
 		return nil
@@ -52,12 +54,12 @@ func completeLog(commands advice.Commands) func([]string, slog.Attr) slog.Attr {
 }
 
 // printsValues reports whether the command's output is what somebody has stored.
-func printsValues(c *cli.Context) bool {
-	return strings.HasPrefix(c.App.HelpName, "muster registry ") && slices.Contains([]string{"get", "ls", "tree", "watch"}, c.App.Name)
+func printsValues(c *cli.Command) bool {
+	return strings.HasPrefix(cmdline.FullName(c), "muster registry ") && slices.Contains([]string{"get", "ls", "tree", "watch"}, c.Name)
 }
 
 // completeTable completes the sentences around a table, and in its last column if that has some.
-func completeTable(c *cli.Context, table func(io.Writer)) func(io.Writer) {
+func completeTable(c *cli.Command, table func(io.Writer)) func(io.Writer) {
 	if printsValues(c) {
 		return table
 	}
@@ -83,7 +85,7 @@ var (
 )
 
 // completeJSON completes the sentences in indented JSON.
-func completeJSON(c *cli.Context, data []byte) []byte {
+func completeJSON(c *cli.Command, data []byte) []byte {
 	if !bytes.Contains(data, []byte("muster ")) || printsValues(c) {
 		return data
 	}

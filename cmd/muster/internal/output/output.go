@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
@@ -30,22 +30,22 @@ const (
 
 // Show prints a result in the format that the user chose: facts as JSON or YAML, or else
 // what table writes.
-func Show(c *cli.Context, facts any, table func(w io.Writer)) error {
+func Show(c *cli.Command, facts any, table func(w io.Writer)) error {
 	table = completeTable(c, table)
 	switch c.String("output") {
 	case JSON, YAML:
 		return PrintData(c, facts, false)
 	case CSV:
-		return printCSV(c.App.Writer, table)
+		return printCSV(c.Writer, table)
 	case Wide:
-		return printFitted(c.App.Writer, 0, table)
+		return printFitted(c.Writer, 0, table)
 	}
-	return PrintTable(c.App.Writer, table)
+	return PrintTable(c.Writer, table)
 }
 
 // PrintData prints facts as JSON or YAML. In a stream, each value is one line of JSON or
 // one YAML document.
-func PrintData(c *cli.Context, facts any, stream bool) error {
+func PrintData(c *cli.Command, facts any, stream bool) error {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
@@ -66,12 +66,12 @@ func PrintData(c *cli.Context, facts any, stream bool) error {
 			text = "---\n" + text
 		}
 	}
-	_, err = io.WriteString(c.App.Writer, text)
+	_, err = io.WriteString(c.Writer, text)
 	return err
 }
 
 // Check is called before anything is done. more are formats of this command alone.
-func Check(c *cli.Context, more ...string) error {
+func Check(c *cli.Command, more ...string) error {
 	known := append([]string{Table, Wide, JSON, YAML}, more...)
 	if o := c.String("output"); !slices.Contains(known, o) {
 		last := len(known) - 1
@@ -86,54 +86,54 @@ func Say(w io.Writer, format string, args ...any) {
 }
 
 // Notice prints one line on stderr, as say does, and wraps it on a terminal.
-func Notice(c *cli.Context, format string, args ...any) {
-	w := c.App.ErrWriter
+func Notice(c *cli.Command, format string, args ...any) {
+	w := c.ErrWriter
 	fmt.Fprintln(w, terminal.WrapLine(safetext.Escape(profile.Commands(c).Complete(fmt.Sprintf(format, args...))), terminal.Width(w)))
 }
 
 // NoticeIgnoredGroup tells a child of muster run that its command has no group, in spite of MUSTER_GROUP.
-func NoticeIgnoredGroup(c *cli.Context) {
+func NoticeIgnoredGroup(c *cli.Command) {
 	if cmdline.GroupEnv() == nil && !c.IsSet("group") {
 		Notice(c, `MUSTER_GROUP is ignored, because it names the group of the parent process; to use that group, pass --group "$MUSTER_GROUP"`)
 	}
 }
 
 // IsBrief reports whether a table may leave out its minor columns. In a pipe it is complete.
-func IsBrief(c *cli.Context) bool {
-	return c.String("output") == Table && terminal.Is(c.App.Writer)
+func IsBrief(c *cli.Command) bool {
+	return c.String("output") == Table && terminal.Is(c.Writer)
 }
 
 // WantsData reports whether show prints facts as JSON or YAML.
-func WantsData(c *cli.Context) bool {
+func WantsData(c *cli.Command) bool {
 	return c.String("output") == JSON || c.String("output") == YAML
 }
 
 // Flag returns --output.
 func Flag() cli.Flag {
-	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, EnvVars: cmdline.Env("output"), Value: "table", Usage: "table, wide, json or yaml"}
+	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Sources: cli.EnvVars(cmdline.Env("output")), Value: "table", Usage: "table, wide, json or yaml"}
 }
 
 // Logger returns the command's log on stderr.
-func Logger(c *cli.Context) (*slog.Logger, error) {
+func Logger(c *cli.Command) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
 		return nil, cmdline.WrongUse("--log-level %q: want debug, info, warn or error", c.String("log-level"))
 	}
 	// Routine log lines would describe a group that does not exist, or bury the records.
-	if c.Command.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || terminal.Is(c.App.Writer) && terminal.Is(c.App.ErrWriter)) {
+	if c.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || terminal.Is(c.Writer) && terminal.Is(c.ErrWriter)) {
 		level = slog.LevelWarn
 	}
 	opts := &slog.HandlerOptions{Level: level, ReplaceAttr: completeLog(profile.Commands(c))}
-	if q, ok := c.App.ErrWriter.(*logqueue.Queue); ok {
+	if q, ok := c.ErrWriter.(*logqueue.Queue); ok {
 		return slog.New(q.Handler(opts, audit.Message)), nil
 	}
-	return slog.New(slog.NewTextHandler(c.App.ErrWriter, opts)), nil
+	return slog.New(slog.NewTextHandler(c.ErrWriter, opts)), nil
 }
 
 // ChildStderr returns stderr without the queue in front of it, for a child process to inherit.
-func ChildStderr(c *cli.Context) io.Writer {
-	if q, ok := c.App.ErrWriter.(*logqueue.Queue); ok {
+func ChildStderr(c *cli.Command) io.Writer {
+	if q, ok := c.ErrWriter.(*logqueue.Queue); ok {
 		return q.Unwrap()
 	}
-	return c.App.ErrWriter
+	return c.ErrWriter
 }

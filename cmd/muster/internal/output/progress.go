@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/internal/base/pause"
 )
@@ -15,7 +15,7 @@ import (
 const progressInterval = 2 * time.Second
 
 // ShowProgress prints what state returns from time to time, unless it is the same as before.
-func ShowProgress(ctx context.Context, c *cli.Context, state func() string) (stop func()) {
+func ShowProgress(ctx context.Context, c *cli.Command, state func() string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() {
@@ -34,12 +34,12 @@ func ShowProgress(ctx context.Context, c *cli.Context, state func() string) (sto
 
 // EverySecond returns what prints how far long work is, a line each second at most. It
 // must not be called concurrently.
-func EverySecond(c *cli.Context, format string) func(n int) {
+func EverySecond(c *cli.Command, format string) func(n int) {
 	next := time.Now().Add(time.Second)
 	return func(n int) {
 		if now := time.Now(); now.After(next) {
 			next = now.Add(time.Second)
-			fmt.Fprintf(c.App.ErrWriter, format+"\n", n)
+			fmt.Fprintf(c.ErrWriter, format+"\n", n)
 		}
 	}
 }

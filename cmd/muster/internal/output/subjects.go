@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
@@ -76,7 +76,7 @@ func RestoredText(h registry.BackupHeader, root registry.Root) string {
 }
 
 // NoticeWayBack follows the deletion of a group's offsets.
-func NoticeWayBack(c *cli.Context, group string) {
+func NoticeWayBack(c *cli.Command, group string) {
 	if !WantsData(c) {
 		Notice(c, "if that was a mistake, a backup of the registry may have the offsets: muster offsets import FILE.backup --group %s", safetext.ShellWord(group))
 	}

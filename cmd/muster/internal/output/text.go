@@ -6,13 +6,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 )
 
 // ReadTime reads the time of a flag as exactly as timestamps have it, and tells the user how it has read it.
-func ReadTime(c *cli.Context, flag, value string, now time.Time) (time.Time, error) {
+func ReadTime(c *cli.Command, flag, value string, now time.Time) (time.Time, error) {
 	at, how, err := cmdline.ParseTime(value, now)
 	if err != nil {
 		return at, cmdline.WrongUse("%s: %w", flag, err)

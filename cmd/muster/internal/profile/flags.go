@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -18,8 +18,8 @@ import (
 // notices, logs, tables and JSON therefore pass through the functions of this file.
 
 // Commands returns the commands that reach the registry as this one does.
-func Commands(c *cli.Context) (commands advice.Commands) {
-	if c.String("profile") != os.Getenv(cmdline.Env("profile")[0]) && c.String("etcd-endpoints") != "" {
+func Commands(c *cli.Command) (commands advice.Commands) {
+	if c.String("profile") != os.Getenv(cmdline.Env("profile")) && c.String("etcd-endpoints") != "" {
 		commands = commands.With("profile", c.String("profile"))
 	}
 	if p := Of(c); p != nil {
@@ -43,7 +43,7 @@ func Commands(c *cli.Context) (commands advice.Commands) {
 	isTool := c.String("etcd-endpoints") != ""
 	add := func(flag, value, byDefault string, normalize func(string) string) {
 		value = normalize(value)
-		inherited := normalize(cmp.Or(os.Getenv(cmdline.Env(flag)[0]), byDefault))
+		inherited := normalize(cmp.Or(os.Getenv(cmdline.Env(flag)), byDefault))
 		// A tool's advice runs in the same environment, and a daemon's advice may not. A flag
 		// that overrides its variable is needed even if it has the default value.
 		implied := value == inherited && (isTool || value == byDefault)
@@ -77,29 +77,29 @@ func plainRoot(value string) string {
 }
 
 // localEndpoint returns where the tools on a node find its embedded etcd. No certificate is for a wildcard.
-func localEndpoint(c *cli.Context) string {
+func localEndpoint(c *cli.Command) string {
 	return strings.NewReplacer("//0.0.0.0:", "//127.0.0.1:", "//[::]:", "//[::1]:").Replace(c.String("etcd-listen-client"))
 }
 
 // The flags by which every client command finds the registry.
 func RegistryFlags(endpoints string) []cli.Flag {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "etcd-user", EnvVars: cmdline.Env("etcd-user"), Usage: "user name for etcd"},
-		&cli.StringFlag{Name: "etcd-password-file", EnvVars: cmdline.Env("etcd-password-file"), Usage: "file with the password for etcd"},
-		&cli.StringFlag{Name: "etcd-cacert", EnvVars: cmdline.Env("etcd-cacert"), Usage: "PEM file of the CA that signed etcd's certificate; the embedded etcd verifies clients and peers with it"},
-		&cli.StringFlag{Name: "etcd-cert", EnvVars: cmdline.Env("etcd-cert"), Usage: "PEM file of the client certificate for etcd; the embedded etcd also uses it as its server certificate"},
-		&cli.StringFlag{Name: "etcd-key", EnvVars: cmdline.Env("etcd-key"), Usage: "PEM file of the private key for --etcd-cert"},
-		&cli.StringFlag{Name: "registry-root", EnvVars: cmdline.Env("registry-root"), Value: "/", Usage: "path prefix of all keys in etcd"},
+		&cli.StringFlag{Name: "etcd-user", Sources: cli.EnvVars(cmdline.Env("etcd-user")), Usage: "user name for etcd"},
+		&cli.StringFlag{Name: "etcd-password-file", Sources: cli.EnvVars(cmdline.Env("etcd-password-file")), Usage: "file with the password for etcd"},
+		&cli.StringFlag{Name: "etcd-cacert", Sources: cli.EnvVars(cmdline.Env("etcd-cacert")), Usage: "PEM file of the CA that signed etcd's certificate; the embedded etcd verifies clients and peers with it"},
+		&cli.StringFlag{Name: "etcd-cert", Sources: cli.EnvVars(cmdline.Env("etcd-cert")), Usage: "PEM file of the client certificate for etcd; the embedded etcd also uses it as its server certificate"},
+		&cli.StringFlag{Name: "etcd-key", Sources: cli.EnvVars(cmdline.Env("etcd-key")), Usage: "PEM file of the private key for --etcd-cert"},
+		&cli.StringFlag{Name: "registry-root", Sources: cli.EnvVars(cmdline.Env("registry-root")), Value: "/", Usage: "path prefix of all keys in etcd"},
 	}
 	if endpoints != "" {
-		flags = append([]cli.Flag{profileFlag(), &cli.StringFlag{Name: "etcd-endpoints", EnvVars: cmdline.Env("etcd-endpoints"), Value: endpoints,
+		flags = append([]cli.Flag{profileFlag(), &cli.StringFlag{Name: "etcd-endpoints", Sources: cli.EnvVars(cmdline.Env("etcd-endpoints")), Value: endpoints,
 			Usage: "`URL,…` of etcd; one is enough, the other members are learned from it"}}, flags...)
 	}
 	return append(flags, logFlag())
 }
 
 func logFlag() cli.Flag {
-	return &cli.StringFlag{Name: "log-level", EnvVars: cmdline.Env("log-level"), Value: "info", Usage: "lowest level logged to stderr: debug, info, warn or error"}
+	return &cli.StringFlag{Name: "log-level", Sources: cli.EnvVars(cmdline.Env("log-level")), Value: "info", Usage: "lowest level logged to stderr: debug, info, warn or error"}
 }
 
 // DefaultEndpoint is the etcd of a daemon without settings.

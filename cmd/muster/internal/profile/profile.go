@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -28,19 +28,19 @@ const profileSuffix = ".profile"
 var profileFlags = []string{"etcd-endpoints", "registry-root", "etcd-user", "etcd-password-file", "etcd-cacert", "etcd-cert", "etcd-key"}
 
 func profileFlag() cli.Flag {
-	return &cli.StringFlag{Name: "profile", EnvVars: cmdline.Env("profile"),
+	return &cli.StringFlag{Name: "profile", Sources: cli.EnvVars(cmdline.Env("profile")),
 		Usage: "`NAME|FILE` of the cluster's addresses and login, which override the environment; NAME stands for ~/.config/muster/NAME.profile"}
 }
 
 // Of returns the profile of a command, or nil.
-func Of(c *cli.Context) Profile {
-	p, _ := c.App.Metadata["profile"].(Profile)
+func Of(c *cli.Command) Profile {
+	p, _ := c.Metadata["profile"].(Profile)
 	return p
 }
 
 // Apply puts the flags of the chosen profile before those of the command line, which so override them.
 func Apply(l *cmdline.Line) (Profile, error) {
-	source := cmdline.Env("profile")[0]
+	source := cmdline.Env("profile")
 	name := os.Getenv(source)
 	for _, flag := range l.Flags {
 		if value, ok := strings.CutPrefix(flag, "--profile="); ok {
@@ -74,7 +74,7 @@ func Apply(l *cmdline.Line) (Profile, error) {
 
 // RereadEndpoints takes the endpoints that the profile has now, unless the command line has overridden
 // them. A file that cannot be read changes nothing, because it may be half written.
-func RereadEndpoints(c *cli.Context) {
+func RereadEndpoints(c *cli.Command) {
 	const flag = "etcd-endpoints"
 	p := Of(c)
 	if p == nil || c.String(flag) != p[flag] {
@@ -162,7 +162,7 @@ func readProfile(name string) (Profile, error) {
 }
 
 // ClusterName returns the name of the profile's cluster, or nil if the command may address another.
-func ClusterName(c *cli.Context) *string {
+func ClusterName(c *cli.Command) *string {
 	p := Of(c)
 	if p == nil || c.String("etcd-endpoints") != p["etcd-endpoints"] || c.String("registry-root") != p["registry-root"] {
 		return nil

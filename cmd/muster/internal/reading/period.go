@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -48,7 +48,7 @@ type stretch struct {
 }
 
 // parsePeriod reads the times, and returns nil without any.
-func parsePeriod(c *cli.Context, since, until option) (*Period, error) {
+func parsePeriod(c *cli.Command, since, until option) (*Period, error) {
 	if since.name == "" && until.name == "" {
 		return nil, nil
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -56,7 +56,7 @@ type option struct{ name, value string }
 var kcatTime = regexp.MustCompile(`^[se]@`)
 
 // time returns nil for an option that is not given.
-func (o option) time(c *cli.Context, now time.Time) (*time.Time, error) {
+func (o option) time(c *cli.Command, now time.Time) (*time.Time, error) {
 	switch {
 	case o.name == "":
 		return nil, nil
@@ -72,7 +72,7 @@ func (o option) time(c *cli.Context, now time.Time) (*time.Time, error) {
 }
 
 // OutputFormat returns the value of -o that is no place. kcat's users give places with the same flag.
-func OutputFormat(c *cli.Context) string {
+func OutputFormat(c *cli.Command) string {
 	format := OutputText
 	for _, value := range c.StringSlice("output") {
 		if !isOffset(value) && !kcatTime.MatchString(value) {
@@ -88,7 +88,7 @@ func isOffset(value string) bool {
 }
 
 // optionsOf returns the last value of -o that fits, and the flag that means the same, as far as they are given.
-func optionsOf(c *cli.Context, flag string, fits func(string) bool) (list []option) {
+func optionsOf(c *cli.Command, flag string, fits func(string) bool) (list []option) {
 	for _, value := range c.StringSlice("output") {
 		if fits(value) {
 			list = []option{{"-o " + value, value}}
@@ -101,7 +101,7 @@ func optionsOf(c *cli.Context, flag string, fits func(string) bool) (list []opti
 }
 
 // ParsePlace reads --partition, --offset, --tail, --since and --until.
-func ParsePlace(c *cli.Context, cfg consumer.Config) (*Place, error) {
+func ParsePlace(c *cli.Command, cfg consumer.Config) (*Place, error) {
 	offsets := optionsOf(c, "offset", isOffset)
 	sinces := optionsOf(c, "since", func(value string) bool { return strings.HasPrefix(value, "s@") })
 	untils := optionsOf(c, "until", func(value string) bool { return strings.HasPrefix(value, "e@") })

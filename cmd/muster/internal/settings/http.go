@@ -1,13 +1,14 @@
 package settings
 
 import (
+	"context"
 	"log/slog"
 	"net"
 	"net/http"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -40,28 +41,28 @@ const UnreadyFlag = "unready-when-failing"
 type MemberPages struct {
 	Close func()
 
-	c       *cli.Context
+	c       *cli.Command
 	log     *slog.Logger
 	current atomic.Pointer[http.Handler] // nil without --http
 }
 
-// ServeMemberPages serves the pages of a member that is starting, until Close. It replaces c.Context
-// with one from which /readyz learns why the command waits for etcd.
-func ServeMemberPages(c *cli.Context) (*MemberPages, error) {
+// ServeMemberPages serves the pages of a member that is starting, until Close. It returns a context
+// from which /readyz learns why the command waits for etcd.
+func ServeMemberPages(ctx context.Context, c *cli.Command) (context.Context, *MemberPages, error) {
 	p := &MemberPages{c: c, Close: func() {}}
 	var err error
 	if p.log, err = output.Logger(c); err != nil {
-		return nil, err
+		return ctx, nil, err
 	}
 	ln, err := listenHTTP(c)
 	if ln == nil {
-		return p, err
+		return ctx, p, err
 	}
 	start := &member.Start{}
-	c.Context = outwait.Listen(c.Context, start.NoteWait)
+	ctx = outwait.Listen(ctx, start.NoteWait)
 	p.current.Store(new(pagesOf(c, p.log, start.Endpoint())))
 	p.Close = monitor.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*p.current.Load()).ServeHTTP(w, r) }), p.log)
-	return p, nil
+	return ctx, p, nil
 }
 
 // Show serves the health and the metrics of m, until hide brings back the pages of before.
@@ -75,7 +76,7 @@ func (p *MemberPages) Show(m member.Standing, metrics ...prometheus.Collector) (
 }
 
 // ServeEndpoint serves e, if --http asks for it, until stop.
-func ServeEndpoint(c *cli.Context, log *slog.Logger, e member.Endpoint) (stop func(), err error) {
+func ServeEndpoint(c *cli.Command, log *slog.Logger, e member.Endpoint) (stop func(), err error) {
 	ln, err := listenHTTP(c)
 	if ln == nil {
 		return func() {}, err
@@ -84,7 +85,7 @@ func ServeEndpoint(c *cli.Context, log *slog.Logger, e member.Endpoint) (stop fu
 }
 
 // listenHTTP returns no listener and no error without --http.
-func listenHTTP(c *cli.Context) (net.Listener, error) {
+func listenHTTP(c *cli.Command) (net.Listener, error) {
 	text := c.String("http")
 	if text == "" {
 		return nil, nil
@@ -96,8 +97,8 @@ func listenHTTP(c *cli.Context) (net.Listener, error) {
 	return broker.Listen("--http", host, port)
 }
 
-func pagesOf(c *cli.Context, log *slog.Logger, e member.Endpoint) http.Handler {
-	stderr, _ := c.App.ErrWriter.(*logqueue.Queue)
+func pagesOf(c *cli.Command, log *slog.Logger, e member.Endpoint) http.Handler {
+	stderr, _ := c.ErrWriter.(*logqueue.Queue)
 	e.Metrics = append(e.Metrics, monitor.DroppedLines(stderr.Dropped))
 	return e.Pages(log)
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -25,7 +25,7 @@ func KafkaLoginFlags() []cli.Flag {
 }
 
 // KafkaDialer returns the Dialer that the flags of KafkaLoginFlags describe.
-func KafkaDialer(c *cli.Context) (kafkaclient.Dialer, error) {
+func KafkaDialer(c *cli.Command) (kafkaclient.Dialer, error) {
 	var credentials broker.KafkaCredentials
 	if err := Read(c, credentials.Settings()); err != nil {
 		return kafkaclient.Dialer{}, err
@@ -42,7 +42,7 @@ func ZooKeeperLoginFlags() (flags []cli.Flag) {
 }
 
 // ZooKeeperLogin returns what the flags of ZooKeeperLoginFlags describe.
-func ZooKeeperLogin(c *cli.Context) (l oldzk.Login, err error) {
+func ZooKeeperLogin(c *cli.Command) (l oldzk.Login, err error) {
 	var credentials broker.ZooKeeperCredentials
 	if err = Read(c, credentials.Settings()); err == nil {
 		l, err = login.ZooKeeper(credentials).Login()
@@ -57,7 +57,7 @@ func ZooKeeperLogin(c *cli.Context) (l oldzk.Login, err error) {
 // behind the daemons, which they reach only through a daemon.
 
 // WithKafka gives f a client of the Kafka that --kafka names.
-func WithKafka(c *cli.Context, f func(*groupapi.Client) error) error {
+func WithKafka(c *cli.Command, f func(*groupapi.Client) error) error {
 	dialer, err := KafkaDialer(c)
 	if err != nil {
 		return cmdline.WrongUse("%w", err)

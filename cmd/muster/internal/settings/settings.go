@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -21,24 +21,24 @@ func Flag(s broker.Setting, vars []string) cli.Flag {
 	name := s.Flag
 	switch value := s.Default.(type) {
 	case bool:
-		return &cli.BoolFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+		return &cli.BoolFlag{Name: name, Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText, Value: value}
 	case int64:
-		return &cli.Int64Flag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+		return &cli.Int64Flag{Name: name, Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText, Value: value}
 	case time.Duration:
-		return &cli.DurationFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+		return &cli.DurationFlag{Name: name, Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText, Value: value}
 	case string:
-		return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+		return &cli.StringFlag{Name: name, Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText, Value: value}
 	case []string:
 		if !s.Repeated {
-			return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: strings.Join(value, ",")}
+			return &cli.StringFlag{Name: name, Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText, Value: strings.Join(value, ",")}
 		}
 	}
 	// The flags of listeners, networks and topic settings may be repeated.
-	return &cli.StringSliceFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText}
+	return &cli.StringSliceFlag{Name: name, Config: cmdline.Trimmed(), Sources: cli.EnvVars(vars...), Usage: s.Help, DefaultText: s.DefaultText}
 }
 
 // Read copies the flags that Flag has made into their fields.
-func Read(c *cli.Context, settings []broker.Setting) error {
+func Read(c *cli.Command, settings []broker.Setting) error {
 	for _, s := range settings {
 		if s.DefaultText != "" && !c.IsSet(s.Flag) {
 			continue
@@ -52,7 +52,7 @@ func Read(c *cli.Context, settings []broker.Setting) error {
 }
 
 // settingValue returns the value of a setting's flag in the type of its default.
-func settingValue(c *cli.Context, s broker.Setting) (any, error) {
+func settingValue(c *cli.Command, s broker.Setting) (any, error) {
 	switch s.Default.(type) {
 	case []string:
 		if s.Repeated {

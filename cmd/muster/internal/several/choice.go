@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -26,8 +26,7 @@ const listLimit = time.Minute
 // MatchFlag returns --match, which Choose reads.
 func MatchFlag() cli.Flag {
 	return &cli.StringSliceFlag{
-		Name:      "match",
-		KeepSpace: true,
+		Name: "match",
 		Usage: "instead of arguments, all groups that match `PATTERN`: a name in which * stands for any text, " +
 			"or a regular expression for the whole name; may be given more than once",
 	}
@@ -40,7 +39,7 @@ type Choice struct {
 }
 
 // Choose reads --match. Without that flag, it returns the names that arguments reads.
-func Choose(c *cli.Context, arguments func(*cli.Context) ([]string, error)) (Choice, error) {
+func Choose(c *cli.Command, arguments func(*cli.Command) ([]string, error)) (Choice, error) {
 	if !c.IsSet("match") {
 		names, err := arguments(c)
 		return Choice{Names: names}, err
@@ -76,7 +75,7 @@ func (choice Choice) Unmatched(groups []string) string {
 
 // WithGroups calls f with the names of the chosen groups, sorted. It does not call f if a pattern
 // matches nothing, or if the list of groups is incomplete.
-func (choice Choice) WithGroups(ctx context.Context, c *cli.Context, cl *connect.Client, f func(names []string) error) error {
+func (choice Choice) WithGroups(ctx context.Context, c *cli.Command, cl *connect.Client, f func(names []string) error) error {
 	if !choice.ByPattern() {
 		return choice.withNames(ctx, c, cl, f)
 	}
@@ -91,7 +90,7 @@ func (choice Choice) WithGroups(ctx context.Context, c *cli.Context, cl *connect
 }
 
 // withNames calls f with the arguments, and points to --match if one was probably meant as a pattern.
-func (choice Choice) withNames(ctx context.Context, c *cli.Context, cl *connect.Client, f func(names []string) error) error {
+func (choice Choice) withNames(ctx context.Context, c *cli.Command, cl *connect.Client, f func(names []string) error) error {
 	if !slices.ContainsFunc(choice.Names, hasWildcard) {
 		return f(choice.Names)
 	}
@@ -123,7 +122,7 @@ func (choice Choice) Hint(isMissing func(name string) bool) error {
 func hasWildcard(name string) bool { return strings.ContainsAny(name, "*?[") }
 
 // listGroups returns the names of all groups, sorted. With an error, it returns those that it has found.
-func listGroups(ctx context.Context, c *cli.Context, cl *connect.Client) ([]string, error) {
+func listGroups(ctx context.Context, c *cli.Command, cl *connect.Client) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, listLimit)
 	defer cancel()
 	found := map[string]bool{}

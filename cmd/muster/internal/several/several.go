@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -37,7 +37,7 @@ type Outcome[T any] struct {
 
 // Run does the work and shows the results. One group that fails does not stop the others.
 // With --match the result is a list even for one group, so that a script can rely on its form.
-func (work Work[T]) Run(ctx context.Context, c *cli.Context, names []string) error {
+func (work Work[T]) Run(ctx context.Context, c *cli.Command, names []string) error {
 	if c.Args().Len() == 1 {
 		result, err := work.Do(ctx, names[0])
 		if result == nil {
@@ -92,7 +92,7 @@ func (work Work[T]) printAll(w io.Writer, outcomes []Outcome[T]) {
 }
 
 // doAll reports its progress on stderr.
-func (work Work[T]) doAll(ctx context.Context, c *cli.Context, names []string) []Outcome[T] {
+func (work Work[T]) doAll(ctx context.Context, c *cli.Command, names []string) []Outcome[T] {
 	outcomes := make([]Outcome[T], len(names))
 	var done atomic.Int64
 	stop := output.ShowProgress(ctx, c, func() string { return fmt.Sprintf("%d of %s done", done.Load(), safetext.Count(len(names), "group")) })

@@ -8,7 +8,6 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -17,9 +16,9 @@ import (
 )
 
 // Creator returns the function with which an import creates topics in the Kafka behind the daemons.
-func Creator(c *cli.Context, cl *connect.Client) func(context.Context, string, int32) error {
+func Creator(cl *connect.Client) func(context.Context, string, int32) error {
 	return func(_ context.Context, topic string, partitions int32) error {
-		return WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error {
+		return WithKafka(cl, func(ctx context.Context, kafka admin.Client) error {
 			_, err := kafka.Create(ctx, kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: partitions, ReplicationFactor: -1})
 			return err
 		})
@@ -38,8 +37,8 @@ func SuitsEtcdStore(ctx context.Context, cl *connect.Client, brokers map[int32]r
 
 // WithKafka runs f with its own time limit, because Kafka may take longer than the registry.
 // A worker's profile changes all topics in this way, since only the daemons can apply its ACLs to them.
-func WithKafka(c *cli.Context, cl *connect.Client, f func(context.Context, admin.Client) error) error {
-	ctx, cancel := context.WithTimeout(c.Context, 2*admin.ChangeLimit)
+func WithKafka(cl *connect.Client, f func(context.Context, admin.Client) error) error {
+	ctx, cancel := cl.NewLimit(2 * admin.ChangeLimit)
 	defer cancel()
 	report, address, err := chooseDaemon(ctx, cl)
 	switch {

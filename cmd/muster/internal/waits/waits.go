@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -51,7 +51,7 @@ type Stage struct {
 
 // Watch says once what a command waits for, and ends the command after --timeout.
 type Watch struct {
-	c      *cli.Context
+	c      *cli.Command
 	topics []string
 	right  string // that the daemons need on the topics in Kafka
 
@@ -67,7 +67,7 @@ type gaveUp struct{ error }
 
 // With is connect.WithClient for a command whose clients retry without end. The watch begins with the
 // connection to etcd.
-func With(c *cli.Context, topics []string, right string, f func(context.Context, *connect.Client, *Watch) error) error {
+func With(ctx context.Context, c *cli.Command, topics []string, right string, f func(context.Context, *connect.Client, *Watch) error) error {
 	if c.Duration("timeout") < 0 {
 		return cmdline.WrongUse("--timeout %s: want 0 or more", c.Duration("timeout"))
 	}
@@ -76,16 +76,14 @@ func With(c *cli.Context, topics []string, right string, f func(context.Context,
 		return err
 	}
 	w := &Watch{c: c, topics: topics, right: right}
-	outwaits := outwait.Allowed(c.Context) // etcd's client and the member then say what they wait for
+	outwaits := outwait.Allowed(ctx) // etcd's client and the member then say what they wait for
 	if !outwaits {
 		w.Follow(&Stage{})
 	}
-	ctx, stop := context.WithCancelCause(c.Context)
+	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() { stop(w.run(ctx, c.Duration("timeout"), log.Enabled(ctx, slog.LevelWarn))) })
-	watched := *c
-	watched.Context = ctx
-	err = connect.WithClient(&watched, func(ctx context.Context, cl *connect.Client) error {
+	err = connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		cl.Log = slog.New(retryFilter{cl.Log.Handler(), w})
 		if !outwaits { // only the cause of a stage's wait needs the brokers
 			if err := w.readBrokers(ctx, cl); err != nil {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -23,7 +23,7 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "acls",
 		Usage: "grant, show, check and revoke the permissions of users",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{
 				Name: "create", Usage: "allow or deny operations on a resource",
 				Description: "Needs --user, --operation and a resource; the name '*' covers all resources of its type. Flags may be repeated,\n" +
@@ -41,7 +41,7 @@ func Command() *cli.Command {
 				Description: "Deletes exactly the ACLs that create makes from the same flags. If one of them is missing, it deletes nothing.",
 				Flags: aclFlags(
 					&cli.BoolFlag{Name: "all", Usage: "delete all ACLs that list shows for the same flags, including denies; needs --user or a resource"},
-					&cli.StringSliceFlag{Name: "id", KeepSpace: true, Usage: "`ID` of an ACL to delete, even an unreadable one; list -o json shows the ids"},
+					&cli.StringSliceFlag{Name: "id", Usage: "`ID` of an ACL to delete, even an unreadable one; list -o json shows the ids"},
 				),
 				Action: deleteACLs,
 			},
@@ -55,12 +55,12 @@ func sayACLs(w io.Writer, label string, acls []accessclient.ACLFacts) {
 	}
 }
 
-func listACLs(c *cli.Context) error {
+func listACLs(ctx context.Context, c *cli.Command) error {
 	f, err := readACLFilter(c)
 	if err != nil {
 		return err
 	}
-	return accessclient.With(c, func(_ context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(_ context.Context, cl *accessclient.Client) error {
 		entries, wider := cl.Table.ACLs(f.selects), cl.Table.ACLs(f.selectsWidely)
 		defer cl.NoticeDamage(c, access.ACLsPrefix(cl.Root))
 		switch {
@@ -83,7 +83,7 @@ type createdACLs struct {
 	Existed []accessclient.ACLFacts `json:"existed"`
 }
 
-func createACLs(c *cli.Context) error {
+func createACLs(ctx context.Context, c *cli.Command) error {
 	f, err := readACLFilter(c)
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func createACLs(c *cli.Context) error {
 			return err
 		}
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		daemons, err := accessclient.ReadEnforcement(ctx, cl.Client)
 		if err != nil {
 			return err
@@ -132,7 +132,7 @@ func findACLs(cl *accessclient.Client, f aclFilter) (stored []access.Entry, miss
 }
 
 // noticeSurprises points out new ACLs that are valid, but may not do what was meant.
-func noticeSurprises(c *cli.Context, cl *accessclient.Client, f aclFilter) {
+func noticeSurprises(c *cli.Command, cl *accessclient.Client, f aclFilter) {
 	for _, principal := range f.principals {
 		cl.NoticeUnknownUser(c, principal)
 		if u, _ := cl.Table.User(accessclient.UserName(principal)); u.Super {
@@ -153,7 +153,7 @@ type deletedACLs struct {
 	Deleted []accessclient.ACLFacts `json:"deleted"`
 }
 
-func deleteACLs(c *cli.Context) error {
+func deleteACLs(ctx context.Context, c *cli.Command) error {
 	f, err := readACLFilter(c)
 	exact, whole := f.exact()
 	ids, all := c.StringSlice("id"), c.Bool("all")
@@ -167,7 +167,7 @@ func deleteACLs(c *cli.Context) error {
 	case len(ids) == 0 && !all && !whole:
 		return cmdline.WrongUse(wantWholeACL + "; with --all, fewer flags delete every ACL that they select")
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) (err error) {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) (err error) {
 		var entries []access.Entry
 		switch {
 		case len(ids) > 0:

@@ -7,7 +7,7 @@ import (
 	"io"
 	"net/netip"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -21,7 +21,7 @@ func checkACLsCommand() *cli.Command {
 		Name: "check", Usage: "show which ACL decides a request; the exit status is 1 for a refusal",
 		Description: "Needs one operation, one resource, and --user, --host or both. Without --host, the answer ignores ACLs that are\n" +
 			"limited to hosts, and lists those that would change it. The answer is that of --acls enforce, whatever the daemons use.",
-		Flags:  requestFlags(&cli.StringSliceFlag{Name: "host", Usage: "`ADDRESS` of the client; without --user, the client is the user of that network"}),
+		Flags:  requestFlags(&cli.StringSliceFlag{Name: "host", Config: cmdline.Trimmed(), Usage: "`ADDRESS` of the client; without --user, the client is the user of that network"}),
 		Action: checkACLs,
 	}
 }
@@ -49,7 +49,7 @@ type aclVerdict struct {
 	accessclient.Enforcement
 }
 
-func checkACLs(c *cli.Context) error {
+func checkACLs(ctx context.Context, c *cli.Command) error {
 	f, err := readACLFilter(c)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func checkACLs(c *cli.Context) error {
 	if err := checkOperation(f.operations[0], f.resources[0].Type); err != nil {
 		return err
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) (err error) {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) (err error) {
 		who := asLoggedIn(c, cl, who)
 		v := judgeRequest(cl, who, f.operations[0], f.resources[0])
 		if v.Enforcement, err = accessclient.ReadEnforcement(ctx, cl.Client); err != nil {
@@ -99,7 +99,7 @@ func (f aclFilter) oneClient() (who access.Client, err error) {
 }
 
 // asLoggedIn returns the client that a daemon sees when a user logs in.
-func asLoggedIn(c *cli.Context, cl *accessclient.Client, who access.Client) access.Client {
+func asLoggedIn(c *cli.Command, cl *accessclient.Client, who access.Client) access.Client {
 	u, _ := cl.Table.User(accessclient.UserName(who.Principal))
 	byProfile := who
 	if u.Profile != nil {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -17,11 +17,11 @@ import (
 // wants one value, because package cli would silently keep only the last.
 func requestFlags(more ...cli.Flag) []cli.Flag {
 	return connect.Flags(append([]cli.Flag{
-		&cli.StringSliceFlag{Name: "user", KeepSpace: true, Usage: "`NAME`, User:NAME, a certificate's subject, ANONYMOUS, or '*' for all users"},
-		&cli.StringSliceFlag{Name: "operation", Usage: "read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write or all"},
-		&cli.StringSliceFlag{Name: "topic", KeepSpace: true, Usage: "`NAME` of a topic"},
-		&cli.StringSliceFlag{Name: "group", KeepSpace: true, Usage: "`NAME` of a group"},
-		&cli.StringSliceFlag{Name: "transactional-id", KeepSpace: true, Usage: "`ID` of a transactional producer"},
+		&cli.StringSliceFlag{Name: "user", Usage: "`NAME`, User:NAME, a certificate's subject, ANONYMOUS, or '*' for all users"},
+		&cli.StringSliceFlag{Name: "operation", Config: cmdline.Trimmed(), Usage: "read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write or all"},
+		&cli.StringSliceFlag{Name: "topic", Usage: "`NAME` of a topic"},
+		&cli.StringSliceFlag{Name: "group", Usage: "`NAME` of a group"},
+		&cli.StringSliceFlag{Name: "transactional-id", Usage: "`ID` of a transactional producer"},
 		&cli.BoolFlag{Name: "cluster", Usage: "the resource is the cluster"},
 	}, more...)...)
 }
@@ -31,7 +31,7 @@ func aclFlags(more ...cli.Flag) []cli.Flag {
 	return requestFlags(append([]cli.Flag{
 		&cli.BoolFlag{Name: "prefix", Usage: "the ACL covers all names that begin with the given one"},
 		&cli.BoolFlag{Name: "deny", Usage: "the ACL denies; a deny wins over every allow"},
-		&cli.StringSliceFlag{Name: "host", Usage: "`NETWORK` or address of the clients to which the ACL is limited"},
+		&cli.StringSliceFlag{Name: "host", Config: cmdline.Trimmed(), Usage: "`NETWORK` or address of the clients to which the ACL is limited"},
 	}, more...)...)
 }
 
@@ -43,7 +43,7 @@ type aclFilter struct {
 	prefixed, deny    []bool
 }
 
-func readACLFilter(c *cli.Context) (f aclFilter, err error) {
+func readACLFilter(c *cli.Command) (f aclFilter, err error) {
 	// An unset shell variable must not widen a filter.
 	for _, flag := range []string{"user", "topic", "group", "transactional-id"} {
 		if slices.Contains(c.StringSlice(flag), "") {

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -36,7 +36,7 @@ func Command() *cli.Command {
 		Description: `The agent stores nothing, and has no right over sessions: it reports a member's death to a daemon.
 It prints "ready" once it can watch, and waits for a cluster that is away. Stopping it ends no session.`,
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "local-socket", EnvVars: cmdline.Env("local-socket"), Value: vigil.AgentSocket,
+			&cli.StringFlag{Name: "local-socket", Sources: cli.EnvVars(cmdline.Env("local-socket")), Value: vigil.AgentSocket,
 				Usage: "socket `FILE` to listen on, for every local user; members find another than the default by " + vigil.PathVariable},
 			settings.MemberHTTPFlag(),
 		}, profile.RegistryFlags(profile.DefaultEndpoint)...),
@@ -44,7 +44,7 @@ It prints "ready" once it can watch, and waits for a cluster that is away. Stopp
 	}
 }
 
-func runAgent(c *cli.Context) error {
+func runAgent(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func runAgent(c *cli.Context) error {
 	if err := prepareSocket(path); err != nil {
 		return err
 	}
-	stdout := logqueue.New(c.App.Writer) // under a supervisor it is a part of the log
+	stdout := logqueue.New(c.Writer) // under a supervisor it is a part of the log
 	defer stdout.Flush()
 	m := newMetrics()
 	a, err := agent.Listen(agent.Options{Path: path, Logger: log, OnRefused: m.countRefusal, OnReport: m.countReport,
@@ -70,7 +70,7 @@ func runAgent(c *cli.Context) error {
 	}
 	defer stop()
 	defer process.Notify(health{a}, log)() // at once, so that a cluster that is away delays no boot
-	return errors.Join(serve(c, a), a.Close())
+	return errors.Join(serve(ctx, c, a), a.Close())
 }
 
 // prepareSocket makes the directory of the default socket, for an agent that runs without its unit.
@@ -94,21 +94,21 @@ func prepareSocket(path string) error {
 }
 
 // serve opens the registry, however long that takes, and runs the agent.
-func serve(c *cli.Context, a *agent.Agent) error {
+func serve(ctx context.Context, c *cli.Command, a *agent.Agent) error {
 	backoff := pause.Backoff{Min: 100 * time.Millisecond, Max: 2 * time.Second, Jitter: true}
 	for {
-		err := connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
+		err := connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 			a.Run(ctx, cl.Store, cl.Root, cl.Dialer)
 			return nil
 		})
-		if c.Context.Err() != nil {
+		if ctx.Err() != nil {
 			return nil
 		}
 		if !isTransient(err) {
 			return err
 		}
 		a.Fail(err)
-		if !backoff.Wait(c.Context) {
+		if !backoff.Wait(ctx) {
 			return nil
 		}
 		profile.RereadEndpoints(c) // the nodes may have moved

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -30,7 +30,7 @@ func Command() *cli.Command {
 		Usage:       "show the daemons, by broker id, and whether they are up",
 		Aliases:     []string{"daemons"},
 		Description: "Each daemon registers as a broker: daemon 2 is the one with --broker-id 2. With --kafka, Kafka's own brokers are not listed.",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{Name: "list", Usage: "list the daemons", Flags: connect.Flags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
 			{Name: "describe", Usage: "show a daemon and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: connect.Flags(), Action: describeBroker},
 			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
@@ -42,11 +42,11 @@ func Command() *cli.Command {
 	}
 }
 
-func listBrokers(c *cli.Context) error {
+func listBrokers(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
 			defer output.Notice(c, "%s", text)
 		}
@@ -137,7 +137,7 @@ func aclsText(b inspect.Broker) string {
 }
 
 // brokerArgument returns the command's only argument, the id of a broker.
-func brokerArgument(c *cli.Context) (int32, error) {
+func brokerArgument(c *cli.Command) (int32, error) {
 	text, err := cmdline.OneArgument(c, "the broker's id")
 	if err != nil {
 		return 0, err
@@ -145,16 +145,16 @@ func brokerArgument(c *cli.Context) (int32, error) {
 	return brokerID(text)
 }
 
-func forgetBroker(c *cli.Context) error {
+func forgetBroker(ctx context.Context, c *cli.Command) error {
 	id, err := brokerArgument(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithinCallLimit(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithinCallLimit(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := daemons.Forget(ctx, cl.Store, cl.Root, id); err != nil {
 			return err
 		}
-		output.Say(c.App.Writer, "daemon %d is forgotten", id)
+		output.Say(c.Writer, "daemon %d is forgotten", id)
 		return nil
 	})
 }
@@ -173,12 +173,12 @@ type brokerDescription struct {
 	Partitions []inspect.BrokerTopic `json:"partitions"`
 }
 
-func describeBroker(c *cli.Context) error {
+func describeBroker(ctx context.Context, c *cli.Command) error {
 	id, err := brokerArgument(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
 		if err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -20,7 +20,7 @@ import (
 )
 
 // brokerClients shows who connects, and who is still old.
-func brokerClients(c *cli.Context) error {
+func brokerClients(ctx context.Context, c *cli.Command) error {
 	var only *int32
 	if c.Args().Present() {
 		text, err := cmdline.OneArgument(c, "the broker's id, or none")
@@ -33,7 +33,7 @@ func brokerClients(c *cli.Context) error {
 		}
 		only = &id
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, err := inspect.Clients(ctx, cl.Store, cl.Root, only)
 		if errors.Is(err, inspect.ErrNoSuchBroker) {
 			return fmt.Errorf("%w; see: muster brokers list", err)

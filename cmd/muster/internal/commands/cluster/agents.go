@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -12,11 +12,11 @@ import (
 	"github.com/muster-io/muster/internal/agent"
 )
 
-func listAgents(c *cli.Context) error {
+func listAgents(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, gaps, err := agent.List(ctx, cl.Store, cl.Root, cl.Dialer)
 		if err != nil {
 			return err

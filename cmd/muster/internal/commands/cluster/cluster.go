@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -32,7 +32,7 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "cluster",
 		Usage: "set up a secure cluster, and change its nodes",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			clusterInitCommand(),
 			clusterAddCommand(),
 			clusterRenewCommand(),
@@ -65,14 +65,14 @@ func runs(m registry.QuorumMember) *bool {
 
 func memberID(m registry.QuorumMember) string { return strconv.FormatUint(m.ID, 16) }
 
-func listMembers(c *cli.Context) error {
+func listMembers(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		q, err := quorum(ctx, cl)
 		if err != nil {
 			return err
@@ -107,7 +107,7 @@ func quorum(ctx context.Context, cl *connect.Client) (registry.Quorum, error) {
 	return cl.Store.Quorum(ctx)
 }
 
-func removeMember(c *cli.Context) error {
+func removeMember(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.OneArgument(c, "the member's name, host or id")
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func removeMember(c *cli.Context) error {
 		return removeFromEtcd(ctx, c, cl, name)
 	}
 	if !c.IsSet("dir") {
-		return connect.WithStore(c, remove)
+		return connect.WithStore(ctx, c, remove)
 	}
 	d, err := clusterdir.Open(c.String("dir"))
 	if err != nil {
@@ -131,7 +131,7 @@ func removeMember(c *cli.Context) error {
 	}
 	name = n.Member()
 	var partitions int
-	err = connect.WithStore(c, func(ctx context.Context, cl *connect.Client) (err error) {
+	err = connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) (err error) {
 		if partitions, err = countPartitions(ctx, cl, n.ID); err != nil { // first, since the member may be the one that answers
 			return err
 		}
@@ -143,7 +143,7 @@ func removeMember(c *cli.Context) error {
 	if err := d.Remove(n); err != nil {
 		return err
 	}
-	output.Say(c.App.Writer, "removed %s from the settings in %s; %s", n.Host, d.Path, copyAgain)
+	output.Say(c.Writer, "removed %s from the settings in %s; %s", n.Host, d.Path, copyAgain)
 	if partitions > 0 {
 		output.Notice(c, "warning: daemon %d has %s, which no other daemon can serve; to bring that id back, run: %s",
 			n.ID, safetext.Count(partitions, "partition"), d.Command("add HOST --replace "+n.Member()))
@@ -191,7 +191,7 @@ func findMember(members []registry.QuorumMember, name string) (registry.QuorumMe
 	return registry.QuorumMember{}, fmt.Errorf("%w with the name or id %q, or at that host; see: muster cluster members", err, name)
 }
 
-func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, name string) error {
+func removeFromEtcd(ctx context.Context, c *cli.Command, cl *connect.Client, name string) error {
 	q, err := quorum(ctx, cl)
 	if err != nil {
 		return err
@@ -201,13 +201,13 @@ func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, nam
 		return err
 	}
 	running := runs(found)
-	if mayRun := running == nil || *running; mayRun && terminal.Is(c.App.Reader) {
+	if mayRun := running == nil || *running; mayRun && terminal.Is(c.Reader) {
 		state := "is running, and its daemon will end"
 		if running == nil {
 			state = "does not answer this command, but may be running, and its daemon would then end"
 		}
-		fmt.Fprintf(c.App.ErrWriter, "member %s %s; type yes to remove it: ", safetext.Name(found.Name), state)
-		if !terminal.SaysYes(ctx, c.App.Reader) {
+		fmt.Fprintf(c.ErrWriter, "member %s %s; type yes to remove it: ", safetext.Name(found.Name), state)
+		if !terminal.SaysYes(ctx, c.Reader) {
 			return errors.New("nothing was removed")
 		}
 	}
@@ -225,6 +225,6 @@ func removeFromEtcd(ctx context.Context, c *cli.Context, cl *connect.Client, nam
 	case err != nil:
 		return err
 	}
-	output.Say(c.App.Writer, "removed member %s of etcd", cmp.Or(found.Name, name))
+	output.Say(c.Writer, "removed member %s of etcd", cmp.Or(found.Name, name))
 	return nil
 }

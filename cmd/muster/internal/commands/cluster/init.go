@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -11,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
@@ -45,7 +46,7 @@ const stateFlag = "etcd-initial-cluster-state"
 func clusterInitCommand() *cli.Command {
 	flags := clusterDirFlags(
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the cluster, which the status and the web page show"},
-		&cli.StringSliceFlag{Name: "tls-san", Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"},
+		&cli.StringSliceFlag{Name: "tls-san", Config: cmdline.Trimmed(), Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"},
 		&cli.StringFlag{Name: stateFlag, Value: "new", Usage: "`STATE` of the nodes: \"new\" or \"all\"; with either, empty nodes found a cluster only together"})
 	for _, s := range passedSettings(new(broker.Config)) {
 		switch s.Flag {
@@ -79,7 +80,7 @@ func clusterRenewCommand() *cli.Command {
 	return &cli.Command{Name: "renew", Usage: "issue new certificates for all nodes, admin.profile and viewer.profile", Flags: clusterDirFlags(newCA), Action: renewCluster}
 }
 
-func initCluster(c *cli.Context) error {
+func initCluster(_ context.Context, c *cli.Command) error {
 	if err := cmp.Or(cmdline.Required(c, "name"), checkClusterDirFlags(c)); err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func initCluster(c *cli.Context) error {
 	if err := d.Init(settings, state); err != nil {
 		return err
 	}
-	w := c.App.Writer
+	w := c.Writer
 	output.Say(w, "wrote cluster %s with %s to %s; keep that directory, and keep it secret", d.Name, safetext.Count(len(d.Nodes), "node"), d.Path)
 	output.Say(w, "for hosts, copy each node's folder to its host, and start it there:")
 	for _, n := range d.Nodes {
@@ -118,7 +119,7 @@ func initCluster(c *cli.Context) error {
 }
 
 // nodeSettings returns the flags that go into muster.conf. It refuses what the daemons would refuse.
-func nodeSettings(c *cli.Context, nodes []clusterdir.Node) (list []clusterdir.Setting, err error) {
+func nodeSettings(c *cli.Command, nodes []clusterdir.Node) (list []clusterdir.Setting, err error) {
 	cfg := broker.Config{DataDir: "data", Listen: "127.0.0.1:9092"}
 	if err := settings.Read(c, passedSettings(&cfg)); err != nil {
 		return nil, err
@@ -157,14 +158,14 @@ func nodeSettings(c *cli.Context, nodes []clusterdir.Node) (list []clusterdir.Se
 }
 
 // validity returns 0 if --valid-for is no duration.
-func validity(c *cli.Context) time.Duration {
+func validity(c *cli.Command) time.Duration {
 	if d, ok := cmdline.ParseAge(c.String("valid-for")); ok && !strings.HasPrefix(c.String("valid-for"), "-") {
 		return d
 	}
 	return 0
 }
 
-func checkClusterDirFlags(c *cli.Context) error {
+func checkClusterDirFlags(c *cli.Command) error {
 	if d := validity(c); d < time.Second || d > clusterdir.MaxValidity {
 		return cmdline.WrongUse("--valid-for %.40q: want a duration from 1s to %.0fd", c.String("valid-for"), clusterdir.MaxValidity.Hours()/24)
 	}
@@ -174,7 +175,7 @@ func checkClusterDirFlags(c *cli.Context) error {
 	return cmdline.Required(c, "dir")
 }
 
-func openClusterDir(c *cli.Context) (*clusterdir.Dir, error) {
+func openClusterDir(c *cli.Command) (*clusterdir.Dir, error) {
 	if err := checkClusterDirFlags(c); err != nil {
 		return nil, err
 	}
@@ -189,7 +190,7 @@ func pathIn(d *clusterdir.Dir, names ...string) string {
 	return safetext.ShellWord(filepath.Join(d.Path, filepath.Join(names...)))
 }
 
-func noticeEvenSize(c *cli.Context, d *clusterdir.Dir) {
+func noticeEvenSize(c *cli.Command, d *clusterdir.Dir) {
 	if n := len(d.Nodes); n%2 == 0 {
 		output.Notice(c, "%d nodes survive no more failures than %d; use an odd number", n, n-1)
 	}
@@ -197,7 +198,7 @@ func noticeEvenSize(c *cli.Context, d *clusterdir.Dir) {
 
 const copyAgain = "copy the other nodes' folders and the profiles again, since they list all nodes; that needs no restart"
 
-func addNode(c *cli.Context) error {
+func addNode(_ context.Context, c *cli.Command) error {
 	host, err := cmdline.OneArgument(c, "the node's host")
 	if err != nil {
 		return err
@@ -212,7 +213,7 @@ func addNode(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	w := c.App.Writer
+	w := c.Writer
 	output.Say(w, "wrote %s for daemon %d of cluster %s", pathIn(d, n.Host), n.ID, d.Name)
 	switch {
 	case replacesRemoved:
@@ -241,7 +242,7 @@ func addNode(c *cli.Context) error {
 	return nil
 }
 
-func renewCluster(c *cli.Context) error {
+func renewCluster(_ context.Context, c *cli.Command) error {
 	d, err := salvageClusterDir(c)
 	if err != nil {
 		return err
@@ -255,7 +256,7 @@ func renewCluster(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	w := c.App.Writer
+	w := c.Writer
 	output.Say(w, "renewed the certificates of %s and both profiles until %s", safetext.Count(len(d.Nodes), "node"), time.Now().Add(d.ValidFor).UTC().Format(time.RFC3339))
 	output.Say(w, "%s", task)
 	if d.Stage != clusterdir.NoRotation {
@@ -265,7 +266,7 @@ func renewCluster(c *cli.Context) error {
 }
 
 // salvageClusterDir is openClusterDir for a command that works with only the nodes' folders.
-func salvageClusterDir(c *cli.Context) (*clusterdir.Dir, error) {
+func salvageClusterDir(c *cli.Command) (*clusterdir.Dir, error) {
 	if err := cmp.Or(cmdline.NoArguments(c), checkClusterDirFlags(c)); err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
@@ -24,7 +24,7 @@ func ProfilesCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "profiles",
 		Usage: "give workers and people logins of their own",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{
 				Name: "create", Usage: "write DIR/NAME.profile, whose rights are the ACLs of user NAME", ArgsUsage: "NAME",
 				Flags: connect.Flags(clusterDirFlags(
@@ -32,13 +32,13 @@ func ProfilesCommand() *cli.Command {
 					&cli.BoolFlag{Name: "agent", Usage: "make it the login of muster agent, for any number of hosts; NAME must be a new user"},
 					&cli.BoolFlag{Name: "super", Usage: "make the user a super user"},
 					connect.ForwardFlag())...),
-				Action: func(c *cli.Context) error { return issueProfile(c, addProfile) },
+				Action: func(ctx context.Context, c *cli.Command) error { return issueProfile(ctx, c, addProfile) },
 			},
 			{Name: "list", Usage: "list the profiles and when they expire", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: listProfiles},
 			{
 				Name: "renew", Usage: "write a profile with a later expiry; earlier copies keep theirs", ArgsUsage: "NAME",
 				Flags:  connect.Flags(clusterDirFlags(connect.ForwardFlag())...),
-				Action: func(c *cli.Context) error { return issueProfile(c, requireProfile) },
+				Action: func(ctx context.Context, c *cli.Command) error { return issueProfile(ctx, c, requireProfile) },
 			},
 			{Name: "revoke", Usage: "refuse all copies of a profile; keep its ACLs, and its user unless that is for agents", ArgsUsage: "NAME", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: revokeProfile},
 		},
@@ -65,7 +65,7 @@ func factsOfProfile(u access.User) profileFacts {
 	return f
 }
 
-func profileArgument(c *cli.Context) (string, error) {
+func profileArgument(c *cli.Command) (string, error) {
 	name, err := cmdline.OneArgument(c, "the profile's name")
 	if err != nil {
 		return "", err
@@ -76,7 +76,7 @@ func profileArgument(c *cli.Context) (string, error) {
 	return name, nil
 }
 
-func addProfile(c *cli.Context, u *access.User, exists bool) error {
+func addProfile(c *cli.Command, u *access.User, exists bool) error {
 	switch {
 	case u.Profile != nil:
 		return fmt.Errorf("user %s already has a profile: renew it, or revoke it first", u.Name)
@@ -90,7 +90,7 @@ func addProfile(c *cli.Context, u *access.User, exists bool) error {
 	return nil
 }
 
-func requireProfile(_ *cli.Context, u *access.User, _ bool) error {
+func requireProfile(_ *cli.Command, u *access.User, _ bool) error {
 	if u.Profile == nil {
 		return fmt.Errorf("no profile %s; see: muster profiles list", u.Name)
 	}
@@ -98,7 +98,7 @@ func requireProfile(_ *cli.Context, u *access.User, _ bool) error {
 }
 
 // issueProfile writes the file before the record, so that no profile is listed that nobody has.
-func issueProfile(c *cli.Context, prepare func(c *cli.Context, u *access.User, exists bool) error) error {
+func issueProfile(ctx context.Context, c *cli.Command, prepare func(c *cli.Command, u *access.User, exists bool) error) error {
 	name, err := profileArgument(c)
 	if err := cmp.Or(err, output.Check(c)); err != nil {
 		return err
@@ -113,7 +113,7 @@ func issueProfile(c *cli.Context, prepare func(c *cli.Context, u *access.User, e
 	if err != nil {
 		return err
 	}
-	return withDaemons(c, d, "from outside the cluster's network, use --forward", func(ctx context.Context, cl *accessclient.Client, found survey) error {
+	return withDaemons(ctx, c, d, "from outside the cluster's network, use --forward", func(ctx context.Context, cl *accessclient.Client, found survey) error {
 		if err := cmp.Or(cl.CheckReadable(name), d.PrepareProfiles(found.trust)); err != nil {
 			return err
 		}
@@ -139,11 +139,11 @@ func issueProfile(c *cli.Context, prepare func(c *cli.Context, u *access.User, e
 	})
 }
 
-func listProfiles(c *cli.Context) error {
+func listProfiles(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return accessclient.With(c, func(_ context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(_ context.Context, cl *accessclient.Client) error {
 		list := []profileFacts{}
 		for _, u := range cl.Table.Users() {
 			if u.Profile != nil {
@@ -160,12 +160,12 @@ func listProfiles(c *cli.Context) error {
 	})
 }
 
-func revokeProfile(c *cli.Context) error {
+func revokeProfile(ctx context.Context, c *cli.Command) error {
 	name, err := profileArgument(c)
 	if err != nil {
 		return err
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		var f profileFacts
 		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
 			if err := requireProfile(c, u, exists); err != nil {

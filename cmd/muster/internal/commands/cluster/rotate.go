@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
@@ -38,7 +38,7 @@ func rotateCommand() *cli.Command {
 
 const needsEachDaemon = "a rotation needs each daemon: run it inside the cluster's network, or give --forward once for each daemon"
 
-func rotateCA(c *cli.Context) error {
+func rotateCA(ctx context.Context, c *cli.Command) error {
 	d, err := salvageClusterDir(c)
 	switch {
 	case err != nil:
@@ -49,10 +49,11 @@ func rotateCA(c *cli.Context) error {
 		printTask(c, d)
 		return nil
 	case c.Bool("status"):
-		output.Say(c.App.Writer, "no rotation is under way")
+		output.Say(c.Writer, "no rotation is under way")
 		return nil
 	}
-	return withDaemons(c, d, needsEachDaemon, func(ctx context.Context, cl *accessclient.Client, found survey) error {
+	unlimited := ctx
+	return withDaemons(ctx, c, d, needsEachDaemon, func(ctx context.Context, cl *accessclient.Client, found survey) error {
 		if c.Bool("abandon") {
 			return abandonRotation(c, cl.Client, d)
 		}
@@ -71,7 +72,7 @@ func rotateCA(c *cli.Context) error {
 			return describeMissingNodes(q.Members, len(daemons))
 		}
 		if d.Stage == clusterdir.ProfilesIssued && !c.Bool("cut-off") {
-			if err := refuseOldProfiles(c.Context, cl.Client, daemons); err != nil {
+			if err := refuseOldProfiles(unlimited, cl.Client, daemons); err != nil {
 				return err
 			}
 		}
@@ -89,19 +90,19 @@ func rotateCA(c *cli.Context) error {
 	})
 }
 
-func abandonRotation(c *cli.Context, cl *connect.Client, d *clusterdir.Dir) error {
+func abandonRotation(c *cli.Command, cl *connect.Client, d *clusterdir.Dir) error {
 	if err := d.Abandon(); err != nil {
 		return err
 	}
 	recordStage(c, cl, d)
-	output.Say(c.App.Writer, "the rotation is abandoned, and the nodes' folders have only the old CAs")
-	output.Say(c.App.Writer, "install each node's folder, and restart the daemons that have started with the new CAs, one at a time")
+	output.Say(c.Writer, "the rotation is abandoned, and the nodes' folders have only the old CAs")
+	output.Say(c.Writer, "install each node's folder, and restart the daemons that have started with the new CAs, one at a time")
 	return nil
 }
 
 // recordStage lets muster status show the rotation. The directory decides, so a failure ends nothing.
-func recordStage(c *cli.Context, cl *connect.Client, d *clusterdir.Dir) {
-	ctx, cancel := context.WithTimeout(c.Context, connect.CallLimit)
+func recordStage(c *cli.Command, cl *connect.Client, d *clusterdir.Dir) {
+	ctx, cancel := cl.NewLimit(connect.CallLimit)
 	defer cancel()
 	if err := daemons.NoteRotation(ctx, cl.Store, cl.Root, int(d.Stage)); err != nil {
 		output.Notice(c, "the status may show another stage until the next run: %v", err)
@@ -147,14 +148,14 @@ func checkProfiles(daemons clusterdir.Daemons) error {
 	return nil
 }
 
-func printTask(c *cli.Context, d *clusterdir.Dir) {
-	output.Say(c.App.Writer, "%s", d.Stage)
-	output.Say(c.App.Writer, "%s", d.Task())
-	output.Say(c.App.Writer, "then run: %s", d.Command("rotate-ca"))
+func printTask(c *cli.Command, d *clusterdir.Dir) {
+	output.Say(c.Writer, "%s", d.Stage)
+	output.Say(c.Writer, "%s", d.Task())
+	output.Say(c.Writer, "then run: %s", d.Command("rotate-ca"))
 }
 
-func printStage(c *cli.Context, d *clusterdir.Dir, users []access.User) {
-	w := c.App.Writer
+func printStage(c *cli.Command, d *clusterdir.Dir, users []access.User) {
+	w := c.Writer
 	if d.Stage != clusterdir.NoRotation {
 		printTask(c, d)
 		return

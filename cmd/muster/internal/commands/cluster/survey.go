@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
@@ -29,7 +29,7 @@ type survey struct {
 	down        []int32
 }
 
-func (s survey) noticeUnchecked(c *cli.Context) {
+func (s survey) noticeUnchecked(c *cli.Command) {
 	if len(s.unforwarded) > 0 {
 		output.Notice(c, "the CAs of daemon %s are not checked, since no forward leads there; if they should differ, the cluster's status says so", safetext.Ranges(s.unforwarded))
 	}
@@ -39,8 +39,8 @@ func (s survey) noticeUnchecked(c *cli.Context) {
 }
 
 // withDaemons runs a command that issues certificates for a running cluster. advice is for a daemon that is out of reach.
-func withDaemons(c *cli.Context, d *clusterdir.Dir, advice string, f func(context.Context, *accessclient.Client, survey) error) error {
-	return connect.WithinCallLimit(c, func(ctx context.Context, cl *connect.Client) error {
+func withDaemons(ctx context.Context, c *cli.Command, d *clusterdir.Dir, advice string, f func(context.Context, *accessclient.Client, survey) error) error {
+	return connect.WithinCallLimit(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RequireAdministrator(ctx); err != nil {
 			return err
 		}

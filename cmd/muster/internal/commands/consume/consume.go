@@ -12,7 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -32,11 +32,11 @@ import (
 // Command returns muster consume.
 func Command() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: cmdline.GroupEnv(), Usage: "group to join; without one, read all partitions from the beginning and store nothing"},
-		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, Sources: cli.EnvVars(cmdline.GroupEnv()...), Usage: "group to join; without one, read all partitions from the beginning and store nothing"},
+		&cli.StringSliceFlag{Name: "topic", Config: cmdline.Trimmed(), Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
 		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (Java syntax; a comma means or), including topics created later"},
 		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
-		&cli.StringSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
+		&cli.StringSliceFlag{Name: "partition", Config: cmdline.Trimmed(), Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
 		&cli.StringFlag{Name: "offset", Usage: "start at offset `N`, at the last N records of each partition with -N, or at the beginning or end; not with --group"},
 		&cli.Int64Flag{Name: "tail", DefaultText: "all", Usage: "start at the last `N` records of each partition; add -e to exit after them"},
 		&cli.StringFlag{Name: "since", Usage: "start at the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time; not with --group"},
@@ -51,10 +51,10 @@ func Command() *cli.Command {
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: " + strings.Join(strategy.Names(), ", ") + "; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
-		&cli.StringSliceFlag{Name: "output", Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset, and s@MS and e@MS for --since and --until"},
+		&cli.StringSliceFlag{Name: "output", Config: cmdline.Trimmed(), Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset, and s@MS and e@MS for --since and --until"},
 		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 		settings.MemberHTTPFlag(),
-		&cli.StringSliceFlag{Name: "set", Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
+		&cli.StringSliceFlag{Name: "set", Config: cmdline.Trimmed(), Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
 	}
 	return &cli.Command{
 		Name:      "consume",
@@ -74,16 +74,16 @@ ranges can both print such a record.
 
 A member waits for a slow etcd without a limit, but with -e or --timeout for at most 10 s.`,
 		Flags: slices.Concat(flags, execFlags(), settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
-		Action: func(c *cli.Context) error {
+		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.IsSet("exec") {
-				return children.StopAtQuit(cmdline.UntilStopped(consume))(c)
+				return children.StopAtQuit(cmdline.UntilStopped(consume))(ctx, c)
 			}
-			return cmdline.UntilStopped(consume)(c)
+			return cmdline.UntilStopped(consume)(ctx, c)
 		},
 	}
 }
 
-func consume(c *cli.Context) error {
+func consume(ctx context.Context, c *cli.Command) error {
 	output.NoticeIgnoredGroup(c)
 	cfg, err := consumerConfig(c)
 	if err != nil {
@@ -107,15 +107,15 @@ func consume(c *cli.Context) error {
 		}
 	}
 	topics := slices.Sorted(maps.Keys(cfg.Topics))
-	pages, err := settings.ServeMemberPages(c)
+	ctx, pages, err := settings.ServeMemberPages(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer pages.Close()
 	if c.IsSet("group") && !watchesReading(c) {
-		c.Context = outwait.Allow(c.Context)
+		ctx = outwait.Allow(ctx)
 	}
-	return waits.With(c, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+	return waits.With(ctx, c, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		if !watchesReading(c) && place == nil {
 			w.Follow(nil)
 		}
@@ -134,7 +134,7 @@ func consume(c *cli.Context) error {
 
 // stopsAtDenial reports whether a topic that may not be read can end the command. A filter may match
 // such a topic any day, and a member of a group outlasts a change of its rights.
-func stopsAtDenial(c *cli.Context, cfg consumer.Config) bool {
+func stopsAtDenial(c *cli.Command, cfg consumer.Config) bool {
 	switch {
 	case c.Bool("exit-at-end"):
 		return true
@@ -144,7 +144,7 @@ func stopsAtDenial(c *cli.Context, cfg consumer.Config) bool {
 	return !c.IsSet("group") || c.IsSet("max-messages")
 }
 
-func readTopics(ctx context.Context, c *cli.Context, cl *connect.Client, w *waits.Watch, cfg consumer.Config, place *reading.Place, p *recordPrinter, pages *settings.MemberPages) error {
+func readTopics(ctx context.Context, c *cli.Command, cl *connect.Client, w *waits.Watch, cfg consumer.Config, place *reading.Place, p *recordPrinter, pages *settings.MemberPages) error {
 	if !c.IsSet("group") {
 		starts, err := place.Starts(ctx, cl, w, cfg)
 		if err != nil {
@@ -167,11 +167,11 @@ func readTopics(ctx context.Context, c *cli.Context, cl *connect.Client, w *wait
 }
 
 // watchesReading reports whether the command is meant to end. Otherwise it outlasts every outage.
-func watchesReading(c *cli.Context) bool {
+func watchesReading(c *cli.Command) bool {
 	return c.Bool("exit-at-end") || c.Duration("timeout") > 0 && c.IsSet("timeout")
 }
 
-func consumerConfig(c *cli.Context) (consumer.Config, error) {
+func consumerConfig(c *cli.Command) (consumer.Config, error) {
 	cfg := consumer.Config{Group: c.String("group"), ID: c.String("id"), Include: c.String("include"), Exclude: c.String("exclude"),
 		Strategies: member.StrategyNames(c.String("strategy")), Isolation: member.IsolationLevel(c.String("isolation-level"))}
 	topics := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
@@ -216,7 +216,7 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 }
 
 // runConsumer prints records until a signal, -c, -e, --until, --timeout or a closed pipe ends it.
-func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waits.Watch, pages *settings.MemberPages) (err error) {
+func runConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p *recordPrinter, w *waits.Watch, pages *settings.MemberPages) (err error) {
 	ctx, p.stop = context.WithCancel(ctx)
 	defer p.stop()
 	var (
@@ -289,10 +289,10 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	p.stop()
 	watchers.Wait()
 	if err == nil && len(ends) > 0 {
-		noticeOpen(c.Context, c, w.Client.Load(), ends)
+		noticeOpen(c, w.Client.Load(), ends)
 	}
 	if err == nil && c.Bool("exit-at-end") && c.String("group") != "" {
-		noticeReserved(c.Context, c, w.Client.Load(), cfg.Group)
+		noticeReserved(c, w.Client.Load(), cfg.Group)
 	}
 	if n := skipped.Load(); n > 0 {
 		incomplete = fmt.Errorf("unreadable batches skipped: %d", n)

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -29,7 +29,7 @@ func execFlags() []cli.Flag {
 	}
 }
 
-func checkExecFlags(c *cli.Context, cfg consumer.Config) error {
+func checkExecFlags(c *cli.Command, cfg consumer.Config) error {
 	if !c.IsSet("exec") {
 		for _, flag := range execFlags() {
 			if name := flag.Names()[0]; c.IsSet(name) {
@@ -57,13 +57,13 @@ func checkExecFlags(c *cli.Context, cfg consumer.Config) error {
 }
 
 // newExecConsumer returns a consumer that passes its batches to commands, and the function that runs it until ctx ends.
-func newExecConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
+func newExecConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
 	runner, err := run.ForBatches(run.Config{
 		Membership: membership.Config{Group: cfg.Group, Logger: cfg.Logger},
 		Command:    []string{"/bin/sh", "-c", c.String("exec")},
 		Grace:      c.Duration("grace"),
 		Watchdog:   children.WatchdogArguments(c),
-		Stdout:     c.App.Writer,
+		Stdout:     c.Writer,
 		Stderr:     output.ChildStderr(c),
 	})
 	if err != nil {
@@ -99,7 +99,7 @@ func newExecConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p
 }
 
 // batchWait returns --batch-wait, or less if the last batches would hold up -e or run into --timeout.
-func batchWait(c *cli.Context) time.Duration {
+func batchWait(c *cli.Command) time.Duration {
 	wait := c.Duration("batch-wait")
 	if c.Bool("exit-at-end") {
 		wait = min(wait, defaultBatchWait)

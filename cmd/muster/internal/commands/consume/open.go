@@ -1,11 +1,10 @@
 package consume
 
 import (
-	"context"
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -20,8 +19,8 @@ import (
 
 // noticeOpen says where -e has ended at an open transaction. The records behind it would otherwise
 // seem lost. It says nothing if the brokers do not tell.
-func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positions []consumer.Position) {
-	ctx, cancel := context.WithTimeout(ctx, 2*waits.ProbeLimit)
+func noticeOpen(c *cli.Command, cl *connect.Client, positions []consumer.Position) {
+	ctx, cancel := cl.NewLimit(2 * waits.ProbeLimit)
 	defer cancel()
 	live, _, _ := registry.LiveBrokers(ctx, cl.Store, cl.Root)
 	brokers, err := kafkagroup.Connect(cl.Dialer, live)
@@ -52,8 +51,8 @@ func noticeOpen(ctx context.Context, c *cli.Context, cl *connect.Client, positio
 }
 
 // noticeReserved says that -e has left out the partitions of stopped members, which nobody reads now.
-func noticeReserved(ctx context.Context, c *cli.Context, cl *connect.Client, group string) {
-	ctx, cancel := context.WithTimeout(ctx, waits.ProbeLimit)
+func noticeReserved(c *cli.Command, cl *connect.Client, group string) {
+	ctx, cancel := cl.NewLimit(waits.ProbeLimit)
 	defer cancel()
 	prefix := cl.Root.Group(group).IDs()
 	members, _, _ := registry.List(ctx, cl.Store, prefix, 0) // the reading has succeeded, so a failure only costs the notice

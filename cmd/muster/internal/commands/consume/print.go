@@ -8,7 +8,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -38,8 +38,8 @@ type recordPrinter struct {
 	written, torn int64
 }
 
-func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
-	p = &recordPrinter{out: c.App.Writer, left: math.MaxInt64}
+func newRecordPrinter(c *cli.Command) (p *recordPrinter, err error) {
+	p = &recordPrinter{out: c.Writer, left: math.MaxInt64}
 	if c.IsSet("max-messages") {
 		p.left = c.Int64("max-messages")
 		if p.left < 1 {
@@ -65,7 +65,7 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 }
 
 // newPrintingConsumer returns a consumer that writes to stdout, and the function that runs it until ctx ends.
-func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
+func newPrintingConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
 	// A write to a blocked stdout may never return. The command exits as soon as it has left, which ends that write.
 	cfg.LeaveTimeout = consumer.DefaultLeaveTimeout
 	var cons *consumer.Consumer
@@ -85,7 +85,7 @@ func newPrintingConsumer(ctx context.Context, c *cli.Context, cfg consumer.Confi
 }
 
 // warnOfUnread says that the reader of a pipe has left without records that count as consumed.
-func (p *recordPrinter) warnOfUnread(c *cli.Context) {
+func (p *recordPrinter) warnOfUnread(c *cli.Command) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if unread := min(output.AbandonedBytes(p.out)-p.torn, p.written); unread > 0 {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -25,8 +25,8 @@ import (
 func acceptCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "finding", Usage: "accept `FINDING`: " + strings.Join(survey.Acceptable(), ", ")},
-		&cli.StringSliceFlag{Name: "move", Usage: "with --finding " + survey.Skipped + ": only the move at `TIME`, as verify prints it in its advice"},
-		&cli.StringSliceFlag{Name: "former-topic", Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
+		&cli.StringSliceFlag{Name: "move", Config: cmdline.Trimmed(), Usage: "with --finding " + survey.Skipped + ": only the move at `TIME`, as verify prints it in its advice"},
+		&cli.StringSliceFlag{Name: "former-topic", Config: cmdline.Trimmed(), Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
 		&cli.StringFlag{Name: "reason", Usage: "record `TEXT` as the reason"},
 		&cli.BoolFlag{Name: "undo", Usage: "remove the acceptance"},
 		several.MatchFlag(),
@@ -41,22 +41,22 @@ is about all groups, and takes none as an argument.`,
 	}
 }
 
-func acceptFinding(c *cli.Context) error {
+func acceptFinding(ctx context.Context, c *cli.Command) error {
 	choice, err := several.Choose(c, cmdline.GroupArguments)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc([]string{"finding", "former-topic", "move", "reason", "undo"}, c.IsSet) {
-		return listAccepted(c, choice)
+		return listAccepted(ctx, c, choice)
 	}
 	d, err := decisionOf(c, choice)
 	if err != nil {
 		return err
 	}
 	if c.Bool("undo") {
-		return undoAcceptances(c, choice, d)
+		return undoAcceptances(ctx, c, choice, d)
 	}
-	return withSurvey(c, func(ctx context.Context, o survey.Options) error {
+	return withSurvey(ctx, c, func(ctx context.Context, o survey.Options) error {
 		o.Match = choice.Patterns
 		list, err := survey.Accept(ctx, o, d)
 		if len(list) == 0 {
@@ -66,7 +66,7 @@ func acceptFinding(c *cli.Context) error {
 	})
 }
 
-func decisionOf(c *cli.Context, choice several.Choice) (survey.Decision, error) {
+func decisionOf(c *cli.Command, choice several.Choice) (survey.Decision, error) {
 	d := survey.Decision{Finding: c.String("finding"), Items: c.StringSlice("move"), By: connect.Operator(), Reason: c.String("reason")}
 	hasGroups := len(choice.Names) > 0 || choice.ByPattern()
 	switch {
@@ -107,8 +107,8 @@ func readAccepted(ctx context.Context, cl *connect.Client, choice several.Choice
 	}), err
 }
 
-func listAccepted(c *cli.Context, choice several.Choice) error {
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+func listAccepted(ctx context.Context, c *cli.Command, choice several.Choice) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, err := readAccepted(ctx, cl, choice)
 		if err != nil {
 			return err
@@ -122,12 +122,12 @@ func listAccepted(c *cli.Context, choice several.Choice) error {
 	})
 }
 
-func undoAcceptances(c *cli.Context, choice several.Choice, d survey.Decision) error {
+func undoAcceptances(ctx context.Context, c *cli.Command, choice several.Choice, d survey.Decision) error {
 	chosen := func(a cutover.Acceptance) bool {
 		hasItem := func(item string) bool { return slices.Contains(a.Items, item) }
 		return a.Finding == d.Finding && (len(d.Items) == 0 || slices.ContainsFunc(d.Items, hasItem))
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		list, err := readAccepted(ctx, cl, choice)
 		if err != nil {
 			return err
@@ -145,7 +145,7 @@ func undoAcceptances(c *cli.Context, choice several.Choice, d survey.Decision) e
 	})
 }
 
-func showAcceptances(c *cli.Context, list []survey.Accepted, how string) error {
+func showAcceptances(c *cli.Command, list []survey.Accepted, how string) error {
 	return output.Show(c, list, func(w io.Writer) {
 		for _, a := range list {
 			output.Say(w, "%s: %s", how, acceptedText(a))

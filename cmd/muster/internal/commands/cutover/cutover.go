@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -41,7 +41,7 @@ func Command() *cli.Command {
 		Usage: "survey and move groups on their way from ZooKeeper through Muster to Kafka",
 		Description: "An ordinary migration needs only status, take, ignore, verify and finish. Storm also needs copy-spout.\n" +
 			"The repairs are return, accept and recommit.",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			cutoverStatusCommand(), cutoverTakeCommand(), ignoreCommand(), verifyCommand(), finishCommand(),
 			cutoverCopySpoutCommand(),
 			cutoverReturnCommand(), acceptCommand(), recommitCommand(),
@@ -71,7 +71,7 @@ Later it finds both through the daemons.`,
 	}
 }
 
-func surveyOptions(c *cli.Context) (o survey.Options, err error) {
+func surveyOptions(c *cli.Command) (o survey.Options, err error) {
 	if o.Groups, err = cmdline.GroupArguments(c); err != nil {
 		return o, err
 	}
@@ -100,7 +100,7 @@ func surveyOptions(c *cli.Context) (o survey.Options, err error) {
 	return o, nil
 }
 
-func showCutover(c *cli.Context) error {
+func showCutover(ctx context.Context, c *cli.Command) error {
 	if err := output.Check(c, output.CSV); err != nil {
 		return err
 	}
@@ -115,9 +115,9 @@ func showCutover(c *cli.Context) error {
 	o.Match = choice.Patterns
 	var r *survey.Result
 	if len(o.Kafka) > 0 || o.ZooKeeper != "" && !c.IsSet("etcd-endpoints") {
-		r, err = runSurvey(c.Context, c, o)
+		r, err = runSurvey(ctx, c, o)
 	} else {
-		err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) (err error) {
+		err = connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) (err error) {
 			r, err = surveyCluster(ctx, c, cl, o)
 			return err
 		})
@@ -148,7 +148,7 @@ func showCutover(c *cli.Context) error {
 			for _, s := range r.Spouts {
 				output.Notice(c, "spout %s of Storm is at %s; next: %s", safetext.Name(s.Path), s.At, output.Or(s.Next, "nothing"))
 			}
-			printEstateNotes(c.App.ErrWriter, r)
+			printEstateNotes(c.ErrWriter, r)
 		} else {
 			named := len(o.Groups) > 0
 			printEstate(w, r, estateStyle{all: c.Bool("all") || named || choice.ByPattern(), wide: c.String("output") == output.Wide || named})
@@ -180,12 +180,12 @@ func checkMatches(choice several.Choice, r *survey.Result) error {
 	return errors.New(text)
 }
 
-func surveyCluster(ctx context.Context, c *cli.Context, cl *connect.Client, o survey.Options) (*survey.Result, error) {
+func surveyCluster(ctx context.Context, c *cli.Command, cl *connect.Client, o survey.Options) (*survey.Result, error) {
 	o.Store, o.Root, o.Dialer = cl.Store, cl.Root, cl.Dialer
 	return runSurvey(ctx, c, o)
 }
 
-func runSurvey(ctx context.Context, c *cli.Context, o survey.Options) (*survey.Result, error) {
+func runSurvey(ctx context.Context, c *cli.Command, o survey.Options) (*survey.Result, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, surveyLimit, fmt.Errorf("the survey has not ended within %s; name fewer groups", surveyLimit))
 	defer cancel()
 	o.Progress = &survey.Progress{}

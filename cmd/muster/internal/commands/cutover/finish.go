@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -32,11 +32,11 @@ verify fails, and while Kafka's retention endangers a group. Its notes name the 
 	}
 }
 
-func finishCutover(c *cli.Context) error {
+func finishCutover(ctx context.Context, c *cli.Command) error {
 	if c.Args().Present() {
 		return cmdline.WrongUse("want no arguments, because the answer is about all groups")
 	}
-	return withSurvey(c, func(ctx context.Context, o survey.Options) error {
+	return withSurvey(ctx, c, func(ctx context.Context, o survey.Options) error {
 		clients, err := inspect.Clients(ctx, o.Store, o.Root, nil)
 		if err != nil {
 			return err
@@ -83,12 +83,12 @@ Start no consumer meanwhile. The daemons' user needs Delete on the group, and mu
 	}
 }
 
-func recommitGroups(c *cli.Context) error {
+func recommitGroups(ctx context.Context, c *cli.Command) error {
 	choice, err := several.Choose(c, cmdline.SomeGroups)
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
 		if !cl.InKafka(ctx) {
 			return groupapi.ErrNoKafka
 		}
@@ -96,7 +96,7 @@ func recommitGroups(c *cli.Context) error {
 	})
 }
 
-func recommitEach(ctx context.Context, c *cli.Context, cl *connect.Client, names []string) error {
+func recommitEach(ctx context.Context, c *cli.Command, cl *connect.Client, names []string) error {
 	action, how := cutover.ActionRecommit, "do not expire"
 	if c.Bool("expire") {
 		action, how = cutover.ActionExpire, "expire after offsets.retention.minutes"

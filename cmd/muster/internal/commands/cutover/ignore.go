@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -28,15 +28,15 @@ A group is not left out if it has skipped records, or if it has moved on to Kafk
 	}
 }
 
-func ignoreGroups(c *cli.Context) error {
+func ignoreGroups(ctx context.Context, c *cli.Command) error {
 	if !c.Args().Present() && !c.Bool("undo") {
-		return listPatterns(c)
+		return listPatterns(ctx, c)
 	}
 	patterns, err := patternArguments(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		m, err := cutover.Ignore(ctx, cl.Store, cl.Root, patterns, c.Bool("undo"))
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ func ignoreGroups(c *cli.Context) error {
 }
 
 // patternArguments returns the command's arguments as patterns, each once.
-func patternArguments(c *cli.Context) (patterns cutover.Patterns, _ error) {
+func patternArguments(c *cli.Command) (patterns cutover.Patterns, _ error) {
 	if !c.Args().Present() {
 		return nil, cmdline.WrongUse("want one or more patterns, each in quotes")
 	}
@@ -98,8 +98,8 @@ func matchesText(pattern cutover.Pattern, m cutover.Matches) string {
 	return cmp.Or(strings.Join(parts, " and "), "no known group")
 }
 
-func listPatterns(c *cli.Context) error {
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+func listPatterns(ctx context.Context, c *cli.Command) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		estate, err := cutover.Read(ctx, cl.Store, cl.Root)
 		if err != nil {
 			return err

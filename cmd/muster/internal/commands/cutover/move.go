@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -50,7 +50,7 @@ func cutoverReturnCommand() *cli.Command {
 	}
 }
 
-func takeGroups(c *cli.Context) error {
+func takeGroups(ctx context.Context, c *cli.Command) error {
 	o, err := surveyOptions(c)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func takeGroups(c *cli.Context) error {
 	if c.Bool("all-idle") == (len(o.Groups) > 0) {
 		return cmdline.WrongUse("want either the groups' names or --all-idle; see: muster cutover status")
 	}
-	return withCutover(c, func(ctx context.Context, cl *connect.Client, estate cutover.Estate) error {
+	return withCutover(ctx, c, func(ctx context.Context, cl *connect.Client, estate cutover.Estate) error {
 		unknown := func(name string) bool { return estate.Records[name].Version == 0 && !estate.Group(name).Reported() }
 		if len(o.Groups) > 0 && !slices.ContainsFunc(o.Groups, unknown) { // this host need not reach ZooKeeper
 			return moveGroups(ctx, c, cl, cutover.ActionTake, o.Groups)
@@ -95,12 +95,12 @@ func takeGroups(c *cli.Context) error {
 	})
 }
 
-func returnGroup(c *cli.Context) error {
+func returnGroup(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
 	}
-	return withCutover(c, func(ctx context.Context, cl *connect.Client, estate cutover.Estate) error {
+	return withCutover(ctx, c, func(ctx context.Context, cl *connect.Client, estate cutover.Estate) error {
 		if _, known := estate.Records[name]; !known { // the name may be misspelled
 			return fmt.Errorf("group %s is not at Muster, so there is nothing to return; see: muster cutover status", safetext.Name(name))
 		}
@@ -109,14 +109,14 @@ func returnGroup(c *cli.Context) error {
 }
 
 // withCutover is connect.WithClient for a command that needs a daemon with --zookeeper-from.
-func withCutover(c *cli.Context, f func(context.Context, *connect.Client, cutover.Estate) error) error {
+func withCutover(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, cutover.Estate) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
 	if c.Duration("timeout") <= 0 {
 		return cmdline.WrongUse("--timeout %s: want more than 0", c.Duration("timeout"))
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		limited, cancel := context.WithTimeout(ctx, connect.CallLimit)
 		defer cancel()
 		estate, err := cutover.Read(limited, cl.Store, cl.Root)
@@ -130,7 +130,7 @@ func withCutover(c *cli.Context, f func(context.Context, *connect.Client, cutove
 	})
 }
 
-func moveGroups(ctx context.Context, c *cli.Context, cl *connect.Client, action string, names []string) error {
+func moveGroups(ctx context.Context, c *cli.Command, cl *connect.Client, action string, names []string) error {
 	moves := make([]cutover.Move, len(names))
 	var done atomic.Int64
 	for i, name := range names {

@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -37,7 +37,7 @@ Muster's ZooKeeper port afterwards. The command only reads ZooKeeper, and can be
 	}
 }
 
-func copySpouts(c *cli.Context) error {
+func copySpouts(ctx context.Context, c *cli.Command) error {
 	if !c.Args().Present() {
 		return cmdline.WrongUse("want the path of a spout; see: muster cutover status")
 	}
@@ -58,7 +58,7 @@ func copySpouts(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		spouts, err := spout.ReadAllOld(ctx, cl.Store, cl.Root, c.String("zookeeper"), login, paths)
 		if err == spout.ErrNoAddress {
 			return cmdline.WrongUse("%w", err)

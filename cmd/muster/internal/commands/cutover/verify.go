@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -39,14 +39,14 @@ func exceptionsFlag() cli.Flag {
 }
 
 // shownMoves applies --exceptions.
-func shownMoves(c *cli.Context, moves []survey.GroupMove) []survey.GroupMove {
+func shownMoves(c *cli.Command, moves []survey.GroupMove) []survey.GroupMove {
 	return slices.DeleteFunc(slices.Clone(moves), func(m survey.GroupMove) bool {
 		return c.Bool("exceptions") && (m.Result == cutover.Intact || m.Accepted)
 	})
 }
 
-func verifyMoves(c *cli.Context) error {
-	return withSurvey(c, func(ctx context.Context, o survey.Options) error {
+func verifyMoves(ctx context.Context, c *cli.Command) error {
+	return withSurvey(ctx, c, func(ctx context.Context, o survey.Options) error {
 		r, err := survey.RunFresh(ctx, o)
 		if err != nil {
 			return err
@@ -189,12 +189,12 @@ func topicsThatMayBeFormer(m survey.Move) (topics []string) {
 }
 
 // withSurvey calls f with the options for a survey of the cluster.
-func withSurvey(c *cli.Context, f func(context.Context, survey.Options) error) error {
+func withSurvey(ctx context.Context, c *cli.Command, f func(context.Context, survey.Options) error) error {
 	o, err := surveyOptions(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, surveyLimit, func(ctx context.Context, cl *connect.Client) error {
 		o.Store, o.Root, o.Dialer = cl.Store, cl.Root, cl.Dialer
 		return f(ctx, o)
 	})

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/demo"
@@ -48,10 +48,12 @@ func Command() *cli.Command {
 // ChildCommand returns the hidden command that the demo's processes run.
 func ChildCommand() *cli.Command {
 	return &cli.Command{Name: demo.ChildCommand, Hidden: true, Usage: "a process of muster demo, which starts it",
-		Action: func(c *cli.Context) error { return demo.Child(c.Context, c.Args().First(), c.App.Reader, c.App.Writer) }}
+		Action: func(ctx context.Context, c *cli.Command) error {
+			return demo.Child(ctx, c.Args().First(), c.Reader, c.Writer)
+		}}
 }
 
-func playDemo(c *cli.Context) error {
+func playDemo(ctx context.Context, c *cli.Command) error {
 	scenes, err := demo.Choose(c.Args().Slice())
 	if err != nil {
 		return cmdline.WrongUse("%w", err)
@@ -59,7 +61,7 @@ func playDemo(c *cli.Context) error {
 	if c.Duration("pause") < 0 {
 		return cmdline.WrongUse("--pause %v: want 0 or more", c.Duration("pause"))
 	}
-	out := c.App.Writer
+	out := c.Writer
 	if c.Bool("list") {
 		for _, s := range scenes {
 			output.Say(out, "%-15s%s", s.Name, s.Title)
@@ -71,10 +73,9 @@ func playDemo(c *cli.Context) error {
 		return fmt.Errorf("find this program: %w", err)
 	}
 	// Neither a closed terminal nor a second Ctrl-C may cut the cleanup short.
-	ctx, stop := signal.NotifyContext(c.Context, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	c.Context = ctx
-	return cmdline.UntilStopped(func(c *cli.Context) error {
+	return cmdline.UntilStopped(func(ctx context.Context, c *cli.Command) error {
 		return demo.Run(ctx, demo.Config{
 			Program: program, Scenes: scenes,
 			Say:  func(label, text string) error { return printParagraph(out, label, text) },
@@ -85,7 +86,7 @@ func playDemo(c *cli.Context) error {
 				}
 			},
 		})
-	})(c)
+	})(ctx, c)
 }
 
 // printParagraph wraps text in a column beside its label, and adds an empty line.
@@ -110,8 +111,8 @@ func printParagraph(w io.Writer, label, text string) error {
 }
 
 // awaitViewer waits before the next scene, or before the end if next is empty.
-func awaitViewer(ctx context.Context, c *cli.Context, next string) error {
-	if c.Bool("auto") || c.IsSet("pause") || !terminal.Is(c.App.Reader) || !terminal.Is(c.App.Writer) {
+func awaitViewer(ctx context.Context, c *cli.Command, next string) error {
+	if c.Bool("auto") || c.IsSet("pause") || !terminal.Is(c.Reader) || !terminal.Is(c.Writer) {
 		if next != "" {
 			pause.Sleep(ctx, c.Duration("pause"))
 		}
@@ -121,11 +122,11 @@ func awaitViewer(ctx context.Context, c *cli.Context, next string) error {
 	if next == "" {
 		prompt = "The page stays up until you press Enter."
 	}
-	if _, err := fmt.Fprint(c.App.Writer, prompt); err != nil {
+	if _, err := fmt.Fprint(c.Writer, prompt); err != nil {
 		return err
 	}
-	terminal.ReadAnswer(ctx, c.App.Reader)
-	fmt.Fprintln(c.App.Writer)
+	terminal.ReadAnswer(ctx, c.Reader)
+	fmt.Fprintln(c.Writer)
 	return ctx.Err()
 }
 

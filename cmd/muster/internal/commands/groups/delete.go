@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -29,23 +29,23 @@ type deletedGroup struct {
 	InTopic bool `json:"in_topic"`
 }
 
-func deleteGroups(c *cli.Context) error {
+func deleteGroups(ctx context.Context, c *cli.Command) error {
 	if !c.Args().Present() {
-		return cmdline.WrongUse("want the groups' names; see: %s --help", c.Command.HelpName)
+		return cmdline.WrongUse("want the groups' names; see: %s --help", cmdline.FullName(c))
 	}
 	for _, name := range c.Args().Slice() {
 		if err := registry.ValidateGroupName(name); err != nil {
 			return cmdline.WrongUse("%w", err)
 		}
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		return cl.WithBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
 			return deleteEach(ctx, c, cl, topic)
 		})
 	})
 }
 
-func deleteEach(ctx context.Context, c *cli.Context, cl *connect.Client, topic groups.Topic) error {
+func deleteEach(ctx context.Context, c *cli.Command, cl *connect.Client, topic groups.Topic) error {
 	remove := groupRemover(ctx, c, cl, topic)
 	var list []deletedGroup
 	var failed []error
@@ -85,7 +85,7 @@ func deleteEach(ctx context.Context, c *cli.Context, cl *connect.Client, topic g
 
 // groupRemover returns a function that deletes one of the groups in the arguments. A
 // deletion would wait long for a coordinator that is down, so a read finds those first.
-func groupRemover(ctx context.Context, c *cli.Context, cl *connect.Client, topic groups.Topic) func(name string) (groups.Deleted, error) {
+func groupRemover(ctx context.Context, c *cli.Command, cl *connect.Client, topic groups.Topic) func(name string) (groups.Deleted, error) {
 	var cause error
 	unreachable := c.Args().Slice()
 	if topic != nil {
@@ -95,7 +95,7 @@ func groupRemover(ctx context.Context, c *cli.Context, cl *connect.Client, topic
 		unreachable, cause = partial.Groups, partial.Err
 	}
 	return func(name string) (groups.Deleted, error) {
-		ctx, cancel := context.WithTimeout(c.Context, connect.CallLimit)
+		ctx, cancel := cl.NewLimit(connect.CallLimit)
 		defer cancel()
 		if cause == nil || !slices.Contains(unreachable, name) {
 			return groups.Delete(ctx, cl.Store, cl.Root, name, topic)

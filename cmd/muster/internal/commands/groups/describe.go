@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -41,7 +41,7 @@ type describedGroup struct {
 	watched map[string]string
 }
 
-func describeGroups(c *cli.Context) error {
+func describeGroups(ctx context.Context, c *cli.Command) error {
 	names, err := cmdline.SomeGroups(c)
 	if err := cmp.Or(err, output.Check(c, output.CSV)); err != nil {
 		return err
@@ -49,7 +49,7 @@ func describeGroups(c *cli.Context) error {
 	if c.NArg() > 1 && c.String("output") == output.CSV {
 		return cmdline.WrongUse("--output csv takes one group, because the columns depend on the group; use json for several")
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		rounds := 1 + (len(names)-1)/several.AtOnce
 		ctx, cancel := context.WithTimeout(ctx, time.Duration(rounds)*connect.CallLimit)
 		defer cancel()
@@ -66,7 +66,7 @@ func describeGroups(c *cli.Context) error {
 	})
 }
 
-func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name string, topic groups.Topic, ends groups.Logs) (*describedGroup, error) {
+func describeGroup(ctx context.Context, c *cli.Command, cl *connect.Client, name string, topic groups.Topic, ends groups.Logs) (*describedGroup, error) {
 	var d *groups.Description
 	hold := cl.AskHold(ctx, name)
 	known, err := cl.WithObserved(ctx, name, func() (err error) {
@@ -89,9 +89,9 @@ func describeGroup(ctx context.Context, c *cli.Context, cl *connect.Client, name
 	f := d.Facts()
 	f.Adopt(known.Groups[name])
 	if c.String("output") == output.CSV { // which has only the partitions
-		printKafkaTroubles(c.App.ErrWriter, d)
-		printWaiting(c.App.ErrWriter, d.Waiting)
-		printPlacements(c.App.ErrWriter, d.Placements, time.Now())
+		printKafkaTroubles(c.ErrWriter, d)
+		printWaiting(c.ErrWriter, d.Waiting)
+		printPlacements(c.ErrWriter, d.Placements, time.Now())
 	}
 	watched := askWatched(ctx, cl, d)
 	return &describedGroup{d.Group, d.Revision, d.State, d.Strategy, d.Refusal, describeMembers(d.Members, watched),

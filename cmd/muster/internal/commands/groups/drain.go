@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -34,7 +34,7 @@ func drainCommand() *cli.Command {
 const maxHost = 253
 
 // drainOf reads the groups and the member or host. No group stands for all.
-func drainOf(c *cli.Context) (names []string, d placement.Drain, err error) {
+func drainOf(c *cli.Command) (names []string, d placement.Drain, err error) {
 	names, d.Host = c.Args().Slice(), c.String("host")
 	switch {
 	case c.IsSet("host") && len(names) <= 1:
@@ -44,7 +44,7 @@ func drainOf(c *cli.Context) (names []string, d placement.Drain, err error) {
 	case !c.IsSet("host") && len(names) == 2 && names[1] != "":
 		names, d.Member = names[:1], names[1]
 	default:
-		return nil, d, cmdline.WrongUse("want GROUP and MEMBER, or --host with or without GROUP; see: %s --help", c.Command.HelpName)
+		return nil, d, cmdline.WrongUse("want GROUP and MEMBER, or --host with or without GROUP; see: %s --help", cmdline.FullName(c))
 	}
 	for _, name := range names {
 		if err := registry.ValidateGroupName(name); err != nil {
@@ -54,13 +54,13 @@ func drainOf(c *cli.Context) (names []string, d placement.Drain, err error) {
 	return names, d, nil
 }
 
-func drainMembers(c *cli.Context) error {
+func drainMembers(ctx context.Context, c *cli.Command) error {
 	names, d, err := drainOf(c)
 	if err != nil {
 		return err
 	}
 	undo := c.Bool("undo")
-	return withSteerer(c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
 		if undo && len(names) == 1 {
 			noticeDropped(ctx, c, cl, names[0])
 		}

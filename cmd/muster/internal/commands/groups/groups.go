@@ -2,7 +2,7 @@
 package groups
 
 import (
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 )
@@ -12,7 +12,7 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "groups",
 		Usage: "show who owns which partition of a group and why; pause, drain and delete groups",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			listCommand(),
 			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME…", Flags: connect.TableFlags(), Action: describeGroups},
 			verifyCommand(),

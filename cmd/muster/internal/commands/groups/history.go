@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -53,7 +53,7 @@ func historyCommand() *cli.Command {
 	}
 }
 
-func groupHistory(c *cli.Context) error {
+func groupHistory(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func groupHistory(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, bad, err := groups.History(ctx, cl.Store, cl.Root, name, f)
 		if err != nil {
 			return err
@@ -109,7 +109,7 @@ func withMoves(ctx context.Context, cl *connect.Client, name string, list []grou
 	return list[max(len(list)-cmp.Or(f.Limit, len(list)), 0):], err
 }
 
-func historyFilter(c *cli.Context) (f groups.HistoryFilter, err error) {
+func historyFilter(c *cli.Command) (f groups.HistoryFilter, err error) {
 	f.Limit = c.Int("limit")
 	if f.Limit < 0 || c.IsSet("limit") && f.Limit == 0 {
 		return f, cmdline.WrongUse("--limit %d: want 1 or more", f.Limit)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -41,14 +41,14 @@ func listCommand() *cli.Command {
 		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both. It is at-kafka for a group whose clients read at Kafka itself.",
 		Flags: connect.TableFlags(
 			&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"},
-			&cli.StringSliceFlag{Name: "topic", Usage: "only groups that subscribe to `TOPIC,…` or have offsets there"},
-			&cli.StringSliceFlag{Name: "state", Usage: "only groups in `STATE,…`: " + strings.Join(stateNames(), ", ")},
+			&cli.StringSliceFlag{Name: "topic", Config: cmdline.Trimmed(), Usage: "only groups that subscribe to `TOPIC,…` or have offsets there"},
+			&cli.StringSliceFlag{Name: "state", Config: cmdline.Trimmed(), Usage: "only groups in `STATE,…`: " + strings.Join(stateNames(), ", ")},
 		),
 		Action: listGroups,
 	}
 }
 
-func listGroups(c *cli.Context) error {
+func listGroups(ctx context.Context, c *cli.Command) error {
 	if err := cmp.Or(cmdline.NoArguments(c), output.Check(c, output.CSV)); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func listGroups(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, listLimit)
 		defer cancel()
 		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
@@ -116,7 +116,7 @@ func listGroups(c *cli.Context) error {
 }
 
 // findAtKafka asks who has the groups without members, because their clients may read at Kafka itself.
-func findAtKafka(ctx context.Context, c *cli.Context, cl *connect.Client, found []groups.Surveyed) {
+func findAtKafka(ctx context.Context, c *cli.Command, cl *connect.Client, found []groups.Surveyed) {
 	empty := map[string]*groups.Description{}
 	for _, s := range found {
 		if s.Facts.State == groups.StateEmpty {
@@ -207,7 +207,7 @@ func (g listedGroup) topicOffsetsText(asked bool) string {
 }
 
 // noticeTroubles names what holds groups up, and then the first few groups that need an operator.
-func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
+func noticeTroubles(c *cli.Command, list []listedGroup, now time.Time) {
 	held := map[string]int{}
 	var needy []groups.Report
 	for _, g := range list {
@@ -231,7 +231,7 @@ func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
 }
 
 // noticeSlowness says why the daemon may have told too few problems. s may be nil.
-func noticeSlowness(c *cli.Context, s *groups.Status) {
+func noticeSlowness(c *cli.Command, s *groups.Status) {
 	if s == nil {
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -39,7 +39,7 @@ func stateNames() (names []string) {
 // A listFilter selects the groups with one of its topics and one of its states. An empty list admits all.
 type listFilter struct{ topics, states []string }
 
-func readFilter(c *cli.Context) (listFilter, error) {
+func readFilter(c *cli.Command) (listFilter, error) {
 	f := listFilter{topics: cmdline.CommaValues(c, "topic")}
 	for _, topic := range f.topics {
 		if err := registry.ValidateTopicName(topic); err != nil {
@@ -64,7 +64,7 @@ func (f listFilter) asksForProblems() bool {
 
 // apply returns the groups that match, and names those of which that is unknown. If the caller will say
 // that any group may match, it is incomplete.
-func (f listFilter) apply(c *cli.Context, all []listedGroup, incomplete bool) []listedGroup {
+func (f listFilter) apply(c *cli.Command, all []listedGroup, incomplete bool) []listedGroup {
 	list := []listedGroup{}
 	var doubted []string
 	for _, g := range all {

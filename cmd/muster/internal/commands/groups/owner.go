@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -44,7 +44,7 @@ type partitionOwner struct {
 }
 
 // ownerQuestion reads the argument and the flags. The partition is left out if --key chooses it.
-func ownerQuestion(c *cli.Context) (q partitionOwner, err error) {
+func ownerQuestion(c *cli.Command) (q partitionOwner, err error) {
 	if q.Group, err = cmdline.GroupArgument(c); err != nil {
 		return q, err
 	}
@@ -73,12 +73,12 @@ func ownerQuestion(c *cli.Context) (q partitionOwner, err error) {
 	return q, nil
 }
 
-func printOwner(c *cli.Context) error {
+func printOwner(ctx context.Context, c *cli.Command) error {
 	result, err := ownerQuestion(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, c.Duration("wait")+connect.CallLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, c.Duration("wait")+connect.CallLimit, func(ctx context.Context, cl *connect.Client) error {
 		owners, err := membership.OpenOwners(ctx, cl.Store, cl.Root, result.Group, result.Topic)
 		if err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -49,7 +49,7 @@ func orderWaitFlag() cli.Flag {
 }
 
 // withSteerer checks the flags that all orders share, and connects.
-func withSteerer(c *cli.Context, f func(context.Context, *connect.Client, steer.Steerer) error) error {
+func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, steer.Steerer) error) error {
 	reason, wait := c.String("reason"), c.Duration("wait")
 	if len(reason) > maxReason || !utf8.ValidString(reason) {
 		return cmdline.WrongUse("--reason has %d bytes: want up to %d bytes of UTF-8", len(reason), maxReason)
@@ -62,7 +62,7 @@ func withSteerer(c *cli.Context, f func(context.Context, *connect.Client, steer.
 	if !c.Args().Present() {
 		limit = connect.LongLimit
 	}
-	return connect.WithLimit(c, wait+limit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, wait+limit, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RequireAdministrator(ctx); err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func withSteerer(c *cli.Context, f func(context.Context, *connect.Client, steer.
 }
 
 // groupAndScopes reads the argument and --topic.
-func groupAndScopes(c *cli.Context) (name string, scopes []placement.Scope, err error) {
+func groupAndScopes(c *cli.Command) (name string, scopes []placement.Scope, err error) {
 	if name, err = cmdline.GroupArgument(c); err != nil {
 		return "", nil, err
 	}
@@ -82,12 +82,12 @@ func groupAndScopes(c *cli.Context) (name string, scopes []placement.Scope, err 
 	return name, scopes, err
 }
 
-func pauseGroup(c *cli.Context) error {
+func pauseGroup(ctx context.Context, c *cli.Command) error {
 	name, scopes, err := groupAndScopes(c)
 	if err != nil {
 		return err
 	}
-	return withSteerer(c, func(ctx context.Context, _ *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, _ *connect.Client, s steer.Steerer) error {
 		r, err := s.Pause(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -102,12 +102,12 @@ func pauseGroup(c *cli.Context) error {
 	})
 }
 
-func resumeGroup(c *cli.Context) error {
+func resumeGroup(ctx context.Context, c *cli.Command) error {
 	name, scopes, err := groupAndScopes(c)
 	if err != nil {
 		return err
 	}
-	return withSteerer(c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
 		noticeDropped(ctx, c, cl, name)
 		r, err := s.Resume(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
@@ -131,7 +131,7 @@ const droppedLimit = connect.CallLimit / 3
 
 // noticeDropped names the partitions without an owner whose logs start after the group's offset. It
 // must look before the order ends, because the next owner replaces such an offset.
-func noticeDropped(ctx context.Context, c *cli.Context, cl *connect.Client, name string) {
+func noticeDropped(ctx context.Context, c *cli.Command, cl *connect.Client, name string) {
 	ctx, cancel := context.WithTimeout(ctx, droppedLimit)
 	defer cancel()
 	live, _, _ := registry.LiveBrokers(ctx, cl.Store, cl.Root)
@@ -170,7 +170,7 @@ func noticeDropped(ctx context.Context, c *cli.Context, cl *connect.Client, name
 }
 
 // showOrder prints the notices and the result of an order. A refused order has no table.
-func showOrder(c *cli.Context, r steer.Result, table func(io.Writer)) error {
+func showOrder(c *cli.Command, r steer.Result, table func(io.Writer)) error {
 	for _, notice := range r.Notices {
 		output.Notice(c, "%s", notice)
 	}

@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -22,7 +22,7 @@ func planCommand() *cli.Command {
 	return &cli.Command{
 		Name: "plan", Usage: "print which partitions would move if members joined, left or changed their strategy; nothing is changed", ArgsUsage: "NAME",
 		Flags: connect.Flags(
-			&cli.StringSliceFlag{Name: "without", Usage: "a `MEMBER` that leaves: its id, or a unique prefix of it; may be repeated"},
+			&cli.StringSliceFlag{Name: "without", Config: cmdline.Trimmed(), Usage: "a `MEMBER` that leaves: its id, or a unique prefix of it; may be repeated"},
 			&cli.IntFlag{Name: "add", Usage: "number of members that join; they subscribe like the member with the lowest id"},
 			&cli.StringFlag{Name: "strategy", Aliases: []string{"assignor"}, Usage: "strategy that all members change to; in a consumer-protocol group, uniform or range"},
 		),
@@ -33,7 +33,7 @@ func planCommand() *cli.Command {
 // maxAdded bounds what a plan supposes.
 const maxAdded = 10_000
 
-func planGroup(c *cli.Context) error {
+func planGroup(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func planGroup(c *cli.Context) error {
 	if change.Strategy != "" && !rebalance.Known(change.Strategy) && !assignor.Known(change.Strategy) {
 		return cmdline.WrongUse("--strategy %q is not known", change.Strategy)
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoPlan, name); err != nil {
 			return err
 		}
@@ -61,7 +61,7 @@ func planGroup(c *cli.Context) error {
 			return err
 		}
 		if change.Add > 0 {
-			fmt.Fprintln(c.App.ErrWriter, "the order of ids decides who gets what: members with other ids than new-1 … may get other partitions")
+			fmt.Fprintln(c.ErrWriter, "the order of ids decides who gets what: members with other ids than new-1 … may get other partitions")
 		}
 		return output.Show(c, p, func(w io.Writer) { printPlan(w, p) })
 	})

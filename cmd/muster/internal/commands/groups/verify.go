@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -26,7 +26,7 @@ func verifyCommand() *cli.Command {
 	}
 }
 
-func verifyGroup(c *cli.Context) error {
+func verifyGroup(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func verifyGroup(c *cli.Context) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		var v *groups.Verdict
 		var bad []error
 		if wait > 0 {
@@ -67,7 +67,7 @@ func verifyGroup(c *cli.Context) error {
 		if u, err := keys.ReadUnregistered(limited, cl.Store, cl.Root, name, time.Now()); err != nil {
 			return err
 		} else if u.AtWork() && v.Members > 0 {
-			output.Say(c.App.ErrWriter, "%s", u.TextBesideMembers())
+			output.Say(c.ErrWriter, "%s", u.TextBesideMembers())
 		}
 		f := cmp.Or(known.Groups[name], &groups.Facts{})
 		err = output.Show(c, struct {
@@ -76,10 +76,10 @@ func verifyGroup(c *cli.Context) error {
 		}{v, f.Stalls}, func(w io.Writer) {
 			for _, t := range f.Troubles { // right owners do not show these
 				if t.Kind == groups.TroubleStalled || t.Kind == groups.TroubleKafka {
-					output.Say(c.App.ErrWriter, "%s", troubleText(name, t, time.Now()))
+					output.Say(c.ErrWriter, "%s", troubleText(name, t, time.Now()))
 				}
 			}
-			printVerdict(w, c.App.ErrWriter, v)
+			printVerdict(w, c.ErrWriter, v)
 		})
 		if !v.Right {
 			err = errors.Join(err, fmt.Errorf("group %s failed verification, for %s", safetext.Cite(name), safetext.Count(len(v.Reasons), "reason")))

@@ -3,7 +3,7 @@ package groups
 import (
 	"context"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -21,12 +21,12 @@ func watchCommand() *cli.Command {
 	}
 }
 
-func watchGroup(c *cli.Context) error {
+func watchGroup(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
 	}
-	return connect.PrintChanges(c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
+	return connect.PrintChanges(ctx, c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
 		f := inspect.GroupFollower{Store: cl.Store, Root: cl.Root, Group: name, Offsets: c.Bool("offsets"), Started: started}
 		return f.Follow(ctx, emit)
 	})

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -17,19 +17,19 @@ func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
 		Flags: connect.Flags(cmdline.PartitionsFlag(), storeFlag("both"), cmdline.ForceReadersFlag()),
-		Action: func(c *cli.Context) error {
+		Action: func(ctx context.Context, c *cli.Command) error {
 			d, err := deletionOf(c)
 			if err != nil {
 				return err
 			}
-			return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+			return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 				return cl.OpenStores(ctx, d.From, false, func(s connect.Stores) error { return deleteOffsets(ctx, c, s, d) })
 			})
 		},
 	}
 }
 
-func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
+func deletionOf(c *cli.Command) (d transfer.Deletion, err error) {
 	if d.Group, err = cmdline.GroupArgument(c); err != nil {
 		return d, err
 	}
@@ -41,7 +41,7 @@ func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
 	return d, err
 }
 
-func deleteOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d transfer.Deletion) error {
+func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d transfer.Deletion) error {
 	share, err := s.Client.FindShare(ctx, c, d.Group)
 	if err != nil {
 		return err

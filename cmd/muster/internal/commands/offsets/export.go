@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -38,7 +38,7 @@ func offsetsExportCommand() *cli.Command {
 	}
 }
 
-func exportOffsets(c *cli.Context) error {
+func exportOffsets(ctx context.Context, c *cli.Command) error {
 	from, err := which(c)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func exportOffsets(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		return cl.ReadStores(ctx, open, func(s connect.Stores) error {
 			groups, file, err := exportArguments(ctx, c, s)
 			if err != nil {
@@ -102,7 +102,7 @@ func exportOffsets(c *cli.Context) error {
 // exportArguments returns the groups and the file of an export. The last argument is the
 // file if it looks like one and no group has that name. A plain word may be a misspelled
 // group, so it never is.
-func exportArguments(ctx context.Context, c *cli.Context, s connect.Stores) (groups []string, file string, err error) {
+func exportArguments(ctx context.Context, c *cli.Command, s connect.Stores) (groups []string, file string, err error) {
 	groups, file = slices.Concat(c.StringSlice("group"), c.Args().Slice()), c.String("file")
 	if !c.Args().Present() || c.IsSet("file") || c.IsSet("kafka") {
 		return groups, file, nil
@@ -124,7 +124,7 @@ func exportArguments(ctx context.Context, c *cli.Context, s connect.Stores) (gro
 	return groups[:len(groups)-1], last, nil
 }
 
-func exportToKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, in transfer.Import) error {
+func exportToKafka(ctx context.Context, c *cli.Command, kafka *groupapi.Client, in transfer.Import) error {
 	in.Logs, in.Progress = &connect.LogAsker{Command: c, Client: kafka}, output.EverySecond(c, "%d offsets written")
 	result, err := transfer.ToKafka(ctx, kafka, in)
 	if err != nil {
@@ -140,19 +140,19 @@ func exportToKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, 
 
 // writeExport writes lines to the named file, or to stdout for "-". A partial export is
 // marked and gets another name, so that it does not replace a complete one.
-func writeExport(c *cli.Context, name string, format transfer.Format, lines []transfer.Line, partial bool) error {
+func writeExport(c *cli.Command, name string, format transfer.Format, lines []transfer.Line, partial bool) error {
 	write := transfer.Write
 	if partial {
 		write = transfer.WriteIncomplete
 	}
-	if name == "-" && terminal.Is(c.App.Writer) {
+	if name == "-" && terminal.Is(c.Writer) {
 		var b strings.Builder
 		err := write(&b, format, lines)
-		_, shown := io.WriteString(c.App.Writer, safetext.EscapeLines(b.String()))
+		_, shown := io.WriteString(c.Writer, safetext.EscapeLines(b.String()))
 		return cmp.Or(err, shown)
 	}
 	if name == "-" {
-		return write(c.App.Writer, format, lines)
+		return write(c.Writer, format, lines)
 	}
 	if info, err := os.Stat(name); partial && (err != nil || info.Mode().IsRegular()) {
 		name += ".partial"

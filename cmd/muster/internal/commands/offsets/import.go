@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -26,7 +26,7 @@ import (
 )
 
 func groupFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`; may be given more than once"}
+	return &cli.StringSliceFlag{Name: "group", Config: cmdline.Trimmed(), Usage: "only this `GROUP`; may be given more than once"}
 }
 
 func moveFlags() []cli.Flag {
@@ -45,7 +45,7 @@ func rangeFlags() []cli.Flag {
 	}
 }
 
-func outOfRange(c *cli.Context) (transfer.OutOfRange, error) {
+func outOfRange(c *cli.Command) (transfer.OutOfRange, error) {
 	choice := transfer.OutOfRange(c.String("out-of-range"))
 	switch {
 	case c.Bool("clamp") && choice != "":
@@ -67,8 +67,8 @@ func rangeHint(err error) error {
 }
 
 // withFile calls read with the content of a file; - is stdin. It adds the file's name to the error.
-func withFile(c *cli.Context, name string, read func(r io.Reader, name string, isBackup bool) error) error {
-	f, err := cmdline.OpenInput(c, name)
+func withFile(ctx context.Context, c *cli.Command, name string, read func(r io.Reader, name string, isBackup bool) error) error {
+	f, err := cmdline.OpenInput(ctx, c, name)
 	if err != nil {
 		return fmt.Errorf("read offsets: %w", err)
 	}
@@ -87,8 +87,8 @@ func withFile(c *cli.Context, name string, read func(r io.Reader, name string, i
 }
 
 // readFile reads a file of offsets; - is stdin. Offsets without a group get the given one.
-func readFile(c *cli.Context, name, group string) (lines []transfer.Line, err error) {
-	err = withFile(c, name, func(r io.Reader, name string, isBackup bool) (err error) {
+func readFile(ctx context.Context, c *cli.Command, name, group string) (lines []transfer.Line, err error) {
+	err = withFile(ctx, c, name, func(r io.Reader, name string, isBackup bool) (err error) {
 		if isBackup {
 			return errors.New("it is a backup of the registry, which only muster offsets import reads")
 		}
@@ -98,7 +98,7 @@ func readFile(c *cli.Context, name, group string) (lines []transfer.Line, err er
 	return lines, err
 }
 
-func parseFile(c *cli.Context, r io.Reader, name, group string) ([]transfer.Line, error) {
+func parseFile(c *cli.Command, r io.Reader, name, group string) ([]transfer.Line, error) {
 	lines, notes, err := transfer.Parse(r, group)
 	for _, note := range notes {
 		output.Notice(c, "%s: %s", name, note)
@@ -110,7 +110,7 @@ func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "write offsets from a file, a backup, a ZooKeeper, a Kafka or a spout of Storm into the stores", ArgsUsage: "[FILE]",
 		Flags: connect.Flags(slices.Concat([]cli.Flag{
-			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
+			&cli.StringSliceFlag{Name: "group", Config: cmdline.Trimmed(), Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
 			settings.KafkaFlag("read the Kafka cluster at `HOST:PORT,…`"),
@@ -125,7 +125,7 @@ func offsetsImportCommand() *cli.Command {
 }
 
 // moveOf reads what all moves share.
-func moveOf(c *cli.Context) (transfer.Import, error) {
+func moveOf(c *cli.Command) (transfer.Import, error) {
 	choice, err := outOfRange(c)
 	in := transfer.Import{OutOfRange: choice, Backwards: c.Bool("backwards"), DryRun: c.Bool("dry-run")}
 	switch {
@@ -137,7 +137,7 @@ func moveOf(c *cli.Context) (transfer.Import, error) {
 	return in, err
 }
 
-func importOffsets(c *cli.Context) error {
+func importOffsets(ctx context.Context, c *cli.Command) error {
 	into, err := which(c)
 	if err != nil {
 		return err
@@ -176,11 +176,11 @@ func importOffsets(c *cli.Context) error {
 		}
 	}
 	in.Into = into
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error { return runImport(ctx, c, cl, in) })
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error { return runImport(ctx, c, cl, in) })
 }
 
 // runImport completes in with the source, and writes it.
-func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in transfer.Import) error {
+func runImport(ctx context.Context, c *cli.Command, cl *connect.Client, in transfer.Import) error {
 	from, err := readSource(ctx, c, cl)
 	if err != nil {
 		return err
@@ -202,7 +202,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 			return err
 		}
 	}
-	in.Lines, in.Partitions, in.CreateInKafka = from.Lines, from.Partitions, topicadmin.Creator(c, cl)
+	in.Lines, in.Partitions, in.CreateInKafka = from.Lines, from.Partitions, topicadmin.Creator(cl)
 	topicToo := in.Into.Topic || routed && slices.ContainsFunc(in.Lines, func(l transfer.Line) bool { return l.Store == "topic" })
 	return cl.OpenStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s connect.Stores) error {
 		in.Logs, in.Progress = s.Logs(c), output.EverySecond(c, "%d offsets written")
@@ -262,7 +262,7 @@ func runImport(ctx context.Context, c *cli.Context, cl *connect.Client, in trans
 }
 
 // noticeCheckpoints names the topics that have no beginning for --to-earliest.
-func noticeCheckpoints(c *cli.Context, result []transfer.Imported) {
+func noticeCheckpoints(c *cli.Command, result []transfer.Imported) {
 	topics := map[string]bool{}
 	for _, r := range result {
 		if r.NoLog && r.Action != transfer.Skipped {
@@ -276,7 +276,7 @@ func noticeCheckpoints(c *cli.Context, result []transfer.Imported) {
 }
 
 // endWithRunning makes the last line of an import say that it must be repeated. It keeps the exit status.
-func endWithRunning(c *cli.Context, groups []string, err error) error {
+func endWithRunning(c *cli.Command, groups []string, err error) error {
 	where := "ZooKeeper"
 	if c.IsSet("kafka") {
 		where = "Kafka"
@@ -289,13 +289,13 @@ func endWithRunning(c *cli.Context, groups []string, err error) error {
 	case output.WantsData(c):
 		output.Notice(c, "%s", text)
 	default:
-		output.Say(c.App.Writer, "%s", text)
+		output.Say(c.Writer, "%s", text)
 	}
 	return nil
 }
 
 // runningInKafka returns the groups of lines that have members there. A Kafka before 0.9 does not tell.
-func runningInKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, lines []transfer.Line) (running []string) {
+func runningInKafka(ctx context.Context, c *cli.Command, kafka *groupapi.Client, lines []transfer.Line) (running []string) {
 	for i, l := range lines {
 		if i > 0 && lines[i-1].Group == l.Group {
 			continue
@@ -314,7 +314,7 @@ func runningInKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client,
 }
 
 // noticeWrittenGroups names the groups, because a misspelt name in the source makes a new one.
-func noticeWrittenGroups(c *cli.Context, result []transfer.Imported, dry bool) {
+func noticeWrittenGroups(c *cli.Command, result []transfer.Imported, dry bool) {
 	groups, verb := map[string]int{}, "wrote"
 	for _, r := range result {
 		if r.Action == transfer.Written {
@@ -330,7 +330,7 @@ func noticeWrittenGroups(c *cli.Context, result []transfer.Imported, dry bool) {
 }
 
 // routeLines chooses the store of lines that name none.
-func routeLines(ctx context.Context, c *cli.Context, cl *connect.Client, lines []transfer.Line) error {
+func routeLines(ctx context.Context, c *cli.Command, cl *connect.Client, lines []transfer.Line) error {
 	return cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s connect.Stores) error {
 		notes, err := s.Route(ctx, lines)
 		for _, note := range notes {
@@ -340,7 +340,7 @@ func routeLines(ctx context.Context, c *cli.Context, cl *connect.Client, lines [
 	})
 }
 
-func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from offsetsource.Source, err error) {
+func readSource(ctx context.Context, c *cli.Command, cl *connect.Client) (from offsetsource.Source, err error) {
 	groups := c.StringSlice("group")
 	switch {
 	case c.IsSet("spout"):
@@ -364,7 +364,7 @@ func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from o
 		only = groups[0]
 	}
 	isBackup := false
-	err = withFile(c, name, func(r io.Reader, name string, backup bool) (err error) {
+	err = withFile(ctx, c, name, func(r io.Reader, name string, backup bool) (err error) {
 		isBackup = backup
 		switch {
 		case !isBackup:
@@ -383,7 +383,7 @@ func readSource(ctx context.Context, c *cli.Context, cl *connect.Client) (from o
 }
 
 // onlyGroups returns the lines of the groups, and counts the others for the user.
-func onlyGroups(c *cli.Context, file string, lines []transfer.Line, groups []string) (kept []transfer.Line, err error) {
+func onlyGroups(c *cli.Command, file string, lines []transfer.Line, groups []string) (kept []transfer.Line, err error) {
 	others := map[string]int{}
 	for _, l := range lines {
 		if slices.Contains(groups, l.Group) {
@@ -416,7 +416,7 @@ func countsByGroup(counts map[string]int) string {
 }
 
 // showImported prints the result of an import. With SameLogs, the groups have read the records before their offsets.
-func showImported(c *cli.Context, result []transfer.Imported, dry, sameLogs bool) error {
+func showImported(c *cli.Command, result []transfer.Imported, dry, sameLogs bool) error {
 	if result == nil {
 		result = []transfer.Imported{}
 	}
@@ -553,7 +553,7 @@ func hinted(err error) error {
 }
 
 // checkSpoutImport checks the flags that go with the --spout of an import.
-func checkSpoutImport(c *cli.Context) error {
+func checkSpoutImport(c *cli.Command) error {
 	if _, err := spout.ParsePath(c.String("spout")); err != nil {
 		return cmdline.WrongUse("--spout: %w", err)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -31,7 +31,7 @@ func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "migrate", Usage: "move a group's offsets from the registry to __consumer_offsets, and back, while it runs", ArgsUsage: "[GROUP…]",
 		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to __consumer_offsets, under the name of another `GROUP`"})...),
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(several.MatchFlag()), Action: migrateStatus},
 			{Name: "advance", Usage: "advance one phase toward __consumer_offsets; for a group without a migration, that begins one", ArgsUsage: "[GROUP…]",
@@ -51,12 +51,12 @@ func migrateFlags() []cli.Flag {
 func stepFlags(forceable []string, timeoutUsage string) []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Usage: "change nothing, and say what would be done"},
-		&cli.StringSliceFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + strings.Join(forceable, ", ") + "; may be given more than once"},
+		&cli.StringSliceFlag{Name: "force", Config: cmdline.Trimmed(), Usage: "override the refusal with this `NAME`: " + strings.Join(forceable, ", ") + "; may be given more than once"},
 		&cli.DurationFlag{Name: "timeout", Value: migrateTimeout, Usage: timeoutUsage},
 	}
 }
 
-func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
+func stepOptions(c *cli.Command, forceable []string) (migrate.Options, error) {
 	o := migrate.Options{DryRun: c.Bool("dry-run"), Timeout: c.Duration("timeout"), Force: migrate.Force{}}
 	if o.Timeout <= 0 {
 		return o, cmdline.WrongUse("--timeout %v: want more than 0", o.Timeout)
@@ -73,7 +73,7 @@ func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
 }
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
-	return func(c *cli.Context) error {
+	return func(ctx context.Context, c *cli.Command) error {
 		choice, err := several.Choose(c, someGroups)
 		if err != nil {
 			return err
@@ -101,13 +101,13 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 			}
 			return r, err
 		}
-		return migrateEach(c, choice, step, printMigration)
+		return migrateEach(ctx, c, choice, step, printMigration)
 	}
 }
 
 // migrateEach calls do for each of the chosen groups, and shows the results.
-func migrateEach[T any](c *cli.Context, choice several.Choice, do func(context.Context, *migrate.Migrator, string) (*T, error), show func(io.Writer, *T)) error {
-	return withMigrator(c, func(ctx context.Context, cl *connect.Client, m *migrate.Migrator) error {
+func migrateEach[T any](ctx context.Context, c *cli.Command, choice several.Choice, do func(context.Context, *migrate.Migrator, string) (*T, error), show func(io.Writer, *T)) error {
+	return withMigrator(ctx, c, func(ctx context.Context, cl *connect.Client, m *migrate.Migrator) error {
 		doOne := func(ctx context.Context, group string) (*T, error) {
 			// A share group among the arguments refuses the whole command. One that only matches fails alone.
 			if choice.ByPattern() {
@@ -125,11 +125,11 @@ func migrateEach[T any](c *cli.Context, choice several.Choice, do func(context.C
 }
 
 // withMigrator gives f what moves groups. Progress goes to stderr.
-func withMigrator(c *cli.Context, f func(context.Context, *connect.Client, *migrate.Migrator) error) error {
+func withMigrator(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, *migrate.Migrator) error) error {
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		names := c.Args().Slice()
 		if to := c.String("to"); to != "" {
 			names = append(names, to)
@@ -234,12 +234,12 @@ func phaseName(phase string, to *string) string {
 	return phase
 }
 
-func migrateStatus(c *cli.Context) error {
+func migrateStatus(ctx context.Context, c *cli.Command) error {
 	choice, err := several.Choose(c, someGroups)
 	if err != nil {
 		return err
 	}
-	return migrateEach(c, choice, readMigrationStatus, printMigrationStatus)
+	return migrateEach(ctx, c, choice, readMigrationStatus, printMigrationStatus)
 }
 
 type migrationStatus struct {

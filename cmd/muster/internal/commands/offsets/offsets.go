@@ -2,11 +2,12 @@
 package offsets
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -19,7 +20,7 @@ func Command() *cli.Command {
 	cmd := &cli.Command{
 		Name:  "offsets",
 		Usage: "show, move and change the offsets of groups, in the registry and in __consumer_offsets",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{Name: "show", Usage: "show a group's offsets in both stores side by side", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showOffsets},
 			{Name: "lag", Usage: "show how far a group is behind, by store", ArgsUsage: "GROUP", Flags: connect.TableFlags(storeFlag("both")), Action: showLag},
 			offsetsResetCommand(),
@@ -29,18 +30,18 @@ func Command() *cli.Command {
 			offsetsDeleteCommand(),
 		},
 	}
-	for _, sub := range cmd.Subcommands {
+	for _, sub := range cmd.Commands {
 		sub.Action = interruptible(sub.Action)
 	}
-	cmd.Subcommands = append(cmd.Subcommands, offsetsMigrateCommand(), offsetsReleaseCommand()) // which say more themselves
+	cmd.Commands = append(cmd.Commands, offsetsMigrateCommand(), offsetsReleaseCommand()) // which say more themselves
 	return cmd
 }
 
 // interruptible says of a command that a signal has ended that nothing is broken by that.
 func interruptible(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		err := action(c)
-		if err == nil || c.Context.Err() == nil {
+	return func(ctx context.Context, c *cli.Command) error {
+		err := action(ctx, c)
+		if err == nil || ctx.Err() == nil {
 			return err
 		}
 		text := "interrupted; the finished changes remain, and the command can be run again"
@@ -59,7 +60,7 @@ func storeFlag(def string) cli.Flag {
 }
 
 // which reads --store; without one it is nothing.
-func which(c *cli.Context) (transfer.Which, error) {
+func which(c *cli.Command) (transfer.Which, error) {
 	text := c.String("store")
 	if text == "" {
 		return transfer.Which{}, nil
@@ -92,7 +93,7 @@ func (f *footnotes) print(w io.Writer) {
 }
 
 // selections reads --topic T[:p,…].
-func selections(c *cli.Context) ([]transfer.Selection, error) {
+func selections(c *cli.Command) ([]transfer.Selection, error) {
 	var list []transfer.Selection
 	err := cmdline.EachPartitions(c, func(topic string, numbers []int32) {
 		list = append(list, transfer.Selection{Topic: topic, Numbers: numbers})
@@ -101,10 +102,10 @@ func selections(c *cli.Context) ([]transfer.Selection, error) {
 }
 
 // someGroups is cmdline.SomeGroups, but refuses a verb among the groups.
-func someGroups(c *cli.Context) ([]string, error) {
+func someGroups(c *cli.Command) ([]string, error) {
 	for _, word := range []string{"status", "advance", "rollback"} { // "migrate billing rollback" must not migrate
-		if c.Command.Name == "migrate" && c.NArg() > 1 && slices.Contains(c.Args().Slice(), word) {
-			return nil, cmdline.WrongUse("%s must come before the groups; see: %s --help", word, c.Command.HelpName)
+		if c.Name == "migrate" && c.NArg() > 1 && slices.Contains(c.Args().Slice(), word) {
+			return nil, cmdline.WrongUse("%s must come before the groups; see: %s --help", word, cmdline.FullName(c))
 		}
 	}
 	return cmdline.SomeGroups(c)

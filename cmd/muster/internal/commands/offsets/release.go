@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -27,7 +27,7 @@ func offsetsReleaseCommand() *cli.Command {
 	}
 }
 
-func releaseGroup(c *cli.Context) error {
+func releaseGroup(ctx context.Context, c *cli.Command) error {
 	names, err := someGroups(c)
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func releaseGroup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withMigrator(c, func(ctx context.Context, _ *connect.Client, m *migrate.Migrator) error {
+	return withMigrator(ctx, c, func(ctx context.Context, _ *connect.Client, m *migrate.Migrator) error {
 		release := func(ctx context.Context, group string) (*migrate.Released, error) { return m.Release(ctx, group, o) }
 		err := several.Work[migrate.Released]{Do: release, Print: printRelease}.Run(ctx, c, names)
 		if errors.Is(err, groupapi.ErrNoKafka) {

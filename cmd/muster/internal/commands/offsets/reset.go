@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -24,7 +24,7 @@ import (
 func waitFlags() []cli.Flag {
 	return append(rangeFlags(),
 		&cli.BoolFlag{Name: "execute", Usage: "make the change; without this flag it is only shown"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "only show the change, which is the default", Action: func(c *cli.Context, dry bool) error {
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show the change, which is the default", Action: func(_ context.Context, c *cli.Command, dry bool) error {
 			if dry && c.Bool("execute") {
 				return cmdline.WrongUse("want one of --dry-run and --execute")
 			}
@@ -63,8 +63,8 @@ func offsetsUndoCommand() *cli.Command {
 	}
 }
 
-func resetOffsets(c *cli.Context) error {
-	choice, err := several.Choose(c, func(c *cli.Context) ([]string, error) {
+func resetOffsets(ctx context.Context, c *cli.Command) error {
+	choice, err := several.Choose(c, func(c *cli.Command) ([]string, error) {
 		group, err := cmdline.GroupArgument(c)
 		return []string{group}, err
 	})
@@ -72,13 +72,13 @@ func resetOffsets(c *cli.Context) error {
 		return err
 	}
 	if choice.ByPattern() {
-		return resetMatching(c, choice)
+		return resetMatching(ctx, c, choice)
 	}
-	r, err := resetOf(c, choice.Names[0])
+	r, err := resetOf(ctx, c, choice.Names[0])
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
 		return choice.WithGroups(ctx, c, cl, func([]string) error {
 			return openResetStores(ctx, c, cl, r, func(s connect.Stores) error {
 				plan, err := prepareReset(ctx, c, s, r)
@@ -92,9 +92,9 @@ func resetOffsets(c *cli.Context) error {
 }
 
 // resetLimit bounds the reset of one group.
-func resetLimit(c *cli.Context) time.Duration { return max(0, c.Duration("wait")) + connect.LongLimit }
+func resetLimit(c *cli.Command) time.Duration { return max(0, c.Duration("wait")) + connect.LongLimit }
 
-func openResetStores(ctx context.Context, c *cli.Context, cl *connect.Client, r transfer.Reset, f func(connect.Stores) error) error {
+func openResetStores(ctx context.Context, c *cli.Command, cl *connect.Client, r transfer.Reset, f func(connect.Stores) error) error {
 	want := r.Store
 	if want == (transfer.Which{}) {
 		want = transfer.Which{Registry: true, Topic: true}
@@ -103,7 +103,7 @@ func openResetStores(ctx context.Context, c *cli.Context, cl *connect.Client, r 
 }
 
 // prepareReset plans a reset, and prints its warnings.
-func prepareReset(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset) (*transfer.Plan, error) {
+func prepareReset(ctx context.Context, c *cli.Command, s connect.Stores, r transfer.Reset) (*transfer.Plan, error) {
 	plan, bad, err := planReset(ctx, c, s, r)
 	s.Client.Warn(bad)
 	if err != nil {
@@ -119,21 +119,21 @@ func prepareReset(ctx context.Context, c *cli.Context, s connect.Stores, r trans
 }
 
 // resetMatching resets each group that --match chooses, as if it had been named alone.
-func resetMatching(c *cli.Context, choice several.Choice) error {
+func resetMatching(ctx context.Context, c *cli.Command, choice several.Choice) error {
 	if c.Bool("share") {
 		return cmdline.WrongUse("--share creates one group, so it does not go with --match")
 	}
 	if c.IsSet("from-file") {
 		return cmdline.WrongUse("--from-file goes with one group; muster offsets import reads a file of several")
 	}
-	r, err := resetOf(c, "")
+	r, err := resetOf(ctx, c, "")
 	if err != nil {
 		return err
 	}
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		return cl.ExplainKafka(c, choice.WithGroups(ctx, c, cl, func(names []string) error {
 			return openResetStores(ctx, c, cl, r, func(s connect.Stores) error { return resetEach(ctx, c, s, r, names) })
 		}))
@@ -141,7 +141,7 @@ func resetMatching(c *cli.Context, choice several.Choice) error {
 }
 
 // resetEach applies r to each of the groups, and shows the plans.
-func resetEach(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset, names []string) error {
+func resetEach(ctx context.Context, c *cli.Command, s connect.Stores, r transfer.Reset, names []string) error {
 	var mu sync.Mutex
 	var changed []string
 	reset := func(ctx context.Context, group string) (*transfer.Plan, error) {
@@ -155,7 +155,7 @@ func resetEach(ctx context.Context, c *cli.Context, s connect.Stores, r transfer
 		}
 		err = executePlan(ctx, c, s, plan, func(int) {}) // the progress counts groups instead
 		if plan.Executed {
-			s.Client.RecordGroup(c, group, err)
+			s.Client.RecordGroup(ctx, c, group, err)
 			mu.Lock()
 			defer mu.Unlock()
 			changed = append(changed, group)
@@ -168,7 +168,7 @@ func resetEach(ctx context.Context, c *cli.Context, s connect.Stores, r transfer
 	return rangeHint(err)
 }
 
-func undoReset(c *cli.Context) error {
+func undoReset(ctx context.Context, c *cli.Command) error {
 	group, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func undoReset(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, resetLimit(c), func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoUndo, group); err != nil {
 			return err
 		}
@@ -187,7 +187,7 @@ func undoReset(c *cli.Context) error {
 				return err
 			}
 			if !output.WantsData(c) {
-				output.Say(c.App.Writer, "last reset: %s by %s", timeText(last.Time), last.By)
+				output.Say(c.Writer, "last reset: %s by %s", timeText(last.Time), last.By)
 			}
 			return carryOut(ctx, c, s, plan)
 		})
@@ -203,7 +203,7 @@ func timeText(ms string) string {
 }
 
 // carryOut shows a plan, and if that is wanted does it first.
-func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *transfer.Plan) error {
+func carryOut(ctx context.Context, c *cli.Command, s connect.Stores, plan *transfer.Plan) error {
 	s.Client.ExplainCopies(ctx, c, plan.Group)
 	failed := executePlan(ctx, c, s, plan, output.EverySecond(c, "partitions that wait for their owners: %d"))
 	if plan.Executed {
@@ -214,7 +214,7 @@ func carryOut(ctx context.Context, c *cli.Context, s connect.Stores, plan *trans
 }
 
 // executePlan does a plan if --execute is given. Otherwise it only returns why the plan would be refused.
-func executePlan(ctx context.Context, c *cli.Context, s connect.Stores, plan *transfer.Plan, progress func(waiting int)) error {
+func executePlan(ctx context.Context, c *cli.Command, s connect.Stores, plan *transfer.Plan, progress func(waiting int)) error {
 	if c.IsSet("force") {
 		plan.IgnoreReaders()
 	}
@@ -271,7 +271,7 @@ func becomes(ch transfer.Change) string {
 }
 
 // resetOf reads what a reset is to do.
-func resetOf(c *cli.Context, group string) (r transfer.Reset, err error) {
+func resetOf(ctx context.Context, c *cli.Command, group string) (r transfer.Reset, err error) {
 	r.Group = group
 	if r.Store, err = which(c); err != nil {
 		return r, err
@@ -288,7 +288,7 @@ func resetOf(c *cli.Context, group string) (r transfer.Reset, err error) {
 			continue
 		}
 		n++
-		if err := aimAt(c, name, &r); err != nil {
+		if err := aimAt(ctx, c, name, &r); err != nil {
 			return r, err
 		}
 	}
@@ -298,7 +298,7 @@ func resetOf(c *cli.Context, group string) (r transfer.Reset, err error) {
 	return r, nil
 }
 
-func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
+func aimAt(ctx context.Context, c *cli.Command, name string, r *transfer.Reset) error {
 	value := c.String(name)
 	switch name {
 	case "to-earliest":
@@ -323,7 +323,7 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		}
 		r.Aim, r.Time = transfer.ToTime, &at
 	case "from-file":
-		lines, err := readFile(c, value, r.Group)
+		lines, err := readFile(ctx, c, value, r.Group)
 		if err != nil {
 			return err
 		}

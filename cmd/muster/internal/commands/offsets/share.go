@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -18,7 +18,7 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-func refuseStoreFlag(c *cli.Context) error {
+func refuseStoreFlag(c *cli.Command) error {
 	if c.IsSet("store") {
 		return cmdline.WrongUse("--store: a share group keeps its state in neither store")
 	}
@@ -26,7 +26,7 @@ func refuseStoreFlag(c *cli.Context) error {
 }
 
 // showShareOffsets is offsets show and offsets lag for a share group.
-func showShareOffsets(ctx context.Context, c *cli.Context, cl *connect.Client, group string) error {
+func showShareOffsets(ctx context.Context, c *cli.Command, cl *connect.Client, group string) error {
 	if err := refuseStoreFlag(c); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func showShareOffsets(ctx context.Context, c *cli.Context, cl *connect.Client, g
 }
 
 // planReset plans the reset of a group of any kind.
-func planReset(ctx context.Context, c *cli.Context, s connect.Stores, r transfer.Reset) (*transfer.Plan, []error, error) {
+func planReset(ctx context.Context, c *cli.Command, s connect.Stores, r transfer.Reset) (*transfer.Plan, []error, error) {
 	isShare := c.Bool("share")
 	if !isShare {
 		name, err := s.Client.FindShare(ctx, c, r.Group)
@@ -87,7 +87,7 @@ func planReset(ctx context.Context, c *cli.Context, s connect.Stores, r transfer
 	return s.PlanShareReset(ctx, s.Brokers, r, s.Logs(c))
 }
 
-func deleteShareOffsets(ctx context.Context, c *cli.Context, s connect.Stores, d transfer.Deletion) error {
+func deleteShareOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d transfer.Deletion) error {
 	if err := refuseStoreFlag(c); err != nil {
 		return err
 	}

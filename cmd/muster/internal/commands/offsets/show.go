@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func showOffsets(c *cli.Context) error {
+func showOffsets(ctx context.Context, c *cli.Command) error {
 	group, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func showOffsets(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTable(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		share, err := cl.FindShare(ctx, c, group)
 		if err != nil {
 			return err
@@ -77,7 +77,7 @@ func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, 
 }
 
 // noticeAll prints notes that JSON and YAML have as a field.
-func noticeAll(c *cli.Context, notes []string) {
+func noticeAll(c *cli.Command, notes []string) {
 	if output.WantsData(c) {
 		return
 	}
@@ -133,7 +133,7 @@ func storedInTopic(offset *int64, asked bool, topicError string) string {
 	return stored(offset, asked)
 }
 
-func showLag(c *cli.Context) error {
+func showLag(ctx context.Context, c *cli.Command) error {
 	group, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func showLag(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithTable(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTable(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		share, err := cl.FindShare(ctx, c, group)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -37,7 +37,7 @@ func Command() *cli.Command {
 		&cli.BoolFlag{Name: "null-empty", Aliases: []string{"Z"}, Usage: "write an empty key or value as null; in a compacted topic, a null value deletes its key"},
 		&cli.IntFlag{Name: "partition", Aliases: []string{"p"}, Value: -1, DefaultText: "by the key", Usage: "write all records to partition `N`"},
 		&cli.BoolFlag{Name: "keep-partition", Usage: "with --input json, write each record to the partition that its line names"},
-		&cli.StringSliceFlag{Name: "header", Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
+		&cli.StringSliceFlag{Name: "header", Config: cmdline.Trimmed(), Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
 		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
 		&cli.BoolFlag{Name: "no-idempotence", Usage: "write without sequence numbers, as a topic with a message format before 0.11 needs; a retry may then store a record twice"},
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, Usage: "give up with status 1 when a record has waited this long; 0 means never"},
@@ -62,13 +62,13 @@ With --input json, each line has one object, and blank lines are skipped. A bad 
 	}
 }
 
-func produce(c *cli.Context) error {
+func produce(ctx context.Context, c *cli.Command) error {
 	topics := c.Args().Slice()
 	if c.IsSet("topic") {
 		topics = append(topics, c.String("topic"))
 	}
 	if len(topics) != 1 {
-		return cmdline.WrongUse("want one topic, as an argument or with --topic; see: %s --help", c.Command.HelpName)
+		return cmdline.WrongUse("want one topic, as an argument or with --topic; see: %s --help", cmdline.FullName(c))
 	}
 	if err := registry.ValidateTopicName(topics[0]); err != nil {
 		return cmdline.WrongUse("%w", err)
@@ -82,7 +82,7 @@ func produce(c *cli.Context) error {
 	if !t.idempotent {
 		options = append(options, kgo.DisableIdempotentWrite(), kgo.WithHooks(&repeatWarner{notice: copier.notice}))
 	}
-	return waits.With(c, topics, "Write", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+	return waits.With(ctx, c, topics, "Write", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		seeds, err := cl.Seeds(ctx)
 		if err != nil {
 			return err
@@ -122,14 +122,14 @@ func produce(c *cli.Context) error {
 }
 
 // newCopier reads the flags that say how lines become records.
-func newCopier(c *cli.Context, s *sender) (*copier, error) {
+func newCopier(c *cli.Command, s *sender) (*copier, error) {
 	partition := c.Int("partition")
 	if partition < anyPartition || partition >= registry.MaxPartitions {
 		return nil, cmdline.WrongUse("--partition %d: want 0 to %d", partition, registry.MaxPartitions-1)
 	}
 	copier := &copier{
 		sender:        s,
-		input:         c.App.Reader,
+		input:         c.Reader,
 		raw:           c.Bool("raw"),
 		notice:        func(format string, args ...any) { output.Notice(c, format, args...) },
 		partition:     int32(partition),

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -25,7 +25,7 @@ import (
 func backupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "backup", Usage: "write the persistent keys, as of one moment, to a file", ArgsUsage: "[FILE|-]",
-		Flags: connect.Flags(&cli.StringFlag{Name: "file", Value: "-", EnvVars: cmdline.Env("file"),
+		Flags: connect.Flags(&cli.StringFlag{Name: "file", Value: "-", Sources: cli.EnvVars(cmdline.Env("file")),
 			Usage: "`FILE` to write, replaced only when the backup is complete; - is stdout"}),
 		Action: registryBackup,
 	}
@@ -57,12 +57,12 @@ func resultOf(file string, h registry.BackupHeader) backupResult {
 	return backupResult{File: file, Root: h.Root, Revision: h.Revision, Time: h.Time.Format("2006-01-02T15:04:05Z07:00"), Keys: h.Keys}
 }
 
-func registryBackup(c *cli.Context) error {
+func registryBackup(ctx context.Context, c *cli.Command) error {
 	file, err := backupFile(c)
 	if err := errors.Join(err, output.Check(c)); err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if file == "-" {
 			protectOutput(ctx, c, cl)
 			return nameBackupRight(ctx, cl, printBackup(ctx, c, cl))
@@ -86,7 +86,7 @@ func registryBackup(c *cli.Context) error {
 const backupTries, backupPause = 10, 100 * time.Millisecond
 
 // backUp tries again after a compaction. That is safe for any writer, because a backup reads all keys before it writes.
-func backUp(ctx context.Context, c *cli.Context, st registry.Store, root registry.Root, w io.Writer) (registry.BackupHeader, error) {
+func backUp(ctx context.Context, c *cli.Command, st registry.Store, root registry.Root, w io.Writer) (registry.BackupHeader, error) {
 	for try := 1; ; try++ {
 		h, err := registry.Backup(ctx, st, root, w)
 		if !errors.Is(err, registry.ErrCompacted) {
@@ -112,8 +112,8 @@ func nameBackupRight(ctx context.Context, cl *connect.Client, err error) error {
 
 // protectOutput takes the rights of other users away from a file that the shell has opened for all to read,
 // unless the backup is known to have no password hashes.
-func protectOutput(ctx context.Context, c *cli.Context, cl *connect.Client) {
-	out, ok := c.App.Writer.(*os.File)
+func protectOutput(ctx context.Context, c *cli.Command, cl *connect.Client) {
+	out, ok := c.Writer.(*os.File)
 	if !ok {
 		return
 	}
@@ -129,8 +129,8 @@ func protectOutput(ctx context.Context, c *cli.Context, cl *connect.Client) {
 	}
 }
 
-func printBackup(ctx context.Context, c *cli.Context, cl *connect.Client) error {
-	out := c.App.Writer
+func printBackup(ctx context.Context, c *cli.Command, cl *connect.Client) error {
+	out := c.Writer
 	if !terminal.Is(out) {
 		_, err := backUp(ctx, c, cl.Store, cl.Root, out)
 		return err
@@ -145,18 +145,18 @@ func printBackup(ctx context.Context, c *cli.Context, cl *connect.Client) error 
 
 // backupFile returns the file that the argument or --file names. An argument overrides
 // the flag's environment variable.
-func backupFile(c *cli.Context) (string, error) {
+func backupFile(c *cli.Command) (string, error) {
 	flag := c.String("file")
 	switch {
 	case !c.Args().Present() && flag != "":
 		return flag, nil
-	case c.Args().Present() && c.IsSet("file") && flag != os.Getenv(cmdline.Env("file")[0]):
+	case c.Args().Present() && c.IsSet("file") && flag != os.Getenv(cmdline.Env("file")):
 		return "", cmdline.WrongUse("want the file as an argument or as --file, not both")
 	}
 	return cmdline.OneArgument(c, "a file or -")
 }
 
-func registryRestore(c *cli.Context) error {
+func registryRestore(ctx context.Context, c *cli.Command) error {
 	name, err := backupFile(c)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func registryRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	in, err := cmdline.OpenInput(c, name)
+	in, err := cmdline.OpenInput(ctx, c, name)
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func registryRestore(c *cli.Context) error {
 	if c.Bool("check") {
 		return checkBackup(c, name, in)
 	}
-	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		h, err := registry.RestoreOptions{Wait: wait, AllowLowerTokens: c.String("force") == forceTokens}.Restore(ctx, cl.Store, cl.Root, in)
 		if errors.Is(err, registry.ErrLowerTokens) {
 			return fmt.Errorf("%w; or add --force %s, and reset the systems that remember tokens", err, forceTokens)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/backupinfo"
@@ -25,7 +25,7 @@ type checkResult struct {
 }
 
 // checkBackup reads a backup as a restore does, and says what it has. It needs no cluster.
-func checkBackup(c *cli.Context, name string, in io.Reader) error {
+func checkBackup(c *cli.Command, name string, in io.Reader) error {
 	h, kvs, err := registry.ReadBackup("", in)
 	if err != nil {
 		return fmt.Errorf("check %s: %w", name, err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -32,7 +32,7 @@ func (s *compacting) Range(ctx context.Context, r registry.RangeRequest) (regist
 func TestBackupTriesAgainAfterACompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := memory.New()
-		c := cli.NewContext(&cli.App{ErrWriter: io.Discard}, nil, nil)
+		c := &cli.Command{ErrWriter: io.Discard}
 		var file bytes.Buffer
 		_, err := backUp(t.Context(), c, &compacting{st, backupTries}, "", &file)
 		if !errors.Is(err, registry.ErrCompacted) || !strings.Contains(err.Error(), "--auto-compaction-retention") || file.Len() > 0 {

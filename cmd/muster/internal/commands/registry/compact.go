@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -30,11 +30,11 @@ func compactCommand() *cli.Command {
 // compactLimit allows several minutes for each member with a full database.
 const compactLimit = 30 * time.Minute
 
-func registryCompact(c *cli.Context) error {
+func registryCompact(ctx context.Context, c *cli.Command) error {
 	if err := errors.Join(cmdline.NoArguments(c), output.Check(c)); err != nil {
 		return err
 	}
-	return connect.WithStore(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, compactLimit)
 		defer cancel()
 		done, err := cl.Store.Reclaim(ctx)
@@ -55,7 +55,7 @@ func nearlyFull(r etcdclient.Reclaimed) bool {
 	return len(etcdclient.Health{Size: r.After, Quota: r.Quota}.Warnings()) > 0
 }
 
-func showReclaimed(c *cli.Context, done []etcdclient.Reclaimed) error {
+func showReclaimed(c *cli.Command, done []etcdclient.Reclaimed) error {
 	type member struct {
 		Endpoint string `json:"endpoint"`
 		Before   int64  `json:"before_bytes"`

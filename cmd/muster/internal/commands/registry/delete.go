@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -33,7 +33,7 @@ type deletedNodes struct {
 	Executed bool   `json:"executed"`
 }
 
-func registryDelete(c *cli.Context) error {
+func registryDelete(ctx context.Context, c *cli.Command) error {
 	if c.Args().Len() != 1 {
 		return cmdline.WrongUse("want one argument, a path")
 	}
@@ -41,7 +41,7 @@ func registryDelete(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithLimit(c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		nodes, err := keys.ListForeign(ctx, cl.Store, cl.Root, cl.Root.Key(at))
 		switch {
 		case errors.Is(err, keys.ErrOwnKeys):

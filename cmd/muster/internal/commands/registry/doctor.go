@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -27,12 +27,12 @@ func doctorCommand() *cli.Command {
 	}
 }
 
-func runDoctor(c *cli.Context) error {
+func runDoctor(ctx context.Context, c *cli.Command) error {
 	only, err := doctor.ReadFlags(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		report, failed, err := doctor.Examine(ctx, c, cl, only, nil, func(n int, wait time.Duration) { doctor.NoticeSecondLook(c, n, wait) })
 		if err != nil {
 			return err

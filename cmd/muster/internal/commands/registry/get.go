@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 )
 
-func registryGet(c *cli.Context) error {
+func registryGet(ctx context.Context, c *cli.Command) error {
 	if c.Args().Len() != 1 {
 		return cmdline.WrongUse("want one argument, a path")
 	}
@@ -22,7 +22,7 @@ func registryGet(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		kv, children, err := cl.Tree().Get(ctx, at)
 		if err != nil {
 			return fmt.Errorf("get %s: %w", at, err)
@@ -34,10 +34,10 @@ func registryGet(c *cli.Context) error {
 			return noKey(at)
 		}
 		n := newNode(cl, *kv)
-		if output.WantsData(c) || terminal.Is(c.App.Writer) {
+		if output.WantsData(c) || terminal.Is(c.Writer) {
 			return output.Show(c, n, func(w io.Writer) { output.Say(w, "%s", n.text()) })
 		}
-		_, err = fmt.Fprintln(c.App.Writer, n.text())
+		_, err = fmt.Fprintln(c.Writer, n.text())
 		return err
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -36,12 +36,12 @@ func (s keysOnly) Range(ctx context.Context, r registry.RangeRequest) (registry.
 	return s.Store.Range(ctx, r)
 }
 
-func registryLs(c *cli.Context) error {
+func registryLs(ctx context.Context, c *cli.Command) error {
 	at, err := path(c)
 	if err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		tree := cl.Tree()
 		if !c.Bool("long") { // which shows leases
 			tree.Store = keysOnly{cl.Store, cl.Root}
@@ -83,7 +83,7 @@ func registryLs(c *cli.Context) error {
 		}
 		return output.Show(c, names, func(w io.Writer) {
 			// A terminal lists a node with a value and children once. A script may look for either line.
-			once := terminal.Is(c.App.Writer)
+			once := terminal.Is(c.Writer)
 			isParent := map[string]bool{}
 			for _, name := range names {
 				if parent, ok := strings.CutSuffix(name, "/"); ok {

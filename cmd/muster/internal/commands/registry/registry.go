@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/browse"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -22,7 +22,7 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "registry",
 		Usage: "inspect, check and maintain the registry in etcd",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{Name: "tree", Usage: "show all keys under a path, with their leases", ArgsUsage: "[PATH]", Flags: connect.Flags(
 				&cli.IntFlag{Name: "limit", Value: treeLimit, Usage: "show this many keys of each parent, and count the rest; 0 shows all"},
 				&cli.IntFlag{Name: "depth", Usage: "show this many levels, and count the keys below; 0 shows all"},
@@ -89,7 +89,7 @@ func (n node) text() string {
 }
 
 // path reads the optional argument of tree and ls: a path from the root, "/" by default.
-func path(c *cli.Context) (string, error) {
+func path(c *cli.Command) (string, error) {
 	if !c.Args().Present() {
 		return "/", nil
 	}

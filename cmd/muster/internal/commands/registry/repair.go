@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -28,7 +28,7 @@ func registryRepairCommand() *cli.Command {
 	}
 }
 
-func registryRepair(c *cli.Context) error {
+func registryRepair(ctx context.Context, c *cli.Command) error {
 	at, err := cmdline.OneArgument(c, "a key as muster registry doctor shows it")
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func registryRepair(c *cli.Context) error {
 	if c.IsSet("value") == c.Bool("delete") {
 		return cmdline.WrongUse("want one of --value and --delete")
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, doctor.Limit)
 		defer cancel()
 		kv, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Key(at))
@@ -57,7 +57,7 @@ func registryRepair(c *cli.Context) error {
 		if err := doctor.RepairKey(ctx, cl, report, *kv, value); err != nil {
 			return err
 		}
-		output.Say(c.App.Writer, "repaired %q, whose value was %.2000q", at, kv.Value)
+		output.Say(c.Writer, "repaired %q, whose value was %.2000q", at, kv.Value)
 		return nil
 	})
 }

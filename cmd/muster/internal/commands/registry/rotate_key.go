@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -29,11 +29,11 @@ type rotatedKey struct {
 	Revision int64 `json:"revision"`
 }
 
-func rotateKey(c *cli.Context) error {
+func rotateKey(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		// A first key under a mistyped root must not pass for a rotation.
 		old, _, err := registry.GetKey(ctx, cl.Store, access.KeyPath(cl.Root))
 		if err != nil {

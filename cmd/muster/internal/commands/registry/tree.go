@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -19,7 +19,7 @@ import (
 // treeLimit is how many keys side by side a person looks at.
 const treeLimit = 100
 
-func registryTree(c *cli.Context) error {
+func registryTree(ctx context.Context, c *cli.Command) error {
 	at, err := path(c)
 	if err != nil {
 		return err
@@ -28,7 +28,7 @@ func registryTree(c *cli.Context) error {
 	if depth < 0 {
 		return cmdline.WrongUse("--depth %d: want 0 or more", depth)
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		at, kvs, err := below(ctx, cl.Tree(), at)
 		if err != nil {
 			return err

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/browse"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -28,13 +28,13 @@ func watchCommand() *cli.Command {
 	}
 }
 
-func watchEvents(c *cli.Context) error {
+func watchEvents(ctx context.Context, c *cli.Command) error {
 	at, err := path(c)
 	if err != nil {
 		return err
 	}
 	offsets := c.Bool("offsets") || strings.Contains(at+"/", "/offsets/")
-	return connect.PrintChanges(c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
+	return connect.PrintChanges(ctx, c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
 		limited, cancel := context.WithTimeout(ctx, connect.CallLimit)
 		defer cancel()
 		scope, err := cl.Tree().ScopeOf(limited, at)
@@ -50,7 +50,7 @@ func watchEvents(c *cli.Context) error {
 }
 
 // wanted applies the filters. What is about the watch itself passes them all.
-func wanted(c *cli.Context, scope browse.Scope, offsets bool, l inspect.Line) bool {
+func wanted(c *cli.Command, scope browse.Scope, offsets bool, l inspect.Line) bool {
 	is := func(flag string, v *string) bool { return !c.IsSet(flag) || v != nil && *v == c.String(flag) }
 	switch {
 	case l.Path == "":

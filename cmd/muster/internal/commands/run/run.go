@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -29,8 +29,8 @@ const WatchdogCommandName = children.WatchdogCommandName
 // Command returns muster run.
 func Command() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: cmdline.GroupEnv(), Usage: "group to join"},
-		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions the group shares; may be repeated"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, Sources: cli.EnvVars(cmdline.GroupEnv()...), Usage: "group to join"},
+		&cli.StringSliceFlag{Name: "topic", Config: cmdline.Trimmed(), Aliases: []string{"t"}, Usage: "topic whose partitions the group shares; may be repeated"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many shares of the partitions this member gets"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions, as for muster consume (default: range)"},
 		&cli.DurationFlag{Name: "grace", Value: children.DefaultGrace, Usage: "how long a child has to stop after the stop signal, before it is killed"},
@@ -66,19 +66,18 @@ func WatchdogCommand() *cli.Command {
 		Hidden: true,
 		Usage:  "the second process of muster run, which starts it",
 		Flags:  profile.RegistryFlags(profile.DefaultEndpoint),
-		Action: func(c *cli.Context) error {
+		Action: func(ctx context.Context, c *cli.Command) error {
 			return runner.Watchdog(func(lease registry.LeaseID) error { return revoke(c, lease) })
 		},
 	}
 }
 
 // revoke revokes the lease of a muster run that was killed.
-func revoke(c *cli.Context, lease registry.LeaseID) error {
+func revoke(c *cli.Command, lease registry.LeaseID) error {
 	// The signal that ended the one may have ended this context.
 	ctx, cancel := context.WithTimeout(context.Background(), connect.CallLimit)
 	defer cancel()
-	c.Context = ctx
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.Store.Revoke(ctx, lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
 			return fmt.Errorf("revoke the lease %s of a muster run that was killed: %w", registry.LeaseText(lease), err)
 		}
@@ -111,11 +110,11 @@ func validate(cfg runner.Config) error {
 
 // watchPipe warns when the reader of stdout leaves output behind that checkpoints may count as done. The
 // run may long outlast its reader, so the warning does not wait for stop.
-func watchPipe(c *cli.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(c.Context))
+func watchPipe(ctx context.Context, c *cli.Command) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	warn := sync.OnceFunc(func() { children.WarnOfUnread(c, "the checkpoints that were stored for it stay") })
 	var watching sync.WaitGroup
-	watching.Go(func() { output.OnClosedPipe(ctx, c.App.Writer, warn) })
+	watching.Go(func() { output.OnClosedPipe(ctx, c.Writer, warn) })
 	return func() {
 		cancel()
 		watching.Wait()
@@ -123,17 +122,17 @@ func watchPipe(c *cli.Context) (stop func()) {
 	}
 }
 
-func runChildren(c *cli.Context) error {
+func runChildren(ctx context.Context, c *cli.Command) error {
 	output.NoticeIgnoredGroup(c)
 	if err := cmdline.Required(c, "group", "topic"); err != nil {
 		return err
 	}
 	command := c.Args().Slice()
 	if len(command) == 0 {
-		return cmdline.WrongUse("want a command after --; see: %s --help", c.Command.HelpName)
+		return cmdline.WrongUse("want a command after --; see: %s --help", cmdline.FullName(c))
 	}
 	cfg := runner.Config{Command: command, Grace: c.Duration("grace"), OnExit: runner.Policy(c.String("on-exit")), Prefix: c.Bool("prefix"),
-		Watchdog: children.WatchdogArguments(c), Stdout: c.App.Writer, Stderr: output.ChildStderr(c), LeaseGrace: c.Duration("lease-grace")}
+		Watchdog: children.WatchdogArguments(c), Stdout: c.Writer, Stderr: output.ChildStderr(c), LeaseGrace: c.Duration("lease-grace")}
 	var err error
 	if cfg.StopSignal, err = parseSignal(c.String("stop-signal")); err != nil {
 		return cmdline.WrongUse("--stop-signal: %w", err)
@@ -158,14 +157,14 @@ func runChildren(c *cli.Context) error {
 	if err := validate(cfg); err != nil {
 		return err
 	}
-	pages, err := settings.ServeMemberPages(c)
+	ctx, pages, err := settings.ServeMemberPages(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer pages.Close()
 	defer children.ReapOrphans()()
-	c.Context = outwait.Allow(c.Context)
-	err = connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	ctx = outwait.Allow(ctx)
+	err = connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
 			return err
 		}
@@ -178,7 +177,7 @@ func runChildren(c *cli.Context) error {
 		defer pages.Show(r, append(r.Metrics(), cfg.Membership.Metrics)...)()
 		defer children.HurryAtSecondSignal(r.Hurry, cl.Log)()
 		if cfg.Membership.Checkpoints {
-			defer watchPipe(c)()
+			defer watchPipe(ctx, c)()
 		}
 		return cl.ExplainRefusal(ctx, cfg.Membership.Group, r.Run(ctx))
 	})

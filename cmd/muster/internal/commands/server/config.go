@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/clusterdir"
@@ -23,9 +24,13 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+func withConfigFile(ctx context.Context, c *cli.Command) (context.Context, error) {
+	return ctx, readConfigFile(c)
+}
+
 // readConfigFile sets the flags that a file names and that neither the command line nor
 // the environment has set.
-func readConfigFile(c *cli.Context) error {
+func readConfigFile(c *cli.Command) error {
 	name := c.String("config")
 	if name == "" {
 		return refuseIgnoredConfig(c)
@@ -38,7 +43,7 @@ func readConfigFile(c *cli.Context) error {
 	if hasLogin { // the list of unknown lines would print a key
 		return fmt.Errorf("--config: %s has a certificate or key; want a node's %s, and give a profile to --profile", name, clusterdir.Config)
 	}
-	lines, unknown := configfile.Parse(text, configfile.Settings(c.Command.Flags))
+	lines, unknown := configfile.Parse(text, configfile.Settings(c.Flags))
 	unusable, err := applyConfigFile(c, configfile.PlaceLines(lines, name))
 	if err := cmp.Or(configfile.Error(name, append(unknown, unusable...)), err); err != nil || givenDataDir {
 		return err
@@ -49,13 +54,13 @@ func readConfigFile(c *cli.Context) error {
 // unitSettings is the EnvironmentFile of the systemd unit.
 const unitSettings = "/etc/muster/muster.env"
 
-func hasRun(c *cli.Context) bool {
+func hasRun(c *cli.Command) bool {
 	_, err := os.Stat(filepath.Join(c.String("data-dir"), "muster.json"))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // useUnitsDataDir makes a file of settings stand for the same data directory in a shell as under systemd.
-func useUnitsDataDir(c *cli.Context, config string) error {
+func useUnitsDataDir(c *cli.Command, config string) error {
 	env, _, err := settingsfile.Read(filepath.Join(filepath.Dir(config), filepath.Base(unitSettings)))
 	if errors.Is(err, fs.ErrNotExist) || hasRun(c) {
 		return nil
@@ -73,7 +78,7 @@ func useUnitsDataDir(c *cli.Context, config string) error {
 }
 
 // refuseIgnoredConfig keeps the unit from founding an open cluster beside a node's folder.
-func refuseIgnoredConfig(c *cli.Context) error {
+func refuseIgnoredConfig(c *cli.Command) error {
 	dir := os.Getenv("CONFIGURATION_DIRECTORY") // from systemd
 	config := filepath.Join(dir, clusterdir.Config)
 	if _, err := os.Stat(config); dir == "" || err != nil || hasRun(c) || c.IsSet("etcd-initial-cluster") {
@@ -83,7 +88,7 @@ func refuseIgnoredConfig(c *cli.Context) error {
 }
 
 // applyConfigFile sets the flags from the lines that count, and warns of the others.
-func applyConfigFile(c *cli.Context, lines []configfile.Line) (problems []configfile.Problem, err error) {
+func applyConfigFile(c *cli.Command, lines []configfile.Line) (problems []configfile.Problem, err error) {
 	givenTopicConfig := slices.Clone(c.StringSlice("topic-config"))
 	lines = slices.DeleteFunc(lines, func(l configfile.Line) bool {
 		return l.Flag != "topic-config" && c.IsSet(l.Flag) || l.Topic == "segment.bytes" && c.IsSet("segment-bytes")
@@ -119,7 +124,7 @@ func applyConfigFile(c *cli.Context, lines []configfile.Line) (problems []config
 	return problems, nil
 }
 
-func applyLine(c *cli.Context, l configfile.Line) error {
+func applyLine(c *cli.Command, l configfile.Line) error {
 	if l.Topic != "" {
 		return applyTopicDefault(c, l)
 	}
@@ -149,7 +154,7 @@ func applyLine(c *cli.Context, l configfile.Line) error {
 }
 
 // checkValue finds what is wrong with a value by itself, while its line is still known.
-func checkValue(c *cli.Context, l configfile.Line, value string) (err error) {
+func checkValue(c *cli.Command, l configfile.Line, value string) (err error) {
 	switch l.Flag {
 	case "topic-config": // a list, in which later lines override this one
 		_, err = settings.TopicDefaults([]string{value})
@@ -162,7 +167,7 @@ func checkValue(c *cli.Context, l configfile.Line, value string) (err error) {
 	return err
 }
 
-func applyTopicDefault(c *cli.Context, l configfile.Line) error {
+func applyTopicDefault(c *cli.Command, l configfile.Line) error {
 	value := l.Value
 	if l.Unit != 0 {
 		n, err := strconv.ParseInt(value, 10, 32)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -24,12 +24,12 @@ func RecoverCommand() *cli.Command {
 		Name:   "recover",
 		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
 		Flags:  append([]cli.Flag{backup, connect.RecoveryWaitFlag()}, Command().Flags...),
-		Before: readConfigFile,
+		Before: withConfigFile,
 		Action: recoverNode,
 	}
 }
 
-func recoverNode(c *cli.Context) error {
+func recoverNode(ctx context.Context, c *cli.Command) error {
 	cfg, err := Config(c)
 	if err != nil {
 		return err
@@ -46,16 +46,16 @@ func recoverNode(c *cli.Context) error {
 	}
 	var backup io.ReadCloser
 	if c.IsSet("backup") {
-		if backup, err = cmdline.OpenInput(c, c.String("backup")); err != nil {
+		if backup, err = cmdline.OpenInput(ctx, c, c.String("backup")); err != nil {
 			return err
 		}
 		defer backup.Close()
 	}
-	r, err := broker.Recover(c.Context, cfg, backup)
+	r, err := broker.Recover(ctx, cfg, backup)
 	if err != nil {
 		return err
 	}
-	w := c.App.Writer
+	w := c.Writer
 	if backup != nil {
 		output.Say(w, "%s", output.RestoredText(r.Backup, cfg.Root))
 	}

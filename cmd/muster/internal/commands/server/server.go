@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -26,25 +26,25 @@ import (
 
 // Command returns muster server.
 func Command() *cli.Command {
-	flags := []cli.Flag{&cli.StringFlag{Name: "config", EnvVars: cmdline.Env("config"), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
+	flags := []cli.Flag{&cli.StringFlag{Name: "config", Sources: cli.EnvVars(cmdline.Env("config")), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
 	for _, s := range new(broker.Config).Settings() {
-		flags = append(flags, settings.Flag(s, cmdline.Env(s.Flag)))
+		flags = append(flags, settings.Flag(s, []string{cmdline.Env(s.Flag)}))
 	}
-	flags = append(flags, &cli.StringFlag{Name: "etcd-external", EnvVars: cmdline.Env("etcd-external"), Usage: "`URL,…` of an existing etcd to use instead of the embedded one"})
+	flags = append(flags, &cli.StringFlag{Name: "etcd-external", Sources: cli.EnvVars(cmdline.Env("etcd-external")), Usage: "`URL,…` of an existing etcd to use instead of the embedded one"})
 	return &cli.Command{
 		Name:   "server",
 		Usage:  "run the daemon of this node",
 		Flags:  append(flags, profile.RegistryFlags("")...),
-		Before: readConfigFile,
+		Before: withConfigFile,
 		Action: server,
 		// A supervisor sees status 1 for any failure to start, including a wrong flag.
-		OnUsageError: func(c *cli.Context, err error, _ bool) error {
-			return fmt.Errorf("%w; see: %s --help", err, c.Command.HelpName)
+		OnUsageError: func(_ context.Context, c *cli.Command, err error, _ bool) error {
+			return fmt.Errorf("%w; see: %s --help", err, cmdline.FullName(c))
 		},
 	}
 }
 
-func server(c *cli.Context) error {
+func server(ctx context.Context, c *cli.Command) error {
 	cfg, err := Config(c)
 	if err != nil {
 		return cmdline.StartError(err)
@@ -53,14 +53,14 @@ func server(c *cli.Context) error {
 	if !c.IsSet("group-max-memory-bytes") {
 		cfg.GroupMaxMemoryBytes = process.DefaultGroupMemory(memlimit.FromCgroup, cfg.Logger)
 	}
-	stdout := logqueue.New(c.App.Writer) // under a supervisor it is a part of the log
+	stdout := logqueue.New(c.Writer) // under a supervisor it is a part of the log
 	var current currentDaemon
 	var stopping func()
 	for start := broker.Start; ; start = startAgain {
 		web := page.New()
 		cfg.Page = web
-		d, err := start(c.Context, cfg)
-		if err != nil && c.Context.Err() != nil {
+		d, err := start(ctx, cfg)
+		if err != nil && ctx.Err() != nil {
 			cfg.Logger.Info("stopped while starting", "reason", err)
 			return nil
 		}
@@ -74,7 +74,7 @@ func server(c *cli.Context) error {
 		if stopping == nil {
 			stopping = process.Notify(&current, cfg.Logger)
 		}
-		if err = awaitEnd(c.Context, d, gcRoomOf(cfg), cfg.Logger); !errors.Is(err, broker.ErrRestored) {
+		if err = awaitEnd(ctx, d, gcRoomOf(cfg), cfg.Logger); !errors.Is(err, broker.ErrRestored) {
 			stopping()
 			web.Close()
 			return errors.Join(err, d.Close())
@@ -120,7 +120,7 @@ func awaitEnd(ctx context.Context, d *broker.Daemon, room uint64, log *slog.Logg
 }
 
 // Config returns the daemon's configuration from the flags.
-func Config(c *cli.Context) (broker.Config, error) {
+func Config(c *cli.Command) (broker.Config, error) {
 	var cfg broker.Config
 	if err := cmdline.NoArguments(c); err != nil {
 		return cfg, err

@@ -4,7 +4,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
@@ -12,7 +12,7 @@ import (
 )
 
 // printLosses lists the groups whose offsets have moved on from records that the log had dropped.
-func printLosses(w io.Writer, c *cli.Context, list []groups.Loss) {
+func printLosses(w io.Writer, c *cli.Command, list []groups.Loss) {
 	now := time.Now()
 	for i, l := range list {
 		if i == shownStatusTroubles && c.String("output") != output.Wide {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -48,23 +48,23 @@ type clusterReport struct {
 	Agents  *int    `json:"agents"`  // that have a key; null if unknown
 }
 
-func showStatus(c *cli.Context) error {
+func showStatus(ctx context.Context, c *cli.Command) error {
 	only, err := doctor.ReadFlags(c)
 	if err != nil {
 		return err
 	}
 	if c.IsSet("wait") {
-		return awaitHealth(c)
+		return awaitHealth(ctx, c)
 	}
-	return check(c, only, output.Show)
+	return check(ctx, c, only, output.Show)
 }
 
 // A showFunc is output.Show, or keeps its arguments for later.
-type showFunc func(c *cli.Context, facts any, table func(io.Writer)) error
+type showFunc func(c *cli.Command, facts any, table func(io.Writer)) error
 
-func check(c *cli.Context, only []inspect.Code, show showFunc) error {
+func check(ctx context.Context, c *cli.Command, only []inspect.Code, show showFunc) error {
 	opened := false
-	err := connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	err := connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		opened = true
 		return reportStatus(ctx, c, cl, only, show)
 	})
@@ -78,7 +78,7 @@ func check(c *cli.Context, only []inspect.Code, show showFunc) error {
 	}), err)
 }
 
-func reportStatus(ctx context.Context, c *cli.Context, cl *connect.Client, only []inspect.Code, show showFunc) error {
+func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only []inspect.Code, show showFunc) error {
 	empty, _ := cl.RootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
 	status, late, err := askStatus(ctx, cl)
 	if err != nil {
@@ -185,7 +185,7 @@ func lateObserver() groups.Report {
 		Why: "it has not answered in time, so the state of the groups is unknown; check its processors", Since: time.Now()}}
 }
 
-func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
+func printTroubles(w io.Writer, c *cli.Command, s groups.Status) {
 	now := time.Now()
 	for i, t := range s.Troubles {
 		if i == shownStatusTroubles && c.String("output") != output.Wide {
@@ -212,7 +212,7 @@ func printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", t.Kind) }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report, agents *int) {
+func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *inspect.Report, agents *int) {
 	rest := *r
 	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
 		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
@@ -252,7 +252,7 @@ func printStatus(w io.Writer, c *cli.Context, s groups.Status, r *inspect.Report
 }
 
 // printQuorum remarks on members that are down, if etcd can lose no further one.
-func printQuorum(w io.Writer, c *cli.Context, q *groups.Quorum) {
+func printQuorum(w io.Writer, c *cli.Command, q *groups.Quorum) {
 	if q == nil || q.Reserve > 0 || len(q.Silent) == 0 {
 		return
 	}
@@ -265,7 +265,7 @@ func printQuorum(w io.Writer, c *cli.Context, q *groups.Quorum) {
 }
 
 // printPlacements lists the pauses and drains, so that none is forgotten, and the reserved places.
-func printPlacements(w io.Writer, c *cli.Context, list []groups.Placement) {
+func printPlacements(w io.Writer, c *cli.Command, list []groups.Placement) {
 	now := time.Now()
 	for i, p := range list {
 		if i == shownStatusTroubles && c.String("output") != output.Wide {

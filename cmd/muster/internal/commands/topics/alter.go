@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -31,12 +31,12 @@ type alteredTopic struct {
 	Config     map[string]string `json:"config"`
 }
 
-func alterTopic(c *cli.Context) error {
+func alterTopic(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.OneArgument(c, "the topic's name")
 	if err != nil {
 		return err
 	}
-	set, err := topicConfig(c, name)
+	set, err := topicConfig(ctx, c, name)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func alterTopic(c *cli.Context) error {
 	if total > 0 {
 		limit += 2 * releaseWait // workers may have to release the topic, and many groups to be read
 	}
-	return connect.WithLimit(c, limit, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithLimit(ctx, c, limit, func(ctx context.Context, cl *connect.Client) error {
 		before, err := topicadmin.Read(ctx, cl, name)
 		if err != nil {
 			return err
@@ -110,7 +110,7 @@ func nextMove(d *topicadmin.Description, store string) string {
 	return fmt.Sprintf("the daemons now move %s to %s, one at a time; follow that with: muster topics describe %s", safetext.Count(left, "partition"), store, d.Topic)
 }
 
-func addPartitions(ctx context.Context, c *cli.Context, cl *connect.Client, out *alteredTopic, total int32) error {
+func addPartitions(ctx context.Context, c *cli.Command, cl *connect.Client, out *alteredTopic, total int32) error {
 	brokers, bad, err := registry.LiveBrokers(ctx, cl.Store, cl.Root)
 	if err != nil {
 		return err
@@ -135,7 +135,7 @@ func addPartitions(ctx context.Context, c *cli.Context, cl *connect.Client, out 
 const releaseWait = time.Minute
 
 // addPartitionsInPause is addPartitions for a topic without a log.
-func addPartitionsInPause(ctx context.Context, c *cli.Context, cl *connect.Client, out *alteredTopic, total int32) error {
+func addPartitionsInPause(ctx context.Context, c *cli.Command, cl *connect.Client, out *alteredTopic, total int32) error {
 	if err := cl.RequireAdministrator(ctx); err != nil {
 		return err
 	}
@@ -164,8 +164,8 @@ func printAltered(w io.Writer, out alteredTopic, set map[string]string, remove [
 }
 
 // alterThroughDaemon notes in out what it has done. A total of 0 adds no partitions.
-func alterThroughDaemon(c *cli.Context, cl *connect.Client, out *alteredTopic, where string, total int, set map[string]string, remove []string) error {
-	err := topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error {
+func alterThroughDaemon(c *cli.Command, cl *connect.Client, out *alteredTopic, where string, total int, set map[string]string, remove []string) error {
+	err := topicadmin.WithKafka(cl, func(ctx context.Context, kafka admin.Client) error {
 		if total > 0 {
 			if err := kafka.Grow(ctx, out.Topic, int32(total)); err != nil {
 				return err

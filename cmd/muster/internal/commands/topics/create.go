@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -23,12 +23,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func createTopic(c *cli.Context) error {
+func createTopic(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.OneArgument(c, "the topic's name")
 	if err != nil {
 		return err
 	}
-	config, err := topicConfig(c, name)
+	config, err := topicConfig(ctx, c, name)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func createTopic(c *cli.Context) error {
 		return cmdline.WrongUse("--partitions %d: want 1 to %d", n, registry.MaxPartitions)
 	}
 	if n := c.Int("replication-factor"); n != 1 {
-		if err := checkUnlessKafka(c, name, cmdline.WrongUse("--replication-factor %d: %w", n, registry.ErrReplicationFactor)); err != nil {
+		if err := checkUnlessKafka(ctx, c, name, cmdline.WrongUse("--replication-factor %d: %w", n, registry.ErrReplicationFactor)); err != nil {
 			return err
 		}
 	}
@@ -45,13 +45,13 @@ func createTopic(c *cli.Context) error {
 		return cmdline.WrongUse("--topic-id: %w: want the topic_id in the daemon's log", err)
 	}
 	if name == private.ShareStateTopic && id == uuid.Nil { // with an id, it restores a lost record
-		output.Say(c.App.ErrWriter, "warning: the daemons create %s as an internal topic, and refuse share groups while an ordinary one has that name", name)
+		output.Say(c.ErrWriter, "warning: the daemons create %s as an internal topic, and refuse share groups while an ordinary one has that name", name)
 	}
 	noLog := c.Bool("no-log")
 	if noLog && len(config) > 0 {
 		return cmdline.WrongUse("--no-log and --config: a topic without a log has no settings")
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		inKafka := cl.InKafka(ctx)
 		byACL := !c.IsSet("topic-id") && cl.IsWorker(ctx)
 		if !noLog && !registry.InternalTopic(name) && (inKafka || byACL) {
@@ -86,7 +86,7 @@ func createTopic(c *cli.Context) error {
 	})
 }
 
-func createThroughDaemon(c *cli.Context, cl *connect.Client, name string, config map[string]string, inKafka bool) error {
+func createThroughDaemon(c *cli.Command, cl *connect.Client, name string, config map[string]string, inKafka bool) error {
 	if c.IsSet("topic-id") {
 		return cmdline.WrongUse("--topic-id: this cluster keeps its topics in Kafka, which chooses their ids")
 	}
@@ -101,7 +101,7 @@ func createThroughDaemon(c *cli.Context, cl *connect.Client, name string, config
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: new(config[k])})
 	}
 	var id uuid.UUID
-	err := topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) (err error) {
+	err := topicadmin.WithKafka(cl, func(ctx context.Context, kafka admin.Client) (err error) {
 		id, err = kafka.Create(ctx, t)
 		return err
 	})

@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -38,15 +38,15 @@ type DeletedTopic struct {
 // deletionLimit bounds the deletion of one topic: it visits every group.
 const deletionLimit = 2 * time.Minute
 
-func deleteTopics(c *cli.Context) error {
+func deleteTopics(ctx context.Context, c *cli.Command) error {
 	names := c.Args().Slice()
 	if len(names) == 0 {
-		return cmdline.WrongUse("want the names of topics; see: %s --help", c.Command.HelpName)
+		return cmdline.WrongUse("want the names of topics; see: %s --help", cmdline.FullName(c))
 	}
 	if err := output.Check(c); err != nil {
 		return err
 	}
-	return connect.WithClient(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list := []DeletedTopic{}
 		var failed error
 		for _, name := range names {
@@ -67,7 +67,7 @@ func deleteTopics(c *cli.Context) error {
 	})
 }
 
-func deleteTopic(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
+func deleteTopic(ctx context.Context, c *cli.Command, cl *connect.Client, name string) (DeletedTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, deletionLimit)
 	defer cancel()
 	options := registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")}
@@ -150,7 +150,7 @@ func printDeleted(w io.Writer, d DeletedTopic) {
 	fmt.Fprintf(w, "%s %s: %s, and in %s %s and %s\n", what, d.Topic, safetext.Count(d.Partitions, "partition"), safetext.Count(d.Groups, "group"), safetext.Count(d.Owners, "owner"), offsets)
 }
 
-func deleteThroughDaemon(ctx context.Context, c *cli.Context, cl *connect.Client, name string) (DeletedTopic, error) {
+func deleteThroughDaemon(ctx context.Context, c *cli.Command, cl *connect.Client, name string) (DeletedTopic, error) {
 	if c.Bool("keep-offsets") {
 		return DeletedTopic{}, fmt.Errorf("topic %s is not deleted: Kafka deletes a topic's offsets with it, so --keep-offsets cannot work; save them with: muster offsets export", name)
 	}
@@ -158,7 +158,7 @@ func deleteThroughDaemon(ctx context.Context, c *cli.Context, cl *connect.Client
 	if err != nil {
 		return DeletedTopic{}, err
 	}
-	err = topicadmin.WithKafka(c, cl, func(ctx context.Context, kafka admin.Client) error { return kafka.Delete(ctx, name) })
+	err = topicadmin.WithKafka(cl, func(ctx context.Context, kafka admin.Client) error { return kafka.Delete(ctx, name) })
 	if err != nil {
 		return DeletedTopic{}, fmt.Errorf("delete topic %s%s: %w", name, onlyIf(d.Kafka, " in Kafka"), err)
 	}

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -18,12 +18,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func describeTopic(c *cli.Context) error {
+func describeTopic(ctx context.Context, c *cli.Command) error {
 	name, err := cmdline.OneArgument(c, "the topic's name")
 	if err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		d, err := topicadmin.Read(ctx, cl, name)
 		if err != nil {
 			return err

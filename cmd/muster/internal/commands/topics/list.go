@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -23,11 +23,11 @@ type topicSummary struct {
 	Kafka      bool   `json:"kafka,omitempty"`
 }
 
-func listTopics(c *cli.Context) error {
+func listTopics(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return connect.WithTool(c, func(ctx context.Context, cl *connect.Client) error {
+	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		kvs, _, err := registry.List(ctx, cl.Store, cl.Root.Topics(), 0)
 		if err != nil {
 			return fmt.Errorf("list topics: %w", err)

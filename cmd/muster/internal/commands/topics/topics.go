@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
@@ -17,13 +17,13 @@ func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "topics",
 		Usage: "create, show, change and delete topics",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{
 				Name: "create", Usage: "create a topic on the running daemons", ArgsUsage: "NAME",
 				Flags: connect.Flags(
 					&cli.IntFlag{Name: "partitions", Value: 1, Usage: "number of partitions"},
 					&cli.IntFlag{Name: "replication-factor", Value: 1, DefaultText: "1, or Kafka's default", Usage: "replicas of each partition; above 1 only if the daemons have --kafka"},
-					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
+					&cli.StringSliceFlag{Name: "config", Config: cmdline.Trimmed(), Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
 					&cli.BoolFlag{Name: "no-log", Usage: "create partitions for ownership only: they store no records and need no daemon"},
 					&cli.StringFlag{Name: "topic-id", Usage: "`UUID` of a topic that a restore has lost; the daemons bring its logs back"},
 				),
@@ -35,8 +35,8 @@ func Command() *cli.Command {
 				Name: "alter", Usage: "add partitions to a topic, change its settings", ArgsUsage: "NAME",
 				Flags: connect.Flags(
 					&cli.IntFlag{Name: "partitions", Usage: "new number of partitions; it can only grow"},
-					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
-					&cli.StringSliceFlag{Name: "delete-config", Usage: "`NAME` of a setting to remove; may be repeated"},
+					&cli.StringSliceFlag{Name: "config", Config: cmdline.Trimmed(), Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
+					&cli.StringSliceFlag{Name: "delete-config", Config: cmdline.Trimmed(), Usage: "`NAME` of a setting to remove; may be repeated"},
 				),
 				Action: alterTopic,
 			},
@@ -58,7 +58,7 @@ func without(noLog bool) string {
 }
 
 // topicConfig reads --config.
-func topicConfig(c *cli.Context, topic string) (map[string]string, error) {
+func topicConfig(ctx context.Context, c *cli.Command, topic string) (map[string]string, error) {
 	config := map[string]string{}
 	for _, setting := range c.StringSlice("config") {
 		k, v, ok := strings.Cut(setting, "=")
@@ -68,19 +68,19 @@ func topicConfig(c *cli.Context, topic string) (map[string]string, error) {
 		config[k] = v
 	}
 	if err := registry.ValidateTopicConfig(config); err != nil {
-		return config, checkUnlessKafka(c, topic, cmdline.WrongUse("--config: %w", err))
+		return config, checkUnlessKafka(ctx, c, topic, cmdline.WrongUse("--config: %w", err))
 	}
 	return config, nil
 }
 
 // checkUnlessKafka returns invalid, an error about a flag, unless the topic belongs in Kafka.
 // Kafka has replicas and settings that the daemons lack, and checks them itself.
-func checkUnlessKafka(c *cli.Context, topic string, invalid error) error {
+func checkUnlessKafka(ctx context.Context, c *cli.Command, topic string, invalid error) error {
 	if invalid == nil || registry.InternalTopic(topic) || c.Bool("no-log") {
 		return invalid
 	}
 	var id string
-	err := connect.WithStore(c, func(ctx context.Context, cl *connect.Client) (err error) {
+	err := connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
 		defer cancel()
 		id, err = registry.KafkaClusterID(ctx, cl.Store, cl.Root)

@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -22,7 +22,7 @@ type userChange struct {
 	password, networks, super bool // which fields of to are meant
 }
 
-func readUserChange(c *cli.Context) (ch userChange, err error) {
+func readUserChange(ctx context.Context, c *cli.Command) (ch userChange, err error) {
 	for _, f := range []struct {
 		set, remove string
 		meant       *bool
@@ -46,7 +46,7 @@ func readUserChange(c *cli.Context) (ch userChange, err error) {
 		}
 	}
 	if c.IsSet("password-file") {
-		if ch.to.Credentials, err = readCredentials(c); err != nil {
+		if ch.to.Credentials, err = readCredentials(ctx, c); err != nil {
 			return ch, fmt.Errorf("--password-file: %w", err)
 		}
 	}
@@ -65,7 +65,7 @@ func (ch userChange) applyTo(u *access.User) {
 	}
 }
 
-func createUser(c *cli.Context) error {
+func createUser(ctx context.Context, c *cli.Command) error {
 	name, err := userArgument(c)
 	if err != nil {
 		return err
@@ -73,11 +73,11 @@ func createUser(c *cli.Context) error {
 	if err := accessclient.CheckSpelling(name); err != nil {
 		return err
 	}
-	change, err := readUserChange(c)
+	change, err := readUserChange(ctx, c)
 	if err != nil {
 		return err
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		u, err := writeUser(ctx, cl, name, change, true)
 		if err != nil {
 			return err
@@ -89,19 +89,19 @@ func createUser(c *cli.Context) error {
 	})
 }
 
-func alterUser(c *cli.Context) error {
+func alterUser(ctx context.Context, c *cli.Command) error {
 	name, err := userArgument(c)
 	if err != nil {
 		return err
 	}
-	change, err := readUserChange(c)
+	change, err := readUserChange(ctx, c)
 	if err != nil {
 		return err
 	}
 	if !change.password && !change.networks && !change.super {
 		return cmdline.WrongUse("nothing to change: want --password-file, --network, --super, --no-password, --no-network or --no-super")
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		before, _ := cl.Table.User(name)
 		u, err := writeUser(ctx, cl, name, change, false)
 		if err != nil {
@@ -132,7 +132,7 @@ func writeUser(ctx context.Context, cl *accessclient.Client, name string, change
 	return written, err
 }
 
-func showWrittenUser(c *cli.Context, verb string, u userFacts) error {
+func showWrittenUser(c *cli.Command, verb string, u userFacts) error {
 	switch {
 	case u.Super && u.Name == accessclient.UserName(access.Anonymous):
 		defer output.Notice(c, "clients without a password, certificate or network user may now do everything")
@@ -148,12 +148,12 @@ type deletedUser struct {
 	ACLsLeft int    `json:"acls_left"`
 }
 
-func deleteUser(c *cli.Context) error {
+func deleteUser(ctx context.Context, c *cli.Command) error {
 	text, err := cmdline.OneArgument(c, "the user's name")
 	if err != nil {
 		return err
 	}
-	return accessclient.With(c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		before, _ := cl.Table.User(accessclient.UserName(text))
 		if err := cl.RemoveUser(ctx, text); err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 	"golang.org/x/term"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -20,8 +20,8 @@ import (
 )
 
 // readCredentials returns the credentials of the password in --password-file.
-func readCredentials(c *cli.Context) (map[access.Mechanism]access.Credential, error) {
-	password, err := readPassword(c)
+func readCredentials(ctx context.Context, c *cli.Command) (map[access.Mechanism]access.Credential, error) {
+	password, err := readPassword(ctx, c)
 	switch {
 	case err != nil:
 		return nil, err
@@ -41,14 +41,14 @@ func readCredentials(c *cli.Context) (map[access.Mechanism]access.Credential, er
 	return u.Credentials, err
 }
 
-func readPassword(c *cli.Context) (string, error) {
+func readPassword(ctx context.Context, c *cli.Command) (string, error) {
 	if file := c.String("password-file"); file != "-" {
 		return textfile.ReadPassword(file)
 	}
-	if in, ok := c.App.Reader.(*os.File); ok && terminal.Is(in) {
-		return promptPassword(c.Context, in, c.App.ErrWriter)
+	if in, ok := c.Reader.(*os.File); ok && terminal.Is(in) {
+		return promptPassword(ctx, in, c.ErrWriter)
 	}
-	return textfile.ReadPasswordFrom(textfile.Borrow(c.Context, c.App.Reader), "stdin")
+	return textfile.ReadPasswordFrom(textfile.Borrow(ctx, c.Reader), "stdin")
 }
 
 // promptPassword reads a line without echo. In raw mode Ctrl-C ends the read instead of the

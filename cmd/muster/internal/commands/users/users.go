@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
@@ -24,14 +24,14 @@ func Command() *cli.Command {
 	settings := func(more ...cli.Flag) []cli.Flag {
 		return connect.Flags(append([]cli.Flag{
 			&cli.StringFlag{Name: "password-file", Usage: "`FILE` with the password on one line; - is stdin, or a prompt on a terminal"},
-			&cli.StringSliceFlag{Name: "network", Usage: "`NETWORK,…` whose clients are this user if they have no password or certificate"},
+			&cli.StringSliceFlag{Name: "network", Config: cmdline.Trimmed(), Usage: "`NETWORK,…` whose clients are this user if they have no password or certificate"},
 			&cli.BoolFlag{Name: "super", Usage: "allow the user everything, whatever the ACLs say"},
 		}, more...)...)
 	}
 	return &cli.Command{
 		Name:  "users",
 		Usage: "create, show, change and delete the users of Kafka clients",
-		Subcommands: []*cli.Command{
+		Commands: []*cli.Command{
 			{Name: "create", Usage: "create a user", ArgsUsage: "NAME", Flags: settings(), Action: createUser},
 			{Name: "list", Usage: "list users", Flags: connect.Flags(), Action: listUsers},
 			{Name: "describe", Usage: "show a user and the ACLs that apply to it", ArgsUsage: "NAME", Flags: connect.Flags(), Action: describeUser},
@@ -95,7 +95,7 @@ func printUsers(w io.Writer, users ...userFacts) {
 	}
 }
 
-func userArgument(c *cli.Context) (string, error) {
+func userArgument(c *cli.Command) (string, error) {
 	text, err := cmdline.OneArgument(c, "the user's name")
 	if err != nil {
 		return "", err
@@ -106,11 +106,11 @@ func userArgument(c *cli.Context) (string, error) {
 	return accessclient.UserName(text), nil
 }
 
-func listUsers(c *cli.Context) error {
+func listUsers(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
 	}
-	return accessclient.With(c, func(_ context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(_ context.Context, cl *accessclient.Client) error {
 		list := []userFacts{}
 		for _, u := range cl.Table.Users() {
 			list = append(list, factsOfUser(u))
@@ -129,12 +129,12 @@ type userDescription struct {
 	ACLs []accessclient.ACLFacts `json:"acls"`
 }
 
-func describeUser(c *cli.Context) error {
+func describeUser(ctx context.Context, c *cli.Command) error {
 	name, err := userArgument(c)
 	if err != nil {
 		return err
 	}
-	return accessclient.With(c, func(_ context.Context, cl *accessclient.Client) error {
+	return accessclient.With(ctx, c, func(_ context.Context, cl *accessclient.Client) error {
 		if err := cl.CheckReadable(name); err != nil {
 			return err
 		}
