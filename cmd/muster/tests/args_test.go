@@ -218,3 +218,13 @@ func TestStatusOfAGroupNamesTheCommandThatWaits(t *testing.T) {
 	parallel(t)
 	mustCall(t, 2, "status shop --wait 5s", "muster groups verify NAME --wait")
 }
+
+func TestABadVariableIsNamedWithWhatIsWanted(t *testing.T) {
+	t.Setenv("MUSTER_AUTO_CREATE_TOPICS", "maybe")
+	var stderr strings.Builder
+	status := app.Run(t.Context(), []string{"muster", "server"}, nil, io.Discard, &stderr)
+	const want = `MUSTER_AUTO_CREATE_TOPICS "maybe": want true or false; see: muster server --help`
+	if status != cmdline.ExitFailed || !strings.Contains(stderr.String(), want) {
+		t.Errorf("status %d: %s", status, &stderr)
+	}
+}

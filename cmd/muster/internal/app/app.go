@@ -71,7 +71,10 @@ func dispatch(ctx context.Context, root *cli.Command, l *cmdline.Line, stdin io.
 		l = cmdline.Parse(root, []string{"version", "--output", output.Wide})
 	case l.Help, l.Err == nil && cmdline.IsMenu(l.Command):
 		return cmdline.PrintHelp(stdout, l.Command)
-	case l.Err != nil:
+	case l.Err == nil:
+		l.Err = cmdline.CheckEnvironment(l.Command)
+	}
+	if l.Err != nil {
 		return l.Command.OnUsageError(ctx, l.Command, l.Err, false)
 	}
 	p, err := profile.Apply(l)

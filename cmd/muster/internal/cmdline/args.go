@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,6 +132,19 @@ func (l *Line) readRest(words []string) {
 	if IsMenu(l.Command) && len(l.Flags)+len(l.Args) > 0 {
 		l.Err = cmp.Or(l.Err, errors.New("want a command"))
 	}
+}
+
+// CheckEnvironment finds the first variable of c's flags that has a value of the wrong type.
+func CheckEnvironment(c *cli.Command) error {
+	for _, f := range c.Flags {
+		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() {
+			value := strings.TrimSpace(os.Getenv(name))
+			if want, err := checkFlagValue(f, value); value != "" && err != nil {
+				return fmt.Errorf("%s %q: want %s", name, value, want)
+			}
+		}
+	}
+	return nil
 }
 
 // readFlag reads the flag in word, whose value may be the first of rest. It returns
