@@ -70,7 +70,7 @@ func TestChangedInputOfAChildIsNotCached(t *testing.T) {
 			t.Errorf("%s does not print %q:\n%s", test, verdict, out)
 		}
 	}
-	write("go.mod", "module mini\ngo 1.26\n")
+	write("go.mod", "module mini\ngo 1.27\n")
 	write("mini_test.go", miniatureTests)
 	write("inputs/inputs.go", string(source))
 	write("top/top.go", `package top; import _ "mini/bottom"`)

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 // The miniature has a path below the product's, because no other module may import an internal package.
 const miniatureModule = `module github.com/muster-io/muster/miniature
 
-go 1.26.0
+go 1.27.0
 
 require github.com/muster-io/muster/internal/testkit/rig v0.0.0
 

@@ -35,7 +35,7 @@ type soakRig struct {
 func newSoakRig(t *testing.T) *soakRig {
 	files := map[string]string{
 		".ci/shards": "A . a .*\nC . c .*\nB . b .*\nkubernetes . k .*\nalone C # it needs calm\n",
-		"go.mod":     "module m\ngo 1.26\n",
+		"go.mod":     "module m\ngo 1.27\n",
 	}
 	for _, pattern := range []string{".ci/soak", ".ci/lib.sh", "internal/testkit/shards/*.go", "internal/testkit/testreport/*.go"} {
 		paths, _ := filepath.Glob("../../../" + pattern)
