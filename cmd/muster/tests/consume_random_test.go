@@ -163,8 +163,11 @@ func (w *groupLife) produceTo(p registry.Partition) {
 	defer k.Close()
 	n := 1 + w.rand.IntN(8)
 	w.step("produce %d to %d into %s", w.written, w.written+n-1, p)
+	ctx, cancel := context.WithTimeout(w.Context(), wait.Patience)
+	defer cancel()
+	defer context.AfterFunc(ctx, k.Close)() // an idempotent producer would not give up a record that it has sent
 	for range n {
-		w.must(k.ProduceSync(w.Context(), &kgo.Record{Topic: p.Topic, Partition: p.Number, Value: fmt.Append(nil, w.written)}).FirstErr())
+		w.must(k.ProduceSync(ctx, &kgo.Record{Topic: p.Topic, Partition: p.Number, Value: fmt.Append(nil, w.written)}).FirstErr())
 		w.written++
 	}
 }
@@ -244,10 +247,15 @@ func (w *groupLife) fallBelowTheLog() {
 	w.produceTo(p)
 }
 
+// offsetsOf returns the offsets of the records that a log has.
+func (w *groupLife) offsetsOf(p registry.Partition) []string {
+	_, dump, _ := feed(w.T, "", "consume", p.Topic, "-p", fmt.Sprint(p.Number), "-e", "-f", `%o\n`, "--etcd-endpoints", w.daemon.EtcdEndpoints()[0])
+	return strings.Fields(dump)
+}
+
 // expireRecordsOf deletes records up to the one whose index last chooses among n.
 func (w *groupLife) expireRecordsOf(p registry.Partition, last func(n int) int) {
-	_, dump, _ := feed(w.T, "", "consume", p.Topic, "-p", fmt.Sprint(p.Number), "-e", "-f", `%o\n`, "--etcd-endpoints", w.daemon.EtcdEndpoints()[0])
-	offsets := strings.Fields(dump)
+	offsets := w.offsetsOf(p)
 	if len(offsets) == 0 {
 		return
 	}
@@ -374,16 +382,20 @@ func (w *groupLife) loseEnd() {
 	if w.rand.IntN(3) > 0 {
 		w.catchUp()
 	}
+	// A deletion syncs the records before the log's start, so a log without them is damaged, and does not open.
+	start := parse[int64](w.T, w.offsetsOf(p)[0])
 	w.whileDown(func() {
 		segments, _ := filepath.Glob(filepath.Join(w.logDir(p), "*.log"))
 		data, err := os.ReadFile(segments[len(segments)-1])
 		w.must(err)
 		var starts []int64
 		for at := int64(0); at < int64(len(data)); at += 12 + int64(binary.BigEndian.Uint32(data[at+8:])) {
-			starts = append(starts, at)
+			if int64(binary.BigEndian.Uint64(data[at:])) >= start {
+				starts = append(starts, at)
+			}
 		}
 		kept := w.rand.IntN(len(starts))
-		w.step("%s keeps %d of the %d batches of its last segment", p, kept, len(starts))
+		w.step("%s keeps %d of the %d batches of its last segment that have not expired", p, kept, len(starts))
 		w.must(os.Truncate(segments[len(segments)-1], starts[kept]))
 	})
 	delete(w.copies, p)
