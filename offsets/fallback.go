@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/google/uuid"
+
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
@@ -38,7 +40,11 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	if !topicExists || position.For(position.Member, facts) != position.RegistryFirst {
 		return list, nil
 	}
-	list, err = t.peek(ctx, partitions)
+	ids, err := t.topicIDs(ctx, partitions)
+	if err != nil {
+		return nil, fmt.Errorf("read the topics of %s: %w", safetext.Count(len(partitions), "partition"), err)
+	}
+	list, err = t.peek(ctx, partitions, ids)
 	if err == nil {
 		err = t.supersede(ctx, partitions, list)
 	}
@@ -49,12 +55,37 @@ func noOffsets(n int) []Fetched {
 	return slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, n)
 }
 
+// topicIDs returns the ids of the partitions' topics. A topic that is missing or unreadable has none.
+func (t *Topic) topicIDs(ctx context.Context, partitions []registry.Partition) (map[string]uuid.UUID, error) {
+	ids := map[string]uuid.UUID{}
+	var reads []registry.Op
+	for _, p := range partitions {
+		if _, asked := ids[p.Topic]; !asked {
+			ids[p.Topic] = uuid.Nil
+			reads = append(reads, registry.Get(t.o.Root.Topic(p.Topic)))
+		}
+	}
+	for part := range slices.Chunk(reads, registry.MaxNested) {
+		res, err := t.o.Store.Txn(ctx, registry.Txn{Then: part})
+		if err != nil {
+			return nil, err
+		}
+		for _, item := range res.Items {
+			for _, kv := range item.KVs {
+				name, rec, _, _ := t.o.Root.ParseTopic(kv)
+				ids[name] = rec.ID()
+			}
+		}
+	}
+	return ids, nil
+}
+
 // peek reads the topic for a reader that commits to the registry. It sends no fencing tokens,
 // because that reader has no need to lock earlier owners out of the topic.
-func (t *Topic) peek(ctx context.Context, partitions []registry.Partition) ([]Fetched, error) {
+func (t *Topic) peek(ctx context.Context, partitions []registry.Partition, ids map[string]uuid.UUID) ([]Fetched, error) {
 	claims := make([]Claim, len(partitions))
 	for i, p := range partitions {
-		claims[i].Partition = p
+		claims[i] = Claim{Partition: p, TopicID: ids[p.Topic]}
 	}
 	defer t.hangUp(ctx) // the connection would only count against the daemon's limit
 	return t.fetch(ctx, claims, true)
@@ -123,7 +154,7 @@ func (t *Topic) FetchNewer(ctx context.Context, own Storage, partitions []regist
 	}
 	var peeked []Fetched
 	if own == InRegistry {
-		if peeked, err = t.peek(ctx, partitions); err != nil {
+		if peeked, err = t.peek(ctx, partitions, nil); err != nil {
 			return nil, err
 		}
 	}

@@ -22,7 +22,8 @@ const (
 type Claim struct {
 	Partition registry.Partition
 	Token     int64
-	// TopicID is the id of the partition's topic. Without it, a [Registry] returns no epoch.
+	// TopicID is the id of the partition's topic. Without it, a [Registry] returns no epoch, and
+	// a [Topic] may return the offset in a topic of that name that has just been deleted.
 	TopicID uuid.UUID
 }
 

@@ -208,6 +208,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		if peek {
 			client.SetPeek(tags)
 		}
+		client.SetTopicID(tags, claims[indexes[ofTopic[0]]].TopicID)
 		var fences []Fence
 		for _, n := range ofTopic {
 			fences = append(fences, Fence{Token: claims[indexes[n]].Token, Sequence: t.sequence})

@@ -92,11 +92,16 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 			in := &req.Topics[i]
 			out := kmsg.NewListOffsetsResponseTopic()
 			out.Topic = in.Topic
+			topic, known := h.cluster.Snapshot().Topics.Get(in.Topic)
 			for j := range in.Partitions {
 				if ctx.Err() != nil {
 					return nil, context.Cause(ctx)
 				}
-				out.Partitions = append(out.Partitions, h.listOffset(wait, req, topicRef{in.Topic, denied[in.Topic]}, &in.Partitions[j]))
+				ref := topicRef{in.Topic, denied[in.Topic]}
+				if known && ref.err == nil {
+					ref.err = checkMeant(&in.Partitions[j].UnknownTags, topic)
+				}
+				out.Partitions = append(out.Partitions, h.listOffset(wait, req, ref, &in.Partitions[j]))
 			}
 			resp.Topics = append(resp.Topics, out)
 		}

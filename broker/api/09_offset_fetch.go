@@ -34,7 +34,7 @@ import (
 //
 // Muster's own consumer sends fences (offsets.TagFence): no commit of an earlier owner
 // is stored after the answer. For them a partition must be known in every version, or it
-// could not be told who owns it.
+// could not be told who owns it. It also names its topics' ids; see checkMeant.
 //
 // Its tools ask when each commit was made (offsets.TagTimes), and for pending offsets (private.TagPending).
 //
@@ -229,12 +229,14 @@ func (g *fetchGroup) list(resolve *resolver, version int16) error {
 		}
 		fences += len(tokens)
 		g.Peek = g.Peek || client.HasField(&in.UnknownTags, client.TagPeek)
+		otherTopic := checkMeant(&in.UnknownTags, topic)
 		for j, number := range in.Partitions {
 			info, there := topic.Partition(number)
 			f := OffsetFetch{Topic: ref.name, TopicID: topic.ID, Partition: number, Home: info.Home, Offset: offsets.None, Epoch: -1, Err: ref.err}
 			if !there && f.Err == nil && (version <= offsetFetchTopic || tokens != nil) {
 				f.Err = kerr.UnknownTopicOrPartition
 			}
+			f.Err = cmp.Or(f.Err, otherTopic)
 			if tokens != nil {
 				f.Fence = tokens[j]
 			}

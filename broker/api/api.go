@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -183,6 +184,15 @@ func (r *resolver) byID(id uuid.UUID) topicRef {
 		return topicRef{err: kerr.UnknownTopicID}
 	}
 	return topicRef{name: t.Name}
+}
+
+// checkMeant refuses a question about another topic of the same name. Kafka's topics pass, because the
+// registry learns of them after Kafka, which gives the answer.
+func checkMeant(tags *kmsg.Tags, topic Topic) error {
+	if !topic.InKafka && client.MeansOtherTopic(tags, topic.ID) {
+		return kerr.UnknownTopicID
+	}
+	return nil
 }
 
 // partition is the partition to serve, if epoch, which is -1 for any, is the one

@@ -394,3 +394,40 @@ func TestResponseIsNotKeptBesideItsCopies(t *testing.T) {
 		}
 	}
 }
+
+// purges notes the topics that a client is told to forget.
+type purges struct {
+	fetchingClient
+	topics []string
+}
+
+func (p *purges) PurgeTopicsFromConsuming(topics ...string) {
+	p.topics = append(p.topics, topics...)
+	p.fetchingClient.PurgeTopicsFromConsuming(topics...)
+}
+
+func TestClientThatHasAFormerTopicsIDBeginsAgain(t *testing.T) {
+	b := newBench(t, time.Hour, quiet, nil)
+	defer b.close()
+	k, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:1"), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	b.must(err)
+	defer k.Close()
+	f, client, o := b.d.fetch, &purges{fetchingClient: k}, b.own(0, 0)
+	r := newReading(f, client)
+	f.topics(map[string]int64{o.Partition.Topic: 7})
+	f.add(o, 3)
+	r.reconcile()
+	poll := func(p kgo.FetchPartition) {
+		r.dispatch(t.Context(), kgo.FetchTopicPartition{Topic: o.Partition.Topic, FetchPartition: p})
+		r.reconcile()
+	}
+	poll(kgo.FetchPartition{Err: kerr.UnknownTopicID})
+	if s := r.active[o.number()]; len(client.topics) != 1 || s.offset != 3 || r.topics[o.Partition.Topic] != 7 {
+		t.Errorf("the client has forgotten %q, and reads %+v of %v", client.topics, s, r.topics)
+	}
+	poll(kgo.FetchPartition{Records: []*kgo.Record{{Offset: 3}}})
+	poll(kgo.FetchPartition{Err: kerr.UnknownTopicID})
+	if len(client.topics) != 1 {
+		t.Error("a topic that has been read begins again")
+	}
+}

@@ -397,6 +397,7 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 		}
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.Timestamp = partition.Number, timestamps[i]
+		client.SetTopicID(&p.UnknownTags, d.topic(partition.Topic).ID())
 		t.Partitions = append(t.Partitions, p)
 	}
 	req := kmsg.NewPtrListOffsetsRequest()

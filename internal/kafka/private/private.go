@@ -17,6 +17,7 @@ const (
 	TagExpected = 10004 // OffsetCommit; see offsets.TagExpected
 	TagOrigin   = 10005 // OffsetCommit; see api.Sender
 	TagPeek     = 10006 // OffsetFetch; see client.TagPeek
+	TagTopicID  = 10007 // OffsetFetch and ListOffsets; see client.SetTopicID
 	TagUsage    = 10011 // ApiVersions; see usage.Tag
 	TagObserved = 10012 // ApiVersions; see package watch
 	TagStatus   = 10013 // ApiVersions, in the response to TagObserved; see package watch
