@@ -206,7 +206,8 @@ func TestDispatch(t *testing.T) {
 		o, later := b.finished(0, 0), b.finished(1, 0)
 		f.add(o, 5)
 		s := f.want[o.number()]
-		r := &reading{f: f, active: map[topicNumber]source{o.number(): s}, failed: map[topicNumber]time.Time{}}
+		r := newReading(f, nil)
+		r.active[o.number()] = s
 		poll := func(n int32, err error, offsets ...int64) {
 			p := kgo.FetchTopicPartition{Topic: "t", FetchPartition: kgo.FetchPartition{Partition: n, Err: err}}
 			for _, at := range offsets {
