@@ -25,7 +25,8 @@ func (g *fetchGroup) authorize(may rights, oldConsumer bool) {
 		list := rest[:len(g.topics[i].Partitions)]
 		rest = rest[len(list):]
 		err := g.err
-		if err == nil && len(list) > 0 && list[0].Err != kerr.UnknownTopicID {
+		hasName := len(list) > 0 && (list[0].Topic != "" || list[0].Err != kerr.UnknownTopicID)
+		if err == nil && hasName {
 			err = may.need(op, access.Topic(list[0].Topic))
 			if err != nil && oldConsumer {
 				err = kerr.CoordinatorLoadInProgress

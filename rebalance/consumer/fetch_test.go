@@ -418,11 +418,16 @@ func TestClientThatHasAFormerTopicsIDBeginsAgain(t *testing.T) {
 	f.topics(map[string]int64{o.Partition.Topic: 7})
 	f.add(o, 3)
 	r.reconcile()
-	poll := func(p kgo.FetchPartition) {
-		r.dispatch(t.Context(), kgo.FetchTopicPartition{Topic: o.Partition.Topic, FetchPartition: p})
+	poll := func(list ...kgo.FetchPartition) {
+		for _, p := range list {
+			r.dispatch(t.Context(), kgo.FetchTopicPartition{Topic: o.Partition.Topic, FetchPartition: p})
+		}
 		r.reconcile()
 	}
-	poll(kgo.FetchPartition{Err: kerr.UnknownTopicID})
+	poll(kgo.FetchPartition{Err: kerr.UnknownTopicID}, kgo.FetchPartition{Records: []*kgo.Record{{Offset: 3}}})
+	if len(o.queue.list) > 0 {
+		t.Error("the rest of the poll is queued, although it will be fetched again")
+	}
 	if s := r.active[o.number()]; len(client.topics) != 1 || s.offset != 3 || r.topics[o.Partition.Topic] != 7 {
 		t.Errorf("the client has forgotten %q, and reads %+v of %v", client.topics, s, r.topics)
 	}
