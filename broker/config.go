@@ -65,9 +65,11 @@ type Config struct {
 	HTTPPage bool
 	// HTTPTLS is --http-tls: HTTP is served with TLSCert and TLSKey.
 	HTTPTLS bool
-	// HTTPLogin is --http-login: Page is served on any address, but only to users who give their
-	// password and may describe the cluster. Beyond loopback it needs HTTPTLS.
+	// HTTPLogin is --http-login: Page and the metrics are served on any address, but only to users who
+	// give their password and may describe the cluster. Beyond loopback it needs HTTPTLS.
 	HTTPLogin bool
+	// HTTPPublicMetrics is --http-public-metrics: HTTPLogin leaves the metrics open.
+	HTTPPublicMetrics bool
 	// ClusterName is --cluster-name, for people to tell clusters apart. It may be empty.
 	ClusterName string
 	// IgnoreGroups is --ignore-groups, a regular expression for whole names.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/muster-io/muster/broker/internal/guard"
+	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
@@ -63,7 +65,17 @@ func (d *Daemon) HTTPAddress() string {
 
 func (d *Daemon) httpHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", monitor.Metrics(d.metrics.Gatherer(len(d.cfg.Etcd.Endpoints) == 0), d.log))
+	var login *guard.HTTPLogin
+	if d.cfg.HTTPLogin {
+		login = d.guard.NewHTTPLogin()
+	}
+	gatherer := d.metrics.Gatherer(len(d.cfg.Etcd.Endpoints) == 0)
+	metrics := monitor.Metrics(gatherer, d.log)
+	if login != nil && !d.cfg.HTTPPublicMetrics {
+		// A daemon without a quorum cannot check a password, and that is when its alerts matter most.
+		metrics = login.Require(metrics, monitor.Metrics(telemetry.WithoutNames(gatherer), d.log))
+	}
+	mux.Handle("GET /metrics", metrics)
 	probe := func(word string, ask func() (bool, []Check)) http.Handler {
 		return monitor.Probe(word, func(context.Context) []Check { _, checks := ask(); return checks })
 	}
@@ -77,8 +89,8 @@ func (d *Daemon) httpHandler() http.Handler {
 	switch {
 	case d.cfg.Page == nil:
 		mux.Handle("GET /{$}", index(""))
-	case d.cfg.HTTPLogin: // under any Host, since a browser gives another site no password
-		mux.Handle("GET /", d.guard.RequireLogin(d.cfg.Page))
+	case login != nil: // under any Host, since a browser gives another site no password
+		mux.Handle("GET /", login.Require(d.cfg.Page, http.HandlerFunc(sayStarting)))
 	case monitor.IsLoopback(d.http):
 		mux.Handle("GET /", monitor.LocalOnly(d.cfg.Page))
 	case d.cfg.HTTPPage:
@@ -88,6 +100,11 @@ func (d *Daemon) httpHandler() http.Handler {
 		mux.Handle("GET /{$}", index("The page is off because --http is not a loopback address. Start the daemon with --http-page to serve it, or with --http-login.\n"))
 	}
 	return mux
+}
+
+// sayStarting answers with 503, because a 401 would make browsers forget a right password.
+func sayStarting(w http.ResponseWriter, _ *http.Request) {
+	http.Error(w, "the daemon is starting", http.StatusServiceUnavailable)
 }
 
 // Registry returns the daemon's connection to etcd. It is valid until Close.

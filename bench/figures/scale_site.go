@@ -137,7 +137,9 @@ func (s *site) launchSecure(ctx context.Context) error {
 	s.web.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(readText(filepath.Join(s.dir, "ca.pem"))))
 	for _, host := range hosts {
 		d := &daemon{b: s.b, kafka: host + ":9092", zookeeper: host + ":2181", etcd: "https://" + host + ":2379"}
-		if err := d.launch(append(s.pprofFlags(), "--config", filepath.Join(s.dir, host, "muster.conf"))); err != nil {
+		// The scrapes begin before any user exists. Unlike a flag, the variable suits every build of -baseline.
+		server := []string{"env", "MUSTER_HTTP_PUBLIC_METRICS=true", s.b.binary, "server", "--config", filepath.Join(s.dir, host, "muster.conf")}
+		if err := d.launchCommand("server", append(server, s.pprofFlags()...)); err != nil {
 			return err
 		}
 		s.daemons = append(s.daemons, d)

@@ -14,7 +14,10 @@ spec:
   podMetricsEndpoints:
     - port: http
       interval: 15s
-      # The pods of external/muster.yaml have no TLS on this port, so delete scheme and tlsConfig for them.
+      # The pods of external/muster.yaml have no TLS or login on this port, so delete basicAuth, scheme and tlsConfig for them.
+      basicAuth:
+        username: {name: muster-prometheus, key: username}
+        password: {name: muster-prometheus, key: password}
       scheme: https
       tlsConfig:
         ca:

@@ -1,5 +1,5 @@
 # A patch for embedded/muster.yaml, with secure.yaml and the Secrets of docs/deploy-containers.md#kubernetes. It adds
-# what the nodes of `muster cluster init` have: profiles, and TLS and a login for the web page. kustomization.yaml applies it.
+# what the nodes of `muster cluster init` have: profiles, and TLS and a login for the web page and the metrics. kustomization.yaml applies it.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

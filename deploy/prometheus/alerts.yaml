@@ -55,7 +55,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Prometheus reaches no daemon
-          action: Start the daemons, or correct the scrape configuration.
+          action: Start the daemons, or correct the scrape configuration and its password.
 
   - name: muster-daemons
     rules:

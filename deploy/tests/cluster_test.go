@@ -127,9 +127,7 @@ test $($page -u oncall:$(cat oncall.password)) = 200`))
 	renew := w.next("Renew the certificates")
 	w.reader.follow(script("each", "pid=$(systemctl show -p MainPID muster)"),
 		script("here", strings.Replace(renew[0].text, "--dir prod", "--dir prod --valid-for 1m", 1)+"cp prod/viewer.profile old.profile"), renew[1],
-		script("node1", `until grep -q 'certificates need renewal.*--etcd-cert.*--tls-cert' <<<"$(journalctl -u muster)"; do
-  curl -s -o /dev/null --cacert /etc/muster/ca.pem https://node1:8080/metrics || true; sleep 1
-done`))
+		script("node1", `until grep -q 'certificates need renewal.*--etcd-cert.*--tls-cert' <<<"$(journalctl -u muster)"; do sleep 1; done`))
 	w.reader.follow(renew...)
 	step(script("here", `while ./muster topics list --profile old.profile >old.out 2>&1; do sleep 1; done; grep 'expired at' old.out
 for node in node{1,2,3}; do until kcat -F billing.conf -b $node:9093 -L >/dev/null; do :; done; done`),

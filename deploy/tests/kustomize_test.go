@@ -146,23 +146,35 @@ func TestPatchForTheNodesAgentRemovesTheSidecar(t *testing.T) {
 	}
 }
 
-func TestPodMonitorFitsThePodsAndTheAlerts(t *testing.T) {
-	var monitor struct {
-		Spec struct {
-			Selector            struct{ MatchLabels map[string]string }
-			JobLabel            string
-			PodMetricsEndpoints []struct {
-				Port, Scheme string
-				TLSConfig    struct{ ServerName string }
-				Relabelings  []struct{ TargetLabel string }
-			}
+// A secretKey names a value in a Secret.
+type secretKey struct{ Name, Key string }
+
+type podMonitor struct {
+	Selector            struct{ MatchLabels map[string]string }
+	JobLabel            string
+	PodMetricsEndpoints []struct {
+		Port, Scheme string
+		BasicAuth    struct{ Username, Password secretKey }
+		TLSConfig    struct {
+			ServerName string
+			CA         struct{ Secret secretKey }
 		}
+		Relabelings []struct{ TargetLabel string }
 	}
+}
+
+func readPodMonitor(t *testing.T) podMonitor {
+	var monitor struct{ Spec podMonitor }
 	if err := yaml.Unmarshal([]byte(run(t, toolLimit, "cat", filepath.Join(in.Repo, "deploy/kubernetes/podmonitor.yaml"))), &monitor); err != nil {
 		t.Fatal(err)
 	}
-	pod, endpoint := kustomize(t, ".", "").sets[0].Spec.Template, monitor.Spec.PodMetricsEndpoints[0]
-	if !reflect.DeepEqual(monitor.Spec.Selector.MatchLabels, pod.Labels) {
+	return monitor.Spec
+}
+
+func TestPodMonitorFitsThePodsAndTheAlerts(t *testing.T) {
+	monitor := readPodMonitor(t)
+	pod, endpoint := kustomize(t, ".", "").sets[0].Spec.Template, monitor.PodMetricsEndpoints[0]
+	if !reflect.DeepEqual(monitor.Selector.MatchLabels, pod.Labels) {
 		t.Error("the selector does not find the pods")
 	}
 	if probe := pod.Spec.Containers[0].ReadinessProbe.HTTPGet; endpoint.Port != probe.Port.StrVal || !strings.EqualFold(endpoint.Scheme, string(probe.Scheme)) {
@@ -170,5 +182,5 @@ func TestPodMonitorFitsThePodsAndTheAlerts(t *testing.T) {
 	}
 	wantSaid(t, run(t, toolLimit, "cat", filepath.Join(in.Repo, containersPage)), "--dir pods "+endpoint.TLSConfig.ServerName+" ")
 	wantSaid(t, run(t, toolLimit, "cat", filepath.Join(in.Repo, "deploy/prometheus/alerts.yaml")),
-		`up{job="`+pod.Labels[monitor.Spec.JobLabel]+`"}`, "by ("+endpoint.Relabelings[0].TargetLabel+")")
+		`up{job="`+pod.Labels[monitor.JobLabel]+`"}`, "by ("+endpoint.Relabelings[0].TargetLabel+")")
 }

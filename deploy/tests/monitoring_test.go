@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +30,10 @@ func TestDashboardOnPrometheus(t *testing.T) {
 	run(t, toolLimit, "cp", "../prometheus/prometheus.yaml", "../prometheus/alerts.yaml", dir)
 	run(t, toolLimit, "cp", dir+"/ca.crt", dir+"/ca.pem")
 	nodes := startScrapedNodes(t, dir)
+	run(t, toolLimit, "ln", "-s", filepath.Join(in.Bin, "muster"), dir)
+	login := titled(t, onPage(t, operatePage), "Monitor")
+	login.blocks = slices.Insert(login.blocks, 0, script("here", "export MUSTER_ETCD_ENDPOINTS=127.0.0.11:2379"))
+	login.run(t, dir, in.Bin)
 	prometheus := start(t, "prometheus", exec.Command("prometheus", "--config.file", dir+"/prometheus.yaml",
 		"--storage.tsdb.path", t.TempDir(), "--web.listen-address", "127.0.0.1:9090"))
 
@@ -51,6 +57,59 @@ func TestDashboardOnPrometheus(t *testing.T) {
 	for _, query := range queries {
 		until(t, patience, "data for "+query, func() bool { return hasData(t, query) }, append(nodes, prometheus)...)
 	}
+	writeFile(t, dir+"/prometheus.password", "another", 0o600)
+	until(t, patience, "a wrong password raises an alert", func() bool { return hasData(t, `ALERTS{alertname="MusterAway"}`) }, prometheus)
+}
+
+// The test plays the Prometheus Operator, which turns the PodMonitor and its Secrets into a scrape
+// configuration, and kubectl, whose commands are those of the manual.
+func TestPodMonitorOnPrometheus(t *testing.T) {
+	soakOnly(t, "builds the image")
+	need(t, "curl", "prometheus")
+	dir := runChapter(t, containersPage, "Kubernetes")
+	listener := etcdSecret(t, dir)
+	p := startPods(t, newNetwork(t, netip.MustParsePrefix("10.90.3.0/24")), loadSecurePods(t),
+		map[string]string{"muster-etcd": listener, "muster-listener": listener}, "")
+	var targets []string
+	for i, c := range p.containers {
+		p.ready(i)
+		targets = append(targets, c.address+":8080")
+	}
+	commands := titled(t, onPage(t, "docs/operate-kubernetes.md"), "Monitor").blocks[0].text
+	const kubectl = `pod=("$@"); cd "$0"
+kubectl() {
+  if [ "$3" = exec ]; then
+    until [ "$1" = -- ]; do shift; done
+    (cd "$OLDPWD"; "${pod[@]}" "${@:3}")
+    return
+  fi
+  mkdir "$6"
+  for source in "${@:7}"; do
+    IFS== read -r kind key value <<<"$source"
+    if [ "$kind" = --from-file ]; then cp "$value" "$6/$key"; else printf %s "$value" >"$6/$key"; fi
+  done
+}
+`
+	run(t, toolLimit, append([]string{"bash", "-ec", kubectl + commands, dir}, p.containers[0].tool()...)...)
+	run(t, toolLimit, "ln", "-s", listener, dir+"/muster-listener")
+
+	endpoint := readPodMonitor(t).PodMetricsEndpoints[0]
+	file := func(s secretKey) string { return filepath.Join(dir, s.Name, s.Key) }
+	config, err := json.Marshal(map[string]any{"scrape_configs": []any{map[string]any{
+		"job_name": "muster", "scrape_interval": "1s", "scheme": endpoint.Scheme, "static_configs": []any{map[string]any{"targets": targets}},
+		"tls_config": map[string]string{"ca_file": file(endpoint.TLSConfig.CA.Secret), "server_name": endpoint.TLSConfig.ServerName},
+		"basic_auth": map[string]string{
+			"username": run(t, toolLimit, "cat", file(endpoint.BasicAuth.Username)),
+			"password": run(t, toolLimit, "cat", file(endpoint.BasicAuth.Password)),
+		}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, dir+"/prometheus.yaml", string(config), 0o600)
+	prometheus := start(t, "prometheus", exec.Command("prometheus", "--config.file", dir+"/prometheus.yaml",
+		"--storage.tsdb.path", t.TempDir(), "--web.listen-address", "127.0.0.1:9090"))
+	until(t, patience, "Prometheus scrapes all pods", func() bool { return hasData(t, "sum(muster_ready) == 3") }, prometheus)
+	stopAll(t, patience, p.all...)
 }
 
 // startScrapedNodes starts three daemons in front of a fake Kafka. A fourth stands in for that Kafka's

@@ -36,7 +36,7 @@ func TestPageWithTLSAndLogin(t *testing.T) {
 		}
 		return res, err
 	}
-	for path, status := range map[string]int{"/": 401, "/events": 401, "/static/main.js": 401, "/metrics": 200, "/healthz": 200, "/readyz": 200} {
+	for path, status := range map[string]int{"/": 401, "/events": 401, "/static/main.js": 401, "/metrics": 401, "/healthz": 200, "/readyz": 200} {
 		res, err := get(ca, "", path)
 		must(t, err)
 		wantAnswer(t, res, status, "")

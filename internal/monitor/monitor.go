@@ -124,7 +124,7 @@ func serve(ln net.Listener, what string, t *TLS, h http.Handler, log *slog.Logge
 	if IsLoopback(ln) {
 		log.Info("serving "+what, "listen", ln.Addr().String())
 	} else {
-		log.Info("serving "+what+", read-only and without authentication, to the network", "listen", ln.Addr().String())
+		log.Info("serving "+what+", read-only, to the network", "listen", ln.Addr().String())
 	}
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), stopLimit)

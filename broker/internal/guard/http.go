@@ -30,7 +30,7 @@ const (
 
 var (
 	errLoginsQueued = errors.New("too many logins are waiting")
-	errNoDescribe   = errors.New("the page needs a user with the right to describe the cluster")
+	errNoDescribe   = errors.New("this page needs a user with the right to describe the cluster")
 )
 
 // OnHTTPHandshake returns the function that counts and logs the failed handshakes of the --http port.
@@ -39,36 +39,44 @@ func (g *Guard) OnHTTPHandshake() func(remote string, err error) {
 	return func(remote string, err error) { report(access.ClientAt(remote), err) }
 }
 
-// RequireLogin serves next to users who give their password by HTTP Basic authentication, and
-// who may describe the cluster. That right is needed in every mode of the ACLs. A request's
-// context ends when the password changes or the right is lost.
-func (g *Guard) RequireLogin(next http.Handler) http.Handler {
-	l := &httpLogin{guard: g, next: next, report: g.OnLogin(httpListener), seed: maphash.MakeSeed()}
+// An HTTPLogin checks the passwords of one port. It remembers none, because the speed of a cache would
+// confirm guesses past the queues.
+type HTTPLogin struct {
+	guard  *Guard
+	report func(access.Client, error)
+	seed   maphash.Seed
+	queues [loginQueues]chan struct{}
+}
+
+// NewHTTPLogin returns an HTTPLogin with empty queues.
+func (g *Guard) NewHTTPLogin() *HTTPLogin {
+	l := &HTTPLogin{guard: g, report: g.OnLogin(httpListener), seed: maphash.MakeSeed()}
 	for i := range l.queues {
 		l.queues[i] = make(chan struct{}, 1)
 	}
 	return l
 }
 
-// httpLogin remembers no password, because the speed of a cache would confirm guesses past the queues.
-type httpLogin struct {
-	guard  *Guard
-	next   http.Handler
-	report func(access.Client, error)
-	seed   maphash.Seed
-	queues [loginQueues]chan struct{}
+// Require serves next to users who give their password by HTTP Basic authentication, and
+// who may describe the cluster. That right is needed in every mode of the ACLs. A request's
+// context ends when the password changes or the right is lost.
+//
+// Until the users are loaded, everybody gets unloaded instead.
+func (l *HTTPLogin) Require(next, unloaded http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-l.guard.loaded:
+			l.serveUser(w, r, next)
+		default:
+			unloaded.ServeHTTP(w, r)
+		}
+	})
 }
 
-func (l *httpLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	select {
-	case <-l.guard.loaded:
-	default: // a 401 would make browsers forget a right password
-		http.Error(w, "the daemon is starting", http.StatusServiceUnavailable)
-		return
-	}
+func (l *HTTPLogin) serveUser(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	name, password, given := r.BasicAuth()
 	if !given {
-		askForLogin(w, "the page needs the name and password of a Muster user")
+		askForLogin(w, "this page needs the name and password of a Muster user")
 		return
 	}
 	table, client := l.guard.table, access.ClientAt(r.RemoteAddr)
@@ -91,7 +99,7 @@ func (l *httpLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		askForLogin(w, "wrong user name or password")
 	default:
-		l.serveWhile(w, r, func() bool {
+		serveWhile(w, r, next, func() bool {
 			now, _ := table.User(name)
 			return len(now.Credentials) > 0 && reflect.DeepEqual(now.Credentials, user.Credentials) && mayDescribe()
 		})
@@ -104,7 +112,7 @@ func askForLogin(w http.ResponseWriter, reason string) {
 }
 
 // checkPassword sets the client's principal if the user exists.
-func (l *httpLogin) checkPassword(ctx context.Context, client *access.Client, name, password string) error {
+func (l *HTTPLogin) checkPassword(ctx context.Context, client *access.Client, name, password string) error {
 	queue := l.queues[maphash.Comparable(l.seed, client.Address)%loginQueues]
 	select {
 	case queue <- struct{}{}:
@@ -123,7 +131,7 @@ func (l *httpLogin) checkPassword(ctx context.Context, client *access.Client, na
 	return err
 }
 
-func (l *httpLogin) serveWhile(w http.ResponseWriter, r *http.Request, valid func() bool) {
+func serveWhile(w http.ResponseWriter, r *http.Request, next http.Handler, valid func() bool) {
 	ctx, cancel := context.WithCancel(r.Context())
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -135,5 +143,5 @@ func (l *httpLogin) serveWhile(w http.ResponseWriter, r *http.Request, valid fun
 			}
 		}
 	})
-	l.next.ServeHTTP(w, r.WithContext(ctx))
+	next.ServeHTTP(w, r.WithContext(ctx))
 }

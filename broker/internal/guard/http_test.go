@@ -31,12 +31,12 @@ type loginPage struct {
 func newLoginPage(t *testing.T) *loginPage {
 	p, store := &loginPage{t: t}, memory.New()
 	p.Guard = New(Options{Store: store, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(&p.log, nil))})
-	p.handler = p.RequireLogin(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	p.handler = p.NewHTTPLogin().Require(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/events" {
 			<-r.Context().Done()
 		}
-	}))
-	if got := p.get("/", "ann", "secret"); got != "503 the daemon is starting" {
+	}), http.NotFoundHandler())
+	if got := p.get("/", "ann", "secret"); got != "404 404 page not found" {
 		t.Errorf("before the users are loaded: %s", got)
 	}
 	p.must(p.Open(t.Context()))

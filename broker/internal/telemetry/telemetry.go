@@ -8,6 +8,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -102,6 +103,19 @@ func (m *Metrics) Gatherer(embedded bool) prometheus.Gatherer {
 		return m.registry
 	}
 	return prometheus.Gatherers{m.registry, prometheus.GathererFunc(gatherEtcd)}
+}
+
+// WithoutNames leaves out the series whose labels name a group, a topic or a client.
+func WithoutNames(g prometheus.Gatherer) prometheus.Gatherer {
+	isName := func(l *dto.LabelPair) bool {
+		return slices.Contains([]string{"group", "topic", "client_id"}, l.GetName())
+	}
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		all, err := g.Gather()
+		return slices.DeleteFunc(all, func(f *dto.MetricFamily) bool {
+			return slices.ContainsFunc(f.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, isName) })
+		}), err
+	})
 }
 
 // gatherEtcd picks etcd's stable metrics from Prometheus' default registry.

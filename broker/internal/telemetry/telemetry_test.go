@@ -96,3 +96,15 @@ func BenchmarkCountRequest(b *testing.B) {
 		}
 	})
 }
+
+func TestWithoutNames(t *testing.T) {
+	all := prometheus.NewRegistry()
+	for _, label := range []string{"group", "topic", "client_id", "kind"} {
+		g := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "by_" + label}, []string{"broker", label})
+		g.WithLabelValues("1", "name").Set(1)
+		all.MustRegister(g)
+	}
+	if left, err := WithoutNames(all).Gather(); err != nil || len(left) != 1 || left[0].GetName() != "by_kind" {
+		t.Errorf("got %v, %v", left, err)
+	}
+}

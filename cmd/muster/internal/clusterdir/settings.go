@@ -40,7 +40,7 @@ listen=HOST:9092
 advertise=HOST:9092
 listen-allow=127.0.0.1
 
-# Metrics, health, and the web page for users who may describe the cluster.
+# Health for everybody, and the metrics and the web page for users who may describe the cluster.
 http=HOST:8080
 http-tls=true
 http-login=true

@@ -23,7 +23,7 @@ var ServerSections = []struct {
 	{"backups", []string{"backup-"}},
 	{"upstream Kafka", []string{"kafka"}},
 	{"login to the old ZooKeeper", []string{"zookeeper-auth-", "zookeeper-tls", "zookeeper-cacert", "zookeeper-cert", "zookeeper-key"}},
-	{"listeners and security", []string{"listener", "listen-allow", "tls-", "http-tls", "http-login", "acls", "connections-", "insecure"}},
+	{"listeners and security", []string{"listener", "listen-allow", "tls-", "http-tls", "http-login", "http-public-metrics", "acls", "connections-", "insecure"}},
 	{"topics", []string{"auto-create-", "num-partitions", "segment-", "topic-", "log-retention-"}},
 	{"offsets", []string{"offset"}},
 	{"transactions", []string{"transaction"}},
