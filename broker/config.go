@@ -49,7 +49,8 @@ type Config struct {
 	TLSCert   string // --tls-cert, of all listeners with TLS
 	TLSKey    string // --tls-key
 	TLSCACert string // --tls-cacert, the authorities of the clients of MTLS
-	// ACLs is --acls: off, log or enforce. Empty means off, but is refused if a listener authenticates.
+	// ACLs is --acls: off, log or enforce. Empty means off, but is refused if a listener authenticates,
+	// or is beyond loopback without ListenAllow.
 	ACLs string
 	// ConnectionsMaxReauth is --connections-max-reauth-ms, the lifetime of a SASL session; zero for none.
 	ConnectionsMaxReauth time.Duration

@@ -163,6 +163,7 @@ const (
 // Start brings a daemon up; when it returns, clients can connect. Every error
 // says what to do about it. While etcd has an alarm, Start waits until that or ctx ends.
 // It waits for the quorum of an embedded etcd likewise, and tells Config.Waiting of both waits.
+// Without ACLs "enforce", it waits likewise while the cluster has recorded that mode.
 // It also waits up to a minute for the other members of an embedded etcd to reach this one.
 // Listen and the addresses of the embedded etcd have the defaults of their flags.
 func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
@@ -234,8 +235,15 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	if err = d.openGuard(ctx); err != nil {
 		return err
 	}
+	keeper, err := d.awaitEnforcement(ctx)
+	if err != nil {
+		return err
+	}
 	if err = d.retryStep(ctx, d.registration.Register); err != nil {
 		return err
+	}
+	if err = d.keepEnforcement(ctx, keeper); err != nil {
+		return errors.Join(err, d.registration.Close())
 	}
 	d.disk.Refill() // not earlier, so that a refused start leaves no reserve behind
 	d.work.Go(func() { d.disk.Run(d.ctx) })

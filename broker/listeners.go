@@ -89,7 +89,7 @@ func (d *Daemon) bind(flag string, l *listener) (err error) {
 		l.advertise.port = int32(l.socket.Addr().(*net.TCPAddr).Port)
 	}
 	d.undo = append(d.undo, func() error { return closeListener(l.socket) })
-	return nil
+	return d.checkOpening(flag, l)
 }
 
 // allListeners returns --listen, and then the others.
@@ -205,7 +205,7 @@ func (d *Daemon) logListeners() {
 		if l.name != "" {
 			d.log.Info("serving Kafka clients", "listener", l.name, "protocol", string(l.protocol), "advertise", d.ListenerAddress(l.name))
 		}
-		if !l.protocol.authenticates() && !monitor.IsLoopback(l.socket) && len(cfg.ListenAllow) == 0 && cfg.ACLs != access.ModeEnforce {
+		if d.admitsNetwork(l) && cfg.ACLs != access.ModeEnforce {
 			d.log.Warn("Kafka port is open beyond loopback, and whoever reaches it can read, write and delete everything; set --listen-allow or --acls enforce",
 				"listen", l.socket.Addr().String())
 		}

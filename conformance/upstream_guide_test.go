@@ -138,7 +138,7 @@ func (w *kafka4Walk) awaitNoLag() {
 	})
 }
 
-const guideServer = "muster server --kafka kafka1:9092 --listen node1:9092 --zookeeper-listen node1:2181 --zookeeper-allow 10.0.0.0/8"
+const guideServer = "muster server --kafka kafka1:9092 --listen node1:9092 --listen-allow 10.0.0.0/8 --zookeeper-listen node1:2181 --zookeeper-allow 10.0.0.0/8"
 
 // Step 1.
 func (w *kafka4Walk) moveProducer() {

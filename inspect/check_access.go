@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,13 +30,16 @@ func securityOf(rec registry.BrokerRecord) Security {
 }
 
 // usesRecords reports whether the daemon admits clients by the registry's users, ACLs or key.
-func (s Security) usesRecords() bool {
+func (s Security) usesRecords() bool { return s.Keyed || s.hasUsers() }
+
+// hasUsers reports whether the daemon tells its clients apart by passwords or ACLs.
+func (s Security) hasUsers() bool {
 	for _, l := range s.Listeners.All() {
 		if l.Protocol == "SASL_PLAINTEXT" || l.Protocol == "SASL_SSL" {
 			return true
 		}
 	}
-	return s.Keyed || s.ACLs != ""
+	return s.ACLs != ""
 }
 
 // security returns the Security of the brokers that have any, or nil.
@@ -74,6 +78,15 @@ func (c *checker) compareACLModes(ids []int32) {
 	}
 }
 
+func (m *model) noteLaxerDaemon(p registry.Location, kv registry.KV) {
+	var d access.LaxerDaemon
+	if err := json.Unmarshal(kv.Value, &d); err != nil {
+		m.unreadable(p, kv, err)
+		return
+	}
+	m.note(CodeACLsDiffer, p, kv, d.Error())
+}
+
 func (c *checker) compareListeners(ids []int32) {
 	first := map[string]int32{} // the lowest broker with each listener
 	for _, id := range slices.Backward(ids) {
@@ -110,7 +123,7 @@ func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, op
 	if err != nil {
 		return nil, err
 	}
-	if open {
+	if open && slices.ContainsFunc(slices.Collect(maps.Values(brokers)), Security.hasUsers) {
 		found = append(found, newFinding(CodeRegistryOpen, registry.Location{Path: "/"}, "etcd serves its keys without a password or client certificate"))
 	}
 	for _, u := range table.Users() {

@@ -3,7 +3,9 @@ package inspect
 import (
 	"errors"
 	"strconv"
+	"strings"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -95,6 +97,8 @@ func (t Tree) read() *model {
 			}
 		case kv.Key == daemons.RotationKey(t.Root):
 			m.noteRotation(p, kv)
+		case strings.HasPrefix(kv.Key, access.LaxerPrefix(t.Root)):
+			m.noteLaxerDaemon(p, kv)
 		case p.Kind == registry.KindClusterID:
 			if len(kv.Value) == 0 {
 				m.unreadable(p, kv, errors.New("the cluster id is empty"))

@@ -29,6 +29,8 @@ x-health: &health
 
 x-settings: &settings
   MUSTER_LISTEN: 0.0.0.0:9092
+  # Kafka clients in this network, which includes the machine itself, may do everything.
+  MUSTER_LISTEN_ALLOW: 172.30.92.0/24
   MUSTER_HTTP: 0.0.0.0:8080
   # To serve consumers of Kafka 0.8 at 172.30.92.11:2181, uncomment both lines.
   #MUSTER_ZOOKEEPER_LISTEN: 0.0.0.0:2181

@@ -18,7 +18,7 @@ data:
   MUSTER_KAFKA: kafka-0.kafka.kafka.svc:9093,kafka-1.kafka.kafka.svc:9093,kafka-2.kafka.kafka.svc:9093
   MUSTER_KAFKA_TLS: "true"
   MUSTER_KAFKA_CACERT: /etc/muster/kafka/ca.crt
-  # Without secure.yaml, whoever reaches a daemon acts as this user. Give it only the rights
+  # The daemons act as this user for all their clients. Give it only the rights
   # that the old applications need.
   MUSTER_KAFKA_SASL: scram-sha-512
   MUSTER_KAFKA_USER: muster

@@ -1,4 +1,4 @@
-# Optional: TLS, passwords and rights for the Kafka clients of either muster.yaml, on port
+# TLS, passwords and rights for the Kafka clients of either muster.yaml, on port
 # 9093. Apply this file, and restart the pods. It refuses all present clients, so take a
 # running cluster there in the steps of docs/secure-running.md.
 #
@@ -6,7 +6,7 @@
 #
 #   kubectl -n muster create secret tls muster-listener --cert node.pem --key node-key.pem
 #
-# A renewed Secret needs no restart. A pod that starts without this ConfigMap serves everybody.
+# A renewed Secret needs no restart. A pod refuses to start unless this ConfigMap sets MUSTER_ACLS or MUSTER_LISTEN_ALLOW.
 apiVersion: v1
 kind: ConfigMap
 metadata:

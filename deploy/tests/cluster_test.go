@@ -249,6 +249,7 @@ MUSTER_BROKER_ID=${node#node}
 MUSTER_DATA_DIR=/var/lib/muster
 MUSTER_LISTEN=0.0.0.0:9092
 MUSTER_ADVERTISE=$node:9092
+MUSTER_ACLS=off
 MUSTER_HTTP=127.0.0.1:8080
 MUSTER_IGNORE_GROUPS=ledger-.*
 MUSTER_INSECURE=true
@@ -292,16 +293,15 @@ func TestSecureRunningPage(t *testing.T) {
 	step(titled(t, secure, "Create users").blocks...)
 	moveClients(w.userClient("checkout"), w.userClient("billing"))
 	step(titled(t, secure, "Connect the clients").blocks...)
-	step(slices.Concat(w.next("5. Grant rights"), titled(t, secure, "Grant rights").blocks, w.next("6. Review"))...)
-	w.reader.follow(script("here", `./muster acls create --user legacy --operation read --topic orders --group '*'
-{ ./muster users list; ./muster acls list; } >reviewed`))
-	step(append(w.next("7. Enforce"), script("here", healthy))...)
+	step(slices.Concat(w.next("5. Grant rights"), titled(t, secure, "Grant rights").blocks)...)
+	w.reader.follow(script("here", `./muster acls create --user legacy --operation read --topic orders --group '*'`))
+	step(append(w.next("6. Enforce"), script("here", healthy))...)
 	checkPlainPorts(t, false, machineNames...)
 
 	back := w.next("Go back")
-	step(back[0])
+	step(back[:2]...)
 	moveClients(plainClient(appsAddress), plainClient(appsAddress))
-	step(back[1:]...)
+	step(back[2:]...)
 	w.checkNobodyRefused()
 	w.reader.follow(script("node1", "kill $shop; wait $shop"))
 	w.reader.end()

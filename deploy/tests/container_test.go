@@ -275,7 +275,7 @@ func TestBuildContext(t *testing.T) {
 	}
 }
 
-// TestContainer runs the image alone, with what one must say: where clients find it.
+// TestContainer runs the image alone, with what one must say: where clients find it, and whom it admits.
 func TestContainer(t *testing.T) {
 	soakOnly(t, "builds the image")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.1.0/24"))
@@ -283,6 +283,10 @@ func TestContainer(t *testing.T) {
 	c := &container{name: "alone", address: n.address(11), image: im, env: map[string]string{"MUSTER_ADVERTISE": n.address(11) + ":9092"}}
 	uid := uidOf(t, im.user)
 	c.mounts = map[string]string{volume(t, uid): im.volumes[0]}
+	unopened := n.startContainer(c)
+	until(t, patience, "the image alone refuses to start", unopened.ended)
+	wantSaid(t, unopened.stderr.String(), "--listen-allow")
+	c.env["MUSTER_LISTEN_ALLOW"] = "10.90.1.0/24"
 	p := n.startContainer(c)
 	until(t, patience, "ready", func() bool {
 		return strings.HasPrefix(p.stdout.String(), "ready") && answers("http://"+n.address(11)+":8080/readyz")

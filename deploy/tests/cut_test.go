@@ -44,7 +44,7 @@ func startCutCluster(t testing.TB) *cutCluster {
 	for i := range 3 {
 		a := c.address(i)
 		c.daemons = append(c.daemons, start(t, fmt.Sprint("daemon ", i), c.command(i, "server", "--broker-id", fmt.Sprint(i),
-			"--data-dir", t.TempDir(), "--listen", a+":9092", "--http", a+":8080", "--insecure", "--etcd-name", fmt.Sprint("n", i),
+			"--data-dir", t.TempDir(), "--listen", a+":9092", "--acls", "off", "--http", a+":8080", "--insecure", "--etcd-name", fmt.Sprint("n", i),
 			"--etcd-initial-cluster", members, "--etcd-listen-client", "http://"+a+":2379", "--etcd-listen-peer", "http://"+a+":2380")))
 	}
 	c.awaitReady()

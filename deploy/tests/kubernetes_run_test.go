@@ -143,7 +143,16 @@ func (p *pods) exercise() {
 func TestKubernetesEmbedded(t *testing.T) {
 	soakOnly(t, "builds the image")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.3.0/24"))
-	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, containersPage, "Kubernetes"))}, "").exercise()
+	startPods(t, n, loadOpenVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, containersPage, "Kubernetes"))}, "").exercise()
+}
+
+// loadOpenVariant adds the ConfigMap with which docs/releases.md keeps the pods open.
+func loadOpenVariant(t *testing.T, variant string) *manifests {
+	t.Helper()
+	m, open := loadVariant(t, variant), loadManifests(t, "secure.yaml").configMaps[0]
+	open.Data = map[string]string{"MUSTER_ACLS": "off"}
+	m.configMaps = append(m.configMaps, open)
+	return m
 }
 
 // etcdSecret returns a directory with the Secret muster-etcd, as the page makes it.
@@ -162,7 +171,7 @@ func etcdSecret(t *testing.T, dir string) string {
 func TestKubernetesExternal(t *testing.T) {
 	soakOnly(t, "builds the image")
 	need(t, "openssl", "etcdctl")
-	m := loadVariant(t, "external")
+	m := loadOpenVariant(t, "external")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.4.0/24"))
 	// One member stands for the three that the file names.
 	names := []string{"etcd-0.etcd.etcd.svc", "etcd-1.etcd.etcd.svc", "etcd-2.etcd.etcd.svc"}

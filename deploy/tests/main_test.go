@@ -20,6 +20,7 @@
 //	recovery_test.go    the guide to recovery, and the owners around one; repairs_test.go: its repairs in a row, under load
 //	secure_test.go      the secured examples; secure_page_test.go: the released guides
 //	cluster_test.go     the life of a cluster from cluster init; securing an open one
+//	closed_test.go      what opens a daemon, and what does not; ways_in_test.go: what a stranger gets at each port
 //	traffic_test.go     applications that run while a cluster changes
 //	tour_test.go        the README, the tour, and the guide to the registry
 //	release_test.go     make dist; package_test.go: the Debian package; image_test.go: the image

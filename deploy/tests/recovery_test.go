@@ -71,7 +71,7 @@ func recoverBesideACutWorker(t *testing.T, prefix netip.Prefix, flags string) (l
 	url := func(port int) string { return fmt.Sprintf("http://%s:%d", n.address(1), port) }
 	node := func(command string, i int, more ...string) []string {
 		return append([]string{muster, command, "--broker-id", fmt.Sprint(i), "--data-dir", fmt.Sprint(dir, "/node", i), "--insecure",
-			"--listen", fmt.Sprint(n.address(1), ":", 9090+i), "--http", fmt.Sprint(n.address(1), ":", 8080+i), "--etcd-name", fmt.Sprint("n", i),
+			"--listen", fmt.Sprint(n.address(1), ":", 9090+i), "--acls", "off", "--http", fmt.Sprint(n.address(1), ":", 8080+i), "--etcd-name", fmt.Sprint("n", i),
 			"--etcd-listen-client", url(2370 + i), "--etcd-listen-peer", url(2380 + i),
 			"--etcd-initial-cluster", fmt.Sprintf("n0=%s,n1=%s,n2=%s", url(2380), url(2381), url(2382))}, more...)
 	}

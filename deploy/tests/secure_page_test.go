@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,9 @@ const (
 func TestReleasedGuides(t *testing.T) {
 	soakOnly(t, "boots three machines and restarts each daemon five times")
 	w := newSecureWalk(t, releasedPage, "secrets", "listener-ca.pem")
-	w.reader.follow(w.next(threeMachines)...)
+	setup := w.next(threeMachines)
+	first := slices.IndexFunc(setup, func(b *block) bool { return strings.Contains(b.text, "systemctl enable") })
+	w.reader.follow(slices.Insert(setup, first, script("each", stayOpen))...)
 	w.produce("legacy", append(plainClient(legacyAddress), kgo.MaxVersions(kversion.V0_8_2()), kgo.DisableIdempotentWrite(),
 		kgo.ProducerBatchCompression(kgo.NoCompression())))
 	stopCheckout := w.produce("checkout", plainClient(appsAddress))
@@ -74,7 +77,7 @@ func TestReleasedGuides(t *testing.T) {
 	checkPlainPorts(t, false, machineNames...)
 
 	back := w.next("Go back")
-	w.step(back[0])
+	w.step(script("node1", lowerMode), back[0])
 	checkPlainPorts(t, true, machineNames...)
 	moveMembers(plainClient(appsAddress))
 	w.step(back[1:]...)
@@ -82,6 +85,12 @@ func TestReleasedGuides(t *testing.T) {
 	w.reader.follow(&block{file: "the end", info: "run on=node1", text: "kill $shop; wait $shop\n"})
 	w.reader.end()
 }
+
+// These are the steps of docs/releases.md that the released guides need.
+const (
+	stayOpen  = "echo MUSTER_ACLS=off >>/etc/muster/muster.env"
+	lowerMode = "muster acls lower-mode"
+)
 
 // afterRemoval requires that neither the deleted user nor the denied certificate is served.
 const afterRemoval = `

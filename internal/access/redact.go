@@ -30,6 +30,8 @@ func publicPart(root registry.Root, kv registry.KV) any {
 		if _, err := ParseKey(kv); err == nil {
 			return map[string]any{"version": recordVersion, "seed": hidden}
 		}
+	case kv.Key == ModePath(root):
+		return modeRecord{recordVersion, ModeEnforce}
 	case strings.HasPrefix(kv.Key, ACLsPrefix(root)):
 		if e, err := ParseACL(kv); err == nil {
 			return aclRecord{recordVersion, e.ACL}

@@ -150,8 +150,8 @@ var ofDoctor = []Row{
 	{
 		Code:     "acls-differ",
 		Severity: Error,
-		Means:    "a daemon checks ACLs less strictly than another, so clients can do through it what the other would refuse or log",
-		Do:       "restart it with the same --acls as the others; upgrade it first if it does not know the flag",
+		Means:    "a daemon checks ACLs less strictly than another, so clients can do through it what the other would refuse or log; once the cluster has recorded enforce, it serves no client instead",
+		Do:       "restart it with the same --acls as the others; to leave enforce, first run muster acls lower-mode",
 	},
 	{
 		Code:     "cas-differ",
@@ -196,9 +196,10 @@ var ofDoctor = []Row{
 		Do:       "restart it with a --listener of the same name and protocol as the others",
 	},
 	{
+		// As a warning, it would make a cluster that checks its clients look sicker than an open one.
 		Code:     "registry-open",
-		Severity: Warning,
-		Means:    "the daemons restrict their clients, but whoever reaches etcd, such as any user of its machine, can become a super user",
+		Severity: Notice,
+		Means:    "the daemons have passwords or ACLs, but whoever reaches etcd, such as any user of its machine, can become a super user",
 		Do:       "start the embedded etcd with https addresses, --etcd-cacert, --etcd-cert and --etcd-key; have an external etcd demand client certificates or passwords",
 	},
 	{

@@ -40,7 +40,7 @@ func TestAccessFindings(t *testing.T) {
 	start(4, "MTLS", "enforce", 2*day, day)
 	start(5, "MTLS", "enforce", 300*day, 31*day)
 	r.expect(1, "status", "registry-open", "daemon 2 has --acls enforce, listener "+listener, "expires at", "expired at")
-	r.expect(1, "doctor", "registry-open", "muster: 7 findings",
+	r.expect(1, "doctor", "registry-open", "muster: 6 findings",
 		"acls-differ", "daemon 1 has --acls off, but daemon 2 has enforce", "daemon 3 has --acls log, but",
 		"listener-missing", "daemon 1 lacks listener CLIENTS", "CLIENTS is SASL_SSL on daemon 3, but MTLS on daemon 2",
 		"certificate-expiring", "daemon 2: --tls-cert: certificate", "expires at", "daemon 3: --tls-cert: certificate", "expired at")
@@ -68,7 +68,7 @@ func TestAccessUnreadableRecords(t *testing.T) {
 	r.expect(0, "acls list", "User:alice", "refuses everybody but super users")
 	r.expect(0, "users list", "muster users delete --user bob")
 	r.expect(1, "users alter CN=carol --super", "cannot read user")
-	report := r.expect(1, "doctor --fix --yes", "unreadable-access-record", "muster: 5 findings", "!s3cret")
+	report := r.expect(1, "doctor --fix --yes", "unreadable-access-record", "muster: 4 findings", "!s3cret")
 	for _, m := range regexp.MustCompile(`run: muster ([^'\n]+)'?([^'\n]*)`).FindAllStringSubmatch(report, -1) {
 		r.expect(0, m[1]+m[2], "deleted")
 	}
@@ -77,7 +77,7 @@ func TestAccessUnreadableRecords(t *testing.T) {
 	r.put("/coordination/access/key", `{"seed":"s3cret`)
 	r.expect(0, check, "muster registry rotate-key", "!s3cret")
 	r.expect(0, "registry rotate-key")
-	r.expect(1, "doctor", "registry-open", "muster: 1 finding ")
+	r.expect(0, "doctor", "registry-open", " 1 finding")
 }
 
 func TestAccessInAGuardedEtcd(t *testing.T) {

@@ -69,3 +69,14 @@ func TestACLsCheck(t *testing.T) {
 	r.put("/brokers/ids/3", `{"version":1,"host":"127.0.0.1","port":1}`)
 	r.expect(1, check+"alter --cluster --user old -o json", `"enforced": false`, "log on daemon 2", "off on daemon 3")
 }
+
+func TestLowerMode(t *testing.T) {
+	parallel(t)
+	r := newAccessRoot(t)
+	r.expect(0, "acls lower-mode", "nothing to lower")
+	r.expect(2, "acls lower-mode log")
+	r.put("/coordination/access/mode", "damaged")
+	r.expect(0, "registry get /coordination/access/mode", "enforce")
+	r.expect(0, "acls lower-mode -o json", `"lowered": true`)
+	r.expect(0, "acls lower-mode -o json", `"lowered": false`)
+}

@@ -142,6 +142,7 @@ func TestRollingRestartTurnsACLsOnAndOff(t *testing.T) {
 	c.want(0, "offsets migrate shop", "dual")
 	c.migrateOld()
 	for _, mode := range []string{"enforce", "off"} {
+		c.want(0, "acls lower-mode")
 		for i, d := range c.daemons[:soak.Choose(2, 3)] {
 			d.Stop()
 			d.Config.ACLs = mode

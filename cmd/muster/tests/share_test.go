@@ -127,7 +127,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 		"HOLDER LAG-TIME orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
 	c.paste(c.want(1, "status"), "poison wrong")
-	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeRecordFailing, inspect.CodeDeadLetters)
+	c.awaitFindings(inspect.CodeRecordFailing, inspect.CodeDeadLetters, inspect.CodeRegistryOpen)
 	c.paste(c.want(1, "registry doctor --settle 1ms"), "poison wrong")
 	if out := c.want(0, "groups list", "jobs needs-you 1 1 ", " share 3 "); strings.Contains(out, reading.PrivateGroup) {
 		t.Errorf("printing a record has left a group: %s", out)
@@ -145,7 +145,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	c.awaitFrame("offset 1 of orders:0 has failed in 5 deliveries")
 	c.await("groups describe jobs", "4 members, share group, stable lag 0, caught up")
 	c.want(0, "groups verify jobs --wait 1m")
-	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeDeadLetters)
+	c.awaitFindings(inspect.CodeDeadLetters, inspect.CodeRegistryOpen)
 	for series, want := range map[string]int{`records_given_up_total{group="jobs"`: 3 * 2, `records_redelivered_total{group="jobs"`: 3 * 4,
 		`members_by_kind{group="jobs",kind="share"`: 4} {
 		c.until(func() (bool, string) {

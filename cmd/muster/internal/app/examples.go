@@ -319,6 +319,8 @@ muster acls list --topic orders --match`,
 
 	"muster acls delete": `muster acls delete --user alice --operation read --topic orders`,
 
+	"muster acls lower-mode": `muster acls lower-mode`,
+
 	"muster registry tree": `
 # The members, owners and offsets of a group
 muster registry tree /consumers/shop`,

@@ -45,6 +45,7 @@ func Command() *cli.Command {
 				),
 				Action: deleteACLs,
 			},
+			lowerModeCommand(),
 		},
 	}
 }
