@@ -15,7 +15,6 @@ import (
 //
 // A user is created with its first credential, and deleted with its last, unless it has networks or
 // is a super user. A user that is named twice is DUPLICATE_RESOURCE, and stays as it is.
-// A super user's credentials need the right even while ACLs are not enforced.
 //
 // Versions:
 //
@@ -47,9 +46,6 @@ func (h *handlers) alterCredentials(_ context.Context, r *wire.Request) wire.Ans
 				err = refuse(kerr.UnsupportedSaslMechanism, "unknown SCRAM mechanism")
 			default:
 				err = editError(h.opts.AccessEditor.ChangeUser(ctx, c.user, func(u *access.User, _ bool) (bool, error) {
-					if u.Super && !h.opts.AccessEditor.Table.Decide(r.Client, access.Alter, access.Cluster()).Allowed {
-						return false, denial{access.Alter, access.TypeCluster}
-					}
 					return c.applyTo(u)
 				}))
 				if c.set == nil {

@@ -33,8 +33,12 @@ func (h *handlers) registerAccess(srv *wire.Server) {
 }
 
 // openUsers checks the client's right on the cluster, and waits until the editor's table has what
-// other daemons have changed.
+// other daemons have changed. A change needs the right in every mode of the ACLs.
 func (h *handlers) openUsers(ctx context.Context, r *wire.Request, op access.Operation) error {
+	changes := op == access.Alter && h.opts.AccessEditor != nil
+	if changes && !h.opts.Access.Demand(r.Client, op, access.Cluster()) {
+		return denial{op, access.TypeCluster}
+	}
 	if err := h.rightsOf(r).need(op, access.Cluster()); err != nil {
 		return err
 	}

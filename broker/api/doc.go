@@ -65,7 +65,7 @@
 //     cluster.
 //   - UnregisterBroker, UnregisterController, AddRaftVoter, RemoveRaftVoter: alter on the cluster.
 //
-// A change of a super user's password needs alter on the cluster also with --acls log and off.
+// A change of users or ACLs needs its right also with --acls log and off, because it would outlast that mode.
 //
 // # What a client without a right sees
 //

@@ -220,16 +220,19 @@ func TestAReplacedPasswordStopsWorking(t *testing.T) {
 	}
 }
 
-func TestASuperUsersPasswordIsGuardedInEveryMode(t *testing.T) {
+func TestPasswordsAreGuardedInEveryMode(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, false)
 	for i, mode := range []string{access.ModeLog, access.ModeOff} {
+		if _, err := access.LowerMode(t.Context(), g.Registry(), ""); err != nil {
+			t.Fatal(err)
+		}
 		cfg := g.Peer(t, int32(2+i))
 		cfg.ACLs, cfg.Listeners = mode, []string{"SASL=SASL_PLAINTEXT://127.0.0.1:0"}
 		other := &guarded{Daemon: upstreamtest.Start(t, cfg)}
 		other.connect(t)
 		set := reqtest.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
-		wantCodes(t, mode+": an ordinary user's", other.user.Ask(set))
+		wantCodes(t, mode+": an ordinary user's", other.user.Ask(set), 31)
 		set.Upsertions[0].Name = "admin"
 		wantCodes(t, mode+": a super user's", other.user.Ask(set), 31)
 		wantCodes(t, mode+": its own", other.admin.Ask(set))

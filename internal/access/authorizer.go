@@ -13,20 +13,28 @@ type Authorizer struct {
 	Table   *Table
 	Enforce bool // false for ModeLog
 	Off     bool // ModeOff, at a port that admits viewers or profiles; see For
-	// OnRefusal, if set, hears of each refusal by Authorize, whether it is enforced or not.
+	// OnRefusal, if set, hears of each refusal by Authorize or Demand, whether it is enforced or not.
 	OnRefusal func(Client, Operation, Resource, Decision)
 }
 
 // Authorize reports whether to serve a request that names r.
 func (a *Authorizer) Authorize(c Client, op Operation, r Resource) bool {
-	if a == nil {
-		return true
-	}
+	return a == nil || a.authorize(c, op, r, a.Binds(c))
+}
+
+// Demand is Authorize as with ModeEnforce, in every mode. It is for the changes of users and ACLs,
+// which would outlast a laxer mode.
+func (a *Authorizer) Demand(c Client, op Operation, r Resource) bool {
+	return a == nil || a.authorize(c, op, r, true)
+}
+
+func (a *Authorizer) authorize(c Client, op Operation, r Resource, binds bool) bool {
 	d := a.Table.decideRepeated(c, op, r)
+	d.Waived = !d.Allowed && !binds
 	if !d.Allowed && a.OnRefusal != nil {
 		a.OnRefusal(c, op, r, d)
 	}
-	return d.Allowed || !a.Binds(c)
+	return d.Allowed || d.Waived
 }
 
 // Binds reports whether a refusal of c is enforced.

@@ -12,6 +12,7 @@ type Decision struct {
 	Super      bool
 	Unreadable bool   // refused because an ACL cannot be parsed, and might be a deny
 	ACL        *Entry // the one that decides, or nil
+	Waived     bool   // refused, but an Authorizer serves it because of its mode
 }
 
 // Decide decides whether c may apply op to r. It does not allocate.

@@ -84,7 +84,7 @@ func (g *Guard) reportDenial(c access.Client, op access.Operation, r access.Reso
 		return
 	}
 	message, reason := "request denied", "no ACL allows it"
-	if !g.rights.Binds(c) {
+	if d.Waived {
 		message = "request would be denied"
 	}
 	if d.Unreadable {
