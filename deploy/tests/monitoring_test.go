@@ -75,7 +75,9 @@ func TestPodMonitorOnPrometheus(t *testing.T) {
 		p.ready(i)
 		targets = append(targets, c.address+":8080")
 	}
-	commands := titled(t, onPage(t, "docs/operate-kubernetes.md"), "Monitor").blocks[0].text
+	_, commands, _ := strings.Cut(run(t, toolLimit, "cat", filepath.Join(in.Repo, "docs/operate-kubernetes.md")), "## Monitor\n")
+	_, commands, _ = strings.Cut(commands, "```sh\n")
+	commands, _, _ = strings.Cut(commands, "```")
 	const kubectl = `pod=("$@"); cd "$0"
 kubectl() {
   if [ "$3" = exec ]; then
