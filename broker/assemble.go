@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/internal/coord/txncoord"
 	"github.com/muster-io/muster/broker/internal/disk"
+	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -50,6 +51,7 @@ func (d *Daemon) assemble() {
 	d.store = &connectedStore{}
 	d.failures = lasting.NewTracker(d.log)
 	d.assembleGuard()
+	d.confirmer = &guard.Confirmer{Guard: d.guard, BrokerID: cfg.ID, Dir: d.dir, Failures: d.failures}
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
 	d.dialer.Dial = d.dial
 	d.groupMetrics = groupmetrics.New(d.metrics)

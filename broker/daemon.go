@@ -93,6 +93,7 @@ type Daemon struct {
 	noVigil bool          // simulations have no sockets
 
 	guard         *guard.Guard
+	confirmer     *guard.Confirmer
 	certificates  *guard.Certificates // nil without TLS
 	expiries      *expiries
 	disk          *disk.Budget
@@ -247,6 +248,10 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	}
 	d.disk.Refill() // not earlier, so that a refused start leaves no reserve behind
 	d.work.Go(func() { d.disk.Run(d.ctx) })
+	d.undo = append(d.undo, d.confirmer.Close)
+	if err = d.retryStep(ctx, d.confirmer.Start); err != nil {
+		return errors.Join(err, d.registration.Close())
+	}
 	d.phase.enter(stepTopics)
 	if err = d.loadTopics(ctx); err != nil {
 		return errors.Join(err, d.registration.Close())
@@ -533,6 +538,7 @@ func (d *Daemon) serve() {
 		})
 	}
 	d.work.Go(func() { d.guard.Run(d.ctx, d.wire.CloseRevoked) })
+	d.work.Go(func() { d.confirmer.Run(d.ctx, d.wire.CloseRevoked) })
 	d.undo = append(d.undo, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), drainLimit)
 		defer cancel()

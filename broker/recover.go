@@ -21,15 +21,30 @@ var ErrRestored = registration.ErrRestored
 type Recovered struct {
 	etcd.Recovered
 	Backup  registry.BackupHeader // zero without a backup
-	Warning string                // names the profiles that the backup has made valid, if any
+	Warning string                // asks for a review of the recovered users and ACLs, if there are any
+	// AccessSource says whether the users and ACLs are those of the backup or of the node's copy.
+	AccessSource string
+}
+
+// RecoverOptions change the rules of [Recover].
+type RecoverOptions struct {
+	// AccessFromBackup takes the backup's users and ACLs even if the node has a newer copy of them.
+	AccessFromBackup bool
 }
 
 // Recover lets a stopped node go on without the other members of its embedded etcd: from its own
 // data, or from a backup if that is not nil. The node then starts with the same configuration, and
 // the others join it when they start without etcd data. See [etcd.Recover].
 //
+// The users and ACLs are those of the node's own copy if that is newer than the backup.
+//
 // Recover waits for the former owners, as Config.RecoveryWait says.
-func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovered, err error) {
+func Recover(ctx context.Context, cfg Config, backup io.Reader) (Recovered, error) {
+	return RecoverOptions{}.Recover(ctx, cfg, backup)
+}
+
+// Recover is the function [Recover] with these options.
+func (o RecoverOptions) Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovered, err error) {
 	if _, _, err := cfg.check(); err != nil {
 		return result, err
 	}
@@ -53,13 +68,14 @@ func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovere
 			return result, fmt.Errorf("data directory %s belongs to cluster %s, and the backup to cluster %.40q: choose the right backup, or an empty --data-dir", dir.Path(), id, kv.Value)
 		}
 	}
-	result.Recovered, err = etcd.Recover(ctx, cfg.etcdServer(dir), from)
-	if err == nil {
-		table := access.NewTable(cfg.Root)
-		for _, kv := range from.Keys {
-			table.Apply(registry.Event{KV: kv})
+	if backup != nil && !o.AccessFromBackup {
+		if from.Keys, result.AccessSource, err = access.PreferCopy(dir.Path(), cfg.Root, result.Backup, from.Keys); err != nil {
+			return result, err
 		}
-		result.Warning = table.DescribeRestored()
+	}
+	result.Recovered, err = etcd.Recover(ctx, cfg.etcdServer(dir), from)
+	if result.HasRights {
+		result.Warning = access.ReviewAdvice
 	}
 	return result, err
 }

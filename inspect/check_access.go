@@ -111,14 +111,15 @@ func (c *checker) compareListeners(ids []int32) {
 // checkAccess returns the findings about users, ACLs and the cluster key, if a daemon uses them.
 // open says that etcd has admitted the doctor without credentials.
 func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, open bool) (found []Finding, _ error) {
-	if !slices.ContainsFunc(slices.Collect(maps.Values(brokers)), Security.usesRecords) {
-		return nil, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
+	found, err := d.checkRevocations(ctx)
+	if err != nil || !slices.ContainsFunc(slices.Collect(maps.Values(brokers)), Security.usesRecords) {
+		return found, err
+	}
 	table, err := access.Load(ctx, d.Store, d.Root)
 	if errors.Is(err, registry.ErrPermission) { // a role may lack these keys on purpose
-		return nil, nil
+		return found, nil
 	}
 	if err != nil {
 		return nil, err
@@ -138,6 +139,25 @@ func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, op
 	}
 	for _, bad := range table.Damages(access.Prefix(d.Root)) {
 		found = append(found, newFinding(CodeUnreadableAccess, d.Root.Locate(bad.Key), fmt.Sprintf("%v; to remove it, run: %s", bad.Err, bad.Remedy)))
+	}
+	return found, nil
+}
+
+// checkRevocations finds what a restore or a revocation has left for an operator to do.
+func (d *Doctor) checkRevocations(ctx context.Context) (found []Finding, _ error) {
+	unconfirmed, exposed := access.UnconfirmedPath(d.Root), access.KeyExposedPath(d.Root)
+	res, err := d.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(unconfirmed), registry.Get(exposed)}})
+	if errors.Is(err, registry.ErrPermission) { // as for the users themselves
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the state of the revocations: %w", err)
+	}
+	if len(res.Items[0].KVs) > 0 {
+		found = append(found, newFinding(CodeAccessUnconfirmed, d.Root.Locate(unconfirmed), access.ReviewAdvice))
+	}
+	if len(res.Items[1].KVs) > 0 {
+		found = append(found, newFinding(CodeKeyExposed, d.Root.Locate(exposed), "a former super user may know the cluster key; run: muster registry rotate-key"))
 	}
 	return found, nil
 }

@@ -89,6 +89,8 @@ const (
 	CodeStandInsUnattended     Code = "stand-ins-without-coordinator"
 	CodeMixedOutsideDual       Code = "mixed-group-outside-dual"
 	CodeACLsDiffer             Code = "acls-differ"
+	CodeAccessUnconfirmed      Code = "access-unconfirmed"
+	CodeKeyExposed             Code = "cluster-key-exposed"
 	CodeUnreadableAccess       Code = "unreadable-access-record"
 	CodeListenerMissing        Code = "listener-missing"
 	CodeCertificateExpiring    Code = "certificate-expiring"

@@ -2,12 +2,27 @@ package registry
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 )
 
 // These paths belong to package access, which cannot be imported here because it imports this
 // package. They are matched at any depth, because a root may hold the roots of other clusters.
 const accessPath, clusterKeyPath = "/coordination/access/", "/coordination/access/key"
+
+// unconfirmedPath is access.UnconfirmedPath.
+const unconfirmedPath = "/coordination/access-progress/unconfirmed"
+
+// markUnconfirmed adds the key that asks an operator to review the backup's users and ACLs, if it has any.
+func (b *backup) markUnconfirmed() {
+	isUserOrACL := func(key string) bool {
+		return strings.HasPrefix(key, accessPath+"users/") || strings.HasPrefix(key, accessPath+"acls/")
+	}
+	if _, marked := b.values[unconfirmedPath]; !marked && slices.ContainsFunc(b.keys, isUserOrACL) {
+		b.keys = slices.Insert(b.keys, 0, unconfirmedPath)
+		b.values[unconfirmedPath] = []byte(`{"version":1}`)
+	}
+}
 
 func isClusterKey(key string) bool { return strings.HasSuffix(key, clusterKeyPath) }
 

@@ -36,6 +36,8 @@ func restoredAt(root Root, now time.Time) KV {
 //
 // Transactions are not restored; see [Root.OfTransaction].
 //
+// If users or ACLs are restored, muster status fails until an operator has confirmed them.
+//
 // Fencing tokens are revisions, and st assigns new ones. So Restore refuses a store whose revision is
 // below the backup's, with [ErrLowerTokens].
 //
@@ -51,6 +53,9 @@ type RestoreOptions struct {
 	// AllowLowerTokens accepts a store whose revision is below the backup's. The systems that remember
 	// fencing tokens must then be reset.
 	AllowLowerTokens bool
+	// Amend, if set, gets the keys of the backup, placed under the root, and returns those to write instead.
+	// muster registry restore so replaces the users and ACLs by newer ones.
+	Amend func(BackupHeader, []KV) ([]KV, error)
 }
 
 // Restore is the function [Restore] with these options.
@@ -62,6 +67,12 @@ func (o RestoreOptions) Restore(ctx context.Context, st Store, root Root, r io.R
 	if err != nil {
 		return BackupHeader{}, err
 	}
+	if o.Amend != nil {
+		if err := b.amend(root, o.Amend); err != nil {
+			return BackupHeader{}, err
+		}
+	}
+	b.markUnconfirmed()
 	b.keys = slices.DeleteFunc(b.keys, Root("").OfTransaction)
 	for key, value := range b.values {
 		// Remove the leader and raise the leader epoch of each partition stored in etcd. The
@@ -87,6 +98,27 @@ func (o RestoreOptions) Restore(ctx context.Context, st Store, root Root, r io.R
 		return BackupHeader{}, fmt.Errorf("restore to %s is not finished, run it again with the same file: %w", root, err)
 	}
 	return b.BackupHeader, nil
+}
+
+// amend replaces the backup's keys by those that f returns.
+func (b *backup) amend(root Root, f func(BackupHeader, []KV) ([]KV, error)) error {
+	kvs := make([]KV, len(b.keys))
+	for i, key := range b.keys {
+		kvs[i] = KV{Key: root.Key(key), Value: b.values[key]}
+	}
+	kvs, err := f(b.BackupHeader, kvs)
+	if err != nil {
+		return err
+	}
+	b.keys, b.values = nil, map[string][]byte{}
+	for _, kv := range kvs {
+		key := strings.TrimPrefix(kv.Key, string(root))
+		if _, twice := b.values[key]; twice || !strings.HasPrefix(kv.Key, root.Prefix()) {
+			return fmt.Errorf("the amended key %.200q is there twice, or is not under %s", kv.Key, root)
+		}
+		b.keys, b.values[key] = append(b.keys, key), kv.Value
+	}
+	return nil
 }
 
 // ReadBackup reads a backup for a caller that builds a store offline. It returns the keys,

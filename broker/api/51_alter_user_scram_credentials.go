@@ -13,8 +13,9 @@ import (
 
 // AlterUserScramCredentials (key 51): sets or deletes one credential of each of some users.
 //
-// A user is created with its first credential, and deleted with its last, unless it has networks or
-// is a super user. A user that is named twice is DUPLICATE_RESOURCE, and stays as it is.
+// A user is created with its first credential, and deleted with its last, unless it has networks, a profile
+// or grants, or is a super user. Grants keep the user because they would go with it, and Kafka's tools replace
+// a password by a deletion and a later upsertion. A user that is named twice is DUPLICATE_RESOURCE, and stays as it is.
 //
 // Versions:
 //
@@ -46,7 +47,8 @@ func (h *handlers) alterCredentials(_ context.Context, r *wire.Request) wire.Ans
 				err = refuse(kerr.UnsupportedSaslMechanism, "unknown SCRAM mechanism")
 			default:
 				err = editError(h.opts.AccessEditor.ChangeUser(ctx, c.user, func(u *access.User, _ bool) (bool, error) {
-					return c.applyTo(u)
+					keep, err := c.applyTo(u)
+					return keep || len(h.opts.AccessEditor.Table.Grants(u.Name)) > 0, err
 				}))
 				if c.set == nil {
 					h.audit.Record(eventOf(r, "delete password", c.user, err))

@@ -240,3 +240,28 @@ func TestPasswordsAreGuardedInEveryMode(t *testing.T) {
 		wantCodes(t, mode+": its deletion", other.user.Ask(drop), 31)
 	}
 }
+
+func TestLastPasswordLeavesNoGrantWithoutItsUser(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, false)
+	editor := access.Editor{Store: g.Registry(), Table: access.NewTable(g.Config.Root)}
+	for name, deny := range map[string]bool{"granted": false, "denied": true} {
+		acl := access.ACL{Principal: access.UserPrefix + name, Host: "*", Operation: access.Read, Resource: access.Topic("orders"), Deny: deny}
+		if err := editor.CreateACLs(t.Context(), []access.ACL{acl}); err != nil {
+			t.Fatal(err)
+		}
+		set := reqtest.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
+		set.Upsertions[0].Name = name
+		drop := &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: name, Mechanism: set.Upsertions[0].Mechanism}}}
+		wantCodes(t, "a password", g.admin.Ask(set))
+		wantCodes(t, "its deletion", g.admin.Ask(drop))
+		table, err := access.Load(t.Context(), g.Registry(), g.Config.Root)
+		if err != nil {
+			t.Fatal(err)
+		}
+		u, exists := table.User(name)
+		if kept := table.ACLs(func(a access.ACL) bool { return a == acl }); exists == deny || len(u.Credentials) > 0 || len(kept) != 1 {
+			t.Errorf("user %s exists: %t, with %d credentials and %d ACLs", name, exists, len(u.Credentials), len(kept))
+		}
+	}
+}

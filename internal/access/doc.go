@@ -8,6 +8,14 @@
 // A super user may do everything. Otherwise a matching deny refuses a request, a matching allow
 // admits it, and everything else is refused.
 //
+// # Revocations
+//
+// Each daemon confirms in the registry which records it has applied, and the commands wait for that; see
+// package daemons. Before it confirms, it saves a [Copy], which a restore prefers to an older backup.
+//
+// A user is deleted with its grants, and its denies stay. kafka-configs therefore deletes no user that
+// has grants: without its last password, the user stays until muster users deletes it.
+//
 // # Passwords
 //
 // SASL listeners offer SCRAM-SHA-256 and SCRAM-SHA-512. They offer PLAIN over TLS, to clients on

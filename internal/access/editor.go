@@ -19,6 +19,8 @@ type Editor struct {
 	Table *Table
 	// CatchUp, if set, waits until the Table has reached a revision. Every change calls it.
 	CatchUp func(ctx context.Context, revision int64) error
+	// KeepsGrants leaves the grants of a deleted user to whoever has its name.
+	KeepsGrants bool
 }
 
 // Sync waits until the Table has the changes that others have completed.
@@ -79,6 +81,8 @@ func inSafeOrder(entries []Entry, deniesFirst bool) (ordered []Entry) {
 // ChangeUser creates, alters or deletes a user. change edits the stored user, or a new one that has
 // only its name, and returns whether to keep it. It runs again if another writer was faster.
 // An unreadable record counts as a user that exists and has only its name.
+//
+// A user is deleted with its grants. The end of a profile that could read the cluster key is recorded at KeyExposedPath.
 func (e *Editor) ChangeUser(ctx context.Context, name string, change func(u *User, exists bool) (keep bool, err error)) error {
 	key, err := UserPath(e.Table.root, name)
 	if err != nil {
@@ -96,6 +100,7 @@ func (e *Editor) ChangeUser(ctx context.Context, name string, change func(u *Use
 				u = stored
 			}
 		}
+		couldReadKey := u.Administers()
 		keep, err := change(&u, kv != nil)
 		op := registry.Delete(key)
 		if keep && err == nil {
@@ -104,11 +109,34 @@ func (e *Editor) ChangeUser(ctx context.Context, name string, change func(u *Use
 		if err != nil {
 			return err
 		}
-		done, err := e.commit(ctx, registry.Txn{If: []registry.Cond{unchanged}, Then: []registry.Op{op}})
+		var ops []registry.Op
+		if !keep && kv != nil && !e.KeepsGrants {
+			for _, grant := range e.Table.Grants(name) {
+				ops = append(ops, registry.Delete(grant.Key))
+			}
+		}
+		if couldReadKey && !(keep && u.Administers()) {
+			ops = append(ops, registry.Put(KeyExposedPath(e.Table.root), []byte(markValue), 0))
+		}
+		done, err := e.commitLast(ctx, unchanged, append(ops, op))
 		if done || err != nil {
 			return err
 		}
 	}
+}
+
+// commitLast runs ops while cond holds. If they need several transactions, the last one is full. So a
+// change that fails halfway leaves a user with fewer grants, and never grants without their user.
+func (e *Editor) commitLast(ctx context.Context, cond registry.Cond, ops []registry.Op) (done bool, err error) {
+	for len(ops) > 0 {
+		n := (len(ops)-1)%registry.MaxTxnOps + 1
+		done, err = e.commit(ctx, registry.Txn{If: []registry.Cond{cond}, Then: ops[:n]})
+		if !done {
+			return false, err
+		}
+		ops = ops[n:]
+	}
+	return true, nil
 }
 
 func (e *Editor) putUser(key string, u User) (registry.Op, error) {

@@ -51,17 +51,3 @@ func (t *Table) Damages(prefix string) (found []Damage) {
 	}
 	return found
 }
-
-// DescribeRestored returns the warning for a restore that has brought back t, or "" if t has no profiles.
-func (t *Table) DescribeRestored() string {
-	var names []string
-	for _, u := range t.Users() {
-		if u.Profile != nil {
-			names = append(names, safetext.Name(u.Name))
-		}
-	}
-	if names == nil {
-		return ""
-	}
-	return "the backup's profiles are valid again: " + safetext.List(names, 100) + "; if you have revoked any since, repeat: muster profiles revoke NAME"
-}

@@ -164,13 +164,19 @@ func ReadKey(ctx context.Context, st registry.Store, root registry.Root) (k *Key
 
 // WriteKey stores a new cluster key if the conditions hold. It returns the registry's revision.
 func WriteKey(ctx context.Context, st registry.Store, root registry.Root, conditions ...registry.Cond) (int64, error) {
+	return commitKey(ctx, st, root, registry.Txn{If: conditions})
+}
+
+// commitKey runs txn with the put of a new cluster key.
+func commitKey(ctx context.Context, st registry.Store, root registry.Root, txn registry.Txn) (int64, error) {
 	rec := keyRecord{Version: recordVersion, Seed: make([]byte, ed25519.SeedSize)}
 	rand.Read(rec.Seed)
 	value, err := registry.Encode(rec)
 	if err != nil {
 		return 0, err
 	}
-	res, err := st.Txn(ctx, registry.Txn{If: conditions, Then: []registry.Op{registry.Put(KeyPath(root), value, 0)}})
+	txn.Then = append(txn.Then, registry.Put(KeyPath(root), value, 0))
+	res, err := st.Txn(ctx, txn)
 	if err != nil {
 		return 0, fmt.Errorf("write the cluster key: %w", err)
 	}

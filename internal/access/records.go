@@ -27,6 +27,11 @@ func UsersPrefix(root registry.Root) string { return Prefix(root) + "users/" }
 // ACLsPrefix is the prefix of the ACLs.
 func ACLsPrefix(root registry.Root) string { return Prefix(root) + "acls/" }
 
+// IsUserOrACL reports whether key is below UsersPrefix or ACLsPrefix.
+func IsUserOrACL(root registry.Root, key string) bool {
+	return strings.HasPrefix(key, UsersPrefix(root)) || strings.HasPrefix(key, ACLsPrefix(root))
+}
+
 // KeyPath is where the cluster key is stored.
 func KeyPath(root registry.Root) string { return Prefix(root) + "key" }
 

@@ -37,8 +37,11 @@ func TestRestoreGrantsLast(t *testing.T) {
 		t.Fatal(err)
 	}
 	kvs, _, err := registry.List(t.Context(), to, root.Prefix(), 0)
-	if err != nil || len(kvs) != 401 {
+	if err != nil || len(kvs) != 402 {
 		t.Fatalf("restored %d keys: %v", len(kvs), err)
+	}
+	if kv, _, err := registry.GetKey(t.Context(), to, UnconfirmedPath(root)); err != nil || kv == nil {
+		t.Errorf("the restored users need no confirmation: %v", err)
 	}
 	lastOther, firstGrant := int64(0), int64(math.MaxInt64)
 	for _, kv := range kvs {

@@ -196,6 +196,12 @@ func (t *Table) ACLs(match func(ACL) bool) []Entry {
 	return found
 }
 
+// Grants returns the ACLs that allow something to a user by its name.
+func (t *Table) Grants(user string) []Entry {
+	principal := UserPrefix + user
+	return t.ACLs(func(a ACL) bool { return a.Principal == principal && !a.Deny })
+}
+
 // Len returns the numbers of users and of ACLs.
 func (t *Table) Len() (users, acls int) {
 	t.mu.RLock()

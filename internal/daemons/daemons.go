@@ -43,6 +43,8 @@ type Enrollment struct {
 	KnowsEpochMarks bool `json:"knows_epoch_marks,omitempty"`
 	// KnowsTopicMarks means that it can also read those that name one.
 	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
+	// ConfirmsAccess means that the daemon has a Confirmation while it serves by the users and ACLs.
+	ConfirmsAccess bool `json:"confirms_access,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
@@ -56,6 +58,7 @@ func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32
 		KnowsEncodedMarks: true,
 		KnowsEpochMarks:   true,
 		KnowsTopicMarks:   true,
+		ConfirmsAccess:    true,
 	})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})

@@ -166,6 +166,18 @@ var ofDoctor = []Row{
 		Do:       "if it was abandoned, install each node's folder and restart the daemons one at a time; otherwise go on with muster cluster rotate-ca --dir DIR",
 	},
 	{
+		Code:     "access-unconfirmed",
+		Severity: Error,
+		Means:    "a restore or recovery has brought back users or ACLs, which may lack the latest revocations",
+		Do:       "review them with muster users list and muster acls list, repeat what is missing, and then run muster users confirm",
+	},
+	{
+		Code:     "cluster-key-exposed",
+		Severity: Error,
+		Means:    "the profile of a super user has ended, but the cluster key that it could read was not replaced, because a daemon did not confirm or the command did not wait",
+		Do:       "reconnect or stop any daemon that is cut off from etcd, and run muster registry rotate-key",
+	},
+	{
 		Code:     "rotation-unfinished",
 		Severity: Warning,
 		Means:    "muster cluster rotate-ca has not had its fifth run, which replaces the cluster key",

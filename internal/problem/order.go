@@ -14,7 +14,8 @@ const releasedOrder = `
 	mixed-group-outside-dual owner-without-member owner-without-lease owner-under-other-lease owner-of-deleted-topic owner-of-unknown-partition
 	member-without-lease partition-unowned placement-faulty member-in-other-store offset-below-zero offset-past-log-end broker-without-lease
 	broker-silent check-timed-out state-unknown-leader state-unknown-isr unreadable-record unreadable-name transaction-hanging broker-too-old
-	dead-letters-stuck unreadable-access-record acls-differ cas-differ old-ca-trusted rotation-unfinished settings-conflict backup-failing
+	dead-letters-stuck unreadable-access-record access-unconfirmed cluster-key-exposed
+	acls-differ cas-differ old-ca-trusted rotation-unfinished settings-conflict backup-failing
 	tls-file-unused profile-expiring listener-missing certificate-expiring registry-open transaction-unfinished transaction-awaited window-full
 	record-failing dead-letters root-misspelled etcd-filling-up etcd-large coordinator-vacant coordinator-move-unfinished partition-stalled
 	member-without-topic group-too-costly advertised-unreachable kafka-topic-gone kafka-offsets-ahead partition-without-leader leader-not-alive

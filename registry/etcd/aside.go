@@ -122,6 +122,8 @@ type swap struct {
 	Revision int64  `json:"revision"`
 	Aside    string `json:"aside"`  // the name for the former data
 	Backup   int64  `json:"backup"` // its revision; 0 without a backup
+	// HasRights is that of Recovered.
+	HasRights bool `json:"has_rights,omitempty"`
 
 	moved bool // the whole draft is in place, and only the report is left
 }
@@ -171,7 +173,7 @@ func swapInDraft(o ServerOptions, s swap) (Recovered, error) {
 		return Recovered{}, fmt.Errorf("put the recovered data in place: %w; nothing is lost, and the recovery can be run again", err)
 	}
 	former, err := keptIn(o.Dir, s.Aside)
-	return Recovered{s.Revision, former}, errors.Join(err, removeMark(o.Dir, markRestoring), dropDraft(o.Dir))
+	return Recovered{Revision: s.Revision, Former: former, HasRights: s.HasRights}, errors.Join(err, removeMark(o.Dir, markRestoring), dropDraft(o.Dir))
 }
 
 func moveDraft(o ServerOptions, s swap) error {

@@ -29,6 +29,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/registry"
 )
@@ -47,6 +48,8 @@ type Recovery struct {
 type Recovered struct {
 	Revision int64  // from which the registry goes on
 	Former   string // where the member's data from before is kept; empty if there was none
+	// HasRights says that the registry has users or ACLs, which an operator must now confirm.
+	HasRights bool
 }
 
 // Recover makes a stopped member the only one of its cluster, which the others can then join
@@ -100,7 +103,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 		return Recovered{}, err
 	}
 	cfg.Dir = draftDir(o.Dir)
-	revision, others, err := buildDraft(ctx, cfg, o.Dir, r, reached)
+	s, others, err := buildDraft(ctx, cfg, o.Dir, r, reached)
 	if err == nil && r.Keys != nil { // an empty member would found a cluster if it started after an interruption
 		err = setMark(o.Dir, markRestoring)
 	}
@@ -110,7 +113,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	if err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
 	}
-	s := swap{Revision: revision, Aside: aside, Backup: r.Revision}
+	s.Aside, s.Backup = aside, r.Revision
 	if err := errors.Join(s.save(o.Dir), ctx.Err()); err != nil {
 		return Recovered{}, errors.Join(fmt.Errorf("recover %s: %w", o.Dir, err), dropDraft(o.Dir))
 	}
@@ -119,11 +122,11 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 	return last, err
 }
 
-// buildDraft makes cfg.Dir the directory of a recovered member. It returns its revision, and the peer URLs
+// buildDraft makes cfg.Dir the directory of a recovered member. It returns what its swap knows of it, and the peer URLs
 // of the former cluster's other members. reached is a revision that this node has seen.
-func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery, reached int64) (revision int64, others []string, _ error) {
+func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery, reached int64) (s swap, others []string, _ error) {
 	if err := errors.Join(dropDraft(dir), os.MkdirAll(cfg.Dir, 0o700)); err != nil {
-		return 0, nil, err
+		return s, nil, err
 	}
 	err := withoutPanic(func() (err error) {
 		if others, err = prepareDraft(ctx, cfg, dir, r); err != nil {
@@ -132,10 +135,10 @@ func buildDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery, 
 		if err := runAlone(ctx, *cfg); err != nil {
 			return err
 		}
-		revision, err = rewriteKeys(ctx, cfg.Dir, r, reached, time.Now())
+		s.Revision, s.HasRights, err = rewriteKeys(ctx, cfg.Dir, r, reached, time.Now())
 		return err
 	})
-	return revision, others, err
+	return s, others, err
 }
 
 // withoutPanic returns the panic with which etcd reports a damaged file.
@@ -370,19 +373,20 @@ func (o ServerOptions) noteRevision(revision int64) error {
 	return nil
 }
 
-// rewriteKeys changes the database of a stopped member, and returns its new revision.
+// rewriteKeys changes the database of a stopped member, and returns its new revision, and whether it has users or ACLs.
+// Those await an operator's confirmation, because a survivor may have missed a revocation just as a backup has.
 //
 // Revisions are fencing tokens, so they must not repeat, even if one backup is restored twice. They
 // go on from the microseconds since 1970, which grow faster than etcd can write, and at least a gap above
 // each revision that this node knows of. The history before is marked as compacted, which makes every
 // watcher list again.
-func rewriteKeys(ctx context.Context, dir string, r Recovery, reached int64, now time.Time) (_ int64, err error) {
+func rewriteKeys(ctx context.Context, dir string, r Recovery, reached int64, now time.Time) (_ int64, hasRights bool, err error) {
 	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(dir))
 	defer func() { err = errors.Join(err, db.Close()) }()
 	store := mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
 	floor := registry.RecoveryRevision(max(store.Rev(), r.Revision, reached), now)
 	if err := store.Close(); err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	tx := db.BatchTx()
 	tx.LockOutsideApply()
@@ -407,19 +411,24 @@ func rewriteKeys(ctx context.Context, dir string, r Recovery, reached int64, now
 			store.DeleteRange([]byte(kv.Key), nil)
 		case kv.Key == r.Root.ClusterID():
 			clustered = true
+		case access.IsUserOrACL(r.Root, kv.Key):
+			hasRights = true
 		case r.Root.Locate(kv.Key).Kind == registry.KindState:
 			topics = append(topics, kv)
 		}
 	})
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	if !clustered {
-		return 0, fmt.Errorf("there is no %s: use the --registry-root of the daemons", r.Root.ClusterID())
+		return 0, false, fmt.Errorf("there is no %s: use the --registry-root of the daemons", r.Root.ClusterID())
 	}
 	writes, err := registry.Resumption(r.Root, topics, now)
+	if hasRights {
+		writes = append(writes, access.Unconfirmed(r.Root))
+	}
 	put(writes)
-	return store.Rev(), err
+	return store.Rev(), hasRights, err
 }
 
 // scanKeys passes every key of the store to f, a page at a time.

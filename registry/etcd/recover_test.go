@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -278,5 +279,20 @@ func TestSettingsThatOverlookVoters(t *testing.T) {
 			}
 			return ""
 		})
+	}
+}
+
+func TestUsersOfASurvivorAwaitAConfirmation(t *testing.T) {
+	t.Parallel()
+	c := newLuckless(t)
+	st := c.store(2)
+	c.write(st, registry.Put(registry.Root("").ClusterID(), []byte("id"), 0), registry.Put(access.UsersPrefix("")+"ex", []byte(`{"version":1}`), 0))
+	c.stop(2)
+	c.lose(0)
+	c.lose(1)
+	c.must(c.recover(2))
+	c.start(2)
+	if kv, _, err := registry.GetKey(c.ctx, c.store(2), access.UnconfirmedPath("")); kv == nil || err != nil {
+		t.Errorf("the survivor may have missed a revocation, and nothing says so: %v", err)
 	}
 }

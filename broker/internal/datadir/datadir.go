@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/pause"
@@ -28,6 +29,7 @@ import (
 //	reserve       space held back for a full disk
 //	etcd/         the embedded server
 //	revision      a revision that the embedded server has reached, for a recovery that has lost etcd/
+//	access.json   the node's copy of the users and ACLs, for such a recovery too
 //	backups/      backups of the registry
 //	journal/      records of internal topics that their logs have not synced yet
 //	logs/         a directory for each partition
@@ -234,6 +236,20 @@ func (d *Dir) Etcd() string { return filepath.Join(d.path, "etcd") }
 
 // RevisionFile returns the file in which the embedded etcd notes its revision.
 func (d *Dir) RevisionFile() string { return filepath.Join(d.path, "revision") }
+
+// SaveAccess replaces the node's copy of the users and ACLs.
+func (d *Dir) SaveAccess(data []byte) error {
+	return d.Spend(int64(len(data)), func() error { return atomicfile.WriteFile(filepath.Join(d.path, access.CopyFile), data, 0o600) })
+}
+
+// SetAccessAside renames that copy, if there is one.
+func (d *Dir) SetAccessAside() error {
+	file := filepath.Join(d.path, access.CopyFile)
+	if err := os.Rename(file, file+".before"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 // FirstUsed returns when a daemon first opened the directory, or the zero time if that is unknown.
 // That daemon created the lock, and nothing writes to it.

@@ -10,6 +10,8 @@
 //     founding a cluster. Its PEM files are the checked copies that etcd reads.
 //   - etcd/member/before-<time>/: etcd's data from before "muster recover" or a rejoin; you may delete
 //     it, as well as the etcd.before-<time>/ of earlier releases. A recovery works in etcd/member/recovering/.
+//   - access.json: the node's copy of the users and ACLs, with the cluster id and a revision; see access.Copy.
+//     access.json.before is the copy from before the last restore, which nothing reads.
 //   - backups/: backups of the registry; see package backups.
 //   - logs/<topic>-<number>/: one partition's log.
 //   - journal/: the journal of the internal topics.

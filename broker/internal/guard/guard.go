@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -40,11 +42,17 @@ type Guard struct {
 	loaded  chan struct{} // closed by Open
 	changed chan struct{} // a user or the key has changed
 	audit
+
+	applied     atomic.Pointer[registry.Snapshot] // what the table has
+	unconfirmed chan struct{}                     // applied has changed
+	closing     sync.Mutex                        // held while revoked connections are closed
 }
 
 // New returns a Guard. It does not contact the registry.
 func New(o Options) *Guard {
 	g := &Guard{opts: o, table: access.NewTable(o.Root), loaded: make(chan struct{}), changed: make(chan struct{}, 1), audit: newAudit(o.Metrics)}
+	g.applied.Store(&registry.Snapshot{})
+	g.unconfirmed = make(chan struct{}, 1)
 	enforce := o.Mode == access.ModeEnforce
 	g.rights = &access.Authorizer{Table: g.table, Enforce: enforce, Off: !enforce && o.Mode != access.ModeLog, OnRefusal: g.reportDenial}
 	metric.GaugeFunc(o.Metrics, "access_unreadable_records", "Users, ACLs and cluster keys that the daemon cannot parse.",
@@ -97,8 +105,10 @@ func (g *Guard) Open(ctx context.Context) error {
 	return g.ensureKey(ctx)
 }
 
-func (g *Guard) apply(_ registry.Snapshot, events []registry.Event) {
+func (g *Guard) apply(now registry.Snapshot, events []registry.Event) {
 	g.table.Apply(events...)
+	g.applied.Store(&now)
+	pause.Signal(g.unconfirmed)
 	unreadable := g.table.Unreadable()
 	for _, e := range events {
 		message := "ACL is unreadable; with --acls enforce, only super users are served"
@@ -135,9 +145,7 @@ func (g *Guard) Run(ctx context.Context, closeRevoked func() int) {
 		case <-g.changed:
 		case <-retry:
 		}
-		if n := closeRevoked(); n > 0 {
-			g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile or a replaced cluster key", "connections", n)
-		}
+		g.closeRevoked(closeRevoked)
 		limited, done := limit.Attempt(ctx, keyRetry)
 		err := g.ensureKey(limited)
 		done()
@@ -145,6 +153,15 @@ func (g *Guard) Run(ctx context.Context, closeRevoked func() int) {
 			g.opts.Logger.Warn("cannot create the cluster key", "error", err)
 			retry = time.After(keyRetry)
 		}
+	}
+}
+
+// closeRevoked returns only when the connections are closed, even if another call has found them.
+func (g *Guard) closeRevoked(closeAll func() int) {
+	g.closing.Lock()
+	defer g.closing.Unlock()
+	if n := closeAll(); n > 0 {
+		g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile or a replaced cluster key", "connections", n)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -168,12 +169,20 @@ func TestPagesOfEtcdNeedAValidProfile(t *testing.T) {
 }
 
 // The profile of a super user can read the cluster key, which no revocation takes back.
-func TestEndOfASuperProfileAdvisesANewKey(t *testing.T) {
+func TestEndOfASuperProfileReplacesTheKey(t *testing.T) {
 	parallel(t)
 	n := startInitialized(t)
+	admin := n.open(t, "admin")
+	readKey := func() *access.Key {
+		key, err := access.ReadKey(t.Context(), admin, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return key
+	}
 	for i, c := range []struct {
 		flag, line string
-		advises    bool
+		replaces   bool
 	}{
 		{"--super", "profiles revoke NAME", true},
 		{"--super", "users delete NAME", true},
@@ -186,8 +195,9 @@ func TestEndOfASuperProfileAdvisesANewKey(t *testing.T) {
 	} {
 		name := fmt.Sprint("user", i)
 		mustCall(t, 0, "profiles create "+name+" "+c.flag+" --dir "+n.dir)
-		_, _, stderr := call(t, strings.Fields(strings.Replace(c.line, "NAME", name, 1)+n.admin)...)
-		if strings.Contains(stderr, "muster registry rotate-key") != c.advises {
+		before := readKey()
+		status, _, stderr := call(t, strings.Fields(strings.Replace(c.line, "NAME", name, 1)+n.admin)...)
+		if status != 0 || before.Equal(readKey()) == c.replaces || strings.Contains(stderr, "replaced the cluster key") != c.replaces {
 			t.Errorf("%s, for a profile %s: %q", c.line, c.flag, stderr)
 		}
 	}

@@ -91,7 +91,7 @@ func TestProfilesHaveTheRightsOfTheirUsers(t *testing.T) {
 	write(t, n.folder+"/muster.env", "MUSTER_CONFIG="+config+"\nMUSTER_DATA_DIR="+data+"\n")
 	os.RemoveAll(n.folder + "/data")
 	_, stdout, stderr := call(t, "recover", "--wait", "0", "--config", config, "--backup", n.dir+"/backup")
-	matches(t, stdout+stderr, "recovered "+regexp.QuoteMeta(data), "valid again: ann, crawler")
+	matches(t, stdout+stderr, "recovered "+regexp.QuoteMeta(data), "muster users confirm")
 }
 
 func TestServersLimitAWorker(t *testing.T) {

@@ -42,8 +42,8 @@ func TestUsers(t *testing.T) {
 
 	r.expect(0, "acls create --user alice --user * --user bob --operation read --topic orders")
 	r.expect(0, "get user alice", "User:alice", "User:*", "!User:bob")
-	r.expect(0, "users delete alice", "deleted user alice", "kept 1 ACL", "muster acls delete --all --user alice")
-	r.expect(1, "users delete alice", `no user "alice", but the name has 1 ACL`)
+	r.expect(0, "users delete alice --keep-acls", "deleted user alice", "kept 1 ACL", "muster acls list --user alice")
+	r.expect(1, "users delete bob", `no user "bob", but the name has 1 ACL`)
 	r.expect(1, "users describe alice", `no user "alice"`)
 	r.expect(0, "users create alice", "already has 1 ACL")
 }

@@ -123,27 +123,33 @@ func (cl *Client) NoticeUnknownUser(c *cli.Command, principal string) {
 	}
 }
 
-// NoticeKeptKey says that a user who no longer has the profile of a super user may still have the cluster key.
-func NoticeKeptKey(c *cli.Command) {
-	output.Notice(c, "a super user can have copied the cluster key and other secrets, and changed users or ACLs; "+
-		"if you distrust it, review those, and run: muster registry rotate-key")
+// FromBackupFlag is the flag --access-from-backup of the commands that restore a backup.
+func FromBackupFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "access-from-backup", Usage: "take the backup's users, profiles and ACLs even if the node has a newer copy, which undoes the revocations since the backup"}
 }
 
-// RemoveUser deletes the user that text names. It also takes the last part of an unreadable
-// record's key, because such a key may be that of no name.
-func (cl *Client) RemoveUser(ctx context.Context, text string) error {
-	if key := access.UsersPrefix(cl.Root) + text; cl.Table.Unreadable()[key] != nil {
+// RemoveUser deletes the user that text names, and reports false if an earlier run has done so. It also takes the
+// last part of an unreadable record's key, because such a key may be that of no name.
+func (cl *Client) RemoveUser(ctx context.Context, text string) (deleted bool, err error) {
+	revocation := access.DeletionOf(UserName(text))
+	key := access.UsersPrefix(cl.Root) + text
+	if path, _ := access.UserPath(cl.Root, UserName(text)); path != key && cl.Table.Unreadable()[key] != nil {
+		if err := cl.BeginRevocation(ctx, revocation); err != nil {
+			return false, err
+		}
 		if _, err := cl.Client.Store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}); err != nil {
-			return fmt.Errorf("delete %s: %w", key, err)
+			return false, fmt.Errorf("delete %s: %w", key, err)
 		}
-		return nil
+		return true, nil
 	}
-	return cl.ChangeUser(ctx, UserName(text), func(u *access.User, exists bool) (bool, error) {
+	err = cl.ChangeUser(ctx, UserName(text), func(u *access.User, exists bool) (bool, error) {
+		deleted = exists
 		if !exists {
-			return false, cl.ExplainNoUser(u.Name)
+			return false, cl.UnlessRepeated(ctx, revocation, cl.ExplainNoUser(u.Name))
 		}
-		return false, nil
+		return false, cl.BeginRevocation(ctx, revocation)
 	})
+	return deleted, err
 }
 
 // ExplainNoUser is NoUser, with a hint where there is one.

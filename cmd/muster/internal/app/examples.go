@@ -307,6 +307,8 @@ muster users alter alice --password-file alice.txt`,
 
 	"muster users delete": `muster users delete alice`,
 
+	"muster users confirm": `muster users confirm`,
+
 	"muster acls create": `
 # Let a user consume a topic in a group
 muster acls create --user alice --operation read --topic orders --group shop`,

@@ -28,7 +28,7 @@ func Command() *cli.Command {
 				Name: "create", Usage: "allow or deny operations on a resource",
 				Description: "Needs --user, --operation and a resource; the name '*' covers all resources of its type. Flags may be repeated,\n" +
 					"and --operation and --host take commas. Each combination is one ACL. It is no error if an ACL exists.",
-				Flags: aclFlags(), Action: createACLs,
+				Flags: aclFlags(accessclient.WaitFlag()), Action: createACLs,
 			},
 			{
 				Name: "list", Usage: "list all ACLs, or those that the flags select",
@@ -38,10 +38,12 @@ func Command() *cli.Command {
 			checkACLsCommand(),
 			{
 				Name: "delete", Usage: "delete ACLs",
-				Description: "Deletes exactly the ACLs that create makes from the same flags. If one of them is missing, it deletes nothing.",
+				Description: "Deletes exactly the ACLs that create makes from the same flags. If one of them is missing, it deletes nothing.\n" +
+					"The repeat of a deletion succeeds, and waits for the daemons again.",
 				Flags: aclFlags(
 					&cli.BoolFlag{Name: "all", Usage: "delete all ACLs that list shows for the same flags, including denies; needs --user or a resource"},
 					&cli.StringSliceFlag{Name: "id", Usage: "`ID` of an ACL to delete, even an unreadable one; list -o json shows the ids"},
+					accessclient.WaitFlag(),
 				),
 				Action: deleteACLs,
 			},
@@ -98,14 +100,18 @@ func createACLs(ctx context.Context, c *cli.Command) error {
 			return err
 		}
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
+	effect := accessclient.Grants
+	if c.Bool("deny") {
+		effect = accessclient.Revokes
+	}
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (accessclient.Effect, error) {
 		daemons, err := accessclient.ReadEnforcement(ctx, cl.Client)
 		if err != nil {
-			return err
+			return effect, err
 		}
 		stored, missing := findACLs(cl, f)
 		if err := cl.CreateACLs(ctx, missing); err != nil {
-			return err
+			return effect, err
 		}
 		r := createdACLs{[]accessclient.ACLFacts{}, cl.FactsOfACLs(stored...)}
 		for _, a := range missing {
@@ -117,7 +123,7 @@ func createACLs(ctx context.Context, c *cli.Command) error {
 		})
 		noticeSurprises(c, cl, f)
 		daemons.NoticeGaps(c)
-		return err
+		return effect, err
 	})
 }
 
@@ -168,7 +174,8 @@ func deleteACLs(ctx context.Context, c *cli.Command) error {
 	case len(ids) == 0 && !all && !whole:
 		return cmdline.WrongUse(wantWholeACL + "; with --all, fewer flags delete every ACL that they select")
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) (err error) {
+	revocation := access.Revocation(fmt.Sprintf("acls %q %t %#v", ids, all, f))
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (effect accessclient.Effect, err error) {
 		var entries []access.Entry
 		switch {
 		case len(ids) > 0:
@@ -181,17 +188,48 @@ func deleteACLs(ctx context.Context, c *cli.Command) error {
 		if err == nil && len(entries) == 0 {
 			err = errors.New("no ACL matches")
 		}
-		if err != nil {
-			return fmt.Errorf("nothing was deleted: %w; see: muster acls list", err)
+		if len(entries) == 0 && !c.Bool("deny") && namesDeletedUsers(ctx, cl, f) {
+			err = nil
 		}
-		if err := cl.DeleteACLs(ctx, entries); err != nil {
-			return err
+		if err != nil {
+			err = cl.UnlessRepeated(ctx, revocation, fmt.Errorf("nothing was deleted: %w; see: muster acls list", err))
+		} else {
+			err = cl.BeginRevocation(ctx, revocation)
+		}
+		if err == nil {
+			err = cl.DeleteACLs(ctx, entries)
+		}
+		if err != nil {
+			return effect, err
+		}
+		// A repeat no longer finds the ACLs, so only its flags can tell that they were denies.
+		onlyDenies := c.Bool("deny") || len(entries) > 0 && !slices.ContainsFunc(entries, func(e access.Entry) bool { return !e.Deny })
+		if !onlyDenies {
+			effect = accessclient.Revokes
 		}
 		r := deletedACLs{cl.FactsOfACLs(entries...)}
-		return output.Show(c, r, func(w io.Writer) { sayACLs(w, "deleted", r.Deleted) })
+		return effect, output.Show(c, r, func(w io.Writer) {
+			sayACLs(w, "deleted", r.Deleted)
+			if len(entries) == 0 {
+				output.Say(w, "those ACLs are already deleted")
+			}
+		})
 	})
 }
 
+// namesDeletedUsers reports whether the filter is for users whose grants have gone with them.
+func namesDeletedUsers(ctx context.Context, cl *accessclient.Client, f aclFilter) bool {
+	for _, principal := range f.principals {
+		name := accessclient.UserName(principal)
+		_, exists := cl.Table.User(name)
+		if deleted, _ := cl.Remembers(ctx, access.DeletionOf(name)); exists || !deleted { // the caller's next read reports an error
+			return false
+		}
+	}
+	return f.principals != nil
+}
+
+// aclsExactly also returns the stored ACLs if one is missing. The repeat of a deletion that has failed halfway deletes those.
 func aclsExactly(cl *accessclient.Client, f aclFilter) ([]access.Entry, error) {
 	stored, missing := findACLs(cl, f)
 	if len(missing) == 0 {
@@ -205,9 +243,10 @@ func aclsExactly(cl *accessclient.Client, f aclFilter) ([]access.Entry, error) {
 	if len(similar) > 0 {
 		err = fmt.Errorf("%w, but there is %q", err, accessclient.ACLFacts{ACL: &similar[0].ACL})
 	}
-	return nil, err
+	return stored, err
 }
 
+// aclsByID is like aclsExactly.
 func aclsByID(cl *accessclient.Client, ids []string) (entries []access.Entry, err error) {
 	byKey := map[string]access.Entry{}
 	for _, e := range cl.Table.ACLs(nil) {
@@ -218,10 +257,11 @@ func aclsByID(cl *accessclient.Client, ids []string) (entries []access.Entry, er
 	}
 	for _, id := range ids {
 		e, ok := byKey[access.ACLsPrefix(cl.Root)+id]
-		if !ok {
-			return nil, fmt.Errorf("no ACL has the id %q", id)
+		if ok {
+			entries = append(entries, e)
+		} else if err == nil {
+			err = fmt.Errorf("no ACL has the id %q", id)
 		}
-		entries = append(entries, e)
 	}
-	return entries, nil
+	return entries, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -31,16 +32,20 @@ func ProfilesCommand() *cli.Command {
 					&cli.BoolFlag{Name: "viewer", Usage: "let it read everything, and change nothing"},
 					&cli.BoolFlag{Name: "agent", Usage: "make it the login of muster agent, for any number of hosts; NAME must be a new user"},
 					&cli.BoolFlag{Name: "super", Usage: "make the user a super user"},
-					connect.ForwardFlag())...),
+					connect.ForwardFlag(), accessclient.WaitFlag())...),
 				Action: func(ctx context.Context, c *cli.Command) error { return issueProfile(ctx, c, addProfile) },
 			},
 			{Name: "list", Usage: "list the profiles and when they expire", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: listProfiles},
 			{
 				Name: "renew", Usage: "write a profile with a later expiry; earlier copies keep theirs", ArgsUsage: "NAME",
-				Flags:  connect.Flags(clusterDirFlags(connect.ForwardFlag())...),
+				Flags:  connect.Flags(clusterDirFlags(connect.ForwardFlag(), accessclient.WaitFlag())...),
 				Action: func(ctx context.Context, c *cli.Command) error { return issueProfile(ctx, c, requireProfile) },
 			},
-			{Name: "revoke", Usage: "refuse all copies of a profile; keep its ACLs, and its user unless that is for agents", ArgsUsage: "NAME", Flags: connect.Flags(dir, connect.ForwardFlag()), Action: revokeProfile},
+			{
+				Name: "revoke", Usage: "refuse all copies of a profile; keep its user and ACLs, unless it is for agents", ArgsUsage: "NAME",
+				Description: "After a super user's profile, it also replaces the cluster key.",
+				Flags:       connect.Flags(dir, connect.ForwardFlag(), accessclient.WaitFlag()), Action: revokeProfile,
+			},
 		},
 	}
 }
@@ -92,15 +97,21 @@ func addProfile(c *cli.Command, u *access.User, exists bool) error {
 
 func requireProfile(_ *cli.Command, u *access.User, _ bool) error {
 	if u.Profile == nil {
-		return fmt.Errorf("no profile %s; see: muster profiles list", u.Name)
+		return noProfile(u.Name)
 	}
 	return nil
+}
+
+var errNoProfile = errors.New("no profile")
+
+func noProfile(name string) error {
+	return fmt.Errorf("%w %s; see: muster profiles list", errNoProfile, name)
 }
 
 // issueProfile writes the file before the record, so that no profile is listed that nobody has.
 func issueProfile(ctx context.Context, c *cli.Command, prepare func(c *cli.Command, u *access.User, exists bool) error) error {
 	name, err := profileArgument(c)
-	if err := cmp.Or(err, output.Check(c)); err != nil {
+	if err := cmp.Or(err, output.Check(c), accessclient.CheckWait(c)); err != nil {
 		return err
 	}
 	if c.Bool("viewer") && c.Bool("super") {
@@ -119,8 +130,12 @@ func issueProfile(ctx context.Context, c *cli.Command, prepare func(c *cli.Comma
 		}
 		found.noticeUnchecked(c)
 		var f profileFacts
-		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
+		var effect accessclient.Effect
+		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (_ bool, err error) {
 			if err := prepare(c, u, exists); err != nil {
+				return false, err
+			}
+			if effect, err = effectOfRenewal(ctx, cl, *u, d.ValidFor); err != nil {
 				return false, err
 			}
 			u.Profile.Issued = time.Now().UTC().Truncate(time.Second)
@@ -135,8 +150,22 @@ func issueProfile(ctx context.Context, c *cli.Command, prepare func(c *cli.Comma
 			defer output.Notice(c, "give it rights with: muster acls create --user %s --operation read --group GROUP --topic TOPIC", name)
 		}
 		f.File = d.ProfileFile(name)
-		return output.Show(c, f, func(w io.Writer) { output.Say(w, "wrote %s, valid until %s", f.File, f.Expires.Format(time.RFC3339)) })
+		err = output.Show(c, f, func(w io.Writer) { output.Say(w, "wrote %s, valid until %s", f.File, f.Expires.Format(time.RFC3339)) })
+		return errors.Join(err, cl.Finish(c, effect))
 	})
+}
+
+// effectOfRenewal tells whether the earlier copies of a profile end sooner, because the daemons go by the newest expiry.
+func effectOfRenewal(ctx context.Context, cl *accessclient.Client, u access.User, validFor time.Duration) (accessclient.Effect, error) {
+	revocation := access.Revocation(fmt.Sprintf("renewal %s %s", u.Profile.ID, validFor))
+	if time.Now().Add(validFor).Before(u.Profile.Expires) {
+		return accessclient.Revokes, cl.BeginRevocation(ctx, revocation)
+	}
+	repeated, err := cl.Remembers(ctx, revocation)
+	if repeated {
+		return accessclient.Revokes, nil
+	}
+	return accessclient.Grants, err
 }
 
 func listProfiles(ctx context.Context, c *cli.Command) error {
@@ -160,28 +189,39 @@ func listProfiles(ctx context.Context, c *cli.Command) error {
 	})
 }
 
+// revokedProfile is the result of profiles revoke. A repeat knows only the name.
+type revokedProfile struct {
+	Name    string     `json:"name"`
+	Rights  *string    `json:"rights"`
+	Expires *time.Time `json:"expires"`
+}
+
 func revokeProfile(ctx context.Context, c *cli.Command) error {
 	name, err := profileArgument(c)
 	if err != nil {
 		return err
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
-		var f profileFacts
+	revocation := access.Revocation("profile " + name)
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (accessclient.Effect, error) {
+		var f revokedProfile
 		err := cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
 			if err := requireProfile(c, u, exists); err != nil {
 				return false, err
 			}
-			f = factsOfProfile(*u)
+			facts := factsOfProfile(*u)
+			f = revokedProfile{name, &facts.Rights, &facts.Expires}
 			keepUser := !u.IsAgent() // which has nothing else, and would block its name
 			u.Profile = nil
-			return keepUser, nil
+			return keepUser, cl.BeginRevocation(ctx, revocation)
 		})
+		text := "revoked profile %s"
+		if errors.Is(err, errNoProfile) {
+			f, text = revokedProfile{Name: name}, "profile %s is already revoked"
+			err = cl.UnlessRepeated(ctx, revocation, err)
+		}
 		if err != nil {
-			return err
+			return accessclient.Revokes, err
 		}
-		if f.Rights == "super" {
-			defer accessclient.NoticeKeptKey(c)
-		}
-		return output.Show(c, f, func(w io.Writer) { output.Say(w, "revoked profile %s", name) })
+		return accessclient.Revokes, output.Show(c, f, func(w io.Writer) { output.Say(w, text, name) })
 	})
 }

@@ -28,7 +28,7 @@ func rotateCommand() *cli.Command {
 		&cli.BoolFlag{Name: "status", Usage: "show the stage and what to do next, and change nothing"},
 		&cli.BoolFlag{Name: "abandon", Usage: "return to the old CAs; only after the first run"},
 		&cli.BoolFlag{Name: "again", Usage: "begin a rotation although the last one has ended within a day, or has lost its keys"},
-		connect.ForwardFlag())
+		connect.ForwardFlag(), accessclient.WaitFlag())
 	return &cli.Command{
 		Name: "rotate-ca", Usage: "replace the CAs, all certificates and the cluster key, without an outage",
 		Description: "Run it five times. Each run must reach each daemon, checks it, and says what to do next.",
@@ -39,6 +39,9 @@ func rotateCommand() *cli.Command {
 const needsEachDaemon = "a rotation needs each daemon: run it inside the cluster's network, or give --forward once for each daemon"
 
 func rotateCA(ctx context.Context, c *cli.Command) error {
+	if err := accessclient.CheckWait(c); err != nil {
+		return err
+	}
 	d, err := salvageClusterDir(c)
 	switch {
 	case err != nil:
@@ -77,8 +80,10 @@ func rotateCA(ctx context.Context, c *cli.Command) error {
 			}
 		}
 		err = d.Rotate(daemons, cl.Table.Users(), c.Bool("again"), func() error {
-			_, err := access.WriteKey(ctx, cl.Client.Store, cl.Root)
-			return err
+			if _, err := cl.ReplaceKey(c); err != nil {
+				return err
+			}
+			return cl.AwaitDaemons(c, accessclient.Revokes)
 		})
 		if err == nil || errors.Is(err, clusterdir.ErrJustRotated) { // or the status could demand a run that is refused
 			recordStage(c, cl.Client, d)

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -39,7 +41,9 @@ func restoreCommand() *cli.Command {
 		Name: "restore", Usage: "write the keys of a backup to an empty root of a running etcd; for the embedded etcd, see muster recover", ArgsUsage: "FILE|-",
 		Flags: connect.Flags(&cli.StringFlag{Name: "file", Usage: "`FILE` to read; - is stdin"},
 			&cli.BoolFlag{Name: "check", Usage: "only test the backup and say what it has; needs no cluster"}, connect.RecoveryWaitFlag(),
-			cmdline.ForceFlag(forceTokens)),
+			cmdline.ForceFlag(forceTokens), accessclient.FromBackupFlag(),
+			&cli.StringFlag{Name: "data-dir", Value: "muster-data", Sources: cli.EnvVars(cmdline.Env("data-dir")),
+				Usage: "take the users and ACLs from the copy in a daemon's `DIR` if that is newer than the backup"}),
 		Action: registryRestore,
 	}
 }
@@ -64,7 +68,7 @@ func registryBackup(ctx context.Context, c *cli.Command) error {
 	}
 	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if file == "-" {
-			protectOutput(ctx, c, cl)
+			protectOutput(c)
 			return nameBackupRight(ctx, cl, printBackup(ctx, c, cl))
 		}
 		var h registry.BackupHeader
@@ -110,22 +114,17 @@ func nameBackupRight(ctx context.Context, cl *connect.Client, err error) error {
 	return err
 }
 
-// protectOutput takes the rights of other users away from a file that the shell has opened for all to read,
-// unless the backup is known to have no password hashes.
-func protectOutput(ctx context.Context, c *cli.Command, cl *connect.Client) {
+// protectOutput gives a file that the shell has opened the mode of a backup that the command creates itself.
+func protectOutput(c *cli.Command) {
 	out, ok := c.Writer.(*os.File)
 	if !ok {
 		return
 	}
-	if info, err := out.Stat(); err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 {
-		return
-	}
-	res, err := cl.Store.Range(ctx, registry.RangeRequest{Key: access.UsersPrefix(cl.Root), Prefix: true, Limit: 1, KeysOnly: true})
-	if err == nil && len(res.KVs) == 0 {
+	if info, err := out.Stat(); err != nil || !info.Mode().IsRegular() || info.Mode().Perm() == 0o600 {
 		return
 	}
 	if err := out.Chmod(0o600); err != nil {
-		output.Notice(c, "everybody may read the output file, which gets the users' password hashes: %v", err)
+		output.Notice(c, "others may be able to read the output file, which gets any password hashes: %v", err)
 	}
 }
 
@@ -176,8 +175,20 @@ func registryRestore(ctx context.Context, c *cli.Command) error {
 	if c.Bool("check") {
 		return checkBackup(c, name, in)
 	}
+	dataDir := c.String("data-dir")
+	namesDataDir := c.IsSet("data-dir") && dataDir != os.Getenv(cmdline.Env("data-dir")) // a host without a daemon may have that variable
+	if _, err := os.Stat(dataDir); err != nil && namesDataDir {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
 	return connect.WithStore(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		h, err := registry.RestoreOptions{Wait: wait, AllowLowerTokens: c.String("force") == forceTokens}.Restore(ctx, cl.Store, cl.Root, in)
+		options := registry.RestoreOptions{Wait: wait, AllowLowerTokens: c.String("force") == forceTokens}
+		hasRights := false
+		options.Amend = func(h registry.BackupHeader, kvs []registry.KV) ([]registry.KV, error) {
+			kvs, err := chooseAccess(c, cl.Root, h, kvs)
+			hasRights = slices.ContainsFunc(kvs, func(kv registry.KV) bool { return access.IsUserOrACL(cl.Root, kv.Key) })
+			return kvs, err
+		}
+		h, err := options.Restore(ctx, cl.Store, cl.Root, in)
 		if errors.Is(err, registry.ErrLowerTokens) {
 			return fmt.Errorf("%w; or add --force %s, and reset the systems that remember tokens", err, forceTokens)
 		}
@@ -187,12 +198,25 @@ func registryRestore(ctx context.Context, c *cli.Command) error {
 		if _, now, err := registry.GetKey(ctx, cl.Store, cl.Root.ClusterID()); err == nil && now < h.Revision {
 			output.Notice(c, "etcd is at revision %d, below the backup's %d: fencing tokens begin again, so reset the systems that remember them", now, h.Revision)
 		}
-		if table, err := access.Load(ctx, cl.Store, cl.Root); err == nil && table.DescribeRestored() != "" {
-			output.Notice(c, "%s", table.DescribeRestored())
+		if hasRights {
+			output.Notice(c, "%s", access.ReviewAdvice)
 		}
 		r := resultOf(name, h)
 		return output.Show(c, r, func(w io.Writer) {
 			output.Say(w, "%s", output.RestoredText(h, cl.Root))
 		})
 	})
+}
+
+// chooseAccess returns the keys to restore. It says where their users and ACLs are from before the restore's
+// wait, so that the operator can still interrupt it.
+func chooseAccess(c *cli.Command, root registry.Root, h registry.BackupHeader, kvs []registry.KV) ([]registry.KV, error) {
+	if c.Bool("access-from-backup") {
+		return kvs, nil
+	}
+	kvs, source, err := access.PreferCopy(c.String("data-dir"), root, h, kvs)
+	if source != "" {
+		output.Notice(c, "%s", source)
+	}
+	return kvs, err
 }

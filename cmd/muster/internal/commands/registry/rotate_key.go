@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -20,7 +22,7 @@ func rotateKeyCommand() *cli.Command {
 		Name: "rotate-key", Usage: "replace the cluster key, with which Muster's own processes authenticate",
 		Description: "Connections of the old key close, and Muster's processes reconnect with the new one. Whoever can still read\n" +
 			"the registry can read the new key, so take away that access first.",
-		Flags: connect.Flags(), Action: rotateKey,
+		Flags: connect.Flags(accessclient.WaitFlag()), Action: rotateKey,
 	}
 }
 
@@ -30,22 +32,23 @@ type rotatedKey struct {
 }
 
 func rotateKey(ctx context.Context, c *cli.Command) error {
-	if err := cmdline.NoArguments(c); err != nil {
+	if err := cmp.Or(cmdline.NoArguments(c), accessclient.CheckWait(c)); err != nil {
 		return err
 	}
-	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
+	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
 		// A first key under a mistyped root must not pass for a rotation.
-		old, _, err := registry.GetKey(ctx, cl.Store, access.KeyPath(cl.Root))
+		old, _, err := registry.GetKey(ctx, cl.Client.Store, access.KeyPath(cl.Root))
 		if err != nil {
 			return fmt.Errorf("read the cluster key: %w", err)
 		}
 		if old == nil {
 			return errors.New("there is no cluster key to replace: a daemon with --acls log, --acls enforce or --listen-allow creates it")
 		}
-		revision, err := access.WriteKey(ctx, cl.Store, cl.Root)
+		revision, err := cl.ReplaceKey(c)
 		if err != nil {
 			return err
 		}
-		return output.Show(c, rotatedKey{revision}, func(w io.Writer) { output.Say(w, "replaced the cluster key at revision %d", revision) })
+		err = output.Show(c, rotatedKey{revision}, func(w io.Writer) { output.Say(w, "replaced the cluster key at revision %d", revision) })
+		return errors.Join(err, cl.AwaitDaemons(c, accessclient.Revokes))
 	})
 }

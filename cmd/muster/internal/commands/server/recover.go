@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/cmd/muster/internal/accessclient"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
@@ -23,7 +24,7 @@ func RecoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:   "recover",
 		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
-		Flags:  append([]cli.Flag{backup, connect.RecoveryWaitFlag()}, Command().Flags...),
+		Flags:  append([]cli.Flag{backup, accessclient.FromBackupFlag(), connect.RecoveryWaitFlag()}, Command().Flags...),
 		Before: withConfigFile,
 		Action: recoverNode,
 	}
@@ -44,6 +45,10 @@ func recoverNode(ctx context.Context, c *cli.Command) error {
 	if !c.IsSet("config") && !c.IsSet("data-dir") && !hasRun(c) { // the daemon would never look there
 		return cmdline.WrongUse("no daemon has run in %s: give the settings of this node's daemon, with --config or --data-dir", cfg.DataDir)
 	}
+	options := broker.RecoverOptions{AccessFromBackup: c.Bool("access-from-backup")}
+	if options.AccessFromBackup && !c.IsSet("backup") {
+		return cmdline.WrongUse("--access-from-backup needs --backup")
+	}
 	var backup io.ReadCloser
 	if c.IsSet("backup") {
 		if backup, err = cmdline.OpenInput(ctx, c, c.String("backup")); err != nil {
@@ -51,7 +56,7 @@ func recoverNode(ctx context.Context, c *cli.Command) error {
 		}
 		defer backup.Close()
 	}
-	r, err := broker.Recover(ctx, cfg, backup)
+	r, err := options.Recover(ctx, cfg, backup)
 	if err != nil {
 		return err
 	}
@@ -66,6 +71,9 @@ func recoverNode(ctx context.Context, c *cli.Command) error {
 	// A node that has not seen these revisions knows only the clock and its backup, so it cannot stay above them.
 	if caughtUp := time.UnixMicro(r.Revision); caughtUp.After(time.Now()) {
 		output.Notice(c, "fencing tokens are now ahead of the clock; until %s, recover again only in the data directory of a node that has run since now, or tokens may go back", caughtUp.UTC().Format(time.RFC3339))
+	}
+	if r.AccessSource != "" {
+		output.Notice(c, "%s", r.AccessSource)
 	}
 	if r.Warning != "" {
 		output.Notice(c, "%s", r.Warning)

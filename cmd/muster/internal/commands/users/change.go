@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 
 	"github.com/urfave/cli/v3"
@@ -65,6 +66,18 @@ func (ch userChange) applyTo(u *access.User) {
 	}
 }
 
+// effectOn says whether the change may take rights from u. A change that finds its work done counts too,
+// because it may be the repeat of one that a daemon has not confirmed.
+func (ch userChange) effectOn(u access.User) accessclient.Effect {
+	dropsNetwork := slices.ContainsFunc(u.Networks, func(n netip.Prefix) bool { return !slices.Contains(ch.to.Networks, n) })
+	addsNetworks := !dropsNetwork && len(ch.to.Networks) > len(u.Networks)
+	addsPassword := len(u.Credentials) == 0 && len(ch.to.Credentials) > 0
+	if ch.password && !addsPassword || ch.networks && !addsNetworks || ch.super && !ch.to.Super {
+		return accessclient.Revokes
+	}
+	return accessclient.Grants
+}
+
 func createUser(ctx context.Context, c *cli.Command) error {
 	name, err := userArgument(c)
 	if err != nil {
@@ -77,15 +90,15 @@ func createUser(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (accessclient.Effect, error) {
 		u, err := writeUser(ctx, cl, name, change, true)
 		if err != nil {
-			return err
+			return accessclient.Grants, err
 		}
 		if n := cl.CountACLs(name); n > 0 {
 			defer output.Notice(c, "the name already has %s; see: muster acls list --user %s", safetext.Count(n, "ACL"), safetext.ShellWord(name))
 		}
-		return showWrittenUser(c, "created", u)
+		return accessclient.Grants, showWrittenUser(c, "created", u)
 	})
 }
 
@@ -101,16 +114,14 @@ func alterUser(ctx context.Context, c *cli.Command) error {
 	if !change.password && !change.networks && !change.super {
 		return cmdline.WrongUse("nothing to change: want --password-file, --network, --super, --no-password, --no-network or --no-super")
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (accessclient.Effect, error) {
 		before, _ := cl.Table.User(name)
+		effect := change.effectOn(before)
 		u, err := writeUser(ctx, cl, name, change, false)
 		if err != nil {
-			return err
+			return effect, err
 		}
-		if before.Administers() && !u.Super {
-			defer accessclient.NoticeKeptKey(c)
-		}
-		return showWrittenUser(c, "altered", u)
+		return effect, showWrittenUser(c, "altered", u)
 	})
 }
 
@@ -144,8 +155,9 @@ func showWrittenUser(c *cli.Command, verb string, u userFacts) error {
 
 // deletedUser is the result of users delete.
 type deletedUser struct {
-	Name     string `json:"name"`
-	ACLsLeft int    `json:"acls_left"`
+	Name        string                  `json:"name"`
+	ACLsDeleted []accessclient.ACLFacts `json:"acls_deleted"`
+	ACLsLeft    int                     `json:"acls_left"`
 }
 
 func deleteUser(ctx context.Context, c *cli.Command) error {
@@ -153,19 +165,31 @@ func deleteUser(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return accessclient.With(ctx, c, func(ctx context.Context, cl *accessclient.Client) error {
-		before, _ := cl.Table.User(accessclient.UserName(text))
-		if err := cl.RemoveUser(ctx, text); err != nil {
-			return err
+	name := accessclient.UserName(text)
+	return accessclient.Change(ctx, c, func(ctx context.Context, cl *accessclient.Client) (accessclient.Effect, error) {
+		cl.KeepsGrants = c.Bool("keep-acls")
+		deleted, err := cl.RemoveUser(ctx, text)
+		if err != nil {
+			return accessclient.Revokes, err
 		}
-		if before.Administers() {
-			defer accessclient.NoticeKeptKey(c)
+		var grants []access.Entry
+		if deleted && !cl.KeepsGrants {
+			grants = cl.Table.Grants(name)
 		}
-		d := deletedUser{accessclient.UserName(text), cl.CountACLs(accessclient.UserName(text))}
+		d := deletedUser{name, cl.FactsOfACLs(grants...), cl.CountACLs(name) - len(grants)}
 		if d.ACLsLeft > 0 {
-			defer output.Notice(c, "kept %s, which any user or certificate of that name gets; to delete them, run: muster acls delete --all --user %s",
-				safetext.Count(d.ACLsLeft, "ACL"), safetext.ShellWord(d.Name))
+			defer output.Notice(c, "kept %s, which any user or certificate of that name gets; see: muster acls list --user %s",
+				safetext.Count(d.ACLsLeft, "ACL"), safetext.ShellWord(name))
 		}
-		return output.Show(c, d, func(w io.Writer) { output.Say(w, "deleted user %s", safetext.Name(d.Name)) })
+		return accessclient.Revokes, output.Show(c, d, func(w io.Writer) {
+			if !deleted {
+				output.Say(w, "user %s is already deleted", safetext.Name(name))
+				return
+			}
+			output.Say(w, "deleted user %s", safetext.Name(name))
+			for _, a := range d.ACLsDeleted {
+				output.Say(w, "deleted: %s", a)
+			}
+		})
 	})
 }

@@ -26,6 +26,7 @@ func Command() *cli.Command {
 			&cli.StringFlag{Name: "password-file", Usage: "`FILE` with the password on one line; - is stdin, or a prompt on a terminal"},
 			&cli.StringSliceFlag{Name: "network", Config: cmdline.Trimmed(), Usage: "`NETWORK,…` whose clients are this user if they have no password or certificate"},
 			&cli.BoolFlag{Name: "super", Usage: "allow the user everything, whatever the ACLs say"},
+			accessclient.WaitFlag(),
 		}, more...)...)
 	}
 	return &cli.Command{
@@ -45,7 +46,15 @@ func Command() *cli.Command {
 				),
 				Action: alterUser,
 			},
-			{Name: "delete", Usage: "delete a user, but not its ACLs", ArgsUsage: "NAME", Flags: connect.Flags(), Action: deleteUser},
+			{
+				Name: "delete", Usage: "delete a user and the ACLs that allow it something; its denies stay", ArgsUsage: "NAME",
+				Flags: connect.Flags(
+					&cli.BoolFlag{Name: "keep-acls", Usage: "keep all its ACLs, for the next user or a certificate of that name"},
+					accessclient.WaitFlag(),
+				),
+				Action: deleteUser,
+			},
+			confirmCommand(),
 		},
 	}
 }

@@ -1,0 +1,111 @@
+package guard
+
+import (
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+// A confirmerRig has a Confirmer whose registry has the user ex. The test takes the place of Run.
+type confirmerRig struct {
+	*Confirmer
+	t  *testing.T
+	st registry.Store
+}
+
+func startConfirmer(t *testing.T) confirmerRig {
+	dir, err := datadir.Open(t.Context(), t.TempDir(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	log, st := slog.New(slog.DiscardHandler), memory.New()
+	g := New(Options{Store: st, Metrics: prometheus.NewRegistry(), Logger: log})
+	t.Cleanup(func() { g.Close(); dir.Close() })
+	r := confirmerRig{&Confirmer{Guard: g, BrokerID: 1, Dir: dir, Failures: lasting.NewTracker(log)}, t, st}
+	r.write(registry.Put(registry.Root("").ClusterID(), []byte("ours"), 0), putUser("ex"))
+	if err := errors.Join(g.Open(t.Context()), r.Start(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func putUser(name string) registry.Op {
+	return registry.Put(access.UsersPrefix("")+name, []byte(`{"version":1}`), 0)
+}
+
+func (r confirmerRig) write(ops ...registry.Op) int64 {
+	res, err := r.st.Txn(r.t.Context(), registry.Txn{Then: ops})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return res.Revision
+}
+
+func (r confirmerRig) change(ops ...registry.Op) (saved bool, err error) {
+	if err := r.Guard.view.CatchUp(r.t.Context(), r.write(ops...)); err != nil {
+		r.t.Fatal(err)
+	}
+	_, saved, err = r.confirm(r.t.Context(), *r.Guard.applied.Load())
+	return saved, err
+}
+
+func (r confirmerRig) wantCopy(when string, want ...string) {
+	r.t.Helper()
+	c, err := access.ReadCopy(r.Dir.Path())
+	if got := slices.Sorted(maps.Keys(c.Records)); err != nil || !slices.Equal(got, want) {
+		r.t.Errorf("%s, the copy has %q, want %q: %v", when, got, want, err)
+	}
+}
+
+func TestCopyFollowsRevocationsButNoLoss(t *testing.T) {
+	deleteAll := func(prefix string) registry.Op {
+		return registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true}
+	}
+	r := startConfirmer(t)
+	r.wantCopy("at the start", "users/ex")
+	r.change(deleteAll(access.UsersPrefix("")))
+	r.wantCopy("after the deletion of the last user")
+	r.change(putUser("bob"))
+	r.change(deleteAll(access.Prefix("")))
+	r.wantCopy("after the loss of all records", "users/bob")
+	r.change(deleteAll("/"))
+	if _, err := r.change(registry.Put(registry.Root("").ClusterID(), []byte("ours"), 0), putUser("ex")); !errors.Is(err, errOtherRegistry) {
+		t.Errorf("during a restore: %v", err)
+	}
+	r.wantCopy("during a restore", "users/bob")
+	if kv, _, err := registry.GetKey(t.Context(), r.st, r.key()); kv != nil || err != nil {
+		t.Errorf("the restore finds %v in its way: %v", kv, err)
+	}
+}
+
+func TestFullDiskHoldsUpNoConfirmation(t *testing.T) {
+	r := startConfirmer(t)
+	r.Dir.Spend = func(int64, func() error) error { return errors.New("no space") }
+	if saved, err := r.change(putUser("bob")); saved || err != nil || r.record.Records != 3 {
+		t.Errorf("saved: %t, confirmed: %+v, %v", saved, r.record, err)
+	}
+}
+
+func TestStopLeavesTheConfirmationOfASuccessor(t *testing.T) {
+	r := startConfirmer(t)
+	successor := &Confirmer{Guard: r.Guard, BrokerID: 1, Dir: r.Dir, Failures: r.Failures}
+	if err := successor.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []*Confirmer{r.Confirmer, successor} {
+		c.Close()
+		if kv, _, err := registry.GetKey(t.Context(), r.st, r.key()); err != nil || (kv == nil) != (c == successor) {
+			t.Errorf("the confirmation is %v: %v", kv, err)
+		}
+	}
+}
