@@ -121,22 +121,23 @@ func (w AccessWait) look(ctx context.Context, wanted accessState) (lag Laggards,
 	if err != nil {
 		return lag, nil, fmt.Errorf("read the daemons' confirmations: %w", err)
 	}
-	values := map[string][]byte{}
+	stored := map[string]registry.KV{}
 	for _, kv := range slices.Concat(res.Items[1].KVs, res.Items[2].KVs) {
-		values[kv.Key] = kv.Value
+		stored[kv.Key] = kv
 	}
 	away = map[int32]absentee{}
 	expected := Parse(w.Root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected
 	for _, id := range slices.Sorted(maps.Keys(expected)) {
 		d := expected[id]
-		_, enrolled := values[key(w.Root, id)] // a daemon that was forgotten may have come back
-		value, serves := values[ConfirmationKey(w.Root, id)]
+		_, enrolled := stored[key(w.Root, id)] // a daemon that was forgotten may have come back
+		kv, serves := stored[ConfirmationKey(w.Root, id)]
 		var c Confirmation
-		readable := json.Unmarshal(value, &c) == nil && c.Version == 1
+		// A restore into an etcd with lower revisions brings back confirmations that seem to be ahead of everything.
+		valid := json.Unmarshal(kv.Value, &c) == nil && c.Version == 1 && c.Revision < kv.ModRevision
 		switch {
 		case !d.ConfirmsAccess && (enrolled || !serves):
 			lag.Old = append(lag.Old, id)
-		case !serves, readable && c.covers(wanted):
+		case !serves, valid && c.covers(wanted):
 		case d.Down:
 			away[id] = absentee{net.JoinHostPort(d.Host, strconv.Itoa(int(d.Port))), c.Hostname}
 		default:

@@ -24,7 +24,7 @@ func TestWhoLagsBehindARevocation(t *testing.T) {
 	for name, c := range map[string]struct {
 		enrollment string
 		session    bool
-		applied    int // how many of the three changes; -1 for no confirmation
+		applied    int // how many of the three changes; -1 for no confirmation, and 4 for one of another etcd
 		hostname   string
 		dial       error
 		want       string
@@ -33,6 +33,7 @@ func TestWhoLagsBehindARevocation(t *testing.T) {
 		"lacks a put":                  {enrollment: current, session: true, applied: 1, want: registered},
 		"lacks the deletion":           {enrollment: current, session: true, applied: 2, want: registered},
 		"cut off afterwards":           {enrollment: current, applied: 3, dial: os.ErrDeadlineExceeded, want: none},
+		"restored to lower revisions":  {enrollment: current, applied: 4, dial: os.ErrDeadlineExceeded, want: away},
 		"stopped":                      {enrollment: current, applied: -1, dial: os.ErrDeadlineExceeded, want: none},
 		"silent":                       {enrollment: current, dial: os.ErrDeadlineExceeded, want: away},
 		"name unknown here":            {enrollment: current, dial: &net.OpError{Err: &net.DNSError{IsNotFound: true}}, want: away},
@@ -59,6 +60,7 @@ func TestWhoLagsBehindARevocation(t *testing.T) {
 			{Revision: commit(registry.Put(ex, nil, 0)), Records: 1},
 			{Revision: commit(registry.Put(bob, nil, 0)), Records: 2},
 			{Revision: commit(registry.Delete(ex)), Records: 1},
+			{Revision: 1000, Records: 1},
 		}
 		if c.enrollment != "" {
 			commit(registry.Put(key("", 1), []byte(c.enrollment), 0))

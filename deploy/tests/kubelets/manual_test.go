@@ -218,6 +218,7 @@ func (r *reader) restoreWithLatePod() {
 	must(r.t, err)
 	r.kubectl("wait", "--for=jsonpath={.metadata.deletionTimestamp}", "pod/muster-0", "--timeout", "5m")
 	r.releaseLatePod(r.begin(r.blocks["Start the daemons"][0]))
+	r.paste(r.blocks["Start the daemons"][1])
 	r.wantRestored()
 	r.orders.acknowledged = [partitions][]string{}
 	r.orders.writeToEach()
