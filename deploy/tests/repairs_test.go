@@ -168,7 +168,15 @@ muster recover --wait 6s --config /etc/muster/muster.conf 2>&1 | tee said
 test "$(sums $(grep -o "$data/etcd/member/before-[0-9]*" said))" = "$before"
 systemctl start muster`), script("each", "systemctl start --no-block muster"))
 	r.awaitNewFences()
+	r.confirmUsers()
 	r.settle()
+}
+
+// confirmUsers follows "Confirm the users".
+func (r *repairs) confirmUsers() {
+	r.reader.follow(script("here", threeVoters), script("here", `until ./muster users list >users.out; do sleep 1; done
+grep apps users.out
+./muster users confirm | grep '^confirmed'`))
 }
 
 // restoreOnNode2 follows "Restore a backup". Since the recovery the members use node1, which returns last.
@@ -186,6 +194,7 @@ test "$(sums $data/etcd/member.old)" = "$before"
 systemctl start muster`), script("node3", "systemctl start muster"))
 	r.awaitNewFences()
 	follow(script("here", "./muster groups verify shop --wait 2m"), script("node1", "systemctl start muster"))
+	r.confirmUsers()
 	r.settle()
 }
 
