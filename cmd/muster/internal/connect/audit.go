@@ -25,7 +25,8 @@ var AuditedCommands = []string{
 	"topics delete", "groups delete", "offsets delete", "offsets reset", "offsets undo", "offsets import", "cutover copy-spout", "cutover accept",
 	"groups pause", "groups resume", "groups drain",
 	"users delete", "acls delete", "registry delete", "registry repair", "brokers forget", "cluster remove",
-	"users create", "users alter", "acls create", "acls lower-mode", "profiles create", "profiles renew", "profiles revoke", "registry rotate-key", "cluster rotate-ca",
+	"users create", "users alter", "users confirm", "acls create", "acls lower-mode",
+	"profiles create", "profiles renew", "profiles revoke", "registry rotate-key", "cluster rotate-ca",
 }
 
 // unauditedFlag matches the flags that say how to connect or print, and not what to change.
