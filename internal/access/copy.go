@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -52,6 +53,19 @@ func NewCopy(root registry.Root, cluster registry.KV, revision int64, kvs iter.S
 func (c Copy) HasRights() bool {
 	for name := range c.Records {
 		if IsUserOrACL("", Prefix("")+name) {
+			return true
+		}
+	}
+	return false
+}
+
+// ShowsSetBack reports whether kvs, the keys below Prefix now, have a record that was deleted or changed before the
+// copy was made. Only a snapshot of etcd brings one back with its old revision.
+func (c Copy) ShowsSetBack(root registry.Root, kvs iter.Seq[registry.KV]) bool {
+	for kv := range kvs {
+		value, known := c.Records[strings.TrimPrefix(kv.Key, Prefix(root))]
+		asInCopy := known && bytes.Equal(value, kv.Value)
+		if IsUserOrACL(root, kv.Key) && kv.ModRevision <= c.Revision && !asInCopy {
 			return true
 		}
 	}

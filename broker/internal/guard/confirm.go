@@ -76,12 +76,33 @@ func (c *Confirmer) Start(ctx context.Context) error {
 		g.opts.Logger.Warn("replacing the unreadable copy of the users and ACLs", "error", err)
 	}
 	c.saved = lineageOf(old)
-	revision, _, err := c.confirm(ctx, *g.applied.Load())
+	applied := *g.applied.Load()
+	if err := c.noticeSnapshot(ctx, old, applied); err != nil {
+		return err
+	}
+	revision, _, err := c.confirm(ctx, applied)
 	if err != nil {
 		return err
 	}
 	// A command that has ended before that write has not waited for this daemon.
 	return g.view.CatchUp(ctx, revision)
+}
+
+// noticeSnapshot asks for an operator's review if etcd's own tools have undone a revocation that this node has seen.
+// Muster's restores ask for that themselves, and change the copy's origin.
+func (c *Confirmer) noticeSnapshot(ctx context.Context, old access.Copy, applied registry.Snapshot) error {
+	root := c.Guard.opts.Root
+	now := access.NewCopy(root, c.cluster, applied.Revision, applied.All(0))
+	if now.ClusterID != old.ClusterID || now.Origin != old.Origin || !old.ShowsSetBack(root, applied.All(0)) {
+		return nil
+	}
+	mark := access.Unconfirmed(root)
+	if _, err := c.commit(ctx, registry.Put(mark.Key, mark.Value, 0)); err != nil {
+		return err
+	}
+	c.Guard.opts.Logger.Warn("etcd was set back to users or ACLs that had been deleted or changed", "advice", access.ReviewAdvice)
+	c.saved.origin = 0 // so that the old copy is set aside
+	return nil
 }
 
 // Run confirms each change until ctx ends.

@@ -109,3 +109,32 @@ func TestStopLeavesTheConfirmationOfASuccessor(t *testing.T) {
 		}
 	}
 }
+
+// A snapshot of etcd is restored with etcd's tools, which know nothing of the users.
+func TestStartNoticesAUserThatASnapshotHasRevived(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit    func(*access.Copy)
+		noticed bool
+	}{
+		"a plain restart":                 {func(*access.Copy) {}, false},
+		"the user is newer than the copy": {func(c *access.Copy) { clear(c.Records); c.Revision = 1 }, false},
+		"the copy is of another cluster":  {func(c *access.Copy) { clear(c.Records); c.ClusterID = "other" }, false},
+		"the user was deleted":            {func(c *access.Copy) { clear(c.Records); c.Revision += 5 }, true},
+		"the user was changed":            {func(c *access.Copy) { c.Records["users/ex"] = []byte("{}"); c.Revision += 5 }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := startConfirmer(t)
+			own, errRead := access.ReadCopy(r.Dir.Path())
+			c.edit(&own)
+			data, errEncode := own.Encode()
+			if err := errors.Join(errRead, errEncode, r.Dir.SaveAccess(data), r.Start(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			mark, _, err := registry.GetKey(t.Context(), r.st, access.UnconfirmedPath(""))
+			if err != nil || (mark != nil) != c.noticed {
+				t.Errorf("the users are unconfirmed: %t, want %t: %v", mark != nil, c.noticed, err)
+			}
+			r.wantCopy("after the start", "users/ex")
+		})
+	}
+}
