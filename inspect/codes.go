@@ -45,6 +45,7 @@ const (
 	CodeUnreadableRecord       Code = "unreadable-record"
 	CodeUnreadableName         Code = "unreadable-name"
 	CodeUnknownKey             Code = "unknown-key"
+	CodeForeignKeys            Code = "foreign-keys"
 	CodeRootMisspelled         Code = "root-misspelled"
 	CodeMemberWithoutTopic     Code = "member-without-topic"
 	CodeTopicAwaited           Code = "topic-awaited"

@@ -468,6 +468,12 @@ var ofDoctor = []Row{
 		Do:       "upgrade etcd",
 	},
 	{
+		Code:     "foreign-keys",
+		Severity: Notice,
+		Means:    "the registry root / has keys of other programs, which the ZooKeeper port and the backups leave out",
+		Do:       "back them up with their own programs' tools",
+	},
+	{
 		Code:     "unknown-key",
 		Severity: Notice,
 		Means:    "an unknown key is among Muster's keys",
