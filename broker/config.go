@@ -131,7 +131,11 @@ type Config struct {
 	BackupKeep     int    // --backup-keep; zero means 24
 	BackupDir      string // --backup-dir; empty means "backups" in DataDir
 
-	Root           registry.Root // --registry-root; see [registry.Root.Check]
+	Root registry.Root // --registry-root; see [registry.Root.Check]
+	// ExplicitRoot says that --registry-root was given. Without it, a new cluster refuses the root "/" of
+	// an external etcd that has the keys of other programs.
+	ExplicitRoot bool
+
 	SessionTimeout time.Duration // --session-timeout; zero means 6 s
 
 	AutoCreateTopics bool  // --auto-create-topics
@@ -325,6 +329,9 @@ func (c *Config) checkEtcdName() error {
 	}
 	return nil
 }
+
+// needsUnsharedRoot reports whether a new cluster must find no other program's keys at its root.
+func (c *Config) needsUnsharedRoot() bool { return len(c.Etcd.Endpoints) > 0 && !c.ExplicitRoot }
 
 // wholeNames compiles the expression of a flag so that it matches only whole names. It returns nil for "".
 func wholeNames(flag, expression string) (re *regexp.Regexp, err error) {

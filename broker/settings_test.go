@@ -11,7 +11,7 @@ import (
 )
 
 func TestEachFieldHasOneRow(t *testing.T) {
-	withoutRow := strings.Fields("Page KafkaCredentials ZooKeeperCredentials Etcd Root Waiting AwaitRestore RecoveryWait FS Logger")
+	withoutRow := strings.Fields("Page KafkaCredentials ZooKeeperCredentials Etcd Root ExplicitRoot Waiting AwaitRestore RecoveryWait FS Logger")
 	var c Config
 	rows := map[any]int{}
 	for _, s := range c.Settings() {

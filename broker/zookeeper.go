@@ -160,10 +160,6 @@ func (d *Daemon) connectZooKeeper(client *etcd.Store) {
 	}
 	if d.server == nil {
 		d.zk.store.Store, d.zk.renew = d.store, client.Renew
-		if d.cfg.Root == "" {
-			d.log.Warn("ZooKeeper clients can read and change other applications' keys in the external etcd, because --registry-root is /; " +
-				"if that etcd is shared, give Muster a root of its own")
-		}
 		return
 	}
 	d.zk.store.Store = d.server.Filtered(d.shortcut(), zookeeper.Keep(d.cfg.Root))

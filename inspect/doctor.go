@@ -89,7 +89,11 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	found = append(found, ofRoot...)
+	ofOthers, err := d.checkForeignKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = slices.Concat(found, ofRoot, ofOthers)
 	report.Findings = append(append(report.Findings, found...), ofAccess...)
 	report.addTroubles(d.Root, troubles)
 	inOrder(report.Findings)

@@ -69,6 +69,9 @@ var (
 // them to w. If the store compacts that revision during the read, the error wraps
 // [ErrCompacted], and another try is likely to succeed.
 //
+// Under the root "/", a backup omits the keys of other programs: those that are not Muster's own, and were
+// not written through a daemon's ZooKeeper port.
+//
 // A backup has the hashes of the users' passwords, so keep it from other readers.
 func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader, error) {
 	var kvs []KV

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/layout"
 )
 
 // scanBackup calls emit for each key that belongs into a backup, in order, and returns the header.
@@ -22,13 +24,20 @@ func scanBackup(ctx context.Context, st Store, root Root, emit func(KV) error) (
 		newCursor(st, RangeRequest{Key: root.Prefix(), Revision: h.Revision, KeysOnly: true}),
 		newCursor(st, RangeRequest{Key: root.Key(zooKeeperNodes), Revision: h.Revision, KeysOnly: true}),
 	}
+	stats := newCursor(st, RangeRequest{Key: root.Key(zooKeeperStats), Revision: h.Revision, KeysOnly: true})
 	for {
 		kv, ok, err := all.next(ctx)
+		foreign := false
+		if ok {
+			foreign, err = isForeign(ctx, root, kv, stats)
+		}
 		switch {
 		case err != nil:
 			return fail(err)
 		case !ok:
 			return h, nil
+		case foreign:
+			continue
 		case showsViewer(kv):
 			return fail(fmt.Errorf("the users would lose their passwords: %w", ErrPermission))
 		case root.MarksRestore(kv):
@@ -55,6 +64,20 @@ func scanBackup(ctx context.Context, st Store, root Root, emit func(KV) error) (
 // Metadata that is older than its node's key is invalid. These paths belong to package keys,
 // which cannot be imported here because it imports this package.
 const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
+
+// isForeign reports whether kv belongs to another program. stats is a cursor of the ZooKeeper metadata, so the
+// calls must be in key order.
+func isForeign(ctx context.Context, root Root, kv KV, stats *cursor) (bool, error) {
+	if !layout.MayBeForeign(root, kv.Key) {
+		return false, nil
+	}
+	c := layout.Candidate{Key: kv.Key, Value: kv.Value, Created: kv.CreateRevision}
+	stat, found, err := stats.find(ctx, stats.request.Key+strings.TrimPrefix(kv.Key, root.Prefix()))
+	if found {
+		c.Described = stat.ModRevision
+	}
+	return layout.IsForeign(root, c), err
+}
 
 // isStaleStat reports whether kv is ZooKeeper metadata that is left over from an earlier node with
 // the same path. A backup must omit it: a restore would write it after the node, which would make

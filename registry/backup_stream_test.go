@@ -57,7 +57,7 @@ func TestStreamedBackupHasTheKeysOfBackup(t *testing.T) {
 func TestStreamedBackupHoldsLittleAndShowsOneRevision(t *testing.T) {
 	st, f := memory.New(), newFile(t)
 	for i := range 600 {
-		txn(t, st, registry.Put(fmt.Sprintf("/k/%03d", i), []byte(strings.Repeat("x", 20_000)), 0))
+		txn(t, st, registry.Put(fmt.Sprintf("/consumers/k/%03d", i), []byte(strings.Repeat("x", 20_000)), 0))
 	}
 	var read, held int64
 	h, err := registry.StreamBackup(t.Context(), pagedStore{st, func(res registry.RangeResult) {
@@ -66,7 +66,7 @@ func TestStreamedBackupHoldsLittleAndShowsOneRevision(t *testing.T) {
 		}
 		info, _ := f.Stat()
 		held = max(held, read-info.Size())
-		txn(t, st, registry.Put(fmt.Sprint("/later/", read), nil, 0))
+		txn(t, st, registry.Put(fmt.Sprint("/consumers/later/", read), nil, 0))
 	}}, "", f)
 	if err != nil || h.Keys != 600 || held > 3<<20 {
 		t.Errorf("%d keys, with %d of %d bytes in memory at once; error %v", h.Keys, held, read, err)

@@ -88,7 +88,7 @@ func TestRestoreToTheDefaultRoot(t *testing.T) {
 	if strings.Contains(backUp(t, st, root), root.Restored()) {
 		t.Error("a backup has the time of the restore")
 	}
-	for _, key := range []string{root.ClusterID(), root.Topic("t"), root.Broker(1), g.Offsets() + "t/1-0", root.Coordination() + "x", "/zookeeper/nodes/x"} {
+	for _, key := range []string{root.ClusterID(), root.Topic("t"), root.Broker(1), g.Offsets() + "t/1-0", root.Coordination() + "access/x", "/zookeeper/nodes/x"} {
 		st := beside()
 		txn(t, st, registry.Put(key, []byte("1"), 0))
 		if _, err := unguarded.Restore(t.Context(), st, root, strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {

@@ -4,8 +4,6 @@ package tests
 
 import (
 	"fmt"
-	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -24,7 +22,6 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
-	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
@@ -176,9 +173,7 @@ func TestZooKeeperMultiOfAThousand(t *testing.T) {
 
 func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 	t.Parallel()
-	var log locked.Buffer
 	cfg := withHTTP(t, listenForZooKeeper(t))
-	cfg.Logger = slog.New(slog.NewTextHandler(io.MultiWriter(&log, t.Output()), nil))
 	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })}
 	d := daemontest.Start(t, cfg)
 	must(t, d.Close())
@@ -194,9 +189,6 @@ func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 	check(admin.AuthEnable(ctx))
 	cfg.DataDir, cfg.Root, cfg.Etcd.User, cfg.Etcd.Password = t.TempDir(), "/kafka", "muster", "muster"
 	c := &resumingClient{t: t, address: daemontest.Start(t, cfg).ZooKeeperAddress()}
-	if n := strings.Count(log.String(), "other applications' keys"); n != 1 {
-		t.Errorf("%d warnings, want one for the root / and none for /kafka", n)
-	}
 	c.want(zk.Create("/kafka/mine", "", zk.Ephemeral), zk.OK, zk.NodeExists)
 	c.want(zk.Sync(), zk.OK)
 	c.want(zk.Exists("/kafka/brokers/ids/1", false), zk.OK)

@@ -277,22 +277,22 @@ func TestBackupsStayWithinATenthOfTheDisk(t *testing.T) {
 	withNode(t, func(t *testing.T, n *node) {
 		n.opts.Keep = 24
 		n.total.Store(10 * 45_000)
-		n.change(put("/large", strings.Repeat("x", 10_000)))
+		n.change(put("/cluster/kept/large", strings.Repeat("x", 10_000)))
 		n.start()
 		pass(6 * time.Hour)
 		n.wantSerials(4, 5, 6)
 
-		n.change(put("/large", strings.Repeat("x", 50_000)))
+		n.change(put("/cluster/kept/large", strings.Repeat("x", 50_000)))
 		pass(2 * time.Hour)
 		n.wantSerials(4, 5, 6)
 		n.wantMetric("age_seconds", 7200)
 
 		// This one would fit only in place of all the good ones.
-		n.change(put("/large", strings.Repeat("x", 40_000)), registry.Delete(offsetKey))
+		n.change(put("/cluster/kept/large", strings.Repeat("x", 40_000)), registry.Delete(offsetKey))
 		pass(2 * time.Hour)
 		n.wantSerials(4, 5, 6)
 
-		n.change(put("/large", strings.Repeat("x", 40_000)), put(offsetKey, "43"))
+		n.change(put("/cluster/kept/large", strings.Repeat("x", 40_000)), put(offsetKey, "43"))
 		pass(time.Hour)
 		n.wantSerials(7)
 	})
@@ -336,7 +336,7 @@ func (s hookedStore) Range(ctx context.Context, r registry.RangeRequest) (regist
 // fill adds enough keys for several pages.
 func (n *node) fill() {
 	for i := range 400 {
-		n.change(put(fmt.Sprint("/k/", i), strings.Repeat("x", 2000)))
+		n.change(put(fmt.Sprint("/cluster/kept/", i), strings.Repeat("x", 2000)))
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/foreign"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,6 +31,9 @@ func (r *Registration) Identify(ctx context.Context) error {
 	fresh := base64.RawURLEncoding.EncodeToString(id[:])
 	t := registry.Txn{If: []registry.Cond{registry.Absent(key), registry.Absent(restoring)}, Else: []registry.Op{registry.Get(key), registry.Get(restoring)}}
 	if r.opts.Dir.ClusterID() == "" {
+		if err := r.refuseSharedRoot(ctx); err != nil {
+			return err
+		}
 		t.Then = []registry.Op{registry.Put(key, []byte(fresh), 0)}
 	}
 	res, err := r.opts.Store.Txn(ctx, t)
@@ -51,6 +56,31 @@ func (r *Registration) Identify(ctx context.Context) error {
 	}
 	r.identified = res.Items[0].KVs[0].CreateRevision
 	return r.opts.Dir.SetCluster(string(res.Items[0].KVs[0].Value))
+}
+
+// refuseSharedRoot fails if this daemon would found a cluster among the keys of other programs.
+func (r *Registration) refuseSharedRoot(ctx context.Context) error {
+	if !r.opts.NeedsUnsharedRoot {
+		return nil
+	}
+	st, root := r.opts.Store, r.opts.Root
+	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(root.ClusterID()), registry.Get(root.Restoring())}})
+	if err != nil {
+		return fmt.Errorf("read the cluster id: %w", err)
+	}
+	if len(res.Items[0].KVs) > 0 || slices.ContainsFunc(res.Items[1].KVs, root.MarksRestore) {
+		return nil
+	}
+	found, err := foreign.Find(ctx, st, root, 1)
+	switch {
+	case errors.Is(err, registry.ErrPermission): // etcd's roles keep the daemon from the other keys
+		return nil
+	case err != nil || len(found) == 0:
+		return err
+	}
+	return fmt.Errorf("the external etcd has keys of other programs, such as %s, so a new cluster does not take its default root: "+
+		"give the daemons, tools and members a root of their own, such as --registry-root /muster, or share the root with --registry-root /",
+		safetext.Name(found[0].First))
 }
 
 // SetView names the daemon's view, which is reloaded before the daemon registers again.

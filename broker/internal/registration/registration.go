@@ -56,6 +56,8 @@ type Options struct {
 	Logger         *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
 	Failures *lasting.Tracker
+	// NeedsUnsharedRoot, if set, makes Identify found no cluster among the keys of other programs.
+	NeedsUnsharedRoot bool
 }
 
 // Registration is a daemon's presence in the registry. Call Identify, JoinWithKafka or

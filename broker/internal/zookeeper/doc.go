@@ -24,8 +24,9 @@
 //   - /zookeeper, /coordination: Reserved. Their keys are hidden. The port does not watch the
 //     commits to a topic in etcd.
 //   - /restoring: Reserved for the marker of a running restore, or of a cluster with --kafka.
-//   - any other path below the root: A node is the etcd key of the same name, whoever wrote it.
-//     Each daemon holds all of them in memory.
+//   - any other path below the root: A node is the etcd key of the same name. Each daemon holds all of them
+//     in memory. At the root "/", the keys of other programs are no nodes, and no node can be created
+//     at, above or directly below one (error -102); see foreign.go.
 //   - outside the root: No node (error -101).
 //
 // For a topic in Kafka, the port names its own daemon as the only replica and the leader of each

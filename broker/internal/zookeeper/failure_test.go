@@ -188,7 +188,7 @@ func TestLaggingDaemonSeesOthersKeysBeforeItDeletes(t *testing.T) {
 		c := daemon.client()
 		c.Must(zk.Mkdir("/n"))
 		time.AfterFunc(time.Second, l.events.shut())
-		s.put("/n/child", "")
+		s.putNode("/n/child", "")
 		c.Want(zk.NotEmpty, zk.Delete("/n", -1))
 	})
 }
@@ -258,7 +258,7 @@ func (s meddlingStore) Txn(ctx context.Context, txn registry.Txn) (registry.TxnR
 
 func TestEndlessConflictClosesTheConnection(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		s.put("/hot", "")
+		s.putNode("/hot", "")
 		daemon := startServer(t, zookeeper.Options{Store: meddlingStore{s.store, func(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
 			time.Sleep(100 * time.Millisecond)
 			s.store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/hot", nil, 0)}})
@@ -283,7 +283,7 @@ func TestFailedBatchIsNotRetriedWriteByWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inShop(t, func(t *testing.T, s *shop) {
 				const clients, failures, roundTrip = 100, 5, 100 * time.Millisecond
-				s.put("/parent", "")
+				s.putNode("/parent", "")
 				var left atomic.Int32
 				daemon := startServer(t, zookeeper.Options{Store: meddlingStore{s.store, func(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
 					time.Sleep(roundTrip)
@@ -339,7 +339,7 @@ func TestLostWatchClosesConnections(t *testing.T) {
 			c.Must(zk.Multi(zk.Mkdir("/same"), zk.Mkdir("/changed"), zk.Mkdir("/dir"), zk.Create("/dir/gone", "", zk.Ephemeral)))
 			s.store.HoldWatches(true)
 			s.write(registry.Put("/changed", nil, 0), registry.Delete("/dir/gone"))
-			s.put("/new", "")
+			s.putNode("/new", "")
 			began, limit := time.Now(), 3*time.Second
 			if compact {
 				s.store.Compact(s.store.Revision())
@@ -364,18 +364,18 @@ func TestRestartFiresOnlyWhatHasChanged(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		c := s.join("a", "0")
 		s.put("/brokers/ids/1", "{}")
-		s.put("/foreign/dir/key", "")
+		s.putNode("/foreign/dir/key", "")
 		for _, path := range []string{"/grown", "/shrunk/c", "/consumers/old/ids", "/consumers/old/owners", "/replaced/c"} {
 			c.MkdirAll(path)
 		}
 		c.Must(zk.Sync())
 		s.stop()
-		s.put("/grown/c", "")
-		s.put("/foreign/dir/a", "")
+		s.putNode("/grown/c", "")
+		s.putNode("/foreign/dir/a", "")
 		s.put(shopOffsets+"/1-0", "5")
 		s.put("/coordination/g", "")
 		s.write(registry.Delete("/shrunk/c"), registry.Delete("/zookeeper/nodes/consumers/old/ids"), registry.Delete("/replaced/c"))
-		s.put("/replaced/c", "")
+		s.putNode("/replaced/c", "")
 		time.Sleep(30 * time.Second)
 
 		again := s.another().attach(c.Session)
@@ -413,7 +413,7 @@ func TestFullRegistryStillDeletes(t *testing.T) {
 		var l *link
 		s.server, l = s.linked()
 		c := s.join("a", "0", "1")
-		s.put("/implied/key", "")
+		s.putNode("/implied/key", "")
 		l.full.Store(true)
 		c.Want(zk.SystemError, zk.Mkdir("/n"))
 		c.Want(zk.SystemError, zk.Multi(zk.Delete("/implied/key", -1), zk.Mkdir("/n")))

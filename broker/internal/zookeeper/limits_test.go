@@ -51,10 +51,10 @@ func (s *shop) metered() *prometheus.Registry {
 }
 
 func (s *shop) putAll(keys []string) {
-	for chunk := range slices.Chunk(keys, registry.MaxTxnOps) {
+	for chunk := range slices.Chunk(keys, registry.MaxTxnOps/2) {
 		var ops []registry.Op
 		for _, key := range chunk {
-			ops = append(ops, registry.Put(key, nil, 0))
+			ops = append(ops, asNode(key, "")...)
 		}
 		s.write(ops...)
 	}
@@ -243,7 +243,7 @@ func TestManyIdleSessions(t *testing.T) {
 		if each := (runtime.NumGoroutine() - goroutines + n/2) / n; each != 2 || s.store.Revision() != revision {
 			t.Errorf("%d goroutines for each client and its connection, want 2; %d writes", each, s.store.Revision()-revision)
 		}
-		s.put("/n", "")
+		s.putNode("/n", "")
 		for _, c := range clients {
 			wantNextEvent(t, c, "created /n", 0, 0)
 		}
@@ -384,7 +384,7 @@ func TestLimitOfReadsForOldWatches(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		c := s.attach(zk.Session{})
 		c.Must(zk.Mkdir("/n"))
-		s.put("/later", "")
+		s.putNode("/later", "")
 		again, reads := s.another().attach(c.Session), make(chan struct{}, 10_000)
 		s.store.SetHooks(memory.Hooks{Before: func(_ context.Context, op string) error {
 			if op == "range" {

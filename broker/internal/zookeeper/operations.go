@@ -174,7 +174,7 @@ func (p *plan) countChild(path string, change int) {
 // pin gives keys to an implied directory and its ancestors, because clients expect them to
 // remain when they are empty.
 func (p *plan) pin(path string) {
-	for ; !p.lean && p.tree.znode(path).implied() && p.tree.writable(path) == nil; path, _ = split(path) {
+	for ; !p.lean && p.tree.znode(path).implied() && p.tree.writable(path) == nil && !p.tree.foreign.touches(path); path, _ = split(path) {
 		if d := p.get(path); d.implied() {
 			d.puts, d.czxid, d.mzxid, d.keyChanged = 1, pending, pending, true
 			p.set(d)

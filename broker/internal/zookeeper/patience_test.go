@@ -39,7 +39,7 @@ func TestPatienceFollowsTheSessionTimeout(t *testing.T) {
 		}
 		daemon.wantHandshake(zk.ConnectionLoss, zk.Session{})
 		time.Sleep(13 * time.Second)
-		s.put("/n", "")
+		s.putNode("/n", "")
 		wantEvents(t, long, "created /n")
 		if st.keys.Load() != loaded {
 			t.Error("the tree was loaded again")
@@ -74,7 +74,7 @@ func TestFailedWatchGoesOnWhereItWas(t *testing.T) {
 		c := startServer(t, zookeeper.Options{Store: st}).client()
 		c.Want(zk.NoNode, zk.Exists("/n", true))
 		st.Fail <- struct{}{}
-		s.put("/n", "")
+		s.putNode("/n", "")
 		wantEvents(t, c, "created /n")
 	})
 }

@@ -262,6 +262,9 @@ func (p *plan) txn() registry.Txn {
 		if len(d.path) < len(t.root) {
 			continue // etcd may not let the daemon read above the root
 		}
+		if t.foreign.has(d.path) {
+			continue // the node is only implied by its children, and metadata would make the key a node
+		}
 		key, statKey := t.key(d.path), keys.ZooKeeperStat(t.root, d.path)
 		if d.inert {
 			key = keys.ZooKeeperNode(t.root, d.path)

@@ -26,7 +26,7 @@ func TestTreeIsLoadedAgainFromARestoredEtcd(t *testing.T) {
 	t.Parallel()
 	original, restored := registrytest.Start(t), registrytest.Start(t)
 	for i := range 20 {
-		if _, err := restored.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(fmt.Sprint("/restored", i), nil, 0)}}); err != nil {
+		if _, err := restored.Txn(t.Context(), registry.Txn{Then: asNode(fmt.Sprint("/restored", i), "")}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,7 +41,7 @@ func TestTreeIsLoadedAgainFromARestoredEtcd(t *testing.T) {
 	c.Must(zk.Mkdir("/original"))
 	c.Want(zk.NoNode, zk.Exists("/later", true))
 	way.Cut()
-	if _, err := original.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/later", nil, 0)}}); err != nil {
+	if _, err := original.Txn(t.Context(), registry.Txn{Then: asNode("/later", "")}); err != nil {
 		t.Fatal(err)
 	}
 	if got := c.NextEvent(); got != "created /later" {

@@ -95,9 +95,9 @@ func TestFullTreeRefusesOnlyGrowth(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		var log strings.Builder
 		for _, key := range []string{"/a", "/b", "/dir/c", "/dir/d"} {
-			s.put(key, kib(500))
+			s.putNode(key, kib(500))
 		}
-		s.put("/small", "1")
+		s.putNode("/small", "1")
 		metrics := s.restart(zookeeper.Options{MaxTreeBytes: func() int64 { return smallTree }, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		c := s.client()
 		if got := c.Must(zk.GetData("/a", false)).Data; len(got) != 500<<10 {

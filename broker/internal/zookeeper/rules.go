@@ -32,6 +32,9 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	if err := t.writable(z.path); err != nil {
 		return err
 	}
+	if err := t.spareForeign(o, z.path); err != nil {
+		return err
+	}
 	g := t.inGroup(z.path)
 	if z.fixed || g.isHidden() || g.dir == "protocol" {
 		return errNoAuth.because("only Muster changes this node")

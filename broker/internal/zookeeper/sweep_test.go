@@ -92,16 +92,16 @@ func TestOthersWritesOutdateMetadata(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		c, created := s.client(), time.Now().UnixMilli()
 		c.Must(zk.Mkdir("/changed"))
-		c.Must(zk.NewRequest(zk.OpCreateTTL, "/replaced", "", zk.Open(), zk.TTL, int64(2000)))
+		c.Must(zk.NewRequest(zk.OpCreateTTL, "/partition_0", "", zk.Open(), zk.TTL, int64(2000)))
 		time.Sleep(time.Second)
 		s.put("/changed", "")
-		s.write(registry.Delete("/replaced"))
-		s.put("/replaced", "")
+		s.write(registry.Delete("/partition_0"))
+		s.put("/partition_0", spoutOffset)
 		time.Sleep(time.Minute)
 		if r := c.Must(zk.GetData("/changed", false)); r.Data == nil || r.Stat.Ctime != created || r.Stat.Mtime != created+1000 {
 			t.Errorf("the changed node has %#v, %+v", r.Data, r.Stat)
 		}
-		if stat := c.Must(zk.Exists("/replaced", false)).Stat; stat.Ctime != created+1000 {
+		if stat := c.Must(zk.Exists("/partition_0", false)).Stat; stat.Ctime != created+1000 {
 			t.Errorf("the replaced node has %+v", stat)
 		}
 	})

@@ -27,6 +27,7 @@ type tree struct {
 	fences     map[registry.LeaseID]int64                  // of live sessions
 	ephemerals map[registry.LeaseID]map[string]*node       // by path
 	refusals   map[string]map[registry.LeaseID]refusedKeys // by escaped group
+	foreign    foreignKeys
 
 	used usage // by all nodes
 
@@ -76,6 +77,7 @@ func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs 
 		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{}, perishable: map[string]struct{}{},
 		inert: map[string]registry.KV{}, partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
 		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
+	t.foreign = foreignKeys{byKey: map[string]registry.KV{}, below: map[string]int{}}
 	// Clients expect what ZooKeeper and a broker of 0.8 would have created.
 	for _, path := range []string{"/admin/delete_topics", "/brokers/ids", "/brokers/topics", "/config/changes", "/config/topics", "/consumers",
 		controllerPath, controllerEpochPath, "/zookeeper/quota"} {
@@ -105,7 +107,7 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	}
 	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
 	if !reserved {
-		t.applyNode(e.Key, e, nowMs)
+		t.applyNode(e.Key, t.setAside(e), nowMs)
 		if hidden, ok := t.inert[e.Key]; ok && e.Deleted {
 			t.applyNode(e.Key, registry.Event{KV: hidden}, nowMs)
 		}
@@ -125,6 +127,7 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 		}
 	case keys.ZooKeeperStatsDir:
 		t.applyStat(t.root.Key(rest), e)
+		t.judgeAgain(t.root.Key(rest), e.ModRevision, nowMs)
 	case keys.ZooKeeperSessionsDir:
 		id := leaseOf(rest)
 		t.fences[id] = e.ModRevision

@@ -125,8 +125,8 @@ func (c *conn) setWatches(req *request) error {
 				return fmt.Errorf("restore the watch on %s: %w", wirePath, err)
 			}
 			lostChild = err != nil
-			for child := range children {
-				lostChild = lostChild || !t.znode(child).exists
+			for key, child := range children {
+				lostChild = lostChild || !t.znode(child).exists && !t.foreign.has(key)
 			}
 			z = t.znode(z.path)
 		}
@@ -146,13 +146,13 @@ func (c *conn) setWatches(req *request) error {
 // maxOldKeys bounds what one setWatches reads from etcd. A read counts as rangeCost keys.
 const maxOldKeys, rangeCost = 200_000, 200
 
-// childrenAt returns a node's children at a revision before the tree was loaded. Without them
-// the child watch would have to fire, and each restart of a daemon would rebalance its clients.
-// What exceeds the budget counts as compacted.
-func (r *replica) childrenAt(ctx context.Context, path string, revision int64, budget *int) (map[string]bool, error) {
+// childrenAt returns a node's children at a revision before the tree was loaded, by each key that implies
+// one. Without them the child watch would have to fire, and each restart of a daemon would rebalance
+// its clients. What exceeds the budget counts as compacted.
+func (r *replica) childrenAt(ctx context.Context, path string, revision int64, budget *int) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	children := map[string]bool{}
+	children := map[string]string{}
 	for _, prefix := range []string{path + "/", keys.ZooKeeperNode(r.opts.Root, path+"/")} {
 		*budget -= rangeCost
 		if *budget <= 0 || revision <= 0 {
@@ -168,7 +168,7 @@ func (r *replica) childrenAt(ctx context.Context, path string, revision int64, b
 		}
 		for _, kv := range res.KVs {
 			if name, _, _ := strings.Cut(kv.Key[len(prefix):], "/"); r.tree.keep(kv.Key) {
-				children[path+"/"+name] = true
+				children[kv.Key] = path + "/" + name
 			}
 		}
 	}

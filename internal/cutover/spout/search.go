@@ -131,7 +131,7 @@ func (s *search) visit(level []place) (next []place, _ error) {
 			if (dir == "" || dir == s.chroot) && !topOfKafka.MatchString(name) {
 				s.Others = append(s.Others, path)
 			}
-			if path != s.chroot+"/consumers" && !ofKafka.MatchString(path) && !nodeName.MatchString(name) {
+			if path != s.chroot+"/consumers" && !ofKafka.MatchString(path) && !IsNodeName(name) {
 				next = append(next, place{path, len(r.names)})
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -47,10 +47,8 @@ type Node struct {
 	revision int64 // of its key at Muster
 }
 
-var nodeName = regexp.MustCompile(`^[\w.-]*partition_\d+$`)
-
 // IsNodeName reports whether a spout keeps a partition's offset under such a name.
-func IsNodeName(name string) bool { return nodeName.MatchString(name) }
+func IsNodeName(name string) bool { return !strings.Contains(name, "/") && layout.HasSpoutName(name) }
 
 func (s *Spout) add(name string, value []byte, revision int64) {
 	var record struct {
@@ -114,7 +112,7 @@ func ParsePath(text string) (string, error) {
 }
 
 func readNodes(r oldzk.Reader, path string, names []string) (*Spout, error) {
-	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !nodeName.MatchString(name) })
+	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !IsNodeName(name) })
 	nodes, err := oldzk.ReadAll(r, path, names)
 	if err != nil {
 		return nil, err
@@ -172,7 +170,7 @@ func ReadMuster(ctx context.Context, st registry.Store, root registry.Root, path
 		return nil, fmt.Errorf("read spout %s: %w", safetext.Name(s.Path), err)
 	}
 	for _, kv := range kvs {
-		if name := kv.Key[len(prefix):]; nodeName.MatchString(name) {
+		if name := kv.Key[len(prefix):]; IsNodeName(name) {
 			s.add(name, kv.Value, kv.ModRevision)
 		}
 	}

@@ -137,7 +137,7 @@ func Config(c *cli.Command) (broker.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
-	cfg = broker.Config{Etcd: options, Root: root, Waiting: process.NotifyWaiting, Logger: log}
+	cfg = broker.Config{Etcd: options, Root: root, ExplicitRoot: c.IsSet("registry-root"), Waiting: process.NotifyWaiting, Logger: log}
 	err = settings.Read(c, cfg.Settings())
 	return cfg, err
 }
