@@ -268,6 +268,8 @@ func TestZooKeeperWritesNeedTheGroupsReadRight(t *testing.T) {
 	d.allow("old", access.Create, access.Topic("new"))
 	zk.Must(settings)
 	zk.Must(topic)
+	zk.Want(noNode, zktest.GetData("/brokers/topics/new", false))
+	d.allow("old", access.Describe, access.Topic("new"))
 	zk.Must(zktest.GetData("/brokers/topics/new", false))
 
 	must(t, d.editor.DeleteACLs(t.Context(), d.editor.Table.ACLs(nil)))
@@ -276,6 +278,9 @@ func TestZooKeeperWritesNeedTheGroupsReadRight(t *testing.T) {
 		zktest.NewRequest(setACL, group, zktest.Open(), -1), zktest.NewRequest(setACL, "/consumers", zktest.Open(), -1)} {
 		zk.Want(noAuth, r)
 	}
+	zk.Want(noAuth, zktest.GetData(offset, false))
+	d.allow("old", access.Describe, access.Group("a b"))
+	d.allow("old", access.Read, access.Topic("t"))
 	zk.Do(zktest.Multi(zktest.Mkdir("/mine"), zktest.SetData(offset, "9", -1)))
 	zk.Want(noNode, zktest.Exists("/mine", false))
 	zk.Must(zktest.GetData(offset, false))

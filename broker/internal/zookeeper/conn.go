@@ -46,6 +46,7 @@ type conn struct {
 	parked     bool // see parksForKafka
 	hungUp     bool // it only waits to end the session
 	watches    map[watch]struct{}
+	withheld   map[watch]eventType // see withhold
 	watchBytes int
 }
 

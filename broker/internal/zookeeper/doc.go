@@ -47,6 +47,24 @@
 // and its missing "owners", which has the topics with offsets. "muster offsets import --zookeeper"
 // creates "ids" and "owners".
 //
+// # Rights
+//
+// With --acls enforce, a client is the user that its address makes it at the Kafka port. It needs these rights:
+//
+//   - /consumers/<group>: describe on the group to read, and read to write.
+//   - /brokers/topics/<topic>, /admin/delete_topics/<topic>: describe on the topic.
+//   - /config/topics/<topic>, /config/groups/<group>: describe-configs on it.
+//   - /brokers/ids, /cluster/id, /controller, /controller_epoch: none, as for Metadata.
+//   - the rest of /cluster, /producer_ids: cluster-action on the cluster.
+//   - a node with a spout's offset, outside /consumers: describe on its topic to read, and read to write.
+//   - any other node: describe on some topic or group to read, and read or write on one to write. The log
+//     names the topic "*".
+//   - the words cons, wchc and wchp, and the clients in stat: describe on the cluster. crst and srst: alter.
+//
+// Without the right, the answer is error -102, whether or not the node exists. Only a topic seems to be missing.
+// Lists and words omit what the client may not read, although counts include it. A watch on such a node is silent
+// until a grant. A connection that was refused an offset must read it before it sets it, unless it is a member.
+//
 // # Groups
 //
 // The daemon makes up for these faults of the old consumer:
@@ -163,8 +181,8 @@
 //   - Empty containers and expired TTL nodes are deleted within 5 s.
 //
 // A multi is one etcd transaction. It may touch about 1,300 nodes, or about 40 with an external
-// etcd, so zkCli's deleteall needs -b 30 there. ACLs bind only clients of this port. The
-// four-letter words have the formats of ZooKeeper 3.4, and show paths regardless of ACLs.
+// etcd, so zkCli's deleteall needs -b 30 there. The ACLs of nodes bind only clients of this port. The
+// four-letter words have the formats of ZooKeeper 3.4, and show paths regardless of those ACLs.
 //
 // # The size of the tree
 //

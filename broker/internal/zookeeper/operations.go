@@ -20,6 +20,8 @@ func (p *plan) operation(s *session, o operation) (r result, err error) {
 		}
 	case !strings.Contains(o.wirePath, "/") || strings.Contains(o.wirePath, "\x00"):
 		err = errBadArguments
+	case p.tree.hidesFromWriter(s, o.wirePath):
+		err = errNoAuth
 	case o.op.creates():
 		r.node, err = p.create(s, &o)
 	case o.op == opDelete:

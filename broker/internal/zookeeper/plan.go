@@ -111,8 +111,10 @@ func (p *plan) add(w *write) {
 			if p.get(path).czxid == pending {
 				return errNextPlan
 			}
-			p.pin(path)
-			p.updateRefusals(w.session, path)
+			if w.session.has(p.tree.writeRight(path, nil)) {
+				p.pin(path)
+				p.updateRefusals(w.session, path)
+			}
 			return nil
 		}); err != nil {
 			w.err = err

@@ -179,7 +179,7 @@ func (c *conn) read(req *request) error {
 	children := req.op == opGetChildren || req.op == opGetChildren2
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.readOld(req, children) {
+	if c.refuseRead(req) || c.readOld(req, children) {
 		return nil
 	}
 	if err := c.awaitLateCommits(req); err != nil {
@@ -229,15 +229,28 @@ func (c *conn) answerRead(req *request, z znode, list func() []string) {
 	case !c.identities.may(permRead, z.ACL):
 		answer = errNoAuth
 	}
+	if hasLearned := !z.exists || answer == 0 && req.op == opGetData; hasLearned && len(c.unread) > 0 {
+		delete(c.unread, t.offsetID(z.path))
+	}
+	var names []string
+	partial := false
+	if children && answer == 0 {
+		names = list()
+		if z.path+"/" == t.root.TopicConfigs() {
+			names = t.listSettings(names)
+		}
+		names, partial = c.filterChildren(z.path, req.wirePath, names)
+	}
 	if req.watch && (answer == 0 || req.op == opExists) {
-		c.addWatch(z.path, req.wirePath, children)
+		w := c.addWatch(z.path, req.wirePath, children)
+		if partial {
+			c.withhold(w, childrenChanged)
+		}
 	}
 	c.send(req.xid, t.revision, answer, func(e *encoder) {
 		switch {
-		case children && z.path+"/" == t.root.TopicConfigs():
-			e.strings(t.listSettings(list()))
 		case children:
-			e.strings(list())
+			e.strings(names)
 		case req.op == opGetData:
 			e.buffer(z.wireData())
 		case req.op == opGetACL:

@@ -3,7 +3,6 @@ package zookeeper
 import (
 	"strings"
 
-	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/audit"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -39,11 +38,8 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	if z.fixed || g.isHidden() || g.dir == "protocol" {
 		return errNoAuth.because("only Muster changes this node")
 	}
-	if g.group == "" {
-		return nil
-	}
-	if !s.mayWrite(g) {
-		return errNoAuth // the Authorizer logs it
+	if err := t.admitUser(s, o, z); err != nil || g.group == "" {
+		return err
 	}
 	if z.inert {
 		return p.admitPartition(s, o, g)
@@ -106,19 +102,6 @@ func (p *plan) admitPartition(s *session, o operation, g groupPath) error {
 	topic := t.root.Topics() + g.name
 	p.require(registry.CreatedAt(topic, t.nodes[topic].kv.CreateRevision))
 	return nil
-}
-
-// mayWrite reports whether the client has the right of a group's member. Without this check it could
-// move the group's offsets, or keep its members out.
-func (s *session) mayWrite(g groupPath) bool {
-	if s.rights == nil {
-		return true
-	}
-	group, err := registry.UnescapeName(g.group)
-	if err != nil {
-		group = g.group
-	}
-	return s.rights.Authorize(s.client, access.Read, access.Group(group))
 }
 
 // isAudited reports whether a planned operation deletes a persistent node, or sets an offset from

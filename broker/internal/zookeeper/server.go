@@ -43,7 +43,7 @@ type Options struct {
 	Lease func() registry.LeaseID
 	// Allow lists the networks of clients, beside loopback.
 	Allow []netip.Prefix
-	// Access, if set, lets a client write the nodes of only those groups that its network user may read.
+	// Access, if set, applies the ACLs of a client's network user; see rights.go.
 	Access *access.Authorizer
 	// MaxConnections is called for each new connection. Memory may lower its result.
 	MaxConnections func() int

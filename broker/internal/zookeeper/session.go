@@ -32,6 +32,7 @@ type session struct {
 	identities identities
 	client     access.Client
 	rights     *access.Authorizer
+	unread     map[uint32]bool // see noteUnread; the replica's lock guards it
 
 	// These serve the history. The replica's lock guards them.
 	entries     uint64

@@ -66,6 +66,7 @@ type storedMetadata struct {
 type event struct {
 	kind    eventType
 	path    string
+	child   string // the path that has caused childrenChanged, if any
 	session registry.LeaseID
 }
 
@@ -287,7 +288,7 @@ func (t *tree) childChanged(kind eventType, path string, revision, nowMs int64) 
 	above, name := split(path)
 	parent := t.nodes[above]
 	parent.pzxid, parent.lastChild, parent.lastChildMs = max(parent.pzxid, revision), name, nowMs
-	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above})
+	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above, child: path})
 }
 
 func setNested[A, B comparable, V any](m map[A]map[B]V, a A, b B, v V) {

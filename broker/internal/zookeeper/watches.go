@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,25 +33,27 @@ func (w watch) cost() int { return len(w.name) + len(w.wirePath) + watchOverhead
 var errTooManyWatches = errors.New("the client has set more watches than the daemon has room for")
 
 // addWatch, removeWatch, fire and notify need the replica's lock.
-func (c *conn) addWatch(path, wirePath string, children bool) {
+func (c *conn) addWatch(path, wirePath string, children bool) watch {
 	r := c.replica
 	w := watch{watchKey{r.tree.watchName(path), children}, wirePath}
 	if _, set := c.watches[w]; set {
-		return
+		return w
 	}
 	if limit := c.server.limits.watchBytes; c.watchBytes > limit/2 || r.watchBytes > limit && c.watchBytes > smallBuffer {
 		c.cancel(errTooManyWatches)
-		return
+		return w
 	}
 	c.watches[w] = struct{}{}
 	setNested(r.watches, w.watchKey, watcher{c, wirePath}, struct{}{})
 	c.watchBytes += w.cost()
 	r.watchBytes += w.cost()
+	return w
 }
 
 func (c *conn) removeWatch(w watch) {
 	if _, set := c.watches[w]; set {
 		delete(c.watches, w)
+		delete(c.withheld, w)
 		deleteNested(c.replica.watches, w.watchKey, watcher{c, w.wirePath})
 		c.watchBytes -= w.cost()
 		c.replica.watchBytes -= w.cost()
@@ -68,6 +71,10 @@ func (r *replica) fire(e event) {
 	for _, key := range keys {
 		for w := range r.watches[key] {
 			if e.session != 0 && e.session != w.conn.id {
+				continue
+			}
+			if !w.conn.sees(r.tree, cmp.Or(e.child, e.path)) {
+				w.conn.withhold(watch{key, w.wirePath}, e.kind)
 				continue
 			}
 			for _, key := range keys {
@@ -98,6 +105,7 @@ func (c *conn) setWatches(req *request) error {
 	defer r.mu.Unlock()
 	for wirePath := range req.dataWatches {
 		switch z := t.znode(t.resolve(wirePath)); {
+		case c.restoreHiddenWatch(wirePath, dataChanged):
 		case !z.exists:
 			c.notify(nodeDeleted, wirePath)
 		case z.mzxid > since || t.nodes[z.path].derived: // the previous daemon has named itself there
@@ -107,6 +115,9 @@ func (c *conn) setWatches(req *request) error {
 		}
 	}
 	for wirePath := range req.existWatches {
+		if c.restoreHiddenWatch(wirePath, nodeCreated) {
+			continue
+		}
 		if z := t.znode(t.resolve(wirePath)); z.exists {
 			c.notify(nodeCreated, wirePath)
 		} else {
@@ -115,6 +126,9 @@ func (c *conn) setWatches(req *request) error {
 	}
 	budget := maxOldKeys
 	for wirePath := range req.childWatches {
+		if c.restoreHiddenWatch(wirePath, childrenChanged) {
+			continue
+		}
 		z := t.znode(t.resolve(wirePath))
 		lostChild := false
 		if z.exists && z.pzxid <= since && since < t.base && len(z.path) >= len(t.root) {
@@ -135,6 +149,10 @@ func (c *conn) setWatches(req *request) error {
 			c.notify(nodeDeleted, wirePath)
 		case z.pzxid > since || lostChild || t.missedWakeup(z.path, c.id) || t.missedCutover(z.path, since) || c.mayHaveParked(z.path):
 			c.notify(childrenChanged, wirePath)
+		case c.listsResources(z.path) && since <= r.rightsChanged:
+			c.notify(childrenChanged, wirePath)
+		case c.listsResources(z.path):
+			c.withhold(c.addWatch(z.path, wirePath, true), childrenChanged)
 		default:
 			c.addWatch(z.path, wirePath, true)
 		}

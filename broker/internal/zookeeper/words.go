@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/zkpath"
 	"github.com/muster-io/muster/registry"
@@ -30,13 +31,18 @@ var words = map[string]func(*report){
 	"wchs": (*report).wchs, "wchc": (*report).wchc, "wchp": (*report).wchp, "crst": (*report).crst, "srst": (*report).srst,
 }
 
+// wordRights has the operation on the cluster that a word needs, because it shows or changes what concerns other clients.
+var wordRights = map[string]access.Operation{
+	"cons": access.Describe, "wchc": access.Describe, "wchp": access.Describe, "crst": access.Alter, "srst": access.Alter,
+}
+
 func isWord(b []byte) bool {
 	return !slices.ContainsFunc(b, func(c byte) bool { return c < 'a' || c > 'z' })
 }
 
 // answerWord answers a four-letter word in one write, because kazoo reads only once.
 func (s *Server) answerWord(socket net.Conn, word string) {
-	p := &report{server: s, replica: s.serving()}
+	p := &report{server: s, replica: s.serving(), asker: session{client: access.Client{Address: remoteIP(socket)}, rights: s.opts.Access}}
 	switch {
 	case word == "ruok":
 		p.printf("imok")
@@ -46,6 +52,8 @@ func (s *Server) answerWord(socket net.Conn, word string) {
 		p.conf(socket.LocalAddr())
 	case words[word] == nil:
 		p.printf("%s is not a command; use ruok, envi, conf, %s\n", word, strings.Join(slices.Sorted(maps.Keys(words)), ", "))
+	case !p.asker.may(right{op: wordRights[word], resource: access.Cluster()}):
+		p.printf("%s needs the right %s on the cluster\n", word, wordRights[word])
 	case p.replica == nil && word == "isro":
 		p.printf("null")
 	case p.replica == nil:
@@ -70,6 +78,7 @@ func (s *Server) answerWord(socket net.Conn, word string) {
 type report struct {
 	server  *Server
 	replica *replica
+	asker   session // it has only its rights
 	mode    string
 	text    []byte // charged to the server
 	full    bool
@@ -105,7 +114,11 @@ func (p *report) srvr() {
 
 func (p *report) stat() {
 	p.printf("Zookeeper version: %s\nClients:\n", version)
-	p.clients(func(*conn) string { return "" })
+	if p.asker.has(right{op: wordRights["cons"], resource: access.Cluster()}) {
+		p.clients(func(*conn) string { return "" })
+	} else {
+		p.printf("\n") // health checks need the rest
+	}
 	p.summary()
 }
 
@@ -181,7 +194,7 @@ func (p *report) dump() {
 	for _, id := range slices.Sorted(maps.Keys(t.ephemerals)) {
 		p.printf("%s:\n", sessionText(id))
 		for _, path := range slices.Sorted(maps.Keys(t.ephemerals[id])) {
-			if !p.item("\t%s\n", safetext.Escape(t.spell(path))) {
+			if p.asker.sees(t, path) && !p.item("\t%s\n", safetext.Escape(t.spell(path))) {
 				return
 			}
 		}
@@ -227,7 +240,7 @@ func (p *report) wchc() {
 			if _, both := c.watches[watch{watchKey{name: w.name}, w.wirePath}]; both && w.children {
 				continue
 			}
-			if !p.item("\t%s\n", safetext.Escape(w.wirePath)) {
+			if p.asker.sees(p.replica.tree, w.name) && !p.item("\t%s\n", safetext.Escape(w.wirePath)) {
 				return
 			}
 		}
@@ -237,6 +250,9 @@ func (p *report) wchc() {
 
 func (p *report) wchp() {
 	for name := range p.watchedNames {
+		if !p.asker.sees(p.replica.tree, name) {
+			continue
+		}
 		sessions := map[registry.LeaseID]bool{}
 		for _, children := range []bool{false, true} {
 			for w := range p.replica.watches[watchKey{name, children}] {
