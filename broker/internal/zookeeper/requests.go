@@ -207,6 +207,7 @@ func (c *conn) read(req *request) error {
 		c.send(req.xid, t.revision, answer, nil)
 		return nil
 	}
+	c.hideTopicFilter(&z)
 	if !z.exists && req.op == opGetChildren && !req.watch {
 		if names, ok := t.listMissing(z.path); ok {
 			c.send(req.xid, t.revision, 0, func(e *encoder) { e.strings(names) })

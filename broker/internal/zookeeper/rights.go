@@ -1,6 +1,8 @@
 package zookeeper
 
 import (
+	"bytes"
+	"encoding/json"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -159,6 +161,18 @@ func (c *conn) refuseRead(req *request) bool {
 	c.noteUnread(path)
 	c.send(req.xid, t.revision, answer, nil)
 	return true
+}
+
+// hideTopicFilter takes --kafka-topics out of a broker's record, which every client may read. It names topics.
+func (c *conn) hideTopicFilter(z *znode) {
+	const field = "kafka_topics"
+	if !c.isBound() || !strings.HasPrefix(z.path, c.replica.tree.root.Brokers()) || !bytes.Contains(z.data, []byte(field)) {
+		return
+	}
+	var record map[string]json.RawMessage
+	_ = json.Unmarshal(z.data, &record) // an unreadable record shows nothing
+	delete(record, field)
+	z.data, _ = json.Marshal(record) // it has come from JSON
 }
 
 // maxUnread bounds the refused offsets that a connection remembers.

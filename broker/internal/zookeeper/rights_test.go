@@ -32,7 +32,7 @@ func inGuardedShop(t *testing.T, test func(*testing.T, *guarded)) {
 		member.MkdirAll(shopOffsets)
 		member.Must(zk.Create(shopOffsets+"/0", "5", zk.Persistent))
 		member.MkdirAll("/locks")
-		for key, value := range map[string]string{"/cluster/id": "id", "/brokers/ids/1": "{}", spoutPath: spoutOffset, "/config/topics/orders": "{}",
+		for key, value := range map[string]string{"/cluster/id": "id", "/brokers/ids/1": `{"kafka_topics":"orders"}`, spoutPath: spoutOffset, "/config/topics/orders": "{}",
 			"/config/groups/shop": "{}", "/admin/delete_topics/orders": "", "/cluster/committers/shop/a": "", cutoverPaths.Record("shop"): "{}",
 			"/consumers/idle/offsets/orders/1-0": "5"} {
 			s.put(key, value)
