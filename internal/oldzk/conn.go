@@ -66,6 +66,7 @@ type Conn struct {
 	stopDialing func()
 	chroot      string
 	user        string        // of the scheme digest, or empty
+	digestID    string        // how an ACL names that user
 	slots       chan struct{} // one for each request under way
 }
 
@@ -126,7 +127,9 @@ func (c *Conn) addDigest(ctx context.Context, login Login) error {
 		return err
 	}
 	defer context.AfterFunc(ctx, c.conn.Close)()
-	c.user, _, _ = strings.Cut(digest, ":")
+	user, password, _ := strings.Cut(digest, ":")
+	c.user = user
+	c.digestID = zk.DigestACL(0, user, password)[0].ID
 	if err := c.conn.AddAuth("digest", []byte(digest)); err != nil {
 		return fmt.Errorf("log in as %q: %w", c.user, cmp.Or(ctx.Err(), err))
 	}

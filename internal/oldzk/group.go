@@ -21,6 +21,7 @@ import (
 type Reader interface {
 	Children(path string) ([]string, error)
 	Get(path string) ([]byte, *zk.Stat, error)
+	ACL(path string) ([]zk.ACL, error)
 }
 
 // A Node is what a read has found. It is zero if there was none.

@@ -212,7 +212,7 @@ func (d *dialer) lastFailure() error {
 // explain says which user lacks a right. ZooKeeper accepts any password, and only denies the nodes.
 func (c *Conn) explain(err error) error {
 	switch {
-	case !errors.Is(err, zk.ErrNoAuth):
+	case !errors.Is(err, zk.ErrNoAuth), errors.Is(err, errMasked):
 		return err
 	case c.user == "":
 		return fmt.Errorf("%w (there is no --zookeeper-auth-file)", err)

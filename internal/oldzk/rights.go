@@ -36,7 +36,7 @@ func (c *Conn) checkTree(path string, perms ...int32) error {
 // checkNode lets ZooKeeper judge an ACL that is not open, by a multi whose last operation always fails.
 func (c *Conn) checkNode(path string, perms int32) error {
 	return c.read(path, func() error {
-		acl, _, err := c.conn.GetACL(c.chroot + path)
+		acl, err := c.getACL(path)
 		if err != nil || slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Scheme == "world" && a.Perms&perms == perms }) {
 			return err
 		}
@@ -53,9 +53,13 @@ func (c *Conn) checkNode(path string, perms int32) error {
 			ops = append(ops, &zk.SetDataRequest{Path: c.chroot + path, Version: never})
 		}
 		_, err = c.conn.Multi(append(ops, &zk.CheckVersionRequest{Path: c.chroot + path, Version: never})...)
-		if errors.Is(err, zk.ErrBadVersion) {
+		if !errors.Is(err, zk.ErrBadVersion) {
+			return err
+		}
+		if perms&zk.PermCreate == 0 {
 			return nil
 		}
+		_, err = inherit(acl)
 		return err
 	})
 }

@@ -23,7 +23,7 @@ type Op struct {
 type OpKind int
 
 const (
-	Create OpKind = iota // a persistent node that is open to all
+	Create OpKind = iota // a persistent node that is as protected as its parent
 	Set
 	Delete
 	Check
@@ -37,11 +37,16 @@ const (
 func (c *Conn) Multi(ops ...Op) error {
 	var requests []any
 	var paths []string // of the requests
+	inherited := inheritedACLs{}
 	for _, op := range ops {
 		path := c.chroot + op.Path
 		switch op.Kind {
 		case Create:
-			requests = append(requests, &zk.CreateRequest{Path: path, Data: op.Value, Acl: zk.WorldACL(zk.PermAll)})
+			acl, err := c.aclOfNew(op.Path, inherited)
+			if err != nil {
+				return err
+			}
+			requests = append(requests, &zk.CreateRequest{Path: path, Data: op.Value, Acl: acl})
 		case Set:
 			requests = append(requests, &zk.SetDataRequest{Path: path, Data: op.Value, Version: -1})
 		case Delete:
@@ -53,7 +58,7 @@ func (c *Conn) Multi(ops ...Op) error {
 			if err != nil {
 				return fmt.Errorf("read the ACL of %s: %w", safetext.Name(path), c.explain(err))
 			}
-			if slices.ContainsFunc(acl, isMasked) {
+			if slices.ContainsFunc(acl, IsMasked) {
 				if err := c.checkEmpty(op.Path); err != nil {
 					return err
 				}
@@ -74,12 +79,6 @@ func (c *Conn) Multi(ops ...Op) error {
 		return fmt.Errorf("write %s: %w", safetext.Name(paths[len(paths)-1]), c.explain(err))
 	}
 	return nil
-}
-
-// isMasked reports whether ZooKeeper has hidden the digest of an entry, as it does from a session without
-// the right ADMIN. Written back, the entry would lock its user out.
-func isMasked(entry zk.ACL) bool {
-	return entry.Scheme == "digest" && strings.HasSuffix(entry.ID, ":x")
 }
 
 func (c *Conn) checkEmpty(path string) error {

@@ -90,6 +90,9 @@ func (t *turn) run(next step, refusal string) error {
 			if _, err := t.takeExtra(); err != nil {
 				return err
 			}
+			if err := t.retakeACLs(t.record); err != nil {
+				return err
+			}
 		}
 		return t.answer(refusal)
 	}
@@ -309,6 +312,11 @@ func (t *turn) finishTake() error {
 		return err
 	}
 	rec := cutover.Record{State: cutover.Here, Forced: t.record.Forced, New: len(nodes)+others == 0, Zxid: lastZxid(nodes), Kept: keptText(kept)}
+	if !rec.New {
+		if err := t.takeACLs(); err != nil {
+			return err
+		}
+	}
 	move.Findings = t.opts.Audit(t.ctx, t.name)
 	for _, r := range kept {
 		if r.To > r.From {
@@ -378,6 +386,9 @@ func (t *turn) refresh() error {
 	}()
 	rec, err := t.copyLateCommits()
 	if err := cmp.Or(err, <-copied); err != nil {
+		return err
+	}
+	if err := t.retakeACLs(rec); err != nil {
 		return err
 	}
 	if t.request != "" {

@@ -22,6 +22,7 @@ type tree struct {
 	down    bool
 	// unlistable is a node whose ACL hides its children.
 	unlistable string
+	acls       map[string][]zk.ACL // of the nodes that are not open to all
 }
 
 type node struct {
@@ -172,6 +173,19 @@ func (s *session) Get(path string) ([]byte, *zk.Stat, error) {
 		return nil, nil, err
 	}
 	return []byte(n.value), &zk.Stat{EphemeralOwner: int64(n.owner), Version: n.version, Mzxid: n.mzxid, Mtime: n.mzxid}, nil
+}
+
+func (s *session) ACL(path string) (acl []zk.ACL, _ error) {
+	err := s.call("", func(t *tree) error {
+		if acl = t.acls[path]; !t.has(path) {
+			return zk.ErrNoNode
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return acl, nil
 }
 
 // unreadable is the value of a node whose ACL keeps the daemons out.

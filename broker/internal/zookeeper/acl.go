@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/muster-io/muster/internal/group/keys"
 )
 
 const (
@@ -19,11 +21,7 @@ const (
 )
 
 // An aclEntry grants permissions. An empty list of them stands for openEntry.
-type aclEntry struct {
-	Perms  int32  `json:"perms"`
-	Scheme string `json:"scheme"`
-	ID     string `json:"id"`
-}
+type aclEntry = keys.ZooKeeperACLEntry
 
 var (
 	openEntry     = aclEntry{Perms: permAll, Scheme: "world", ID: "anyone"}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/zkpath"
 )
@@ -21,6 +22,7 @@ type oldNode struct {
 	data     []byte
 	stat     *zk.Stat // nil if there is no node
 	children []string
+	acl      extra.ACL
 }
 
 // showsOld reports whether a read is one that the old ZooKeeper answers. The offset checker finds its
@@ -76,7 +78,8 @@ func (c *conn) readOld(req *request, lists bool) bool {
 		old.children = slices.Compact(slices.Sorted(slices.Values(append(old.children, t.list(path)...))))
 	}
 	z.exists, z.data, z.Ctime, z.Mtime = true, old.data, old.stat.Ctime, old.stat.Mtime
-	z.Serialized = false // the data has its own encoding
+	z.ACL = old.acl.Over(z.ACL, z.ACLVersion) // the daemon has read the node with its own login
+	z.Serialized = false                      // the data has its own encoding
 	z.children = max(z.children, int(old.stat.NumChildren))
 	z.Creations = max(z.Creations, int64(z.children))
 	c.answerRead(req, z, func() []string { return old.children })
@@ -126,7 +129,10 @@ func (c *conn) fetchOld(group string, g groupPath, lists bool) (n oldNode, err e
 	}
 	err = c.askCoordinator(func(ctx context.Context) error {
 		return c.replica.opts.ReadOld(ctx, func(old oldzk.Reader) (err error) {
-			if n.data, n.stat, err = old.Get(path); err == nil && lists {
+			if n.data, n.stat, err = old.Get(path); err == nil {
+				n.acl, err = extra.ReadACL(old, path)
+			}
+			if err == nil && lists {
 				n.children, err = old.Children(path)
 			}
 			if err == nil && g.holdsPositions() && g.dir != "offsets" { // no watch here would fire when a lock there ends

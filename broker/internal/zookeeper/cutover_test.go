@@ -132,6 +132,14 @@ func (old oldTree) Get(path string) ([]byte, *gozk.Stat, error) {
 	return nil, nil, gozk.ErrNoNode
 }
 
+// ACL protects the nodes whose value is "secret" by the password of app.
+func (old oldTree) ACL(path string) ([]gozk.ACL, error) {
+	if old[path] == "secret" {
+		return gozk.DigestACL(gozk.PermAll, "app", "password"), nil
+	}
+	return gozk.WorldACL(gozk.PermAll), nil
+}
+
 func (s *shop) outsider(t *testing.T, old oldTree, gate gateFunc) *zk.Client {
 	read := func(_ context.Context, f func(oldzk.Reader) error) error { return f(old) }
 	return startServer(t, zookeeper.Options{Store: s.store, Cutover: gate, ReadOld: read}).client()
@@ -184,5 +192,15 @@ func TestFirstCommitTakesAnIdleGroup(t *testing.T) {
 		job = s.outsider(t, nil, func() error { return cutover.ErrWaits })
 		job.Send(zk.GetData(shopOffsets+"/0", false))
 		<-job.Ended()
+	})
+}
+
+func TestOldZooKeepersNodeKeepsItsACL(t *testing.T) {
+	inCutover(t, func(t *testing.T, s *shop, _ *zk.Client) {
+		const path = "/consumers/job/state"
+		c := s.outsider(t, oldTree{path: "secret"}, func() error { return nil })
+		c.Want(zk.NoAuth, zk.GetData(path, false))
+		c.Must(zk.NewRequest(zk.OpAuth, 0, "digest", "app:password"))
+		wantData(t, c, path, "secret")
 	})
 }

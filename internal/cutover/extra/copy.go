@@ -92,8 +92,8 @@ func (c *Copies) putMark(m mark) registry.Txn {
 	return registry.Txn{Then: []registry.Op{cutover.Put(c.markKey, m, 0)}}
 }
 
-// Take returns the transactions that copy nodes to Muster, in their order.
-func (c *Copies) Take(nodes []Node) (txns []registry.Txn) {
+// Take returns the transactions that copy nodes to Muster, in their order. acls has the ACLs of the Unseen ones, by path.
+func (c *Copies) Take(nodes []Node, acls map[string]ACL) (txns []registry.Txn) {
 	const txnBytes = 256 << 10
 	seen, size := c.mark, 0
 	for _, n := range nodes {
@@ -110,10 +110,15 @@ func (c *Copies) Take(nodes []Node) (txns []registry.Txn) {
 		}
 		txn, at := &txns[len(txns)-1], portPath(c.root, n.Path)
 		key := keys.ZooKeeperNode(c.root, at)
-		stat, _ := json.Marshal(times{n.Stat.Ctime, n.Stat.Mtime, n.Value == nil}) // cannot fail
-		txn.If = append(txn.If, registry.ModifiedAt(key, c.stored[key].ModRevision))
-		txn.Then = append(txn.Then, registry.Put(key, n.Value, 0), registry.Put(keys.ZooKeeperStat(c.root, at), stat, 0))
-		size += 3*len(key) + len(n.Value)
+		stat, kept := c.statOf(at, c.stored[key])
+		kept.ACL = acls[n.Path].Over(kept.ACL, kept.Version)
+		metadata, _ := json.Marshal(struct { // cannot fail
+			times
+			protection
+		}{times{n.Stat.Ctime, n.Stat.Mtime, n.Value == nil}, kept})
+		txn.If = append(txn.If, registry.ModifiedAt(key, c.stored[key].ModRevision), registry.ModifiedAt(stat.Key, stat.ModRevision))
+		txn.Then = append(txn.Then, registry.Put(key, n.Value, 0), registry.Put(stat.Key, metadata, 0))
+		size += 4*len(key) + len(n.Value) + len(metadata)
 	}
 	if seen != c.mark {
 		txns = append(txns, c.putMark(seen))

@@ -1,6 +1,6 @@
 // Package extra moves the nodes of a group that Kafka's layout does not have. Many jobs keep their offsets
 // in such nodes, and a group named team/app is such a subtree of the group team. Muster does not interpret
-// them. It copies their values unchanged, but not their ACLs or their deletion.
+// them. It copies their values unchanged, but not their deletion. It also copies the ACLs of all of a group's nodes.
 package extra
 
 import (

@@ -60,6 +60,8 @@ func (t tree) Children(path string) ([]string, error) {
 	return t.children[path], nil
 }
 
+func (tree) ACL(string) ([]zk.ACL, error) { return nil, nil }
+
 func (t tree) Get(path string) ([]byte, *zk.Stat, error) {
 	return []byte(t.values[path]), &zk.Stat{Mtime: time.Now().UnixMilli()}, nil
 }

@@ -29,6 +29,13 @@ func ZooKeeperStat(root registry.Root, key string) string {
 	return string(root) + "/zookeeper/" + ZooKeeperStatsDir + strings.TrimPrefix(key, string(root))
 }
 
+// A ZooKeeperACLEntry is an entry of the list "acl" in a node's metadata. A node without that list is open to all.
+type ZooKeeperACLEntry struct {
+	Perms  int32  `json:"perms"`
+	Scheme string `json:"scheme"`
+	ID     string `json:"id"`
+}
+
 // ZooKeeperSession returns the key of a session's record. A lease belongs to a ZooKeeper client
 // exactly if this key exists. Its last revision fences the session's writes.
 func ZooKeeperSession(root registry.Root, lease registry.LeaseID) string {

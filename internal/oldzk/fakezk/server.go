@@ -23,7 +23,7 @@ import (
 const (
 	opCreate, opDelete, opExists, opGet, opSet, opACL = 1, 2, 3, 4, 5, 6
 	opPing, opChildren, opCheck, opMulti, opClose     = 11, 12, 13, 14, -11
-	opSetWatches                                      = 101
+	opAuth, opSetWatches                              = 100, 101
 
 	errInconsistent, errUnimplemented                    = -2, -6
 	errNoNode, errBadVersion, errNodeExists, errNotEmpty = -101, -103, -110, -111
@@ -43,8 +43,8 @@ type Server struct {
 }
 
 type node struct {
-	value  []byte
-	masked bool // see MaskACL
+	value []byte
+	acl   []zk.ACL // nil is open to all
 	zk.Stat
 }
 
@@ -91,10 +91,19 @@ func (s *Server) Put(name, value string) {
 
 // MaskACL makes a node show its ACL as ZooKeeper shows one with a digest to a session without the right ADMIN.
 func (s *Server) MaskACL(name string) {
+	s.SetACL(name, append(zk.WorldACL(zk.PermAll&^zk.PermAdmin), zk.ACL{Perms: zk.PermAll, Scheme: "digest", ID: "app:x"}))
+}
+
+// SetACL sets the ACL that a node shows.
+func (s *Server) SetACL(name string, acl []zk.ACL) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.setACL(name, acl)
+}
+
+func (s *Server) setACL(name string, acl []zk.ACL) {
 	n := s.nodes[name]
-	n.masked = true
+	n.acl = acl
 	s.nodes[name] = n
 }
 
@@ -192,7 +201,7 @@ func (s *Server) answer(c *session, r *kbin.Reader) bool {
 	var body []any
 	var code int
 	switch op {
-	case opPing, opClose, opSetWatches:
+	case opPing, opClose, opAuth, opSetWatches:
 	case opExists, opGet, opACL, opChildren:
 		body, code = s.look(c, op, string(r.Bytes()), r.Bool())
 	case opMulti:
@@ -223,10 +232,13 @@ func (s *Server) look(c *session, op int, name string, watches bool) (body []any
 		return nil, errNoNode
 	case op == opGet:
 		body = []any{string(n.value)}
-	case op == opACL && n.masked:
-		body = []any{2, zk.PermAll, "digest", "app:x", zk.PermAll &^ zk.PermAdmin, "world", "anyone"}
-	case op == opACL:
+	case op == opACL && n.acl == nil:
 		body = []any{1, zk.PermAll, "world", "anyone"}
+	case op == opACL:
+		body = []any{len(n.acl)}
+		for _, entry := range n.acl {
+			body = append(body, entry.Perms, entry.Scheme, entry.ID)
+		}
 	case op == opChildren:
 		body = []any{n.NumChildren}
 		for child := range s.nodes {
@@ -264,10 +276,15 @@ func (s *Server) write(c *session, op int, r *kbin.Reader) (body []any, code int
 	switch name := path.Clean("/" + string(r.Bytes())); op {
 	case opCreate:
 		value := r.NullableBytes()
-		for range r.ArrayLen() { // the ACL
-			_, _, _ = r.Int32(), r.Bytes(), r.Bytes()
+		var acl []zk.ACL
+		for range r.ArrayLen() {
+			acl = append(acl, zk.ACL{Perms: r.Int32(), Scheme: string(r.Bytes()), ID: string(r.Bytes())})
 		}
-		return []any{name}, s.create(name, value, c.id*int64(r.Int32()&zk.FlagEphemeral))
+		code = s.create(name, value, c.id*int64(r.Int32()&zk.FlagEphemeral))
+		if code == 0 {
+			s.setACL(name, acl)
+		}
+		return []any{name}, code
 	case opSet:
 		code = s.change(op, name, r.NullableBytes(), r.Int32())
 		return []any{s.nodes[name].Stat}, code
