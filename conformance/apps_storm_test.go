@@ -44,7 +44,7 @@ func TestAppsStorm(t *testing.T) {
 	awaitCommit(r.kafka.zookeeper)
 	storm.runs[0].Kill()
 
-	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper)
+	r.daemons = newThree(b, "--kafka", r.kafka.direct, "--zookeeper-from", r.kafka.zookeeper, "--acls", "enforce")
 	port := freePorts(b, 1)[0] // a spout has one port for all servers
 	var hosts, addresses []string
 	for i, n := range r.daemons.nodes {
@@ -54,6 +54,7 @@ func TestAppsStorm(t *testing.T) {
 	}
 	r.daemons.startAll()
 	first, last := r.daemons.nodes[0], r.daemons.nodes[2]
+	first.tool("acls", "create", "--user", "ANONYMOUS", "--operation", "read", "--topic", appTopic) // a spout has no group
 	status := b.start("status", nil, nil, first.muster, "cutover", "status", "--etcd-endpoints", first.etcd)
 	status.exits(1, patience)
 	if out := readText(t, status.stdout); !strings.Contains(out, "muster cutover copy-spout "+path) {
