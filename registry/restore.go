@@ -230,12 +230,12 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 		return kv.Lease != 0
 	case row.Early:
 		return true
-	case kind == KindForeign:
-		// Other programs may have keys here only if the root is "/", and only outside Muster's
-		// prefixes. A cluster under the backup's own root blocks the restore too: the user probably
-		// meant to restore there, and forgot --registry-root.
-		ours := []string{root.Coordination(), root.Key("/zookeeper/"), strings.TrimSuffix(b.Root, "/") + "/cluster/"}
-		return root == "" && !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
+	case layout.MayBeForeign(root, kv.Key):
+		// A cluster under the backup's own root blocks the restore: the user probably meant to restore there, and
+		// forgot --registry-root. So does a key in place of a node, whose metadata would show it at the ZooKeeper port.
+		_, isNode := b.values[zooKeeperStats+kv.Key[1:]]
+		ofThatCluster := b.Root != "/" && strings.HasPrefix(kv.Key, b.Root+"/cluster/")
+		return !ofThatCluster && (!isNode || bytes.Equal(b.values[kv.Key], kv.Value))
 	}
 	return kv.Key == root.Restored()
 }
