@@ -15,9 +15,9 @@ var ownNames = map[string][]string{
 	"admin":   {"delete_topics"},
 	"brokers": {"ids", "topics"},
 	"cluster": {"agents", "audit", "backup_turn", "closed_logs", "committers", "cutover", "daemons", "group_fence", "id", "kafka",
-		"kept", "losses", "restored", "rotation"},
+		"kept", "laxer", "losses", "restored", "rotation"},
 	"config":       {"groups", "topics"},
-	"coordination": {"access"}, // and the internal topics
+	"coordination": {"access", "access-progress"}, // and the internal topics
 	"producer_ids": {"next"},
 	"zookeeper":    {"nodes", "ports", "refusals", "sessions", "stats"},
 }
