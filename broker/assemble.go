@@ -72,7 +72,7 @@ func (d *Daemon) assemble() {
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,
 		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
-		NeedsUnsharedRoot: cfg.needsUnsharedRoot(),
+		ExternalEtcd: len(cfg.Etcd.Endpoints) > 0, ExplicitRoot: cfg.ExplicitRoot,
 	})
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{

@@ -330,9 +330,6 @@ func (c *Config) checkEtcdName() error {
 	return nil
 }
 
-// needsUnsharedRoot reports whether a new cluster must find no other program's keys at its root.
-func (c *Config) needsUnsharedRoot() bool { return len(c.Etcd.Endpoints) > 0 && !c.ExplicitRoot }
-
 // wholeNames compiles the expression of a flag so that it matches only whole names. It returns nil for "".
 func wholeNames(flag, expression string) (re *regexp.Regexp, err error) {
 	if expression == "" {

@@ -69,7 +69,7 @@ var (
 // them to w. If the store compacts that revision during the read, the error wraps
 // [ErrCompacted], and another try is likely to succeed.
 //
-// Under the root "/", a backup omits the keys of other programs: those that are not Muster's own, and were
+// Under the root "/" of an external etcd, a backup omits the keys of other programs: those that are not Muster's own, and were
 // not written through a daemon's ZooKeeper port.
 //
 // A backup has the hashes of the users' passwords, so keep it from other readers.

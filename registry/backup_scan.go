@@ -3,6 +3,7 @@ package registry
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,10 +26,15 @@ func scanBackup(ctx context.Context, st Store, root Root, emit func(KV) error) (
 		newCursor(st, RangeRequest{Key: root.Key(zooKeeperNodes), Revision: h.Revision, KeysOnly: true}),
 	}
 	stats := newCursor(st, RangeRequest{Key: root.Key(zooKeeperStats), Revision: h.Revision, KeysOnly: true})
+	enrollments, _, err := List(ctx, st, root.Key(layout.Enrollments), h.Revision)
+	if err != nil {
+		return fail(err)
+	}
+	shared := !slices.ContainsFunc(enrollments, func(kv KV) bool { return layout.MayEmbedEtcd(kv.Value) })
 	for {
 		kv, ok, err := all.next(ctx)
 		foreign := false
-		if ok {
+		if ok && shared {
 			foreign, err = isForeign(ctx, root, kv, stats)
 		}
 		switch {

@@ -3,13 +3,19 @@
 package tests
 
 import (
+	"bytes"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
+	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
 
@@ -64,4 +70,47 @@ func TestMustersOwnKeysKeepNoClusterFromStarting(t *testing.T) {
 		configs = append(configs, cfg)
 	}
 	daemontest.StartAll(t, configs)
+}
+
+// The manual's programs keep their state beside the registry, and nothing else backs up an embedded etcd.
+func TestOnlyTheBackupOfAnExternalEtcdLeavesKeysOut(t *testing.T) {
+	t.Parallel()
+	const state = "/jobs/state"
+	want := func(when string, d *broker.Daemon, backedUp bool, notice string) {
+		t.Helper()
+		var backup bytes.Buffer
+		_, err := registry.Backup(t.Context(), d.Registry(), "", &backup)
+		must(t, err)
+		_, kvs, err := registry.ReadBackup("", &backup)
+		must(t, err)
+		if has := slices.ContainsFunc(kvs, func(kv registry.KV) bool { return kv.Key == state }); has != backedUp {
+			t.Errorf("%s, the backup has the key: %t", when, has)
+		}
+		wait.For(t, func() string {
+			report, err := (&inspect.Doctor{Store: d.Registry(), Ask: inspect.NetworkWith(d.Dialer())}).Examine(t.Context())
+			must(t, err)
+			said := ""
+			for _, f := range report.Findings {
+				if f.Code == inspect.CodeForeignKeys {
+					said, _, _ = strings.Cut(f.What, ", such as")
+				}
+			}
+			if said != notice {
+				return fmt.Sprintf("%s, the doctor says %q, want %q", when, said, notice)
+			}
+			return ""
+		})
+	}
+	embedding := daemontest.Start(t, config(t))
+	put(t, embedding.Registry(), state, "done")
+	want("with an embedded etcd", embedding, true, "")
+	guest := withHTTP(t, listenForZooKeeper(t))
+	guest.ID, guest.Etcd.Endpoints = 2, embedding.EtcdEndpoints()
+	want("with a ZooKeeper port at a daemon without a vote", daemontest.Start(t, guest), true, "keys there are left out of the ZooKeeper port")
+
+	cfg := config(t)
+	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, nil)}
+	external := daemontest.Start(t, cfg)
+	put(t, external.Registry(), state, "done")
+	want("with an external etcd", external, false, "keys there are left out of the backups and the ZooKeeper port")
 }

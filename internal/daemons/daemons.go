@@ -19,12 +19,13 @@ import (
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
 // Prefix returns the prefix of the keys in which daemons enroll.
-func Prefix(root registry.Root) string { return root.Key("/cluster/daemons/") }
+func Prefix(root registry.Root) string { return root.Key(layout.Enrollments) }
 
 func key(root registry.Root, id int32) string { return Prefix(root) + strconv.Itoa(int(id)) }
 
@@ -45,10 +46,12 @@ type Enrollment struct {
 	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
 	// ConfirmsAccess means that the daemon has a Confirmation while it serves by the users and ACLs.
 	ConfirmsAccess bool `json:"confirms_access,omitempty"`
+	// ExternalEtcd means that the daemon embeds no etcd; see layout.MayEmbedEtcd.
+	ExternalEtcd bool `json:"external_etcd,omitempty"`
 }
 
 // Enroll records that the daemon belongs to the cluster.
-func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32, listeners *registry.Listeners) error {
+func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32, listeners *registry.Listeners, externalEtcd bool) error {
 	value, err := registry.Encode(Enrollment{
 		Version:           1,
 		Host:              host,
@@ -59,6 +62,7 @@ func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32
 		KnowsEpochMarks:   true,
 		KnowsTopicMarks:   true,
 		ConfirmsAccess:    true,
+		ExternalEtcd:      externalEtcd,
 	})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})

@@ -48,6 +48,18 @@ func MayBeForeign[R ~string](root R, key string) bool {
 	return !own
 }
 
+// Enrollments is the path of the keys in which the daemons enroll; see package daemons.
+const Enrollments = "/cluster/daemons/"
+
+// MayEmbedEtcd reports whether a daemon's enrollment does not say that its etcd is external. One such daemon
+// keeps the foreign keys in the backups: workers may have their state in an embedded etcd, and nothing else backs that up.
+func MayEmbedEtcd(enrollment []byte) bool {
+	var daemon struct {
+		ExternalEtcd bool `json:"external_etcd"`
+	}
+	return json.Unmarshal(enrollment, &daemon) != nil || !daemon.ExternalEtcd
+}
+
 // A Candidate is what IsForeign needs to know of a key.
 type Candidate struct {
 	Key     string

@@ -470,8 +470,8 @@ var ofDoctor = []Row{
 	{
 		Code:     "foreign-keys",
 		Severity: Notice,
-		Means:    "the registry root / has keys of other programs, which the ZooKeeper port and the backups leave out",
-		Do:       "back them up with their own programs' tools",
+		Means:    "the registry root / has keys of other programs, which the ZooKeeper port leaves out, and with an external etcd the backups too",
+		Do:       "with an external etcd, back them up with etcd's tools or those of their own programs",
 	},
 	{
 		Code:     "unknown-key",

@@ -60,7 +60,7 @@ func (r *Registration) Identify(ctx context.Context) error {
 
 // refuseSharedRoot fails if this daemon would found a cluster among the keys of other programs.
 func (r *Registration) refuseSharedRoot(ctx context.Context) error {
-	if !r.opts.NeedsUnsharedRoot {
+	if !r.opts.ExternalEtcd || r.opts.ExplicitRoot {
 		return nil
 	}
 	st, root := r.opts.Store, r.opts.Root

@@ -56,8 +56,9 @@ type Options struct {
 	Logger         *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
 	Failures *lasting.Tracker
-	// NeedsUnsharedRoot, if set, makes Identify found no cluster among the keys of other programs.
-	NeedsUnsharedRoot bool
+	// ExternalEtcd says that the daemon embeds no etcd. Identify then founds no cluster among the keys of
+	// other programs, unless ExplicitRoot is set.
+	ExternalEtcd, ExplicitRoot bool
 }
 
 // Registration is a daemon's presence in the registry. Call Identify, JoinWithKafka or
@@ -176,7 +177,7 @@ func (r *Registration) Register(ctx context.Context) error {
 	if err := r.checkKafka(ctx); err != nil {
 		return errors.Join(err, a.Close(ctx))
 	}
-	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port, r.opts.Record.Listeners); err != nil {
+	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port, r.opts.Record.Listeners, r.opts.ExternalEtcd); err != nil {
 		r.opts.Logger.Warn("cannot record this daemon as expected; it is reported as down only if it stores partitions", "error", err)
 	}
 	r.opts.Dir.Keep()
