@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/daemons"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/reqtest"
@@ -112,7 +113,9 @@ func (g *guarded) state(t *testing.T) (lines []string) {
 		t.Fatal(err)
 	}
 	for _, kv := range kvs {
-		lines = append(lines, fmt.Sprint(kv.Key, " ", kv.ModRevision))
+		if kv.Key != daemons.ConfirmationKey("", g.Config.ID) { // the daemon writes it a moment after the test's own changes
+			lines = append(lines, fmt.Sprint(kv.Key, " ", kv.ModRevision))
+		}
 	}
 	ends := reqtest.Usual(kmsg.ListOffsets, 1, reqtest.Target{Topic: private.OffsetsTopic})
 	for _, req := range []kmsg.Request{ends, reqtest.Usual(kmsg.ListOffsets, 1, g.at), reqtest.Usual(kmsg.Fetch, 5, g.at), reqtest.Usual(kmsg.OffsetFetch, 2, g.at)} {

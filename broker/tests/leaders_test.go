@@ -39,7 +39,7 @@ func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 		{"three members", true, func(t *testing.T) *broker.Daemon { return startMembers(t, 3) }},
 		{"external, one daemon", false, func(t *testing.T) *broker.Daemon {
 			cfg := config(t)
-			cfg.Etcd.Endpoints = daemontest.Start(t, elsewhere(t)).EtcdEndpoints()
+			cfg.Etcd.Endpoints, cfg.ExplicitRoot = daemontest.Start(t, elsewhere(t)).EtcdEndpoints(), true
 			return daemontest.Start(t, cfg)
 		}},
 		{"external, two daemons", true, func(t *testing.T) *broker.Daemon {

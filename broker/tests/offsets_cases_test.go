@@ -557,6 +557,7 @@ func TestAdoptedTopicKeepsItsOffsets(t *testing.T) {
 	t.Parallel()
 	outer := daemontest.Start(t, elsewhere(t))
 	cfg := few(t, func(c *broker.Config) { c.Etcd.Endpoints, c.OffsetsTopicPartitions = outer.EtcdEndpoints(), 1 })
+	cfg.ExplicitRoot = true
 	d, st, s := coordinating(t, cfg, map[string]int32{"t": 1})
 	same(t, "commit", s.commit(2, "g", at{topic: "t", offset: 5}), map[string]int16{"t-0": 0})
 	must(t, d.Close())

@@ -50,6 +50,7 @@ func TestTopicsAtRandom(t *testing.T) {
 		live: map[int32]*broker.Daemon{}, topics: map[string]*topicModel{}}
 	for id := range int32(2) {
 		cfg := config(t)
+		cfg.ExplicitRoot = true
 		cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = id+1, o.EtcdEndpoints(), false
 		w.cfg[id+1] = cfg
 		w.live[id+1] = daemontest.Start(t, cfg)

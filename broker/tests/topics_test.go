@@ -27,7 +27,7 @@ import (
 )
 
 // elsewhere is for a daemon whose etcd another one uses, under another root: clients
-// of the one do not hear of the other, which may be behind.
+// of the one do not hear of the other, which may be behind. A cluster at the root / of that etcd needs ExplicitRoot.
 func elsewhere(t *testing.T) broker.Config {
 	cfg := config(t)
 	cfg.ID, cfg.Root = 9, "/elsewhere"
@@ -198,6 +198,7 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 	st := openStore(t, outer)
 	dir := t.TempDir()
 	cfg := configIn(t, dir)
+	cfg.ExplicitRoot = true
 	cfg.ID, cfg.Etcd.Endpoints, cfg.AutoCreateTopics = 7, outer.EtcdEndpoints(), false
 	d := daemontest.Start(t, cfg)
 	create(t, st, "orders", 1, 7)
@@ -236,6 +237,7 @@ func TestStrayLogs(t *testing.T) {
 	dir := t.TempDir()
 	said := &locked.Buffer{}
 	cfg := configIn(t, dir)
+	cfg.ExplicitRoot = true
 	cfg.ID, cfg.Etcd.Endpoints, cfg.Logger = 7, outer.EtcdEndpoints(), slog.New(slog.NewTextHandler(said, nil))
 	d := daemontest.Start(t, cfg)
 	create(t, st, "orders", 1, 7)

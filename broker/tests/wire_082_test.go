@@ -182,6 +182,7 @@ func recordedCluster(t *testing.T) *recorded {
 	c := &recorded{t: t, st: openStore(t, outer), d: map[int32]*broker.Daemon{}}
 	for id := range int32(2) {
 		cfg := config(t)
+		cfg.ExplicitRoot = true
 		cfg.ID, cfg.Etcd.Endpoints, cfg.NumPartitions = id+1, outer.EtcdEndpoints(), 1
 		cfg.OffsetsTopicPartitions = 0 // the default, as in the recording
 		c.d[id+1] = daemontest.Start(t, cfg)

@@ -97,7 +97,11 @@ func TestStrangerGetsNothingByAnyWayIn(t *testing.T) {
 			t.Errorf("%s %s tells a stranger: %s", way.flag, way.route, leak)
 		}
 	}
-	after := state()
+	var after string
+	until(t, patience, "the stranger's ZooKeeper session has ended", func() bool {
+		after = state()
+		return !strings.Contains(after, "sessions/")
+	})
 	if gone, added := linesNotIn(after, before), linesNotIn(before, after); len(gone)+len(added) > 0 {
 		t.Errorf("the stranger has removed %q, and added %q", gone, added)
 	}

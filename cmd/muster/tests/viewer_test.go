@@ -189,7 +189,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 		"offsets import --backwards " + n.dir + "/export", "offsets delete shop --topic orders", "offsets delete moved --topic orders", "offsets migrate shop",
 		"offsets migrate advance dual", "offsets migrate rollback dual", "brokers forget 7", "cluster remove 127.0.0.1",
 		"users create bob --password-file -", "users alter alice --super", "users delete alice", "users confirm",
-		"acls create --user other --operation all --cluster", "acls delete --user alice --all", "registry delete /old-app --execute",
+		"acls create --user other --operation all --cluster", "acls delete --user alice --all", "acls lower-mode", "registry delete /old-app --execute",
 		"registry repair /config/groups/bad --delete --settle 1ms", "registry backup " + n.dir + "/stolen",
 		"profiles create eve --super --dir " + n.dir, "profiles renew other --dir " + n.dir, "profiles revoke ann", "cluster rotate-ca --dir " + n.dir,
 		"registry compact", "registry rotate-key",
