@@ -88,7 +88,11 @@ func TestRestrictedPortLooksNoSickerThanAnOpenOne(t *testing.T) {
 		{"--acls off", " 0 findings"}, {"--listen-allow 10.1.0.0/16", " 0 findings"}, {"--acls log", "healthy"}, {"--acls enforce", "healthy"},
 	} {
 		p := n.serve("--listen HOST:9092 --insecure --etcd-listen-client http://HOST:2379 " + way.flags)
-		wantSaid(t, run(t, toolLimit, filepath.Join(in.Bin, "muster"), "status", "--etcd-endpoints", n.address+":2379"), way.says)
+		status := run(t, toolLimit, filepath.Join(in.Bin, "muster"), "status", "--etcd-endpoints", n.address+":2379")
+		wantSaid(t, status, way.says)
+		if strings.Contains(status, "--acls off") {
+			t.Errorf("with %s the status says:\n%s", way.flags, status)
+		}
 		p.stop(patience)
 	}
 }

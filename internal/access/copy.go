@@ -72,6 +72,20 @@ func (c Copy) ShowsSetBack(root registry.Root, kvs iter.Seq[registry.KV]) bool {
 	return false
 }
 
+// Differences returns the sorted names of the users, and the number of ACLs, that other has and c lacks or has otherwise.
+func (c Copy) Differences(other Copy) (users []string, acls int) {
+	for _, name := range slices.Sorted(maps.Keys(other.Records)) {
+		switch key := Prefix("") + name; {
+		case bytes.Equal(c.Records[name], other.Records[name]):
+		case strings.HasPrefix(key, UsersPrefix("")):
+			users = append(users, userAt("", key))
+		case strings.HasPrefix(key, ACLsPrefix("")):
+			acls++
+		}
+	}
+	return users, acls
+}
+
 // ReadCopy reads the copy in a data directory. The error wraps [fs.ErrNotExist] if there is none.
 func ReadCopy(dataDir string) (c Copy, _ error) {
 	name := filepath.Join(dataDir, CopyFile)

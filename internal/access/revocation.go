@@ -29,7 +29,7 @@ func Unconfirmed(root registry.Root) registry.KV {
 
 // ReviewAdvice tells an operator what to do about the key at UnconfirmedPath.
 const ReviewAdvice = "the restored users, profiles and ACLs may lack the latest revocations: " +
-	"review them with muster users list and muster acls list, repeat what is missing, and then run: muster users confirm"
+	"review them with muster users list, muster profiles list and muster acls list, repeat what is missing, and then run: muster users confirm"
 
 // KeyExposedPath exists from the end of a profile that could read the cluster key until that key is replaced.
 func KeyExposedPath(root registry.Root) string { return ProgressPrefix(root) + "key-exposed" }

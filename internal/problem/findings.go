@@ -169,7 +169,7 @@ var ofDoctor = []Row{
 		Code:     "access-unconfirmed",
 		Severity: Error,
 		Means:    "a restore or recovery has brought back users or ACLs, which may lack the latest revocations",
-		Do:       "review them with muster users list and muster acls list, repeat what is missing, and then run muster users confirm",
+		Do:       "review them with muster users list, muster profiles list and muster acls list, repeat what is missing, and then run muster users confirm",
 	},
 	{
 		Code:     "cluster-key-exposed",

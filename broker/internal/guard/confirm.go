@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/registry"
 )
@@ -184,6 +185,7 @@ func (c *Confirmer) save(next access.Copy) error {
 		if !now.hasRights {
 			return nil
 		}
+		c.logDifferences(next)
 		if err := c.Dir.SetAccessAside(); err != nil {
 			return err
 		}
@@ -196,6 +198,18 @@ func (c *Confirmer) save(next access.Copy) error {
 		c.saved = now
 	}
 	return err
+}
+
+// logDifferences helps the operator's review, because this node may have seen revocations that the restored one has missed.
+func (c *Confirmer) logDifferences(restored access.Copy) {
+	old, err := access.ReadCopy(c.Dir.Path())
+	if err != nil || old.ClusterID != restored.ClusterID { // Start has reported an unreadable copy
+		return
+	}
+	if users, acls := old.Differences(restored); len(users)+acls > 0 {
+		c.Guard.opts.Logger.Warn("the restored registry has users or ACLs that this node's copy lacks or has otherwise; review them",
+			"users", safetext.List(users, 100), "acls", acls, "copy_revision", old.Revision)
+	}
 }
 
 // Close deletes the confirmation, so that no command waits for this daemon.

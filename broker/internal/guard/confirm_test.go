@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -124,6 +125,8 @@ func TestStartNoticesAUserThatASnapshotHasRevived(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := startConfirmer(t)
+			var log locked.Buffer
+			r.Guard.opts.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			own, errRead := access.ReadCopy(r.Dir.Path())
 			c.edit(&own)
 			data, errEncode := own.Encode()
@@ -135,6 +138,9 @@ func TestStartNoticesAUserThatASnapshotHasRevived(t *testing.T) {
 				t.Errorf("the users are unconfirmed: %t, want %t: %v", mark != nil, c.noticed, err)
 			}
 			r.wantCopy("after the start", "users/ex")
+			if name == "the user was changed" && !log.HasLine("lacks or has otherwise", "users=ex") {
+				t.Errorf("the log does not name the user:\n%s", &log)
+			}
 		})
 	}
 }

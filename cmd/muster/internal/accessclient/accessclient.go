@@ -24,6 +24,8 @@ import (
 type Client struct {
 	*connect.Client
 	access.Editor
+
+	namedOld bool // the command has named the daemons that confirm nothing
 }
 
 // With is connect.WithTool for the commands of users and ACLs.
@@ -40,7 +42,7 @@ func With(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *C
 // Load reads the users and ACLs.
 func Load(ctx context.Context, cl *connect.Client) (*Client, error) {
 	table, err := access.Load(ctx, cl.Store, cl.Root)
-	return &Client{cl, access.Editor{Store: cl.Store, Table: table}}, err
+	return &Client{Client: cl, Editor: access.Editor{Store: cl.Store, Table: table}}, err
 }
 
 // NoticeDamage tells the user of the unreadable records below prefix.

@@ -82,7 +82,7 @@ func (cl *Client) Finish(c *cli.Command, effect Effect) error {
 	if _, err := cl.replaceKey(exposed); err != nil {
 		return fmt.Errorf("%w; repeat this command", err)
 	}
-	output.Notice(c, "replaced the cluster key, which a super user can have copied; that user can also have changed users or ACLs, so review them if you distrust it")
+	output.Notice(c, "replaced the cluster key, because the profile of a super user has ended since the last replacement; its holder can also have changed users or ACLs, so review them if you distrust it")
 	return cl.AwaitDaemons(c, Revokes)
 }
 
@@ -127,8 +127,9 @@ func (cl *Client) AwaitDaemons(c *cli.Command, effect Effect) error {
 		wait.Dial = new(net.Dialer).DialContext
 	}
 	lag, err := wait.Await(ctx, time.Now().Add(limit))
-	if len(lag.Old) > 0 {
-		output.Notice(c, "daemon %s has an earlier release, which does not confirm changes", safetext.Ranges(lag.Old))
+	if len(lag.Old) > 0 && !cl.namedOld {
+		cl.namedOld = true
+		output.Notice(c, "daemon %s has an earlier release, which does not confirm changes; while it is cut off from etcd, it serves by the old rights", safetext.Ranges(lag.Old))
 	}
 	var causes []string
 	if len(lag.Registered) > 0 {
@@ -148,7 +149,7 @@ func (cl *Client) AwaitDaemons(c *cli.Command, effect Effect) error {
 		output.Notice(c, "%s", text)
 		return nil
 	}
-	return errors.New(text + "; reconnect or stop that daemon, and repeat this command; --wait 0 skips the wait")
+	return errors.New(text + "; reconnect or stop that daemon, and repeat this command; if you know that it has stopped, add --wait 0")
 }
 
 // BeginRevocation is called before something is taken away, so that a repeat of the command succeeds.

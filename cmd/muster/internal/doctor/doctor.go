@@ -201,7 +201,10 @@ func PrintFindings(w io.Writer, r *inspect.Report, all bool) {
 		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
-		output.Say(w, "daemon %d has %s", id, output.SecurityText(r.Security[id]))
+		// With only --listen-allow, the line would say "--acls off" of a port that is more closed than an open one.
+		if s := r.Security[id]; s.ACLs != "" || s.Listeners != nil {
+			output.Say(w, "daemon %d has %s", id, output.SecurityText(s))
+		}
 	}
 }
 

@@ -38,6 +38,7 @@ func lowerMode(ctx context.Context, c *cli.Command) error {
 		return output.Show(c, loweredMode{lowered}, func(w io.Writer) {
 			if lowered {
 				output.Say(w, "lowered the mode: a daemon with --acls log or off now serves clients; the others enforce ACLs until you restart them")
+				output.Say(w, "if a daemon starts while all have --acls enforce, the cluster records that mode again")
 			} else {
 				output.Say(w, "nothing to lower: the cluster has not recorded --acls enforce")
 			}

@@ -222,6 +222,9 @@ func revokeProfile(ctx context.Context, c *cli.Command) error {
 		if err != nil {
 			return accessclient.Revokes, err
 		}
+		if u, _ := cl.Table.User(name); u.Super {
+			defer output.Notice(c, "%s is still a super user, with any password or network that it has or gets; to remove it, run: muster users delete %[1]s", name)
+		}
 		return accessclient.Revokes, output.Show(c, f, func(w io.Writer) { output.Say(w, text, name) })
 	})
 }
