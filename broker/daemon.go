@@ -164,7 +164,7 @@ const (
 // Start brings a daemon up; when it returns, clients can connect. Every error
 // says what to do about it. While etcd has an alarm, Start waits until that or ctx ends.
 // It waits for the quorum of an embedded etcd likewise, and tells Config.Waiting of both waits.
-// Without ACLs "enforce", it waits likewise while the cluster has recorded that mode.
+// If Config.ACLs is not "enforce", it also waits while the cluster has recorded that mode.
 // It also waits up to a minute for the other members of an embedded etcd to reach this one.
 // Listen and the addresses of the embedded etcd have the defaults of their flags.
 func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {

@@ -53,7 +53,7 @@ func (d *Daemon) awaitEnforcement(ctx context.Context) (keeper *enforcement.Keep
 		}
 	}
 	said := false
-	return keeper, keeper.Await(ctx, func(cause error) {
+	err = keeper.Await(ctx, func(cause error) {
 		d.phase.explain(cause.Error())
 		if !said {
 			d.log.Warn("start waits for an operator", "error", cause)
@@ -63,6 +63,11 @@ func (d *Daemon) awaitEnforcement(ctx context.Context) (keeper *enforcement.Keep
 			d.cfg.Waiting(cause)
 		}
 	})
+	if err != nil {
+		return nil, err
+	}
+	// The record also vanishes when the registry loses all its keys.
+	return keeper, d.retryStep(ctx, d.registration.Identify)
 }
 
 // keepEnforcement must be called when the daemon has registered, and before it serves.

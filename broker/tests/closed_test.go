@@ -17,7 +17,10 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
 )
 
 func TestChangingRightsNeedsTheRightInEveryMode(t *testing.T) {
@@ -102,5 +105,24 @@ func TestDaemonWithoutItsUsersServesTheMetricsOfAlerts(t *testing.T) {
 	for _, login := range []string{"", "prometheus:secret@"} {
 		probed(t, login+cfg.HTTP, "/metrics", http.StatusOK, "\nmuster_ready 0\n")
 		probed(t, login+cfg.HTTP, "/", http.StatusServiceUnavailable, "the daemon is starting")
+	}
+}
+
+// The record of enforce vanishes with all other keys too, and that is no operator's decision.
+func TestLossOfTheRegistryReleasesNoLaxerDaemon(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.Etcd.Endpoints, cfg.ACLs = []string{etcdtest.Start(t, nil)}, "enforce"
+	must(t, daemontest.Start(t, cfg).Close())
+	st, err := etcd.Open(t.Context(), cfg.Etcd)
+	must(t, err)
+	defer st.Close()
+	cfg.ACLs = "off"
+	cfg.Waiting = func(error) {
+		_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{{Kind: registry.OpDelete, Key: "/", Prefix: true}}})
+		must(t, err)
+	}
+	if _, err := daemontest.TryStart(t, cfg); err == nil || !strings.Contains(err.Error(), "if its keys are lost, restore them") {
+		t.Errorf("the start ends with %v", err)
 	}
 }
