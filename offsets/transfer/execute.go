@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -104,9 +103,11 @@ func (e *execution) clearLostLogs(ctx context.Context) error {
 // breakOff ends an execution that an error has cut short: what was asked for must not
 // happen long after nobody waits for it, and what was obeyed is done to its end.
 func (e *execution) breakOff(ctx context.Context, err error) error {
+	if !errors.Is(err, errRequestsRemain) {
+		err = errors.Join(err, e.withdraw(ctx))
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawLimit)
 	defer cancel()
-	err = errors.Join(err, e.findDoubtful(ctx), e.withdraw(ctx))
 	e.writeUnused(ctx)
 	done := 0
 	todo := e.plan.Todo()
@@ -353,27 +354,6 @@ func (e *execution) request(r *PlanRow) ([]byte, error) {
 	return registry.Encode(registry.ResetRecord{Version: 1, Offset: *r.ask, Time: strconv.FormatInt(e.Now.UnixMilli(), 10), By: e.By})
 }
 
-// findDoubtful counts as asked whose request is there though the reply was lost.
-func (e *execution) findDoubtful(ctx context.Context) error {
-	for _, r := range e.doubtful {
-		if r.How != HowAsk {
-			continue
-		}
-		value, err := e.request(r)
-		if err != nil {
-			return err
-		}
-		kv, _, err := registry.GetKey(ctx, e.Registry, e.plan.paths.Reset(r.place))
-		if err != nil {
-			return fmt.Errorf("look for a request to withdraw: %w", err)
-		}
-		if kv != nil && bytes.Equal(kv.Value, value) {
-			e.asked[r] = kv.ModRevision
-		}
-	}
-	return nil
-}
-
 // took records the result of a step, and tells whether it is to be done again.
 func (e *execution) took(r *PlanRow, res *registry.TxnResult, revision int64) bool {
 	if res.Succeeded {
@@ -546,28 +526,18 @@ func (e *execution) owned(r *PlanRow, owner registry.KV) bool {
 
 // writeUnused writes what owners have obeyed to the stores that they do not commit to.
 func (e *execution) writeUnused(ctx context.Context) {
-	var inTopic []*PlanRow
+	var inTopic, inRegistry []*PlanRow
 	for _, r := range e.obeyed {
 		owner := e.plan.commitsTo(r)
 		if r.InTopic.Write && !owner.Topic {
 			inTopic = append(inTopic, r)
 		}
-		if !r.Registry.Write || owner.Registry {
-			continue
+		if r.Registry.Write && !owner.Registry {
+			inRegistry = append(inRegistry, r)
 		}
-		key := e.plan.paths.Offset(r.place)
-		op := registry.Delete(key)
-		if r.Registry.After != nil {
-			op = registry.Put(key, registry.FormatOffset(*r.Registry.After), 0)
-		}
-		ops := []registry.Op{op, registry.Delete(e.plan.paths.Epoch(r.place))}
-		res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: ops})
-		switch {
-		case err != nil:
-			r.fail(fmt.Errorf("its owner has applied the reset, but the registry: %w", err))
-		case !res.Succeeded:
-			r.fail(errors.New("its owner has applied the reset, but somebody else writes to the registry"))
-		}
+	}
+	for batch := range slices.Chunk(inRegistry, registry.MaxNested) {
+		e.writeUnusedKeys(ctx, batch)
 	}
 	if len(inTopic) == 0 {
 		return
@@ -576,6 +546,28 @@ func (e *execution) writeUnused(ctx context.Context) {
 	for _, r := range inTopic {
 		if r.stale {
 			r.fail(errors.New("its owner has applied the reset, but somebody else commits to the topic"))
+		}
+	}
+}
+
+func (e *execution) writeUnusedKeys(ctx context.Context, rows []*PlanRow) {
+	var txn registry.Txn
+	for _, r := range rows {
+		key := e.plan.paths.Offset(r.place)
+		op := registry.Delete(key)
+		if r.Registry.After != nil {
+			op = registry.Put(key, registry.FormatOffset(*r.Registry.After), 0)
+		}
+		txn.Then = append(txn.Then, registry.Nested(registry.Txn{
+			If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: []registry.Op{op, registry.Delete(e.plan.paths.Epoch(r.place))}}))
+	}
+	res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, txn)
+	for i, r := range rows {
+		switch {
+		case err != nil:
+			r.fail(fmt.Errorf("its owner has applied the reset, but the registry: %w", err))
+		case !res.Items[i].Txn.Succeeded:
+			r.fail(errors.New("its owner has applied the reset, but somebody else writes to the registry"))
 		}
 	}
 }
@@ -621,33 +613,6 @@ func (e *execution) await(ctx context.Context) error {
 			return e.withdraw(ctx)
 		case <-ctx.Done():
 			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// withdrawLimit bounds withdraw.
-const withdrawLimit = 10 * time.Second
-
-// withdraw takes back the requests that nobody has obeyed.
-func (e *execution) withdraw(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, withdrawLimit)
-	defer cancel()
-	for r, revision := range e.asked {
-		key := e.plan.paths.Reset(r.place)
-		res, err := e.Registry.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, revision)},
-			Then: []registry.Op{registry.Delete(key)}, Else: []registry.Op{registry.Get(key)}})
-		switch {
-		case err != nil:
-			return fmt.Errorf("withdraw the request %s: %w", key, err)
-		case res.Succeeded:
-			r.outcome(OutcomeUnanswered)
-			r.note(fmt.Sprintf("%s did not answer in time; the request is withdrawn, but the owner may still have applied it: see offsets show", *r.Owner))
-		case len(res.Items[0].KVs) == 0:
-			r.outcome(OutcomeObeyed)
-			e.obeyed = append(e.obeyed, r)
-		default:
-			r.fail(errors.New("another reset has replaced this one"))
 		}
 	}
 	return nil

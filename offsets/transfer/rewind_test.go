@@ -241,7 +241,11 @@ func TestResetThatIsObeyedAtTheLastMoment(t *testing.T) {
 	w.putUnder(paths.Owner(partition(1, 0)), "c1-0", w.lease())
 	plan := w.plan(rewind())
 	reset := paths.Reset(partition(1, 0))
-	w.Registry = &meanwhile{w.st, func(t registry.Txn) bool { return t.Then[0].Kind == registry.OpDelete && t.Then[0].Key == reset }, func() {
+	withdraws := func(t registry.Txn) bool {
+		inner := t.Then[0].Txn
+		return inner != nil && inner.Then[0].Kind == registry.OpDelete && inner.Then[0].Key == reset
+	}
+	w.Registry = &meanwhile{w.st, withdraws, func() {
 		co.set(20)
 		if _, err := w.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(reset)}}); err != nil {
 			t.Error(err)

@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 // topic is the topic of offsets, in which a group has them by partition.
@@ -353,6 +355,38 @@ func TestResetWithdrawsWhatItMayHaveAsked(t *testing.T) {
 	if err := w.execute(plan, time.Minute); err == nil || asked() || told(plan) != "orders/0 100>20 unanswered" {
 		t.Errorf("%v: %s, the request is left: %t", err, told(plan), asked())
 	}
+}
+
+// The clock is virtual, so this counts round trips. One reply of the withdrawal is lost too.
+func TestLargeResetThatGivesUpLeavesNoRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const partitions = 1000
+		w, paths, replicas := newWorld(t), root.Group("g"), map[int32][]int32{}
+		w.join("g", "c1")
+		lease := w.lease()
+		for n := range int32(partitions) {
+			replicas[n], w.logs[fmt.Sprint("orders/", n)] = []int32{1}, [3]int64{0, 1000}
+			w.putUnder(paths.Owner(partition(1, n)), "c1-0", lease)
+		}
+		record, _ := registry.Encode(registry.TopicRecord{Version: 1, Partitions: replicas})
+		w.put(root.Topic("orders"), string(record))
+		plan := w.plan(transfer.Reset{Aim: transfer.ToOffset(20)})
+		most := 0
+		requests := func() int {
+			kvs, _, _ := registry.List(t.Context(), w.st, paths.Resets(), 0)
+			most = max(most, len(kvs))
+			return len(kvs)
+		}
+		w.Registry = &lossy{Store: w.st, lose: func() bool { return requests() < most }}
+		w.st.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
+			time.Sleep(20 * time.Millisecond)
+			return ctx.Err()
+		}})
+		err := w.execute(plan, time.Second)
+		if !errors.Is(err, transfer.ErrUnfinished) || most != partitions || requests() > 0 || strings.Count(told(plan), "unanswered") != partitions {
+			t.Errorf("%d of %d requests are left, and %d are said to be unanswered: %v", requests(), most, strings.Count(told(plan), "unanswered"), err)
+		}
+	})
 }
 
 // What was kept of a topic says nothing of another one of its name.

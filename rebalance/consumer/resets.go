@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/muster-io/muster/internal/base/pause"
@@ -103,72 +104,108 @@ func (r *resets) done(o *delivery, req reset) {
 	}
 }
 
-// finish deletes a request. It fails if the group's migration record has changed, because the
-// group may then use a store that lacks the new offset.
-func (c *committer) finish(req reset, record *registry.Cond) error {
-	ctx, cancel := context.WithTimeout(c.d.sessionContext(), callLimit)
-	defer cancel()
-	t := registry.Txn{If: []registry.Cond{registry.ModifiedAt(req.key, req.revision)}, Then: []registry.Op{registry.Delete(req.key)},
-		Else: []registry.Op{registry.Get(req.key)}}
-	if record != nil {
-		t.If = append(t.If, *record)
-	}
-	res, err := c.d.store.Txn(ctx, t)
-	if err != nil {
-		return fmt.Errorf("delete the request: %w", err)
-	}
-	if kvs := res.Items[0].KVs; !res.Succeeded && len(kvs) > 0 && kvs[0].ModRevision == req.revision {
-		return errors.Join(errRecordChanged, c.d.storage.read(ctx))
-	}
-	return nil
+// An obedience is one attempt to carry out a request.
+type obedience struct {
+	o   *delivery
+	req reset
+	err error
 }
 
-// obey carries out the requests for the owned partitions. It returns false if one must be
-// tried again.
+// obey carries out the requests for the owned partitions, in batches like any commit. It returns
+// false if one must be tried again.
 func (c *committer) obey() bool {
-	all := true
+	var list []*obedience
 	for _, o := range c.d.table.all() {
-		req, there := c.d.resets.of(o.Partition)
-		if !there || !o.begun() {
-			continue
+		if req, there := c.d.resets.of(o.Partition); there && o.begun() {
+			list = append(list, &obedience{o, req, c.seekTo(o, req)})
 		}
-		err := c.obeyOne(o, req)
-		if err == nil {
-			continue
-		}
-		all = all && !o.begun() // a partition that is being released leaves the request to its next owner
-		if c.d.ctx.Err() == nil && o.begun() {
-			c.d.warnings.Waiting("cannot reset an offset, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", req.offset, "error", err)
+	}
+	all := true
+	for batch := range slices.Chunk(list, registry.MaxNested) {
+		store, switches, record := c.d.storage.forReset()
+		c.commitResets(store, switches, unfailed(batch))
+		c.finish(unfailed(batch), record)
+		for _, b := range batch {
+			at := []any{"topic", b.o.Partition.Topic, "partition", b.o.Partition.Name(), "offset", b.req.offset}
+			switch {
+			case b.err == nil:
+				c.d.log.Info("offset was reset", at...)
+				c.d.resets.done(b.o, b.req)
+			case b.o.begun(): // a partition that is being released leaves the request to its next owner
+				all = false
+				if c.d.ctx.Err() == nil {
+					c.d.warnings.Waiting("cannot reset an offset, trying again", append(at, "error", b.err)...)
+				}
+			}
 		}
 	}
 	return all
 }
 
-func (c *committer) obeyOne(o *delivery, req reset) error {
-	if o.sought != req.revision {
-		if err := c.d.seek(o, req.offset); err != nil {
-			return err
-		}
-		o.sought = req.revision
-		o.noteReset(req.offset)
+func unfailed(list []*obedience) []*obedience {
+	return slices.DeleteFunc(slices.Clone(list), func(b *obedience) bool { return b.err != nil })
+}
+
+// seekTo seeks once for each request.
+func (c *committer) seekTo(o *delivery, req reset) error {
+	if o.sought == req.revision {
+		return nil
 	}
-	commit := o.commitOf(req.offset, offsets.Epoch{})
-	store, switches, record := c.d.storage.forReset()
-	outcomes, err := c.attemptIn(store, switches, []*delivery{o}, []offsets.Commit{commit})
-	switch {
-	case err != nil:
-		return err
-	case outcomes[0].Err != nil:
-		return outcomes[0].Err
-	case outcomes[0].Fenced:
-		return ErrNotOwned
-	case !outcomes[0].Stored:
-		return errors.New("somebody else wrote the offset meanwhile")
-	}
-	if err := c.finish(req, record); err != nil {
+	if err := c.d.seek(o, req.offset); err != nil {
 		return err
 	}
-	c.d.log.Info("offset was reset", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", req.offset)
-	c.d.resets.done(o, req)
+	o.sought = req.revision
+	o.noteReset(req.offset)
 	return nil
+}
+
+func (c *committer) commitResets(store offsets.Store, switches uint64, list []*obedience) {
+	if len(list) == 0 {
+		return
+	}
+	var owners []*delivery
+	var commits []offsets.Commit
+	for _, b := range list {
+		owners, commits = append(owners, b.o), append(commits, b.o.commitOf(b.req.offset, offsets.Epoch{}))
+	}
+	outcomes, err := c.attemptIn(store, switches, owners, commits)
+	for i, b := range list {
+		switch {
+		case err != nil:
+			b.err = err
+		case outcomes[i].Err != nil:
+			b.err = outcomes[i].Err
+		case outcomes[i].Fenced:
+			b.err = ErrNotOwned
+		case !outcomes[i].Stored:
+			b.err = errors.New("somebody else wrote the offset meanwhile")
+		}
+	}
+}
+
+// finish deletes the requests, except those that have been replaced. It fails if the group's migration
+// record has changed, because the group may then use a store that lacks the new offsets.
+func (c *committer) finish(list []*obedience, record *registry.Cond) {
+	if len(list) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.d.sessionContext(), callLimit)
+	defer cancel()
+	var t registry.Txn
+	if record != nil {
+		t.If = append(t.If, *record)
+	}
+	for _, b := range list {
+		t.Then = append(t.Then, registry.Nested(registry.Txn{
+			If: []registry.Cond{registry.ModifiedAt(b.req.key, b.req.revision)}, Then: []registry.Op{registry.Delete(b.req.key)}}))
+	}
+	res, err := c.d.store.Txn(ctx, t)
+	if err != nil {
+		err = fmt.Errorf("delete the request: %w", err)
+	} else if !res.Succeeded {
+		err = errors.Join(errRecordChanged, c.d.storage.read(ctx))
+	}
+	for _, b := range list {
+		b.err = err
+	}
 }

@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +72,31 @@ func TestResetIsObeyed(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestResetsAreObeyedInBatches(t *testing.T) {
+	withStores(t, Config{CommitInterval: time.Hour}, nil, func(t *testing.T, b *twoStores) {
+		const partitions = 300
+		b.run()
+		var puts []registry.Op
+		value, err := registry.Encode(registry.ResetRecord{Version: 1, Offset: 3, Time: "1", By: "test"})
+		b.must(err)
+		for n := range int32(partitions) {
+			b.put(n, 10, offsets.None)
+			b.begin(n)
+			puts = append(puts, registry.Put(b.d.c.group.Reset(part(n)), value, 0))
+		}
+		synctest.Wait()
+		before := b.st.Revision()
+		for batch := range slices.Chunk(puts, 100) {
+			_, err := b.st.Txn(t.Context(), registry.Txn{Then: batch})
+			b.must(err)
+		}
+		synctest.Wait()
+		if writes := b.st.Revision() - before; writes > 20 || b.requests() > 0 || b.committed(0) != "3" || b.committed(partitions-1) != "3" {
+			t.Errorf("%d writes, %d requests left, committed at %s", writes, b.requests(), b.committed(partitions-1))
+		}
+	})
 }
 
 // As long as the offset is not in all stores, and the request not deleted, nothing is
