@@ -7,9 +7,12 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,29 +39,20 @@ func (d Deletion) whole() bool {
 	return len(d.Only) == 0 && d.From == Which{Registry: true, Topic: true}
 }
 
-// Delete removes offsets of a group that nobody is in; with all of both stores the record of
-// its migration goes too, so that a group of that name begins as a new one does. If there is
-// nothing to remove it is ErrNotFound.
+// Delete removes offsets of a group that nobody is in, or of topics that its members do not read.
+// With all of both stores the record of its migration goes too, so that a group of that name begins
+// as a new one does. If there is nothing to remove it is ErrNotFound.
 func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
-	op := authority.Delete
-	if !d.From.Topic {
-		op = authority.Discard
+	g, err := s.loadUnused(ctx, d)
+	runs := errors.Is(err, ErrLive) || errors.Is(err, registry.ErrGroupProtocol) || errors.Is(err, groupapi.ErrInUse)
+	if runs && len(d.Only) > 0 {
+		g, err = s.loadRunning(ctx, d, err)
 	}
-	var ignored []authority.Cause
-	if d.IgnoreReaders {
-		ignored = append(ignored, authority.ByReaders)
-	}
-	g, err := s.load(ctx, d.Group, op, ignored...)
 	if errors.Is(err, ErrUnregistered) {
 		return nil, fmt.Errorf("%w, or add --force readers", err)
 	}
 	if err != nil {
 		return nil, err
-	}
-	if d.From.Topic && s.Topic != nil {
-		if err := s.Topic.CheckUnused(ctx, d.Group); err != nil {
-			return nil, err
-		}
 	}
 	var inRegistry, inTopic []registry.Partition
 	if d.From.Registry {
@@ -78,6 +72,12 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if len(inRegistry)+len(inTopic) == 0 && !recorded && !marked {
 		return nil, fmt.Errorf("delete offsets of group %s from %s: %w", d.Group, d.From, ErrNotFound)
 	}
+	if runs && d.From.Topic && s.Topic != nil && (len(g.members) == 0 || len(inTopic) > 0) {
+		// Only the coordinator knows the topics of Kafka clients, so it must agree before any key goes.
+		if err := s.deleteCommits(ctx, d, slices.Concat(inTopic, inRegistry)); err != nil {
+			return nil, fmt.Errorf("%w; stop the members that read the topic first", err)
+		}
+	}
 	out := &Deleted{Group: d.Group}
 	if d.From.Registry {
 		n := 0
@@ -89,13 +89,13 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 			n += len(part)
 		}
 	}
-	if d.From.Topic {
-		n := len(inTopic)
-		out.InTopic = &n
+	if d.From.Topic && !runs {
 		if err := s.deleteCommits(ctx, d, inTopic); err != nil {
-			out.InTopic = nil
 			return out, fmt.Errorf("after %d offsets were deleted from the registry: %w", len(inRegistry), err)
 		}
+	}
+	if d.From.Topic {
+		out.InTopic = new(len(inTopic))
 	}
 	if d.From.Registry { // a reader of the topic's offset writes the record before it has a key
 		for part := range slices.Chunk(inTopic, deleteBatch) {
@@ -114,6 +114,81 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		out.Migration = recorded
 	}
 	return out, nil
+}
+
+func (d Deletion) ignored() []authority.Cause {
+	if d.IgnoreReaders {
+		return []authority.Cause{authority.ByReaders}
+	}
+	return nil
+}
+
+// loadUnused reads a group that has no members.
+func (s Stores) loadUnused(ctx context.Context, d Deletion) (*groupOffsets, error) {
+	if !d.From.Topic {
+		return s.load(ctx, d.Group, authority.Discard, d.ignored()...)
+	}
+	g, err := s.load(ctx, d.Group, authority.Delete, d.ignored()...)
+	if err == nil && s.Topic != nil {
+		err = s.Topic.CheckUnused(ctx, d.Group)
+	}
+	return g, err
+}
+
+// loadRunning reads a group whose members in the registry read none of the deletion's topics.
+// inUse is why loadUnused has refused the group.
+func (s Stores) loadRunning(ctx context.Context, d Deletion, inUse error) (*groupOffsets, error) {
+	g, err := s.load(ctx, d.Group, authority.DeleteByRequest, d.ignored()...)
+	if err != nil {
+		return nil, err
+	}
+	if g.classic && (!d.From.Topic || s.Topic == nil) { // nobody would ask the coordinator
+		return nil, inUse
+	}
+	for _, sel := range d.Only {
+		if readers := g.readersOf(sel.Topic); len(readers) > 0 {
+			return nil, fmt.Errorf("cannot delete the offsets of group %s: %w, who read topic %s: %s; stop them first",
+				d.Group, ErrLive, safetext.Name(sel.Topic), safetext.List(readers, 3))
+		}
+	}
+	g.permitted = append(g.permitted, registry.UnmodifiedSince(g.paths.IDs(), g.revision))
+	return g, nil
+}
+
+// readersOf names the members that may subscribe to a topic, or else the owners of its partitions.
+func (g *groupOffsets) readersOf(topic string) (names []string) {
+	for _, id := range g.members {
+		if maySubscribe(g.keys.Members[id].KV, topic) {
+			names = append(names, g.keys.Label(g.group, id))
+		}
+	}
+	if len(names) > 0 {
+		return names
+	}
+	for p, owner := range g.owners {
+		if p.Topic == topic {
+			names = append(names, owner.Thread)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// maySubscribe is true if a registration does not tell.
+func maySubscribe(registration registry.KV, topic string) bool {
+	rec, _ := keys.ParseZooKeeperMember(registration) // it reads Muster's registrations too
+	rec = placement.Undrained(rec)
+	for text := range rec.Subscription {
+		if rec.Pattern != registry.PatternWhiteList && rec.Pattern != registry.PatternBlackList {
+			_, named := rec.Subscription[topic]
+			return named
+		}
+		if filter, err := rebalance.ParseFilter(rec.Pattern, text, rec.ExcludesInternal()); err == nil {
+			allowed, err := filter.Allows(topic)
+			return allowed || err != nil
+		}
+	}
+	return true
 }
 
 func (d Deletion) selects(p registry.Partition) bool {
@@ -152,6 +227,9 @@ func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, list []stri
 	if res, err := keys.WriteWithEpochs(ctx, s.Registry, s.Root, txn); err != nil || res.Succeeded {
 		return err
 	}
+	if len(g.members) > 0 || g.classic {
+		return errors.New("the group's members have changed meanwhile; run it again")
+	}
 	return s.explain(ctx, g.group, authority.Discard, errUsed)
 }
 
@@ -165,8 +243,11 @@ func (s Stores) deleteCommits(ctx context.Context, d Deletion, list []registry.P
 		err = s.Topic.DeleteGroup(ctx, d.Group)
 	} else {
 		var partitions []groupapi.Partition
+		seen := map[groupapi.Partition]bool{}
 		for _, p := range list {
-			partitions = append(partitions, onTopic(p))
+			if !seen[onTopic(p)] {
+				partitions, seen[onTopic(p)] = append(partitions, onTopic(p)), true
+			}
 		}
 		err = s.Topic.DeleteOffsets(ctx, d.Group, partitions)
 	}

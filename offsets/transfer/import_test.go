@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -175,6 +176,28 @@ func TestDelete(t *testing.T) {
 	for _, group := range []string{"g", "nosuch"} {
 		if _, err := w.Delete(t.Context(), transfer.Deletion{Group: group, From: from}); !errors.Is(err, transfer.ErrNotFound) {
 			t.Errorf("%s: %v", group, err)
+		}
+	}
+}
+
+func TestDeleteOfATopicThatARunningGroupDoesNotRead(t *testing.T) {
+	for registration, deletes := range map[string]bool{
+		`{"version":1,"subscription":{"other":1},"pattern":"static","timestamp":"1"}`:     true,
+		`{"version":1,"subscription":{"ot.*":1},"pattern":"white_list","timestamp":"1"}`:  true,
+		`{"version":1,"subscription":{"or.*":1},"pattern":"black_list","timestamp":"1"}`:  true,
+		`{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`:    false,
+		`{"version":1,"subscription":{"or.*":1},"pattern":"white_list","timestamp":"1"}`:  false,
+		`{"version":1,"subscription":{"other":1},"pattern":"black_list","timestamp":"1"}`: false,
+		`{}`: false,
+		`{"`: false,
+	} {
+		w, co := newTwo(t)
+		w.commit("g", partition(1, 0), "5")
+		co.groups["g"] = map[groupapi.Partition]int64{{Topic: "orders"}: 5}
+		w.putUnder(root.Group("g").ID("c1"), registration, w.lease())
+		_, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: transfer.Which{Registry: true, Topic: true}, Only: []transfer.Selection{{Topic: "orders"}}})
+		if got := w.both(co); deletes && (err != nil || got != "none none") || !deletes && (!errors.Is(err, transfer.ErrLive) || got != "5 5") {
+			t.Errorf("%s: %s are left; %v", registration, got, err)
 		}
 	}
 }

@@ -20,7 +20,9 @@ import (
 func TestOffsetsOfAClassicGroup(t *testing.T) {
 	st := takeLive(t)
 	filled(t, st, "switched", 10)
+	filled(t, st, "abandoned", 10)
 	committed(t, "registry", "switcher switched 0 4")
+	committed(t, "registry", "switcher abandoned 0 2")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	paths := registry.Root("").Group("switcher")
@@ -44,6 +46,10 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	member, _ := k.GroupMetadata()
+	if status, _, stderr := ask(t, "", "offsets", "delete", "switcher", "--topic", "switched"); status != 1 || !strings.Contains(stderr, "stop the members that read") {
+		t.Errorf("the deletion of a topic that is read: status %d, %s", status, stderr)
+	}
+	says(t, must(t, "", "offsets", "delete", "switcher", "--topic", "abandoned"), "1 offset of group switcher from the registry", "1 offset of group switcher from the topic")
 	lag := asked[transfer.Lag](t, knownEnds(1), "offsets", "lag", "switcher")
 	if !lag.Classic || lag.Members != 1 || lag.InTopic.Lag != 5 || output.Or(lag.Rows[0].Owner, "") != member {
 		t.Errorf("lag: %+v", lag)

@@ -26,7 +26,7 @@ const (
 	Delete                         // offsets, by Muster's tools
 	Discard                        // delete only the registry's offsets
 	DeleteGroup                    // by Muster's tools; the coordinator answers for Kafka clients, because a protocol key may be left over
-	DeleteByRequest                // offsets or the group, by a Kafka client; the coordinator answers for members of either kind
+	DeleteByRequest                // offsets or the group by a Kafka client, or some topics' offsets by a tool; the members' topics decide
 	DeleteNode                     // another session's offset node; the ZooKeeper port protects the nodes of members, as in each write
 	Migrate                        // to phase dual
 	Advance                        // to phase topic

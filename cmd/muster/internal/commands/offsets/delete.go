@@ -15,7 +15,7 @@ import (
 
 func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
+		Name: "delete", Usage: "delete the offsets of a stopped group, or of topics that a running group no longer reads", ArgsUsage: "GROUP",
 		Flags: connect.Flags(cmdline.PartitionsFlag(), storeFlag("both"), cmdline.ForceReadersFlag()),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			d, err := deletionOf(c)
