@@ -124,6 +124,22 @@ func (m *Migrator) readUnread(ctx context.Context, f Facts) (unread, error) {
 	if f.coordinated() || f.RecordErr != nil || f.Phase() == registry.StorageDual || len(f.Behind(f.Phase())) == 0 {
 		return nil, nil
 	}
+	positions, err := m.readPositions(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	openToOthers := f.hold != nil && !(f.hold.Held && len(f.Members) > 0)
+	found := unread{}
+	for _, r := range f.Rows {
+		if n := positions.Unread(r.Partition, r.InRegistry.Offset, r.InTopic.Offset, openToOthers); n > 0 && r.behind(f.Phase()) {
+			found[r.Partition] = n
+		}
+	}
+	return found, nil
+}
+
+// readPositions returns the facts by which the tools choose between the offsets of a group without Kafka members.
+func (m *Migrator) readPositions(ctx context.Context, f Facts) (*keys.Positions, error) {
 	kvs, _, err := registry.List(ctx, m.Store, m.Root.Group(f.Group).Prefix(), 0)
 	if err != nil {
 		return nil, fmt.Errorf("read the keys of group %s: %w", f.Group, err)
@@ -134,15 +150,7 @@ func (m *Migrator) readUnread(ctx context.Context, f Facts) (unread, error) {
 			mirrored[r.Topic] = r.made
 		}
 	}
-	positions := keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, kvs)).Positions(false, mirrored)
-	openToOthers := f.hold != nil && !(f.hold.Held && len(f.Members) > 0)
-	found := unread{}
-	for _, r := range f.Rows {
-		if n := positions.Unread(r.Partition, r.InRegistry.Offset, r.InTopic.Offset, openToOthers); n > 0 && r.behind(f.Phase()) {
-			found[r.Partition] = n
-		}
-	}
-	return found, nil
+	return keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, kvs)).Positions(false, mirrored), nil
 }
 
 // describe words the refusal for a group that uses one store.

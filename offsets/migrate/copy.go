@@ -1,17 +1,20 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
-// Copy copies a group's offsets from the registry to the offsets topic, under the name to,
+// Copy copies the offsets from which a group would go on to the offsets topic, under the name to,
 // and puts that group into phase topic. The source group is unchanged. Unless o.Force
 // overrides it, neither group may have live members, the target may have no offsets in the
 // registry, and no offset of the target moves back.
@@ -65,7 +68,22 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 	}
 }
 
-// readCopy returns the facts of the target group, with the source's offsets in place of its
+// effective returns the offset from which a stopped group would go on, and whether it is the topic's.
+func (f Facts) effective(r Row, positions *keys.Positions) (v Value, inTopic bool) {
+	if reset := f.resets[r.Partition]; reset.Revision > r.made && !r.Gone {
+		return reset, false
+	}
+	inRegistry := r.InRegistry.Offset
+	if r.InRegistry.Problem != nil {
+		inRegistry = math.MaxInt64 // it is in the way if any offset in its place would count
+	}
+	if _, store := positions.Rule(r.Partition, r.InTopic.Offset).Apply(inRegistry, r.InTopic.Offset); store == registry.StorageTopic {
+		return r.InTopic, true
+	}
+	return r.InRegistry, false
+}
+
+// readCopy returns the facts of the target group, with the source's effective offsets in place of its
 // own offsets in the registry.
 func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (Facts, []Refusal, error) {
 	force := o.Force
@@ -76,22 +94,26 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 	if err != nil {
 		return Facts{}, nil, err
 	}
+	positions, err := m.readPositions(ctx, source)
+	if err != nil {
+		return Facts{}, nil, err
+	}
 	f, err := m.read(ctx, to, registry.StorageTopic, !o.DryRun)
 	if err != nil {
 		return Facts{}, nil, err
 	}
-	list := source.rewindRefusals(force)
+	var list []Refusal
+	if source.Phase() != registry.StorageTopic {
+		list = source.rewindRefusals(force)
+	}
 	refuse := func(name, format string, args ...any) {
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 	}
 	if f.Brokers == 0 {
 		refuse(ByBrokers, "no daemon is alive to serve the offsets topic")
 	}
-	if f.TopicErr != nil {
+	if f.TopicErr = cmp.Or(f.TopicErr, source.TopicErr); f.TopicErr != nil {
 		refuse(ByCoordinator, "the topic cannot be read: %v", f.TopicErr)
-	}
-	if f.TopicErr == nil && !source.known() {
-		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
 	}
 	for _, one := range []Facts{source, f} {
 		one.side.Inquire(ctx, m.Store, authority.Copy)
@@ -111,7 +133,13 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		refuse(ByTarget, "group %s has %s in the registry", to, safetext.Count(taken, "offset"))
 	}
 	f.Rows = f.Rows[:0]
+	var foreign []registry.Partition
 	for _, r := range source.Rows {
+		offset, inTopic := source.effective(r, positions)
+		if inTopic && r.behind(registry.StorageRegistry) && source.unread[r.Partition] > 0 {
+			foreign = append(foreign, r.Partition)
+		}
+		r.InRegistry = offset
 		there := none()
 		if o, ok := own[r.Partition]; ok {
 			there = o.InTopic
@@ -122,6 +150,17 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		} else if !r.Gone {
 			f.unset = append(f.unset, nameInMessage(r.Partition))
 		}
+	}
+	if len(foreign) > 0 && !force[ByAhead] {
+		refuse(ByAhead, "the two stores of group %s differ on %s, and the larger offsets may be another reader's, so the new group could skip records: "+
+			"if the group has read them, add --force ahead; otherwise choose its offsets with muster offsets reset", group, namesOf(foreign))
+	}
+	switch {
+	case f.TopicErr != nil:
+	case !source.known():
+		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
+	case len(list) == 0 && !slices.ContainsFunc(f.Rows, func(r Row) bool { return r.InRegistry.present() && (!r.Gone || r.hidden) }):
+		refuse(ByGroup, "group %s has no offset of an existing log, so there is nothing to copy", group)
 	}
 	if f.TopicErr == nil {
 		list = append(list, f.kafkaRefusals(Step{To: registry.StorageTopic}, force)...)

@@ -86,7 +86,7 @@ func TestNothingStaysNothing(t *testing.T) {
 }
 
 // Field case 28: a second run moves nothing back and says so; a group of another name
-// gets what the registry has, if nobody is alive.
+// gets the offsets that count, if nobody is alive.
 func TestRunTwiceAndRename(t *testing.T) {
 	w, m := still(t)
 	w.setRegistry(0, 100)
@@ -115,17 +115,48 @@ func TestRunTwiceAndRename(t *testing.T) {
 	if r, err = m.Copy(t.Context(), group, "g2", migrate.Options{DryRun: true}); err != nil || w.st.Revision() != revision || len(w.topic["g2"]) > 0 {
 		t.Errorf("dry run: %v, revision %d after %d, %v", err, w.st.Revision(), revision, w.topic["g2"])
 	}
-	equal(t, "dry run", texts(r), []string{"orders:0 copied (none -> 100)", "orders:1 copied (none -> 200)"})
+	equal(t, "dry run", texts(r), []string{"orders:0 copied (none -> 150)", "orders:1 copied (none -> 200)"})
 	for range 2 {
 		if _, err = m.Copy(t.Context(), group, "g2", migrate.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		if want := map[int32]int64{0: 100, 1: 200}; !maps.Equal(w.topic["g2"], want) {
+		if want := map[int32]int64{0: 150, 1: 200}; !maps.Equal(w.topic["g2"], want) {
 			t.Errorf("g2 has %v, want %v", w.topic["g2"], want)
 		}
 	}
 	if want := map[int32]int64{0: 150, 1: 200}; !maps.Equal(w.topic[group], want) || w.inRegistry(0) != 100 || w.inRegistry(1) != 200 {
 		t.Errorf("g has changed: %v", w.topic[group])
+	}
+}
+
+func TestCopyTakesTheEffectiveOffset(t *testing.T) {
+	const none = offsets.None
+	for name, c := range map[string]struct {
+		phase                     string
+		inRegistry, inTopic, want int64
+	}{
+		"only in the registry":      {"", 50, none, 50},
+		"only in the topic":         {"", none, 85, 85},
+		"migrated, and has run":     {registry.StorageTopic, 50, 80, 80},
+		"migrated, and rewound":     {registry.StorageTopic, 55, 10, 10},
+		"commits only to the topic": {"", 92, 112, 112},
+		"rolled back, and rewound":  {registry.StorageRegistry, 10, 55, 10},
+		"without any that counts":   {registry.StorageTopic, 50, none, none},
+	} {
+		w, m := still(t)
+		if c.inRegistry != none {
+			w.setRegistry(0, c.inRegistry)
+		}
+		if c.inTopic != none {
+			w.setTopic(group, 0, c.inTopic)
+		}
+		if c.phase != "" {
+			w.put(w.paths.Migration(), registry.MigrationRecord{Version: 1, Phase: c.phase, From: registry.StorageDual, Time: "1"})
+		}
+		_, err := m.Copy(t.Context(), group, "new", migrate.Options{})
+		if got := w.inTopic("new", 0); got != c.want || errors.Is(err, migrate.ErrRefused) != (c.want == none) {
+			t.Errorf("%s: copied %d, want %d; %v", name, got, c.want, err)
+		}
 	}
 }
 

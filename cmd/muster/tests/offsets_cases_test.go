@@ -166,10 +166,10 @@ func TestCase28(t *testing.T) {
 	if _, err := p.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(member)}}); err != nil {
 		t.Fatal(err)
 	}
-	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders:0 copied (none -> 100)\n")
+	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders:0 copied (none -> 150)\n")
 	says(t, p.ends(1, "offsets show g2"), "nothing is committed")
 	p.ends(0, "offsets migrate g --to g2")
-	wants(t, "the other name", p.inBoth("g2"), "orders-0 none 100", "orders-1 none 200", "orders-2 none none")
+	wants(t, "the other name", p.inBoth("g2"), "orders-0 none 150", "orders-1 none 200", "orders-2 none none")
 	wants(t, "the group itself", p.inBoth("g"), "orders-0 100 150", "orders-1 200 200", "orders-2 none none")
 }
 

@@ -30,7 +30,7 @@ const migrateTimeout = time.Minute
 func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "migrate", Usage: "move a group's offsets from the registry to __consumer_offsets, and back, while it runs", ArgsUsage: "[GROUP…]",
-		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to __consumer_offsets, under the name of another `GROUP`"})...),
+		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy a stopped group's effective offsets to __consumer_offsets, under the name of another `GROUP`"})...),
 		Commands: []*cli.Command{
 			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(several.MatchFlag()), Action: migrateStatus},
