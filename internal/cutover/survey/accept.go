@@ -36,6 +36,7 @@ var acceptable = map[string]func(subject) []string{
 	StaleNode:      subject.staleNodeItems,
 	HiddenTopic:    nil,
 	GroupDenied:    nil,
+	MissingACLs:    nil,
 }
 
 // Acceptable returns the names of the findings that an operator can accept, sorted.

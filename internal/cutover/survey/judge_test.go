@@ -1,8 +1,10 @@
 package survey
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"reflect"
 	"slices"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -271,6 +274,33 @@ func kafkaOffset(offset int64) fact {
 func kafkaClient(w *world) { w.kafka.groups["g"].addMember("/10.0.0.1") }
 func held(w *world)        { w.kafka.groups["g"].held, w.kafka.groups["g"].hold.Held = true, true }
 func deniedGroup(w *world) { w.kafka.groups["g"].denial = "no right on g" }
+
+// enforced makes the daemons enforce ACLs. If user is not empty, it has a network, and may read the resources.
+func enforced(user string, readable ...access.Resource) fact {
+	return func(w *world) {
+		ctx, st := context.Background(), memory.New()
+		editor := &access.Editor{Store: st, Table: access.NewTable("")}
+		editor.CatchUp = func(ctx context.Context, _ int64) (err error) {
+			editor.Table, err = access.Load(ctx, st, "")
+			return err
+		}
+		var err error
+		if user != "" {
+			err = editor.ChangeUser(ctx, user, func(u *access.User, _ bool) (bool, error) {
+				u.Networks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+				return true, nil
+			})
+		}
+		for _, r := range readable {
+			err = errors.Join(err, editor.CreateACLs(ctx, []access.ACL{{Principal: access.UserPrefix + user, Host: "*", Operation: access.Read, Resource: r}}))
+		}
+		if err != nil {
+			panic(err)
+		}
+		w.rights = newRights(editor.Table)
+	}
+}
+
 func excludedTopic(w *world) {
 	w.kafka.topics["t"] = kafkaTopic{partitions: 1, denial: "t is left out", excluded: true}
 }
@@ -372,6 +402,12 @@ var eachObstacle = []verdict{
 	{name: "denied topic at Muster", given: all(taken, deniedTopic), at: AtMuster, kinds: HiddenTopic, says: "Describe and Read", next: "grant the rights on the topic",
 		needs: "has offsets only", idle: true, moves: "intact"},
 	{name: "denied group", given: all(resting, deniedGroup), at: AtZooKeeper, kinds: GroupDenied, says: "no right on g", next: "grant the rights on the group", needs: zookeeper, idle: true},
+	{name: "no user for old consumers", given: all(resting, enforced("")), at: AtZooKeeper, kinds: MissingACLs,
+		says: "muster users create old-clients --network NETWORK", next: "grant the ACLs", needs: zookeeper, idle: true},
+	{name: "no right on the group", given: all(resting, enforced("shop", access.Topic("t"))), at: AtZooKeeper, kinds: MissingACLs,
+		says: "muster acls create --user shop --operation read --group g", next: "grant the ACLs", needs: zookeeper, idle: true},
+	{name: "no right on the topic", given: all(resting, enforced("shop", access.Group("g"))), at: AtZooKeeper, kinds: MissingACLs,
+		says: "muster acls create --user shop --operation read --topic t", next: "grant the ACLs", needs: zookeeper, idle: true},
 	{name: "straight to Kafka", given: all(resting, kafkaClient, kafkaOffset(70)), at: AtKafka, kinds: Bypassed,
 		says: "--topic t:0 --to-offset 50 --execute g, but first run " + take, next: verify, moves: "unknown!"},
 	{name: "to Kafka without a copy", given: all(registryOffset(50), withoutFlag, kafkaClient), at: AtKafka, kinds: Bypassed,

@@ -38,6 +38,9 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 		return fmt.Errorf("read the cluster id: %w", err)
 	}
 	f.cluster = string(cmp.Or(id, &registry.KV{}).Value)
+	if err := f.readRights(ctx, o, brokers); err != nil {
+		return err
+	}
 	coordinated, err := client.HasOffsetsTopic(ctx, o.Store, o.Root)
 	if err != nil {
 		return err

@@ -86,6 +86,11 @@ var obstacleRules = []obstacleRule{
 		{otherwise, "let the daemons serve the topic: they need Describe and Read on it", "grant the rights on the topic"}}},
 	{GroupDenied, subject.findDeniedGroup, []cure{
 		{otherwise, "the daemons' user needs Describe and Read on the group", "grant the rights on the group"}}},
+	// A stopped group that Muster has may as well go on to Kafka, where these ACLs do not apply.
+	{MissingACLs, subject.findMissingACLs, []cure{
+		{subject.leaving, "run {grant}", "grant the ACLs"},
+		{subject.usedInZooKeeper, "run {grant}", "grant the ACLs"},
+		{otherwise, "before its old consumers start at Muster, run {grant}", ""}}},
 	// If Muster lacks some of the group's nodes outside Kafka's layout, "muster cutover verify" is not
 	// offered as the next step, because the group would still need ZooKeeper afterwards.
 	{Bypassed, subject.findBypass, []cure{
@@ -284,6 +289,8 @@ func (s subject) expand(placeholder string) string {
 			return s.resetToEarliest(found)
 		}
 		return s.command("offsets reset --shift-by 0 --clamp --execute")
+	case "grant":
+		return s.grantCommands()
 	case "expire":
 		return s.command("cutover recommit --expire")
 	case "ignore":

@@ -226,6 +226,7 @@ const (
 	LateCommits     = "late-commits"
 	HiddenTopic     = "hidden-topic"
 	GroupDenied     = "group-denied"
+	MissingACLs     = "missing-acls"
 	OutsideLog      = "offset-outside-log"
 	KafkaAhead      = "kafka-ahead"
 	CannotMix       = "cannot-mix"
@@ -261,6 +262,7 @@ type facts struct {
 	old    *oldTree                // nil if the survey read no ZooKeeper
 	muster map[string]*musterGroup // nil if the survey read no registry
 	kafka  kafkaFacts
+	rights *rights                 // nil unless a daemon enforces ACLs
 	spouts map[string]*spout.Spout // Muster's copies of the Storm spouts' offsets, by the spout's path in the old ZooKeeper
 }
 
