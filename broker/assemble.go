@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/internal/coord/txncoord"
 	"github.com/muster-io/muster/broker/internal/disk"
+	"github.com/muster-io/muster/broker/internal/drops"
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -50,6 +51,7 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
 	d.failures = lasting.NewTracker(d.log)
+	d.drops = drops.New(d.metrics)
 	d.assembleGuard()
 	d.confirmer = &guard.Confirmer{Guard: d.guard, BrokerID: cfg.ID, Dir: d.dir, Failures: d.failures}
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
@@ -164,6 +166,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	hooks := d.metrics.Wire.Hooks()
 	count := hooks.OnConnect
 	hooks.OnConnect = func(remote string) { count(remote); d.offsets.Connected() }
+	hooks.OnProducerCutOff = d.noteCutOff
 	srv := wire.New(wire.Options{Logger: d.log, Hooks: hooks, MaxConnections: connections,
 		MaxRequestMemory: requestMemory(memoryLimit())})
 	listen, advertise := d.listenerLists()
@@ -179,7 +182,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Rights(), AccessEditor: d.accessEditor(),
 		Admin: topics, GroupAdmin: topics, StoredTopics: topics,
-		Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
+		Quorum: d.client, Usage: d.metrics.Wire.Usage, Drops: d.drops, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	d.zk.admin = options.Admin
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics, d.agents}, options)

@@ -39,6 +39,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
+	"github.com/muster-io/muster/broker/internal/drops"
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/lostlogs"
@@ -102,6 +103,7 @@ type Daemon struct {
 	registration  *registration.Registration
 	logs          *logs.Manager
 	failures      *lasting.Tracker // of the work on the disk and in etcd; the upstream cluster has its own
+	drops         *drops.Table
 	state         *cluster.State
 	groupSettings *groupsettings.Table
 	host          *host.Host // of the offsets topic

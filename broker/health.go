@@ -209,6 +209,7 @@ func (d selfCheck) Report() checkup.Report {
 		failing = append(failing, f.String())
 	}
 	r.Failing = firstCauses(failing)
+	r.Dropped = firstCauses(d.drops.Texts(time.Now()))
 	r.Replaced = d.logs.Replaced(time.Now())
 	r.Foreign = d.logs.Foreign()
 	if c := d.checkDisk(); c.Reason == "" {
@@ -236,7 +237,7 @@ func (d *Daemon) kafkaDelays() string {
 func firstCauses(causes []string) string {
 	shown := min(len(causes), 3)
 	for i := range shown {
-		causes[i] = safetext.Abridge(causes[i], 500)
+		causes[i] = safetext.Abridge(causes[i], 1000)
 	}
 	return safetext.More(strings.Join(causes[:shown], "; "), len(causes)-shown)
 }

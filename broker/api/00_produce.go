@@ -148,6 +148,9 @@ func (h *handlers) appendAll(ctx context.Context, r *wire.Request, req *kmsg.Pro
 			if err != nil {
 				h.refusePartition(req.Version, part, err, who)
 				resolve.hintProduce(req.Version, ref, part, resp)
+				if req.Acks == acksNone {
+					h.dropsOf(r).note(ref.name, err)
+				}
 				if failure == nil {
 					failure = fmt.Errorf("topic %q partition %d: %w", ref.name, part.Partition, err)
 				}

@@ -93,6 +93,9 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 			resp.Topics = append(resp.Topics, resolve.askedTopic(req.Version, &req.Topics[i], failed))
 		}
 		addOperations(may, req, resp)
+		if req.Version == metadataMin {
+			h.noteDeniedTopics(r, resp)
+		}
 		h.keepProducer(ctx, r, resp, &daemons)
 		return resp, nil
 	}

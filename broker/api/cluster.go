@@ -185,6 +185,9 @@ type Options struct {
 	// Usage is told what software clients say to be, and is told of to who asks. May be nil.
 	Usage *usage.Table
 
+	// Drops hears of the refusals that a producer cannot notice. May be nil.
+	Drops Drops
+
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer
 	// Checkup tells the daemons' observers what is wrong with this one. May be nil.

@@ -40,6 +40,9 @@ type kafkaProduce struct {
 func (h *handlers) produceToKafka(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ProduceRequest)
 	p := &kafkaProduce{Request: h.laneRequest(req, r.Received), version: req.Version}
+	if req.Acks == acksNone { // the Answer does not run if the client has closed its connection
+		p.OnLoss = h.dropsOf(r).note
+	}
 	h.addParts(ctx, p, r, req)
 	req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
 	r.Reuse()
@@ -95,6 +98,9 @@ func (h *handlers) addParts(ctx context.Context, p *kafkaProduce, r *wire.Reques
 			}
 			if err != nil {
 				h.refusePart(p, ref.name, out, err)
+				if p.OnLoss != nil {
+					p.OnLoss(ref.name, err)
+				}
 			}
 		}
 	}

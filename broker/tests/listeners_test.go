@@ -121,8 +121,9 @@ func awaitClose(t *testing.T, nc net.Conn) {
 func scrapeOfSecurityMetrics(t *testing.T) string {
 	d := startEveryListener(t)
 	d.dial(d.Address(), nil).describe(0, "g")
+	d.dial(d.Address(), nil).ask(&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}})
 	_, page := get(t, d.HTTPAddress(), "/metrics", "")
-	return strings.Join(regexp.MustCompile(`.*muster_(logins|acl|tls)_.*\n`).FindAllString(page, -1), "")
+	return strings.Join(regexp.MustCompile(`.*muster_(logins|acl|tls|wire_producer)_.*\n`).FindAllString(page, -1), "")
 }
 
 func TestEachListenerNamesItsClients(t *testing.T) {

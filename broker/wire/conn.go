@@ -181,13 +181,14 @@ type conn struct {
 	cancel context.CancelCauseFunc
 
 	// These are the reader's own.
-	clientID string        // of the latest request
-	followed chan struct{} // likewise; may be nil
-	software string
-	client   access.Client
-	loggedIn bool
-	greeting *Request // the latest ApiVersions before the login
-	session  session
+	clientID        string        // of the latest request
+	followed        chan struct{} // likewise; may be nil
+	software        string
+	client          access.Client
+	loggedIn        bool
+	refusedProducer bool     // its login has ended at the request of an old producer
+	greeting        *Request // the latest ApiVersions before the login
+	session         session
 
 	mu        sync.Mutex
 	draining  bool // the reader is to stop

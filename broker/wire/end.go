@@ -158,6 +158,7 @@ func (c *conn) report() {
 	err := c.reason
 	c.mu.Unlock()
 	c.reportHangUp(err)
+	c.reportCutOff(err)
 	switch {
 	case blameless(err):
 	case c.endpoint != nil && !c.loggedIn:

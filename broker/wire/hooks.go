@@ -21,6 +21,9 @@ type Hooks struct {
 	// OnRefused: a connection was closed at once because there are MaxConnections.
 	OnRefused func(remote string)
 
+	// OnProducerCutOff: the server has closed the connection of a producer that may not notice the loss of its records.
+	OnProducerCutOff func(remote, clientID string, err error)
+
 	// OnAnswer: an answer is about to be sent. Whether the hook takes it for a failure
 	// is passed on to OnRequest; the answer itself is not, since it may be large, and
 	// be gone while its bytes wait for the client.

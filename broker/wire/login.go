@@ -68,7 +68,7 @@ func (c *conn) login() error {
 	allowed := len(e.Allow) == 0 || access.InNetworks(c.client.Address, e.Allow)
 	open := allowed && e.TLS == nil && !e.SASL
 	if !allowed && !e.ClusterKey {
-		return ErrNotAllowed
+		return c.refusePlain(c.nc, ErrNotAllowed)
 	}
 	if open { // old clients connect long before their first request
 		timeout.Stop()
@@ -90,7 +90,7 @@ func (c *conn) login() error {
 	case e.ClusterKey && in.first == tlsHandshake:
 		return c.loginWithKey(in)
 	case !allowed:
-		return ErrNotAllowed
+		return c.refusePlain(in, ErrNotAllowed)
 	case e.TLS != nil:
 		return c.loginWithTLS(in)
 	case e.SASL:
@@ -124,7 +124,7 @@ func (c *conn) loginWithKey(in io.Reader) error {
 
 func (c *conn) loginWithTLS(in *input) (err error) {
 	if in.first != tlsHandshake {
-		return errors.New("the listener requires TLS, and the client does not use it")
+		return c.refusePlain(in, errors.New("the listener requires TLS, and the client does not use it"))
 	}
 	if err := c.startTLS(in, c.endpoint.TLS()); err != nil {
 		return err

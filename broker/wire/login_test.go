@@ -300,6 +300,25 @@ func TestOnlyTheClusterKeyPassesFromOutside(t *testing.T) {
 	})
 }
 
+func TestOldProducerFromOutsideIsReported(t *testing.T) {
+	users := testUsers(t)
+	bubble.Test(t, func(t *testing.T) {
+		for _, clusterKey := range []bool{false, true} {
+			for req, want := range map[kmsg.Request]int{&kmsg.MetadataRequest{}: 1, &kmsg.ProduceRequest{}: 1, &kmsg.ApiVersionsRequest{}: 0} {
+				causes := make(chan error, 1)
+				g := serveGuarded(t, Options{Hooks: Hooks{OnProducerCutOff: func(_, _ string, err error) { causes <- err }}},
+					Endpoint{Users: users, ClusterKey: clusterKey, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}})
+				c := g.dial()
+				_, _ = c.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)) // the server does not read all of it
+				g.wantFailure(c, "may not connect")
+				if synctest.Wait(); len(causes) != want || want > 0 && !errors.Is(<-causes, ErrNotAllowed) {
+					t.Errorf("%T, cluster key %t: want %d reports of ErrNotAllowed", req, clusterKey, want)
+				}
+			}
+		}
+	})
+}
+
 func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	users := testUsers(t)
 	bubble.Test(t, func(t *testing.T) {

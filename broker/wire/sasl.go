@@ -73,6 +73,7 @@ func (c *conn) stepSASL(req kmsg.Request) (kmsg.Response, error) {
 	case s.mechanism != "":
 		return nil, ErrSessionExpired
 	}
+	c.refusedProducer = isOfOldProducer(req.Key(), req.GetVersion())
 	return nil, fmt.Errorf("the listener requires SASL, and the client sent %s without it", kmsg.NameForKey(req.Key()))
 }
 

@@ -21,12 +21,19 @@ groups:
           summary: daemon {{ $labels.broker }} is down, or does not answer
           action: muster status
       - alert: MusterClusterTrouble
-        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind|certificate_expiring"}) > 0
+        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind|certificate_expiring|records_dropped"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: '{{ if $labels.broker }}daemon {{ $labels.broker }}{{ else }}the cluster{{ end }} has the problem {{ $labels.kind }}'
           action: muster status
+      # The problem records_dropped has no labels for the client, so this rule takes its place.
+      - alert: MusterRecordsDropped
+        expr: sum by (cluster, client_id, host, topic, cause, cure) (muster_wire_producer_drops) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'the records of client {{ $labels.client_id }} at {{ $labels.host }} for topic {{ $labels.topic }} are lost: {{ $labels.cause }}'
+          action: '{{ $labels.cure }}'
       - alert: MusterCertificateExpiring
         expr: max by (cluster, broker) (muster_cluster_trouble{kind="certificate_expiring"}) > 0
         for: 1m
@@ -61,7 +68,7 @@ groups:
     rules:
       # The rules above report a daemon that is down, and the problems that make others unready.
       - alert: MusterNotReady
-        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble{kind!="certificate_expiring"}
+        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble{kind!~"certificate_expiring|records_dropped"}
         for: 2m
         labels: {severity: warning}
         annotations:

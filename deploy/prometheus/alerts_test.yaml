@@ -245,6 +245,18 @@ tests:
       - expr: count by (alertname, broker, group, kind) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: []
+  - name: dropped records alert once, with their client and cure
+    interval: 30s
+    input_series:
+      - {series: 'up{job="muster",instance="n1"}', values: 1x20}
+      - {series: 'muster_cluster_trouble{instance="n1",kind="records_dropped",broker="1"}', values: 1x20}
+      - {series: 'muster_wire_producer_drops{instance="n1",client_id="shop",host="10.1.0.7",topic="orders",cause="MESSAGE_TOO_LARGE",cure="raise it"}', values: 1x20}
+      - {series: 'muster_wire_producer_drops{instance="n2",client_id="shop",host="10.1.0.7",topic="orders",cause="MESSAGE_TOO_LARGE",cure="raise it"}', values: 3x20}
+    promql_expr_test:
+      - expr: count by (alertname, client_id, topic, cause, cure) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MusterRecordsDropped",client_id="shop",topic="orders",cause="MESSAGE_TOO_LARGE",cure="raise it"}', value: 1}
   - name: a certificate that expires alerts once
     interval: 30s
     input_series:

@@ -135,6 +135,14 @@ var ofCluster = []Row{
 		Examined: true,
 	},
 	{
+		Kind:     "records_dropped",
+		Code:     "records-dropped",
+		Severity: Error,
+		Means:    "a daemon has refused a producer that cannot notice it, as one with acks=0 or one of Kafka 0.8, so that producer's records are lost",
+		Do:       "apply the named cure, and send the records again; the problem ends 5 minutes after the last refusal, or with the daemon's restart",
+		See:      "brokers describe BROKER",
+	},
+	{
 		// The daemon has already waited; see package lasting.
 		Kind:     "work_failing",
 		Code:     "work-failing",

@@ -83,6 +83,7 @@ const (
 	TroubleOldZooKeeper TroubleKind = "old_zookeeper_unreachable"
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
+	TroubleDropped      TroubleKind = "records_dropped"
 	TroubleWorkFailing  TroubleKind = "work_failing"
 	TroubleLogsReplaced TroubleKind = "logs_replaced"
 	TroubleLogsForeign  TroubleKind = "logs_foreign"

@@ -217,6 +217,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Logs != "" {
 			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
+		if a.Dropped != "" {
+			add(TroubleDropped, "has dropped records", a.Dropped)
+		}
 		if a.Foreign != "" {
 			add(TroubleLogsForeign, "keeps logs that may be another cluster's", a.Foreign+"; bring back their registry, or delete them")
 		}

@@ -35,6 +35,7 @@ func TestStatusOfDaemons(t *testing.T) {
 		{name: "silence", errs: [3]error{1: refused}, lasts: 15 * time.Second, want: "daemon 2 does not answer: refused; 1 partition waits; it blocks 1 group: g"},
 		{name: "a full disk", reports: [3]checkup.Report{1: {Disk: "full"}}, lasts: time.Minute, want: "daemon 2 cannot store records: full"},
 		{name: "a failed log", reports: [3]checkup.Report{2: {Logs: "u/0"}}, lasts: time.Minute, want: "daemon 3 has logs that have failed: u/0"},
+		{name: "dropped records", reports: [3]checkup.Report{{Dropped: "client p"}}, lasts: 15 * time.Second, want: "daemon 1 has dropped records: client p"},
 		{name: "an alarm", reports: [3]checkup.Report{{Alarm: "full"}, {Alarm: "full"}, {Alarm: "full"}}, lasts: time.Minute, want: "etcd rejects writes: full"},
 		{name: "one without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}}, lasts: time.Minute, want: "daemon 1 cannot reach Kafka: cut"},
 		{name: "all without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}, {Kafka: "cut"}, {Kafka: "cut"}}, lasts: time.Minute, want: "Kafka is unreachable from all daemons: cut"},

@@ -163,6 +163,11 @@ func (l *Lanes) choose(s *sender) int {
 
 // finish hands a request back to its owner.
 func (l *Lanes) finish(r *Request) {
+	for i := range r.Parts {
+		if part := &r.Parts[i]; r.OnLoss != nil && part.Result.Err != nil {
+			r.OnLoss(part.Topic, part.Result.Err)
+		}
+	}
 	r.sender.open.Add(-1)
 	l.held.Add(-r.bytes)
 	close(r.done)

@@ -23,6 +23,9 @@ type Request struct {
 	Acks  int16
 	Parts []Part // in the order of AddSet and AddBatch
 
+	// OnLoss, if set, hears of each part that has failed, even if nobody waits for the request. It must not block.
+	OnLoss func(topic string, err error)
+
 	Received time.Time
 	// Deadline is when the parts that Kafka has not answered fail with REQUEST_TIMED_OUT. A quota
 	// puts it off.
