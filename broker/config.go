@@ -90,8 +90,10 @@ type Config struct {
 	ZooKeeperMaxBytes int64
 	// ZooKeeperFrom is --zookeeper-from: host:port,…[/chroot] of the ZooKeeper of Kafka. Groups then
 	// move between that and Muster by themselves, and run on one side at a time.
+	// A cluster's first ZooKeeper port in front of Kafka needs an address, or [NoOldZooKeeper].
 	ZooKeeperFrom        string
 	ZooKeeperCredentials ZooKeeperCredentials
+	toldOrigin           bool // ZooKeeperFrom was given
 
 	// LocalSocket is --local-socket, a socket file through which the daemon watches members in
 	// containers on this node. Empty for none; members outside containers do not need it.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/login"
 	"github.com/muster-io/muster/internal/oldzk"
 )
@@ -40,7 +41,15 @@ func (c *Config) checkZooKeeper() error {
 	return nil
 }
 
+// NoOldZooKeeper is the value of Config.ZooKeeperFrom for groups that come from no ZooKeeper, or that move by hand.
+const NoOldZooKeeper = "none"
+
+// checkZooKeeperFrom replaces NoOldZooKeeper by "", so that the daemon's parts know only addresses.
 func (c *Config) checkZooKeeperFrom() error {
+	c.toldOrigin = c.toldOrigin || c.ZooKeeperFrom != ""
+	if strings.EqualFold(strings.TrimSpace(c.ZooKeeperFrom), NoOldZooKeeper) {
+		c.ZooKeeperFrom = ""
+	}
 	if c.ZooKeeperFrom == "" {
 		return nil
 	}
@@ -49,6 +58,22 @@ func (c *Config) checkZooKeeperFrom() error {
 	}
 	if _, _, err := oldzk.ParseAddress(c.ZooKeeperFrom); err != nil {
 		return fmt.Errorf("--zookeeper-from: %w", err)
+	}
+	return nil
+}
+
+// needsOrigin reports whether the daemon may start only in a cluster that knows where its groups come from.
+func (c *Config) needsOrigin() bool {
+	return c.ZooKeeperListen != "" && len(c.Kafka) > 0 && !c.toldOrigin
+}
+
+// ValidateNew is Validate for the first daemon of a cluster.
+func (c Config) ValidateNew() error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	if c.ZooKeeperFrom == "" && c.needsOrigin() {
+		return fmt.Errorf("%w: %w", ErrConfig, registration.ErrOriginUnknown)
 	}
 	return nil
 }

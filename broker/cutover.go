@@ -57,8 +57,18 @@ func (d *Daemon) openCutover(ctx context.Context) error {
 		d.cutoverStore.Store = d.server.Filtered(d.store, cutovercoord.Keep(d.cfg.Root))
 		d.copierStore.Store = d.server.Filtered(d.store, copier.Keep(d.cfg.Root))
 	}
+	if d.cfg.needsOrigin() {
+		if err := d.registration.CheckOrigin(ctx); err != nil {
+			return err
+		}
+	}
 	if err := d.cutover.Announce(ctx); err != nil {
 		return err
+	}
+	if d.cfg.toldOrigin || d.cfg.ZooKeeperListen != "" { // not before Announce, which refuses a wrong address
+		if err := d.registration.RememberOrigin(ctx); err != nil {
+			return err
+		}
 	}
 	run, err := d.gate.Open(ctx, registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Logger: d.log})
 	if err == nil {

@@ -393,7 +393,7 @@ func (e *estate) start(n int) {
 	d.ln.dialPeer = func(ctx context.Context, address string) (net.Conn, error) { return d.powered(e.dial(ctx, address)) }
 	e.daemons[n].Store(d)
 	cfg := Config{ID: int32(n + 1), DataDir: e.dirs[n], FS: storage.NewMemFS(), Kafka: []string{kafkaAddress}, ZooKeeperListen: "127.0.0.1:101",
-		OffsetsTopicPartitions: 2, Logger: e.log}
+		ZooKeeperFrom: NoOldZooKeeper, OffsetsTopicPartitions: 2, Logger: e.log}
 	if e.flag {
 		cfg.ZooKeeperFrom = oldAddress
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -100,6 +101,9 @@ func (c *cluster) serverArgs(more ...string) []string {
 		"--offsets-commit-timeout-ms", "60000"}
 	if c.zookeeper != "" {
 		args = append(args, "--zookeeper-listen", c.zookeeper)
+		if slices.Contains(more, "--kafka") && !slices.Contains(more, "--zookeeper-from") {
+			args = append(args, "--zookeeper-from", "none")
+		}
 	}
 	if c.etcdProxy != "" {
 		args = append(args, "--etcd-advertise-client", c.etcdProxy)

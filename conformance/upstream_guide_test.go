@@ -193,7 +193,7 @@ func (w *kafka4Walk) rollConsumers() {
 	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/owners")
 	w.do("zkCli.sh -server zk1:2181 deleteall /consumers/billing/ids")
 	w.startBothOld("the blocker is removed", w.behind.zookeeper)
-	w.startServer(guideServer)
+	w.startServer(guideServer + " --zookeeper-from none")
 	w.restartProducer(w.kafka)
 }
 

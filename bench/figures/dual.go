@@ -70,7 +70,7 @@ func (b *bench) dualInFrontOfKafka(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d, err := b.startCommits(ctx, "dual-upstream", append(withZooKeeper(p), "--kafka", kafka.address)...)
+	d, err := b.startCommits(ctx, "dual-upstream", append(withZooKeeper(p), "--kafka", kafka.address, "--zookeeper-from", "none")...)
 	if err != nil {
 		return err
 	}

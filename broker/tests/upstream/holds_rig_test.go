@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -38,7 +39,7 @@ type holdsRig struct {
 func newHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
 	kafka := upstreamtest.Kafka(t, append(opts, kfake.SeedTopics(2, "t", "u"))...)
 	cfg := upstreamtest.Config(t, kafka)
-	cfg.HTTP, cfg.ZooKeeperListen = "127.0.0.1:0", daemontest.Address(t)
+	cfg.HTTP, cfg.ZooKeeperListen, cfg.ZooKeeperFrom = "127.0.0.1:0", daemontest.Address(t), broker.NoOldZooKeeper
 	return (&holdsRig{kafka: kafka, daemon: upstreamtest.Start(t, cfg)}).with(t, "g")
 }
 

@@ -76,8 +76,9 @@ func TestClusterInitWritesNothingAfterASlip(t *testing.T) {
 		"a --valid-for 0s":          "--valid-for",
 		"a --tls-san a/b":           "--tls-san",
 		"a --zookeeper-listen 2181": "--zookeeper-allow",
-		"a --zookeeper-listen b:1":  "want only a port",
-		"a --zookeeper-from zk":     "needs --kafka",
+		"a --kafka k --zookeeper-listen 2181 --zookeeper-allow 10.0.0.0/8": "--zookeeper-from none",
+		"a --zookeeper-listen b:1":                "want only a port",
+		"a --zookeeper-from zk":                   "needs --kafka",
 		"a --etcd-initial-cluster-state existing": "want all or new",
 		"a --kafka k --kafka-cacert /nonexistent": "/nonexistent",
 	} {
@@ -94,7 +95,7 @@ func TestClusterDirKeepsKeysAndEdits(t *testing.T) {
 	dir, password := t.TempDir(), filepath.Join(t.TempDir(), "password")
 	write(t, password, "secret\n")
 	create := "cluster init --name prod --dir " + dir + ` 10.0.0.1 fd00::2 --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16
-		--kafka 10.0.0.1:19092 --kafka-topics a\\#\.b --kafka-sasl scram-sha-512 --kafka-user muster --kafka-password-file ` + password
+		--zookeeper-from none --kafka 10.0.0.1:19092 --kafka-topics a\\#\.b --kafka-sasl scram-sha-512 --kafka-user muster --kafka-password-file ` + password
 	mustCall(t, 0, create, "use an odd number", "for hosts, copy", "for containers")
 	first := filesBelow(t, dir)
 	mustCall(t, 1, create, "already has a cluster")

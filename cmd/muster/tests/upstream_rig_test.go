@@ -182,7 +182,7 @@ func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
 		t.Fatal(err)
 	}
 	cfg := upstreamtest.Config(t, kafka)
-	cfg.ZooKeeperListen = "127.0.0.1:0"
+	cfg.ZooKeeperListen, cfg.ZooKeeperFrom = "127.0.0.1:0", broker.NoOldZooKeeper
 	for _, f := range adjust {
 		f(&cfg)
 	}

@@ -149,7 +149,7 @@ func nodeSettings(c *cli.Command, nodes []clusterdir.Node) (list []clusterdir.Se
 		if port != "" {
 			cfg.ZooKeeperListen = net.JoinHostPort(n.Host, port)
 		}
-		if err := cfg.Validate(); err != nil {
+		if err := cfg.ValidateNew(); err != nil {
 			return nil, err
 		}
 	}
