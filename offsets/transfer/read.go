@@ -15,8 +15,14 @@ import (
 	"github.com/muster-io/muster/internal/base/textfile"
 )
 
+// acceptedForms follows the error for a file of an unknown form.
+const acceptedForms = `want /consumers/GROUP/offsets/TOPIC/PARTITION:OFFSET, CSV with [GROUP,]TOPIC,PARTITION,OFFSET, or a JSON export`
+
+// jsonForm follows the error for JSON of another tool.
+const jsonForm = `, such as {"version":1,"offsets":[{"group":"G","topic":"T","partition":0,"offset":5}]}`
+
 var (
-	errEmpty        = fmt.Errorf("%w: it has no offsets", ErrFormat)
+	errEmpty        = fmt.Errorf("%w: it has no offsets (%s)", ErrFormat, acceptedForms)
 	errNoGroup      = errors.New("it names no group; give one with --group")
 	errUnrecognized = errors.New("not an offset")
 	errLongRow      = fmt.Errorf("it is longer than %d MiB", maxPiece>>20)
@@ -82,6 +88,7 @@ func (p *parser) read(r io.Reader) error {
 	case isJSON:
 		if err := p.readJSON(newJSONReader(in)); err != nil {
 			p.bad = problems{}
+			p.otherJSON = !errors.Is(err, errPartial)
 			p.bad.add("JSON", err)
 		}
 	default:
@@ -97,7 +104,9 @@ func (p *parser) read(r io.Reader) error {
 	case errors.Is(err, errNoGroup) && p.count == 0:
 		return fmt.Errorf("%w: %w", ErrFormat, errNoGroup)
 	case errors.Is(err, errUnrecognized):
-		return fmt.Errorf("%w (want /consumers/GROUP/offsets/TOPIC/PARTITION:OFFSET, CSV with [GROUP,]TOPIC,PARTITION,OFFSET, or a JSON export)", err)
+		return fmt.Errorf("%w (%s)", err, acceptedForms)
+	case isJSON && err != nil && p.otherJSON:
+		return fmt.Errorf("%w (%s%s)", err, acceptedForms, jsonForm)
 	case err != nil:
 		return err
 	case p.count == 0 && !isJSON:
@@ -153,6 +162,8 @@ type parser struct {
 	report   *jsonReport
 	patience patience
 	unclosed bool // the file is known not to end as JSON does
+	// otherJSON is set if the file as a whole is no JSON that Muster writes.
+	otherJSON bool
 
 	without int // partitions that the file lists without an offset
 }

@@ -18,6 +18,8 @@ type layout struct {
 	separator rune     // ' ' for aligned columns
 	columns   []string // in upper case, with hyphens
 	offset    string   // the column of the offsets
+	rivals    []string // other columns whose names say that they may have the offsets
+	unknown   []string // columns that no known tool writes
 	headed    bool
 	topicAt   int  // position of TOPIC in the header
 	byKafka   bool // Kafka's tools printed it, and they write unknown or -1 for no offset
@@ -51,6 +53,10 @@ func (p *parser) readTable(in *lineReader) {
 		source := in.source()
 		if failure.MatchString(trimmed) {
 			p.bad.add(source, fmt.Errorf("%.200q: offsets may be missing; delete this line to use the rest", trimmed))
+			continue
+		}
+		if parts := joinedRows.FindStringSubmatch(trimmed); parts != nil {
+			table, titles = p.addJoinedRows(parts[1], parts[2], source), problems{}
 			continue
 		}
 		if header := layoutOfHeader(line); header != nil {
@@ -125,21 +131,80 @@ func layoutOfHeader(line string) *layout {
 		for _, name := range cells {
 			t.columns = append(t.columns, strings.Join(strings.Fields(strings.ReplaceAll(name, "_", " ")), "-"))
 		}
-		candidates := []string{"NEW-OFFSET", "CURRENT-OFFSET", "IN-REGISTRY", "OFFSET"}
+		candidates := []string{"NEW-OFFSET", "TARGET-OFFSET", "CURRENT-OFFSET", "RESET-TO", "IN-REGISTRY", "OFFSET"}
 		has := func(name string) bool { return slices.Contains(t.columns, name) }
 		checker := has("PID") && has("LOGSIZE") && !has("PARTITION") // ConsumerOffsetChecker
 		if checker {
 			t.columns[slices.Index(t.columns, "PID")] = "PARTITION"
 		} else if separator == ' ' { // our own aligned tables alter their cells
-			candidates = candidates[:2]
+			candidates = candidates[:3]
 		}
 		t.topicAt = strings.Index(line, "TOPIC")
 		if i := slices.IndexFunc(candidates, has); i >= 0 && has("TOPIC") && has("PARTITION") {
 			t.offset, t.byKafka = candidates[i], checker || candidates[i] == "CURRENT-OFFSET"
+			t.sortColumns()
 			return t
 		}
 	}
 	return nil
+}
+
+// targetColumns are the names of a column that has the offsets to which a group is to move.
+var targetColumns = []string{"NEW-OFFSET", "TARGET-OFFSET", "RESET-TO"}
+
+// plainColumn matches the names of columns that are known not to have a group's offsets.
+var plainColumn = regexp.MustCompile(`^(|GROUP|GROUP-ID|CONSUMER-GROUP|TOPIC|PARTITION|BROKER|STORE|METADATA|DIFFERENCE|COMMITTED|OWNER|HOST|CONSUMER-ID|CLIENT-ID` +
+	`|.*LAG|.*EPOCH|LOGSIZE|LOG-(START|END)(-OFFSET)?|(END|START|BEGINNING|EARLIEST|LATEST)-OFFSET)$`)
+
+// offsetColumn matches the names that people give to a column of offsets.
+var offsetColumn = regexp.MustCompile(`OFFSET|\b(TO|NEW|TARGET|RESET|REWIND|REPLAY|SEEK|MOVE|SET|POSITION|WANT(ED)?|DESIRED|CORRECT(ED)?|NEXT|AFTER)\b`)
+
+// sortColumns finds the columns that the user may have meant in place of t.offset.
+func (t *layout) sortColumns() {
+	if t.offset == "CURRENT-OFFSET" && t.separator != ' ' && slices.Contains(t.columns, "RESET-TO") {
+		t.offset, t.byKafka = "RESET-TO", false
+	}
+	isTarget := slices.Contains(targetColumns, t.offset)
+	for _, name := range t.columns {
+		replaced := isTarget && slices.Contains([]string{"CURRENT-OFFSET", "OLD-OFFSET", "IN-REGISTRY", "IN-TOPIC", "OFFSET"}, name)
+		switch {
+		case name == t.offset, replaced, name == "IN-TOPIC", plainColumn.MatchString(name):
+		case offsetColumn.MatchString(name), name == "IN-REGISTRY":
+			t.rivals = append(t.rivals, name)
+		default:
+			t.unknown = append(t.unknown, name)
+		}
+	}
+}
+
+// checkColumns refuses a row that has two different offsets. It says which column counts if an unknown one has numbers.
+func (p *parser) checkColumns(t *layout, named map[string]string) error {
+	offset, _ := wholeNumber("offset", named[t.offset], 64) // the row's reader reports the error
+	differs := func(column string) bool {
+		cell := strings.TrimSpace(named[column])
+		n, err := wholeNumber("offset", cell, 64)
+		return err == nil && n != offset || err != nil && cell != "" && '0' <= cell[0] && cell[0] <= '9' && !strings.ContainsAny(cell, ":-/")
+	}
+	if i := slices.IndexFunc(t.rivals, differs); i >= 0 {
+		return fmt.Errorf("the columns %s and %.80s have different offsets; delete one of them, or name only the right one NEW-OFFSET", t.offset, t.rivals[i])
+	}
+	if i := slices.IndexFunc(t.unknown, differs); i >= 0 && t.separator != ' ' {
+		p.notef("the offsets are those of the column %s; the column %.80q is ignored", t.offset, t.unknown[i])
+		t.unknown = slices.Delete(t.unknown, i, i+1)
+	}
+	return nil
+}
+
+// joinedRows matches the header of kafka-consumer-groups --reset-offsets, which some releases print on one line with all rows.
+var joinedRows = regexp.MustCompile(`^((?:GROUP\s+)?TOPIC\s+PARTITION\s+NEW-OFFSET)\s+(\S+\s+(?:\S+\s+)?\d+\s+\d+(?:\s.*)?)$`)
+
+// addJoinedRows adds the rows that follow their header in one line, and returns their layout.
+func (p *parser) addJoinedRows(header, rows, source string) *layout {
+	t := layoutOfHeader(header)
+	for cells := range slices.Chunk(strings.Fields(rows), len(t.columns)) {
+		p.bad.add(source, p.addRow(t, strings.Join(cells, " "), source))
+	}
+	return t
 }
 
 // layoutOfRow recognizes the rows of kafka-consumer-groups --reset-offsets --export.
@@ -208,6 +273,9 @@ func (p *parser) addRow(t *layout, row, source string) error {
 			return fmt.Errorf("two columns are named %s", name)
 		}
 		named[name] = cells[i]
+	}
+	if err := p.checkColumns(t, named); err != nil {
+		return err
 	}
 	add := func(column, store string) error {
 		offset, ok := named[column]
