@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // cluster is a daemon with an embedded etcd, and the tools set to it.
@@ -108,7 +110,7 @@ func (c *cluster) serverArgs(more ...string) []string {
 	if c.etcdProxy != "" {
 		args = append(args, "--etcd-advertise-client", c.etcdProxy)
 	}
-	return append(args, more...)
+	return rig.LastFlagsWin(append(args, more...))
 }
 
 // startDaemon starts the daemon and returns the time until it was ready.
@@ -137,7 +139,7 @@ func (c *cluster) startConsumer(name, group, topic string, more ...string) *proc
 	c.t.Helper()
 	args := []string{c.muster, "consume", "--etcd-endpoints", c.etcd, "--group", group, "--topic", topic,
 		"--format", `%p %o %k %s\n`}
-	return c.start(name, nil, nil, append(args, more...)...)
+	return c.start(name, nil, nil, rig.LastFlagsWin(append(args, more...))...)
 }
 
 // run runs a tool to its end and returns its output.

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/rig"
 )
 
 // daemon is a muster server on loopback.
@@ -71,7 +73,7 @@ func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, erro
 
 // launch starts the daemon's process with these flags.
 func (d *daemon) launch(flags []string) error {
-	return d.launchCommand("server", append([]string{d.b.binary, "server"}, flags...))
+	return d.launchCommand("server", rig.LastFlagsWin(append([]string{d.b.binary, "server"}, flags...)))
 }
 
 func (d *daemon) launchCommand(name string, command []string) (err error) {

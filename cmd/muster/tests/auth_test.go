@@ -245,7 +245,7 @@ func TestLeastPrivilege(t *testing.T) {
 	await("brief")
 	does("alice", "topics", "delete", "brief")
 	does("alice", "groups", "delete", "idle")
-	outside := func(args []string) []string { return append(args, "--registry-root", "/kc") }
+	outside := func(args []string) []string { return append(args[:len(args)-1], "/kc") } // the root comes last
 	status, _, stderr = call(t, outside(g.as("alice", "topics", "list"))...)
 	if status != 1 || !strings.Contains(stderr, "permission denied") {
 		t.Errorf("outside the role: status %d: %s", status, stderr)

@@ -141,6 +141,16 @@ func ask(t *testing.T, stdin string, args ...string) (status int, stdout, stderr
 	return feed(t, stdin, append(args, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0])...)
 }
 
+// withDefaults puts those pairs of a flag and its value before args whose flag args lacks.
+func withDefaults(args []string, defaults ...string) (all []string) {
+	for pair := range slices.Chunk(defaults, 2) {
+		if !slices.ContainsFunc(args, func(arg string) bool { return arg == pair[0] || strings.HasPrefix(arg, pair[0]+"=") }) {
+			all = append(all, pair...)
+		}
+	}
+	return append(all, args...)
+}
+
 func parse[T any](t *testing.T, text string) (v T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text), &v); err != nil {

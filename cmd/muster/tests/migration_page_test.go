@@ -104,7 +104,7 @@ func (p *migrationStage) muster(ctx context.Context, args ...string) (int, strin
 	var mu sync.Mutex
 	var out bytes.Buffer
 	w := writerFunc(func(b []byte) (int, error) { mu.Lock(); defer mu.Unlock(); return out.Write(b) })
-	args = append([]string{"muster"}, append(args, "--etcd-endpoints", p.daemon.EtcdEndpoints()[0], "--log-level", "error")...)
+	args = append([]string{"muster"}, withDefaults(args, "--etcd-endpoints", p.daemon.EtcdEndpoints()[0], "--log-level", "error")...)
 	status := app.Run(ctx, args, strings.NewReader(""), w, w)
 	mu.Lock()
 	defer mu.Unlock()

@@ -97,9 +97,8 @@ func (g *runGroup) runWith(prepare func(*exec.Cmd), args ...string) *member {
 	g.t.Helper()
 	g.members++
 	m := &member{g: g, id: fmt.Sprintf("m%d", g.members)}
-	args = append([]string{"run", "--etcd-endpoints", g.st.Endpoint, "--group", "g", "--topic", "shards", "--id", m.id,
-		"--session-timeout", runTTL, "--grace", "300ms"}, args...)
-	return m.start(prepare, args...)
+	defaults := []string{"--etcd-endpoints", g.st.Endpoint, "--group", "g", "--id", m.id, "--session-timeout", runTTL, "--grace", "300ms"}
+	return m.start(prepare, slices.Concat([]string{"run", "--topic", "shards"}, withDefaults(args, defaults...))...)
 }
 
 // start runs any command of muster as the member's process.

@@ -23,7 +23,7 @@ func startWatch(t *testing.T, ctx context.Context, args ...string) (lines <-chan
 	t.Helper()
 	out, outWriter := io.Pipe()
 	errOut, errWriter := io.Pipe()
-	args = append([]string{"muster", "registry", "watch", "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]}, args...)
+	args = append([]string{"muster", "registry", "watch"}, withDefaults(args, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0])...)
 	status := make(chan int, 1)
 	go func() {
 		status <- app.Run(ctx, args, strings.NewReader(""), outWriter, errWriter)
