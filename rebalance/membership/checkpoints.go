@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/rebalance/internal/registration"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -273,6 +274,12 @@ func (m *Membership) writeCheckpoints() {
 			if n, due := o.checkpoint.unstored(); due {
 				requests = append(requests, checkpointRequest{o, m.putCheckpoint(o, n), n})
 			}
+		}
+		if producer, ok := m.work.(reporting.Producer); ok && len(requests) > 0 && !producer.AllowsCheckpoints() {
+			for _, r := range requests {
+				r.o.checkpoint.noteWrite(r.n, nil) // the release goes on without it
+			}
+			requests = nil
 		}
 		m.sendCheckpointRequests(requests, func(r checkpointRequest, item registry.TxnItem, err error) {
 			if err == nil {

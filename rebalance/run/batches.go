@@ -73,7 +73,7 @@ func (u *unit) batchResult() error {
 	case c.failure != "":
 		return errors.New(c.failure)
 	case b.unread > 0:
-		return fmt.Errorf("the command exited with 0, but left %d of %d bytes of its input unread", b.unread, len(b.input))
+		return fmt.Errorf("the command exited with 0, but left %d of %d bytes of its input unread; it must read to the end", b.unread, len(b.input))
 	}
 	return nil
 }
@@ -89,10 +89,10 @@ func (r *Runner) mayStartBatch(o *membership.Ownership) bool {
 	return false
 }
 
-// noteBatchExit counts the unread input at once, because what a background process reads later is not finished.
+// noteBatchExit counts the unread input at once, because what a daemon reads later is not finished.
 func (r *Runner) noteBatchExit(u *unit, e *exitedReport) {
 	u.batch.unread = u.batch.stdin.unread()
 	if e.Left > 0 && e.Failure == "" {
-		r.warnings.Waiting("the command has exited without waiting for its background processes; stopping them", append(u.attrs(), "processes", e.Left)...)
+		r.warnings.Waiting("the command has left processes in a session of their own; stopping them", append(u.attrs(), "processes", e.Left)...)
 	}
 }

@@ -16,6 +16,7 @@ import (
 type Config struct {
 	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched. With
 	// Checkpoints, a child finds its checkpoint in MUSTER_OFFSET, and writes new ones as lines to descriptor 3.
+	// A Stdout that is a regular file is then synced before they are stored. If Stdout loses its reader, no more are stored, and Run fails.
 	Membership membership.Config
 	// Command is the program and its arguments. {partition}, {partitions}, {topic}, {group} and
 	// {fence} in them are replaced, except after a $, where they name a shell's variable. A child

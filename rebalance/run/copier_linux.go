@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/base/outflow"
 )
 
 const (
@@ -136,8 +137,7 @@ func (c *copier) plainStderr() (output, error) {
 // inherit returns the outlet's own file, unless its reader has left. Then each child would die of
 // SIGPIPE. To ignore that signal is no cure, because the pipelines of a shell script depend on it.
 func (c *copier) inherit(o *outlet) output {
-	fds := []unix.PollFd{{Fd: int32(o.file.Fd())}}
-	if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
+	if outflow.ReaderLeft(o.file) {
 		return output{child: c.null}
 	}
 	return output{child: o.file}

@@ -39,7 +39,8 @@
 // write directly and wait if stderr is a terminal, a file, or the same as stdout. If that shared destination
 // closes, they restart with /dev/null. A warning says so, and that output is not counted as dropped.
 //
-// With checkpoints, output that a reader has left in the pipe causes a warning, because the checkpoints stay.
+// With checkpoints, a stdout that loses its reader ends the run instead, and no further checkpoint is stored. Output
+// that the reader has left in the pipe causes a warning, because the earlier checkpoints stay.
 //
 // # The watchdog
 //

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
@@ -22,9 +23,10 @@ const (
 // lookAfter scans for the processes of ending children, if a scan is due. It signals those of the children that
 // are asked, kills those of dying children, and reaps each child that has none left.
 func (w *watchdog) lookAfter(now time.Duration) error {
-	ending, entangled := len(w.asked) > 0, false
+	ending, entangled, jobsLeft := len(w.asked) > 0, false, false
 	for _, c := range w.children {
-		ending = ending || c.exited || c.dying
+		ending = ending || c.exited || c.dying || c.jobsLeft
+		jobsLeft = jobsLeft || c.jobsLeft
 		entangled = entangled || c.entangled
 	}
 	if !entangled {
@@ -36,6 +38,9 @@ func (w *watchdog) lookAfter(now time.Duration) error {
 	}
 	if len(w.asked) == 0 && w.pause != 0 && now < w.look {
 		return nil
+	}
+	if jobsLeft {
+		w.noteExits() // no signal tells of a job that calls setsid
 	}
 	w.pause = pause.Backoff{Min: minLookPause, Max: maxLookPause}.After(w.pause)
 	w.look = now + w.pause
@@ -85,17 +90,42 @@ func (s scan) byOrigin() (own map[*watched][]process, shared []orphan, occupied 
 	return own, shared, occupied
 }
 
-// countLeft returns the number of processes that an exited child has left behind, and whether it certainly has none.
-func (w *watchdog) countLeft(c *watched) (left int, none bool) {
+// findLeft returns the processes that an exited child has left behind, and whether it certainly has none.
+func (w *watchdog) findLeft(c *watched) (left []process, none bool) {
 	s, err := w.findOrphans()
 	none = err == nil // lookAfter meets the same error
 	for _, o := range s.orphans {
 		if slices.Contains(o.origins, c) {
-			left += len(s.tree(o.process))
+			left = append(left, s.tree(o.process)...)
+			if o.dead() { // it may have passed its work to a process that the scan has missed
+				left = append(left, o.process)
+			}
 			none = false
 		}
 	}
 	return left, none
+}
+
+// awaitJobs reports whether a batch's command has left a job, and names one that runs for long. A job is a process that
+// has not called setsid. It need not be in the command's own process group, because timeout and a shell with job control
+// make further groups. A daemon has a session of its own, and so stalls nothing.
+func (w *watchdog) awaitJobs(c *watched, left []process) bool {
+	i := slices.IndexFunc(left, func(p process) bool {
+		if p.hidden() {
+			p.session, _ = unix.Getsid(p.pid) // a process that is gone has none
+		}
+		return p.session == w.session
+	})
+	switch now := boottime(); {
+	case i < 0:
+		return false
+	case !c.jobsLeft:
+		c.jobsLeft, c.complainAt = true, now+reporting.Patience
+	case now >= c.complainAt:
+		c.complainAt = now + membership.DefaultComplaintPause
+		w.reports.send(report{Job: &processReport{ID: c.id, PID: left[i].pid, Name: left[i].name}})
+	}
+	return true
 }
 
 // processesOf returns the live processes below a child's own process and its orphans, and remembers them.

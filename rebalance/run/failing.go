@@ -45,6 +45,7 @@ type work struct {
 }
 
 var (
+	_ reporting.Producer    = work{}
 	_ reporting.Fallible    = work{}
 	_ reporting.Retrier     = work{}
 	_ reporting.Parent      = work{}

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-io/muster/internal/base/outflow"
 )
 
 // The main process makes the pipe for a command's stdin or a child's checkpoints, and passes both ends
@@ -56,10 +59,7 @@ func receivePipe() (reader, writer *os.File, _ error) {
 }
 
 // bytesInPipe returns how much has been written to a pipe and not read.
-func bytesInPipe(fd int) int {
-	n, _ := unix.IoctlGetUint32(fd, unix.TIOCINQ) // FIONREAD, which cannot fail on an open pipe
-	return int(n)
-}
+func bytesInPipe(fd int) int { return outflow.PipeAt(fd).Unread() }
 
 // maxInputPipe is the size that Linux lets any user give a pipe. A large pipe saves switches between the processes.
 const maxInputPipe = 1 << 20
@@ -68,6 +68,7 @@ const maxInputPipe = 1 << 20
 type inputPipe struct {
 	reader    int
 	writer    *os.File
+	cancel    context.CancelFunc // ends the wait for the command
 	done      chan struct{}
 	unwritten int // valid after done
 }
@@ -84,12 +85,12 @@ func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, erro
 	_, _ = unix.FcntlInt(uintptr(ends[writeEnd]), unix.F_SETPIPE_SZ, min(len(input), maxInputPipe)) // any size works
 	s.Input = true
 	k.send(command{Start: s})
-	p := &inputPipe{reader: ends[readEnd], writer: os.NewFile(uintptr(ends[writeEnd]), "stdin"), done: make(chan struct{})}
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &inputPipe{reader: ends[readEnd], writer: os.NewFile(uintptr(ends[writeEnd]), "stdin"), cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(p.done)
-		n, err := p.writer.Write(input)
-		p.unwritten = len(input) - n
-		if err == nil {
+		p.unwritten = len(input) - p.write(ctx, input)
+		if p.unwritten == 0 {
 			p.writer.Close()
 			k.send(command{EndInput: s.ID})
 		}
@@ -97,16 +98,33 @@ func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, erro
 	return p, nil
 }
 
-// unread stops the writing, and returns how many bytes the command has not read.
-func (p *inputPipe) unread() int {
+// write returns how much of the input it has written. The last byte follows only when the command has read all others.
+// A command that fills its buffer and drops the rest, as head does, thus leaves that byte unread.
+func (p *inputPipe) write(ctx context.Context, input []byte) int {
+	last := max(len(input)-1, 0)
+	n, err := p.writer.Write(input[:last])
+	if err != nil || outflow.PipeAt(p.reader).AwaitTaken(ctx) > 0 {
+		return n
+	}
+	rest, _ := p.writer.Write(input[last:]) // the count tells of a failure
+	return n + rest
+}
+
+// stopWriting returns when the writing has ended.
+func (p *inputPipe) stopWriting() {
+	p.cancel()
 	p.writer.Close()
 	<-p.done
+}
+
+// unread stops the writing, and returns how many bytes the command has not read.
+func (p *inputPipe) unread() int {
+	p.stopWriting()
 	return p.unwritten + bytesInPipe(p.reader)
 }
 
 func (p *inputPipe) close() {
-	p.writer.Close()
-	<-p.done
+	p.stopWriting()
 	unix.Close(p.reader)
 }
 

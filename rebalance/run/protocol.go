@@ -65,6 +65,8 @@ type report struct {
 	Asked   uint64         `json:"asked,omitempty"` // that child has got its signal, because its deadline is near
 	// Entangled says that a child gets its signal or is killed, because it may have started a process that must end.
 	Entangled *processReport `json:"entangled,omitempty"`
+	// Job is a background process for which a batch's command has been waiting for a while.
+	Job *processReport `json:"job,omitempty"`
 	// Survivor is a process of a child that SIGKILL has not ended for a while.
 	Survivor *processReport `json:"survivor,omitempty"`
 	Copied   bool           `json:"copied,omitempty"`
@@ -101,7 +103,7 @@ type failedReport struct {
 	Fatal bool   `json:"fatal,omitempty"` // the program is missing or not executable
 }
 
-// exitedReport says that a child's own process has exited.
+// exitedReport says that a child's own process has exited. If a child with input has exited with 0, its jobs have ended too.
 type exitedReport struct {
 	ID uint64 `json:"id"`
 	// Failure says how, for example "exit status 3"; "" is status 0.

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -52,6 +53,8 @@ type Runner struct {
 	reporter *reporter
 	warnings *reporting.Warnings
 	tree     *vigil.Tree
+
+	outputLost atomic.Pointer[error] // why no more checkpoints are stored, or nil
 
 	// Run's goroutine owns the fields below.
 	keeper    *keeper // nil while the watchdog is being replaced
@@ -215,6 +218,7 @@ func (r *Runner) supervise(ctx context.Context, runMember func(context.Context) 
 		case err := <-left:
 			done = true
 			r.fail(err)
+			r.stopWithoutOutput()
 			r.holds(-1)
 			if len(r.units) > 0 {
 				r.log.Warn("left the group; waiting for the end of children that were killed", "children", len(r.units))
@@ -230,6 +234,7 @@ func (r *Runner) supervise(ctx context.Context, runMember func(context.Context) 
 		case <-feed.C:
 			r.feed()
 			r.reportFailing()
+			r.stopWithoutOutput()
 			r.replaceOutdated()
 		case <-r.timer.C:
 			r.tick()
@@ -508,7 +513,7 @@ func (r *Runner) start(u *unit) {
 	if len(r.byID) == 0 {
 		r.trusted = s.Until
 	}
-	s.KeepStdout = r.cfg.OnExit == Stop || u.batch != nil // so the run ends with its reader, as in a pipeline
+	s.KeepStdout = r.cfg.OnExit == Stop || u.batch != nil || r.cfg.Membership.Checkpoints // so the run ends with its reader, as in a pipeline
 	if r.cfg.Prefix {
 		s.Prefix = u.o.Partition.Topic + " " + u.o.Partition.Name() + " "
 	}
@@ -541,6 +546,9 @@ func (r *Runner) sendStart(u *unit, s *startCommand) (err error) {
 // take handles a report from the watchdog.
 func (r *Runner) take(p report) {
 	r.losses.count(p.Dropped, boottime())
+	if p.Dropped.Stdout > 0 {
+		r.loseOutput(errLinesLost)
+	}
 	switch {
 	case p.Started != nil:
 		delete(r.starting, p.Started.ID)
@@ -566,6 +574,11 @@ func (r *Runner) take(p report) {
 	case p.Entangled != nil:
 		if u := r.byID[p.Entangled.ID]; u != nil {
 			r.noteEntangled(u, p.Entangled)
+		}
+	case p.Job != nil:
+		if u := r.byID[p.Job.ID]; u != nil {
+			r.warnings.Waiting("the command has exited, and its batch waits for a background process; start a helper that never ends with setsid",
+				append(u.attrs(), "pid", p.Job.PID, "name", p.Job.Name)...)
 		}
 	case p.Survivor != nil:
 		if u := r.byID[p.Survivor.ID]; u != nil {

@@ -56,9 +56,11 @@ type watched struct {
 	exited  bool          // has exited, but is not reaped yet
 	dying   bool          // all its processes must be killed
 	overdue bool
+	// jobsLeft is set while the process of a batch's command has exited with 0, and its jobs still run. The child does not count as exited then.
+	jobsLeft bool
 	// entangled is set once the child must end together with others, because any of them may have started a process.
 	entangled  bool
-	complainAt time.Duration // when the processes that have outlasted SIGKILL are named next
+	complainAt time.Duration // when its jobs, or the processes that have outlasted SIGKILL, are named next
 	start      uint64        // that of its own process; 0 until it is needed
 	// seen and families describe its processes when they were last looked for.
 	seen     map[identity]bool
@@ -339,14 +341,19 @@ func (w *watchdog) noteExits() {
 		if err := unix.Waitid(unix.P_PID, p.pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil || info.Signo == 0 {
 			continue
 		}
-		p.exited = true
-		w.pause = 0
 		failure, status := failureOf(&info)
 		exit := &exitedReport{ID: p.id, Failure: failure, Status: status, Overdue: p.overdue}
 		gone := false
 		if p.input != nil {
-			exit.Left, gone = w.countLeft(p)
+			var left []process
+			left, gone = w.findLeft(p)
+			if failure == "" && !p.dying && w.awaitJobs(p, left) {
+				continue
+			}
+			exit.Left = len(left)
 		}
+		p.exited, p.jobsLeft = true, false
+		w.pause = 0
 		w.reports.send(report{Exited: exit})
 		if gone {
 			w.reap(p)

@@ -15,7 +15,7 @@ import (
 const (
 	module = "github.com/muster-io/muster/"
 	root   = "../../.."
-	leaves = `internal/(base/(atomicfile|diskspace|freeport|lasting|linger|logqueue|pause|safetext|textfile|watchstream)|layout|monitor|problem)`
+	leaves = `internal/(base/(atomicfile|diskspace|freeport|lasting|linger|logqueue|outflow|pause|safetext|textfile|watchstream)|layout|monitor|problem)`
 	coord  = `broker/internal/coord/`
 	cli    = `cmd/muster/internal/`
 	ours   = `(broker|cmd|inspect|internal|offsets|rebalance|registry|vigil)(/.*)?`

@@ -46,6 +46,12 @@ type Outlaster interface {
 	FollowWork(p registry.Partition) Wait
 }
 
+// Producer is a Work whose checkpoints stand for output that can be lost.
+type Producer interface {
+	// AllowsCheckpoints is called before checkpoints are stored. They are dropped if it returns false, and the Work must then end the run.
+	AllowsCheckpoints() bool
+}
+
 // A Wait returns true when something is over, or false if ctx ends first. It may be called again after false.
 type Wait func(ctx context.Context) bool
 

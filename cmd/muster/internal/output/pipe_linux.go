@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-io/muster/internal/base/outflow"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -19,13 +20,12 @@ func OnClosedPipe(ctx context.Context, out io.Writer, stop func()) {
 		return
 	}
 	// Only anonymous pipes count, because a FIFO may get a new reader.
-	fds := []unix.PollFd{{Fd: int32(f.Fd())}}
 	var fs unix.Statfs_t
-	if unix.Fstatfs(int(fds[0].Fd), &fs) != nil || fs.Type != unix.PIPEFS_MAGIC {
+	if unix.Fstatfs(int(f.Fd()), &fs) != nil || fs.Type != unix.PIPEFS_MAGIC {
 		return
 	}
 	for pause.Sleep(ctx, 200*time.Millisecond) {
-		if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents&unix.POLLERR != 0 {
+		if outflow.ReaderLeft(f) {
 			stop()
 			return
 		}
@@ -34,17 +34,8 @@ func OnClosedPipe(ctx context.Context, out io.Writer, stop func()) {
 
 // AbandonedBytes returns how much is left in out, if that is a pipe without a reader.
 func AbandonedBytes(out io.Writer) int64 {
-	f, ok := out.(*os.File)
-	if !ok {
-		return 0
+	if pipe := outflow.PipeOf(out); pipe != nil && outflow.ReaderLeft(out) {
+		return int64(pipe.Unread())
 	}
-	if info, err := f.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
-		return 0
-	}
-	fds := []unix.PollFd{{Fd: int32(f.Fd())}}
-	if _, err := unix.Poll(fds, 0); err != nil || fds[0].Revents&unix.POLLERR == 0 {
-		return 0
-	}
-	n, _ := unix.IoctlGetUint32(int(fds[0].Fd), unix.TIOCINQ) // FIONREAD
-	return int64(n)
+	return 0
 }

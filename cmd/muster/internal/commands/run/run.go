@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/urfave/cli/v3"
 
@@ -53,7 +52,9 @@ func Command() *cli.Command {
 --group "$MUSTER_GROUP" to use it.
 
 Signals within 500 ms count as one. SIGHUP never counts as a second signal, and stays ignored under nohup.
-SIGUSR1, SIGUSR2 and SIGWINCH are not forwarded; the log has each child's pid.`,
+SIGUSR1, SIGUSR2 and SIGWINCH are not forwarded; the log has each child's pid.
+
+With --checkpoints, the run ends with 1 and stores no further checkpoint if stdout loses its reader.`,
 		Flags:  slices.Concat(flags, settings.PlaceFlags(), profile.RegistryFlags(profile.DefaultEndpoint)),
 		Action: children.StopAtQuit(cmdline.UntilStopped(runChildren)),
 	}
@@ -106,20 +107,6 @@ func validate(cfg runner.Config) error {
 		}
 	}
 	return nil
-}
-
-// watchPipe warns when the reader of stdout leaves output behind that checkpoints may count as done. The
-// run may long outlast its reader, so the warning does not wait for stop.
-func watchPipe(ctx context.Context, c *cli.Command) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	warn := sync.OnceFunc(func() { children.WarnOfUnread(c, "the checkpoints that were stored for it stay") })
-	var watching sync.WaitGroup
-	watching.Go(func() { output.OnClosedPipe(ctx, c.Writer, warn) })
-	return func() {
-		cancel()
-		watching.Wait()
-		warn()
-	}
 }
 
 func runChildren(ctx context.Context, c *cli.Command) error {
@@ -177,7 +164,7 @@ func runChildren(ctx context.Context, c *cli.Command) error {
 		defer pages.Show(r, append(r.Metrics(), cfg.Membership.Metrics)...)()
 		defer children.HurryAtSecondSignal(r.Hurry, cl.Log)()
 		if cfg.Membership.Checkpoints {
-			defer watchPipe(ctx, c)()
+			defer children.WarnOfUnread(c, "the checkpoints that were stored for it stay")
 		}
 		return cl.ExplainRefusal(ctx, cfg.Membership.Group, r.Run(ctx))
 	})
