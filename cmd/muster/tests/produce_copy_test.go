@@ -126,7 +126,7 @@ func TestProduceJSON(t *testing.T) {
 	if got := s.run("", "consume t -e -p 0 -f %p_%s_%h;", 0) + s.run("", "consume t -e -p 1 -f %p_%s_%h;", 0); strings.ReplaceAll(got, "_", " ") != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	s.run(strings.Repeat(`{"value":1,"timestamp":1700000000}`+"\n", 3), "produce t --input json", 0, "line 1: its timestamp, 1970-01-20T16:13:20Z, is older than the topic's retention")
+	s.run(strings.Repeat(`{"value":1,"timestamp":1700000000}`+"\n", 3), "produce t --input json --allow-expired", 0, "line 1: its timestamp, 1970-01-20T16:13:20Z, is older than the topic's retention")
 	// The limit is that of the record, which is a sixth of this line.
 	s.run(`{"value":"`+strings.Repeat(`\u0000`, 1_000_000)+`"}`, "produce t --input json", 0)
 	s.run(`{"value":1,"headers":{"h":"`+strings.Repeat("x", 2<<20)+`"}}`, "produce t --input json", 1, "line 1: longer than the limit of 1048588 bytes")

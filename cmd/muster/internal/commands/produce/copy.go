@@ -33,9 +33,10 @@ type copier struct {
 	partition     int32 // of --partition, or anyPartition
 	keepPartition bool
 	nullEmpty     bool
+	allowExpired  bool
 	headers       []kgo.RecordHeader
 
-	// timeSettings are read at the first kept timestamp, when the topic exists.
+	// timeSettings are read at the first kept timestamp.
 	timeSettings *settings
 	warnedOfTime bool
 }
@@ -125,23 +126,33 @@ func (c *copier) sendLine(ctx context.Context, text []byte, number int) error {
 	if err == nil && r != nil {
 		err = c.topic.checkSize(ctx, len(text), contentBytes(r))
 	}
+	if err == nil && r != nil && !r.Timestamp.IsZero() { // the client sets a missing one
+		err = c.checkTimestamp(ctx, r.Timestamp, number)
+	}
 	if err != nil {
 		return &inputError{number, err}
 	}
 	if r == nil {
 		return nil
 	}
-	kept := r.Timestamp // the client sets a missing one
-	if err := c.send(ctx, line{r, number}); err != nil {
-		return err
+	return c.send(ctx, line{r, number})
+}
+
+// checkTimestamp refuses a record that the topic's retention is known to delete at once, and warns once of other surprises.
+func (c *copier) checkTimestamp(ctx context.Context, timestamp time.Time, number int) error {
+	now := time.Now()
+	refuses := func() bool { return !c.allowExpired && c.timeSettings.hasExpired(timestamp, now) }
+	if c.timeSettings == nil || refuses() { // the retention may have been raised
+		c.timeSettings = new(c.topic.createAndReadSettings(ctx))
 	}
-	if kept.IsZero() || c.warnedOfTime {
+	if refuses() {
+		return fmt.Errorf("%s; raise retention.ms of topic %s, remove the timestamps, or add --allow-expired",
+			c.timeSettings.timestampWarning(timestamp, now), c.topic.name)
+	}
+	if c.warnedOfTime {
 		return nil
 	}
-	if c.timeSettings == nil {
-		c.timeSettings = new(c.topic.readSettings(ctx))
-	}
-	if warning := c.timeSettings.timestampWarning(kept, time.Now()); warning != "" {
+	if warning := c.timeSettings.timestampWarning(timestamp, now); warning != "" {
 		c.notice("line %d: %s", number, warning)
 		c.warnedOfTime = true
 	}

@@ -39,6 +39,7 @@ func Command() *cli.Command {
 		&cli.BoolFlag{Name: "keep-partition", Usage: "with --input json, write each record to the partition that its line names"},
 		&cli.StringSliceFlag{Name: "header", Config: cmdline.Trimmed(), Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
 		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
+		&cli.BoolFlag{Name: "allow-expired", Usage: "write records whose timestamps are older than the topic's retention, although the topic may delete them at once"},
 		&cli.BoolFlag{Name: "no-idempotence", Usage: "write without sequence numbers, as a topic with a message format before 0.11 needs; a retry may then store a record twice"},
 		&cli.DurationFlag{Name: "timeout", Value: waits.DefaultLimit, Usage: "give up with status 1 when a record has waited this long; 0 means never"},
 	}
@@ -135,6 +136,7 @@ func newCopier(c *cli.Command, s *sender) (*copier, error) {
 		partition:     int32(partition),
 		keepPartition: c.Bool("keep-partition"),
 		nullEmpty:     c.Bool("null-empty"),
+		allowExpired:  c.Bool("allow-expired"),
 	}
 	switch form := strings.ToLower(c.String("input")); {
 	case form != inputText && form != output.JSON:

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/records"
+	"github.com/muster-io/muster/internal/base/pause"
 )
 
 const (
@@ -42,6 +43,33 @@ func (t *topic) readSettings(ctx context.Context) settings {
 	defer cancel()
 	all, _ := admin.Settings(ctx, t.brokers, t.name)
 	return all
+}
+
+// creationTries is how often a missing topic is asked for. Kafka calls a topic unknown while it creates it.
+const creationTries = 8
+
+// createAndReadSettings is readSettings before the first write. It has a missing topic created, as that write would.
+func (t *topic) createAndReadSettings(ctx context.Context) settings {
+	if all := t.readSettings(ctx); all != nil {
+		return all
+	}
+	for try := 1; t.isMissing(ctx) && try < creationTries; try++ {
+		pause.Sleep(ctx, MetadataMinAge)
+	}
+	return t.readSettings(ctx)
+}
+
+// isMissing asks for the topic's creation, and reports whether it is still missing. The write names any other failure.
+func (t *topic) isMissing(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, connect.CallLimit)
+	defer cancel()
+	req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}, AllowAutoTopicCreation: true}
+	res, err := req.RequestWith(ctx, t.brokers)
+	if err != nil || len(res.Topics) != 1 {
+		return false
+	}
+	code := res.Topics[0].ErrorCode
+	return code == kerr.LeaderNotAvailable.Code || code == kerr.UnknownTopicOrPartition.Code
 }
 
 func (s settings) number(name string) (n int64, known bool) {
@@ -143,14 +171,19 @@ func (s settings) timestampWarning(timestamp, now time.Time) string {
 	if s["message.timestamp.type"] == "LogAppendTime" {
 		return "the topic has message.timestamp.type=LogAppendTime, so it replaces the timestamps"
 	}
-	age := now.UnixMilli() - timestamp.UnixMilli()
-	deletes, _ := s.hasPolicy("delete")
-	retention, known := s.number("retention.ms")
-	switch {
-	case !known && age > usualRetention.Milliseconds():
+	switch retention, known := s.number("retention.ms"); {
+	case !known && now.Sub(timestamp) > usualRetention:
 		return fmt.Sprintf("its timestamp, %s, may be older than the topic's retention, which cannot be read; such records may be deleted at once", formatTime(timestamp))
-	case known && deletes && retention >= 0 && age > retention:
+	case s.hasExpired(timestamp, now):
 		return fmt.Sprintf("its timestamp, %s, is older than the topic's retention (retention.ms=%d), so such records may be deleted at once", formatTime(timestamp), retention)
 	}
 	return ""
+}
+
+// hasExpired reports whether a record with that timestamp is known to be older than the topic's retention.
+func (s settings) hasExpired(timestamp, now time.Time) bool {
+	kept := timestamp.UnixMilli() != records.NoTimestamp && s["message.timestamp.type"] != "LogAppendTime"
+	deletes, _ := s.hasPolicy("delete")
+	retention, known := s.number("retention.ms")
+	return kept && deletes && known && retention >= 0 && now.UnixMilli()-timestamp.UnixMilli() > retention
 }
