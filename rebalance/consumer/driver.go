@@ -63,6 +63,8 @@ type driver struct {
 	workers  map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
 	starting map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
 	reported map[string]bool                        // bad records that were complained about
+
+	partsChecked bool // those of the filter
 }
 
 // streamID identifies one stream. The handler has at most one record of each stream.
@@ -188,6 +190,10 @@ func (*driver) Narrow() {}
 
 // Snapshot tells the fetcher where the brokers are and what the topics are.
 func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
+	if d.c.filtered && !d.partsChecked {
+		d.partsChecked = true
+		d.work.Go(func() { d.warnOfUnmatchedParts(view) })
+	}
 	d.group = s
 	d.view.Store(&view)
 	d.fetch.seed(client.SeedsOf(d.parseBrokers(view.Under(membership.ViewBrokers))))

@@ -52,7 +52,7 @@ func TestCommandLineForms(t *testing.T) {
 		"topics --topic orders --create --no-log":   "topics create --no-log -- orders",
 		"topic rm -t a b -- -c":                     "topics delete -- a b -c",
 		"topics --list":                             "topics list --",
-		"-o json group ls --output yaml":            "groups list --output=json --output=yaml --",
+		"-o json group ls --output json":            "groups list --output=json --output=json --",
 		"groups -ojson show h":                      "groups describe --output=json -- h",
 		"get groups -o wide":                        "groups list --output=wide --",
 		"get group shop":                            "groups describe -- shop",

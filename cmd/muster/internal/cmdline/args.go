@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/muster-io/muster/internal/base/safetext"
 )
 
 // Line is a command line sorted into its parts. People put flags anywhere, while
@@ -23,6 +25,8 @@ type Line struct {
 	Help, Version bool
 	Incomplete    cli.Flag // the last word, if it is a flag that lacks its value
 	Err           error    // the first mistake
+
+	given map[string]givenFlag // the flags that take one value, by their first names
 }
 
 // Run runs action as the line's command, with streams that the caller has set in it. The caller also
@@ -39,7 +43,7 @@ func (l *Line) Run(ctx context.Context, action cli.ActionFunc) error {
 // Parse sorts the words that follow the program's name.
 func Parse(root *cli.Command, words []string) *Line {
 	read := func(named bool) *Line {
-		l := &Line{Command: root}
+		l := &Line{Command: root, given: map[string]givenFlag{}}
 		l.readRest(l.findCommand(words, named))
 		return l
 	}
@@ -160,6 +164,7 @@ func (l *Line) readFlag(word string, rest []string) []string {
 		return rest
 	case attached:
 	case !TakesValue(f):
+		l.refuseRepeat(f, givenFlag{typed, "true"})
 		l.Flags = append(l.Flags, "--"+f.Names()[0])
 		return rest
 	case len(rest) == 0:
@@ -173,10 +178,40 @@ func (l *Line) readFlag(word string, rest []string) []string {
 	}
 	if _, ok := f.(ArgumentFlag); ok {
 		l.Args = append(l.Args, value)
-	} else {
-		l.Flags = append(l.Flags, "--"+f.Names()[0]+"="+value)
+		return rest
 	}
+	if TakesValue(f) {
+		l.refuseRepeat(f, givenFlag{typed + " " + safetext.ShellWord(value), value})
+	} else {
+		on, _ := strconv.ParseBool(value) // checked above
+		l.refuseRepeat(f, givenFlag{word, strconv.FormatBool(on)})
+	}
+	l.Flags = append(l.Flags, "--"+f.Names()[0]+"="+value)
 	return rest
+}
+
+// givenFlag is one occurrence of a flag.
+type givenFlag struct{ typed, value string }
+
+// refuseRepeat keeps a flag from losing a value: a list has all its values, and any other flag may be repeated only with the
+// same value. A flag still overrides a profile, a file and the environment, because those are not on the line.
+func (l *Line) refuseRepeat(f cli.Flag, now givenFlag) {
+	if _, isList := f.(*cli.StringSliceFlag); isList || IsMenu(l.Command) {
+		return
+	}
+	name := f.Names()[0]
+	if earlier, seen := l.given[name]; seen && earlier.value != now.value {
+		l.Err = cmp.Or(l.Err, fmt.Errorf("--%s takes one value, but is given twice: %s and %s", name, safetext.Clip(earlier.typed, maxShown), safetext.Clip(now.typed, maxShown)))
+	}
+	l.given[name] = now
+}
+
+// maxShown is how much of a flag an error repeats.
+const maxShown = 200
+
+// Contradiction is the error for two parts of a command line of which only one could count.
+func Contradiction(first, second string) error {
+	return fmt.Errorf("%s and %s disagree: give only one of them", safetext.Clip(first, maxShown), safetext.Clip(second, maxShown))
 }
 
 // splitFlag reads --name, --name=value or -nvalue. The flag is nil if c has no such flag.

@@ -137,6 +137,9 @@ func WithStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, 
 	if err := cl.refuseEarly(ctx, c); err != nil {
 		return err
 	}
+	if err := cl.refusePaddedGroups(ctx, c); err != nil {
+		return err
+	}
 	err = cl.explainViewer(ctx, f(ctx, cl))
 	cl.recordCommand(ctx, c, c.Args().Slice(), err)
 	// What the command has printed may only call that daemon's part unknown.

@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +21,7 @@ import (
 type Settings struct {
 	Config  *consumer.Config
 	Streams int32
+	Flags   []Given // the settings that flags have made
 	// as Kafka has them; what follows from several of them is known in the end
 	maxRetries, backoff, chunks *int
 }
@@ -29,15 +32,33 @@ const (
 	defaultBackoff    = 2000 // ms
 )
 
-// Apply takes a list of NAME=VALUE.
+// A Given is a value that the command line has for a setting.
+type Given struct {
+	Name, Value string
+	Typed       string // how the user has written it
+}
+
+// contradicts reports whether two values are for one setting, and differ in more than their spelling.
+func (g Given) contradicts(other Given) bool {
+	effect := func(g Given) *Settings {
+		s := &Settings{Config: new(consumer.Config)}
+		_ = consumerSetting[g.Name](s, g.Value) // an invalid value has no effect, and so differs from a valid one
+		return s
+	}
+	return g.Name == other.Name && !reflect.DeepEqual(effect(g), effect(other))
+}
+
+// Apply takes a list of NAME=VALUE. It refuses one that contradicts another, or one of the flags.
 func (s *Settings) Apply(list []string) error {
+	earlier := slices.Clone(s.Flags)
 	for _, setting := range list {
 		name, value, ok := strings.Cut(setting, "=")
 		if !ok {
 			return cmdline.WrongUse("--set %q: want NAME=VALUE", setting)
 		}
 		name = strings.ToLower(strings.TrimSpace(name))
-		take, known := consumerSetting[cmp.Or(consumerSynonyms[name], name)]
+		name = cmp.Or(consumerSynonyms[name], name)
+		take, known := consumerSetting[name]
 		if !known {
 			return refuseConsumerSetting(name)
 		}
@@ -47,6 +68,11 @@ func (s *Settings) Apply(list []string) error {
 		if err := take(s, value); err != nil {
 			return cmdline.WrongUse("--set %s: %w", setting, err)
 		}
+		given := Given{Name: name, Value: value, Typed: "--set " + setting}
+		if i := slices.IndexFunc(earlier, given.contradicts); i >= 0 {
+			return cmdline.WrongUse("%w", cmdline.Contradiction(earlier[i].Typed, given.Typed))
+		}
+		earlier = append(earlier, given)
 	}
 	s.conclude()
 	return nil

@@ -82,12 +82,25 @@ func OutputFormat(c *cli.Command) string {
 	return format
 }
 
+// CheckOutput refuses two values of -o of one kind, since only one of them could count.
+func CheckOutput(c *cli.Command) error {
+	kinds := map[string]string{}
+	for _, value := range c.StringSlice("output") {
+		kind := cmp.Or(kcatTime.FindString(value), strconv.FormatBool(isOffset(value)))
+		if earlier, seen := kinds[kind]; seen && earlier != value {
+			return cmdline.WrongUse("%w", cmdline.Contradiction("-o "+earlier, "-o "+value))
+		}
+		kinds[kind] = value
+	}
+	return nil
+}
+
 func isOffset(value string) bool {
 	_, err := strconv.ParseInt(value, 10, 64)
 	return err == nil || member.ResetPolicy(value) == consumer.Smallest || member.ResetPolicy(value) == consumer.Largest
 }
 
-// optionsOf returns the last value of -o that fits, and the flag that means the same, as far as they are given.
+// optionsOf returns the value of -o that fits, and the flag that means the same, as far as they are given.
 func optionsOf(c *cli.Command, flag string, fits func(string) bool) (list []option) {
 	for _, value := range c.StringSlice("output") {
 		if fits(value) {

@@ -70,23 +70,46 @@ func settingValue(c *cli.Command, s broker.Setting) (any, error) {
 // TopicDefaults reads --topic-config. Settings come one by one or with commas between
 // them; the comma in cleanup.policy=compact,delete belongs to the value.
 func TopicDefaults(given []string) (map[string]string, error) {
+	list, err := splitTopicDefaults(given)
 	config := map[string]string{}
-	last := ""
+	for _, s := range list {
+		config[s.name] = s.value
+	}
+	return config, err
+}
+
+// CheckTopicDefaults refuses two values for one setting. It is for the command line, before a file has added the
+// settings that the line may override.
+func CheckTopicDefaults(given []string) error {
+	list, _ := splitTopicDefaults(given) // TopicDefaults reports the error
+	for i, s := range list {
+		for _, earlier := range list[:i] {
+			if earlier.name == s.name && earlier.value != s.value {
+				return cmdline.Contradiction("--topic-config "+s.name+"="+earlier.value, s.name+"="+s.value)
+			}
+		}
+	}
+	return nil
+}
+
+type topicDefault struct{ name, value string }
+
+func splitTopicDefaults(given []string) (list []topicDefault, _ error) {
 	for _, text := range given {
 		for i, part := range strings.Split(text, ",") {
 			name, value, ok := strings.Cut(part, "=")
 			name = strings.TrimSpace(name)
 			switch {
 			case ok && name != "":
-				last, config[name] = name, strings.TrimSpace(value)
+				list = append(list, topicDefault{name, strings.TrimSpace(value)})
 			case !ok && i > 0:
-				config[last] += "," + name
+				list[len(list)-1].value += "," + name
 			default:
 				return nil, fmt.Errorf("--topic-config %q: want NAME=VALUE", text)
 			}
 		}
 	}
-	return config, nil
+	return list, nil
 }
 
 // ParseNetworks reads a flag's networks and single addresses, separated by commas or spaces.

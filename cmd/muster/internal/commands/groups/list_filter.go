@@ -81,8 +81,20 @@ func (f listFilter) apply(c *cli.Command, all []listedGroup, incomplete bool) []
 		output.Notice(c, "these groups may match too, but their coordinator does not answer: %s", safetext.List(doubted, output.ShownTroubles))
 	} else if len(list) == 0 && len(all) > 0 && !incomplete && !output.WantsData(c) {
 		output.Notice(c, "no match among %s", safetext.Count(len(all), "group"))
+	} else if len(list) > 0 {
+		f.noticeUnusedTopics(c, all)
 	}
 	return list
+}
+
+// noticeUnusedTopics names the topics that no group has, because the matches of the others would hide a misspelt one.
+func (f listFilter) noticeUnusedTopics(c *cli.Command, all []listedGroup) {
+	for _, topic := range f.topics {
+		alone := listFilter{topics: []string{topic}}
+		if !slices.ContainsFunc(all, func(g listedGroup) bool { return alone.admitsTopics(g.facts.Description) }) {
+			output.Notice(c, "--topic %s matches no group", topic)
+		}
+	}
 }
 
 // admitsState takes the state in the table, the one in JSON, and the kind of any placement. A group at

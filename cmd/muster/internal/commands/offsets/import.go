@@ -26,7 +26,7 @@ import (
 )
 
 func groupFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "group", Config: cmdline.Trimmed(), Usage: "only this `GROUP`; may be given more than once"}
+	return &cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`; may be given more than once"}
 }
 
 func moveFlags() []cli.Flag {
@@ -110,7 +110,7 @@ func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "write offsets from a file, a backup, a ZooKeeper, a Kafka or a spout of Storm into the stores", ArgsUsage: "[FILE]",
 		Flags: connect.Flags(slices.Concat([]cli.Flag{
-			&cli.StringSliceFlag{Name: "group", Config: cmdline.Trimmed(), Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
+			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
 			settings.KafkaFlag("read the Kafka cluster at `HOST:PORT,…`"),
@@ -192,6 +192,11 @@ func runImport(ctx context.Context, c *cli.Command, cl *connect.Client, in trans
 	names := map[string]bool{}
 	for _, l := range from.Lines {
 		names[l.Group] = true
+	}
+	for _, group := range c.StringSlice("group") {
+		if len(names) > 0 && !names[group] {
+			output.Notice(c, "--group %s matches no offset of the source", safetext.Name(group))
+		}
 	}
 	if err := cl.RefuseShare(ctx, c, connect.ShareNoImport, slices.Collect(maps.Keys(names))...); err != nil {
 		return err

@@ -25,6 +25,9 @@ import (
 )
 
 func withConfigFile(ctx context.Context, c *cli.Command) (context.Context, error) {
+	if err := settings.CheckTopicDefaults(c.StringSlice("topic-config")); err != nil {
+		return ctx, err
+	}
 	return ctx, readConfigFile(c)
 }
 

@@ -65,6 +65,9 @@ func topicConfig(ctx context.Context, c *cli.Command, topic string) (map[string]
 		if !ok || k == "" {
 			return nil, cmdline.WrongUse("--config %q: want NAME=VALUE", setting)
 		}
+		if earlier, seen := config[k]; seen && earlier != v {
+			return nil, cmdline.WrongUse("%w", cmdline.Contradiction("--config "+k+"="+earlier, "--config "+setting))
+		}
 		config[k] = v
 	}
 	if err := registry.ValidateTopicConfig(config); err != nil {
