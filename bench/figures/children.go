@@ -60,6 +60,57 @@ func (b *bench) measureExec(ctx context.Context) error {
 	return nil
 }
 
+// targetOfPipe is how much of the baseline's CPU time a member may take to feed a fast pipe.
+const targetOfPipe = 1.5
+
+// measurePipe takes the CPU time of muster consume and its reader, beside that of -baseline. The builds take turns at one daemon.
+func (b *bench) measurePipe(ctx context.Context) error {
+	if b.baseline == "" {
+		b.progress("pipe needs -baseline FILE")
+		return nil
+	}
+	builds, err := b.builds()
+	if err != nil {
+		return err
+	}
+	d, err := b.startLoneDaemon(ctx, "pipe")
+	if err != nil {
+		return err
+	}
+	defer d.Kill()
+	for _, load := range []struct{ bytes, records int }{{200, 300_000}, {5000, 30_000}, {100_000, 2000}} {
+		topic := fmt.Sprint("lines-", load.bytes)
+		if err := d.createTopic(ctx, topic, 1); err != nil {
+			return err
+		}
+		fill := fmt.Sprintf(`seq -f %%0%d.0f %d | "$@"`, load.bytes, load.records)
+		if _, err := b.capture(ctx, readLimit, "produce", inShell(fill, d.client("produce", topic))...); err != nil {
+			return err
+		}
+		name := fmt.Sprintf("CPU for %d records of %d B", load.records, load.bytes)
+		for turn := range b.runs {
+			var seconds [2]float64
+			for n := range builds {
+				i := (n + turn) % len(builds)
+				consume := d.client("consume", topic, "-g", fmt.Sprint(topic, "-", turn, "-", i), "-c", strconv.Itoa(load.records))
+				consume[0] = builds[i].binary
+				out, err := b.capture(ctx, readLimit, "consume", inShell(`LC_ALL=C TIMEFORMAT='%U %S'; { time "$@" 2>&3 | cat >/dev/null; } 3>&2 2>&1`, consume)...)
+				if err != nil {
+					return err
+				}
+				var user, system float64
+				if _, err := fmt.Sscan(out, &user, &system); err != nil {
+					return fmt.Errorf("read the times %q: %w", out, err)
+				}
+				seconds[i] = user + system
+				b.figure("pipe", name+", "+buildNames[i], "s").add(seconds[i])
+			}
+			b.figure("pipe", name+", this build : baseline", "times").target(targetOfPipe).add(seconds[1] / seconds[0])
+		}
+	}
+	return nil
+}
+
 // checkpointer reports up to 100 checkpoints a second, and prints a line for each 10. It waits by reading a silent
 // pipe, because 10,000 processes of sleep a second would overload the machine.
 const checkpointer = `exec 4<> <(:); for ((n = 1; ; n++)); do echo $n >&3; ((n % 10)) || echo $n; read -t 0.01 -u 4; done`

@@ -30,7 +30,7 @@
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
-//	children.go    the rate of muster consume --exec, and the transactions of checkpoints
+//	children.go    the rate of muster consume --exec, the CPU of a pipe, and the transactions of checkpoints
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
 //	consumer_backlog.go  its memory with a backlog
 //	consumer_turns.go  how a slow handler serves 200 partitions with a backlog

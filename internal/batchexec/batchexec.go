@@ -23,6 +23,8 @@ type Gate interface {
 	// Admit waits until the handler may take a batch, and returns how many of its records. The
 	// consumer calls done after the handler. Admit returns 0 and nil if the ownership starts no more batches.
 	Admit(o *membership.Ownership, records int) (admitted int, done func())
+	// Isolates reports whether a record with that value must be a batch of its own.
+	Isolates(value []byte) bool
 	// StopLimit returns how long a stop may take before the consumer reports its partitions as lost.
 	StopLimit() time.Duration
 }

@@ -24,6 +24,7 @@ type committer struct {
 	d      *driver
 	asks   chan lastCommit
 	orders chan *order
+	veto   error // of Config.BeforeCommit; no commit follows it
 }
 
 // A failed commit to the registry is retried after a pause that doubles between these bounds.
@@ -122,7 +123,7 @@ func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 		switch {
 		case !w.o.Alive():
 			w.done <- false
-		case w.o.dirty():
+		case w.o.dirty() && c.veto == nil:
 			rest = append(rest, w)
 		default:
 			w.done <- true
@@ -196,7 +197,7 @@ func (c *committer) commit(list []*delivery) map[*delivery]error {
 	}
 	if errors.Is(err, registry.ErrStoreClosed) {
 		c.d.log.Warn("commit failed", "partitions", len(failures), "error", err)
-	} else if len(failures) > 0 && c.d.sessionContext().Err() == nil {
+	} else if len(failures) > 0 && c.veto == nil && c.d.sessionContext().Err() == nil {
 		c.d.log.Warn("commit failed, trying again", "partitions", len(failures), "error", err)
 	}
 	c.clearLostLogs(list)
@@ -214,6 +215,9 @@ func (c *committer) attempt(owners []*delivery, commits []offsets.Commit) ([]off
 }
 
 func (c *committer) attemptIn(store offsets.Store, switches uint64, owners []*delivery, commits []offsets.Commit) ([]offsets.Outcome, error) {
+	if err := c.askApplication(); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(c.d.sessionContext(), c.d.storage.limit())
 	defer cancel()
 	outcomes, err := store.Commit(ctx, commits)
@@ -222,6 +226,17 @@ func (c *committer) attemptIn(store offsets.Store, switches uint64, owners []*de
 		c.enter(owners[i], commits[i], out, switches)
 	}
 	return outcomes, err
+}
+
+// askApplication calls Config.BeforeCommit, until that has failed once.
+func (c *committer) askApplication() error {
+	if before := c.d.c.cfg.BeforeCommit; before != nil && c.veto == nil {
+		if err := before(); err != nil {
+			c.veto = fmt.Errorf("the latest records are not committed: %w", err)
+			c.d.fail(c.veto)
+		}
+	}
+	return c.veto
 }
 
 func (c *committer) enter(o *delivery, commit offsets.Commit, out offsets.Outcome, switches uint64) {

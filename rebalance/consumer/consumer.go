@@ -56,6 +56,7 @@ type Config struct {
 	// match Exclude. The selection follows the creation and deletion of topics.
 	//
 	// The expressions have Java's syntax and must match the whole name; a comma means "or".
+	// At its start, the consumer warns of each alternative that matches no topic, among the first 1,000.
 	// Capturing groups are numbered across both expressions, starting with Exclude.
 	Include, Exclude string
 	// IncludeInternal lets Include and Exclude select internal topics. It is the opposite of
@@ -147,6 +148,9 @@ type Config struct {
 	// it has ended only if the partition is lost. Flush may block, and may run while other
 	// partitions are handled or flushed. [NewBatch] does not need it.
 	Flush func(ctx context.Context, p registry.Partition)
+	// BeforeCommit, if not nil, is called before each commit, which has only records that were finished before the call.
+	// An application can sync its output there. An error stops the consumer: nothing more is committed, and Run returns the error.
+	BeforeCommit func() error
 	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int

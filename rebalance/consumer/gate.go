@@ -1,12 +1,18 @@
 package consumer
 
+import "slices"
+
 // passGate waits until Batching.Gate admits the batch, and cuts the batch to the admitted records. It
 // returns nil if the worker must end.
 func (g *gatherer) passGate() (done func()) {
 	if g.Gate == nil {
 		return func() {}
 	}
-	admitted, done := g.Gate.Admit(g.o.Ownership, len(g.list))
+	offered := len(g.list)
+	if i := slices.IndexFunc(g.list, func(r *Record) bool { return g.Gate.Isolates(r.Value) }); i >= 0 {
+		offered = max(i, 1)
+	}
+	admitted, done := g.Gate.Admit(g.o.Ownership, offered)
 	if admitted > 0 && admitted < len(g.list) {
 		g.cutBatch(admitted)
 	}

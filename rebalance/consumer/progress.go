@@ -207,13 +207,20 @@ func (p *progress) unlink(t *ticket) {
 	t.listed = false
 }
 
-func (p *progress) full(limit int) bool { return p.paused || p.held || p.failed || p.bytes > limit }
+func (p *progress) full(limit int) bool { return p.paused || p.held || p.failed || p.exceeds(limit) }
+
+// exceeds reports whether the application holds too much; mu must be held. One record is never too much, because an
+// application may need the next record to finish it.
+func (p *progress) exceeds(limit int) bool {
+	single := p.inHand == 1 && p.oldest != nil && p.oldest.records == 1
+	return p.bytes > limit && !single
+}
 
 // holdsMore reports whether the application's records take more than limit bytes.
 func (p *progress) holdsMore(limit int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.bytes > limit
+	return p.exceeds(limit)
 }
 
 // end records that the application no longer has the record. Only the first call counts,

@@ -47,8 +47,8 @@ func (r *Record) Token() int64 { return r.from().token() }
 //
 // done must be called for every held record, even after the partition is lost. The consumer
 // waits for it, as it does for a handler, before it releases the partition or delivers it
-// again. Config.MaxBufferedBytes bounds the held records of a partition. [Config.Flush] tells
-// the application when the consumer waits for them.
+// again. Config.MaxBufferedBytes bounds the held records of a partition, but lets a second record
+// follow a single one of any size. [Config.Flush] tells the application when the consumer waits for them.
 func (r *Record) Hold() (done func(error)) {
 	finish := r.from().hold()
 	if finish == nil {

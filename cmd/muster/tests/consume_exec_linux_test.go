@@ -39,7 +39,10 @@ func newExecGroup(t *testing.T, partitions int, lines string) *execGroup {
 }
 
 func (g *execGroup) consumeWith(prepare func(*exec.Cmd), flags string, more ...string) *member {
-	args := strings.Fields("consume t -g g --from-beginning --set zookeeper.session.timeout.ms=60000 " + flags + g.at)
+	if !strings.Contains(flags, "session.timeout.ms") {
+		flags += " --set zookeeper.session.timeout.ms=60000"
+	}
+	args := strings.Fields("consume t -g g --from-beginning " + flags + g.at)
 	return (&member{g: g.runGroup}).start(prepare, append(args, more...)...)
 }
 
@@ -49,14 +52,8 @@ func (g *execGroup) consume(flags, script string) *member {
 
 func (g *execGroup) wantCommitted(want int64) {
 	g.t.Helper()
-	kvs, _, err := registry.List(g.t.Context(), g.store, registry.Root("").Group("g").Offsets(), 0)
-	var sum int64
-	for _, kv := range kvs {
-		n, _ := registry.ParseOffset(kv)
-		sum += n
-	}
-	if err != nil || sum != want {
-		g.t.Errorf("%d records are committed, want %d; %v", sum, want, err)
+	if sum := g.committed(); sum != want {
+		g.t.Errorf("%d records are committed, want %d", sum, want)
 	}
 }
 
@@ -235,26 +232,6 @@ func TestExecRefusesWrongUse(t *testing.T) {
 	}
 }
 
-func TestPlainPipeWarnsOfCommittedRecordsThatNobodyRead(t *testing.T) {
-	g := newExecGroup(t, 1, "abc\n")
-	for _, read := range []int{1, 4} {
-		r, w, err := os.Pipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		m := g.consumeWith(func(cmd *exec.Cmd) { cmd.Stdout = w }, fmt.Sprint("-g reads-", read))
-		w.Close()
-		if _, err := r.Read(make([]byte, read)); err != nil {
-			t.Fatal(err)
-		}
-		r.Close()
-		m.finish()
-		if warned := m.err.HasLine("bytes of committed records unread", "--exec"); warned != (read < 4) {
-			t.Errorf("after a read of %d bytes: %s", read, &m.err)
-		}
-	}
-}
-
 func TestCommandsWarnOfOutputThatNobodyRead(t *testing.T) {
 	g := newExecGroup(t, 1, "abc\n")
 	mustCall(t, 0, "topics create shards --no-log"+g.at)
@@ -273,10 +250,9 @@ func TestCommandsWarnOfOutputThatNobodyRead(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Close()
-			if args[0] == "run" { // it outlasts its reader
-				m.signal(syscall.SIGTERM)
+			if status := m.wait(); status != map[string]int{"consume": 0, "run": 1}[args[0]] {
+				t.Errorf("%s: exit status %d", args[0], status)
 			}
-			m.finish()
 			if warned := m.err.HasLine("warning: the pipe's reader has left 3 bytes"); warned != (read < 4) {
 				t.Errorf("%s, after a read of %d bytes: %s", args[0], read, &m.err)
 			}

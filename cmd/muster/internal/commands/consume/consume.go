@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/reading"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
+	"github.com/muster-io/muster/internal/base/outflow"
 	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance/consumer"
@@ -60,11 +61,15 @@ func Command() *cli.Command {
 		Name:      "consume",
 		Usage:     "print the records of topics, alone or as a member of a group",
 		ArgsUsage: "[TOPIC...]",
-		Description: `With --exec, nothing is replaced in the command's text. At a hand-over or a stop, no further batch starts,
-and a running command gets no signal during --grace; a second signal kills it. Background processes get SIGTERM, and
-SIGKILL after --grace. If the reader of stdout exits, the member stops and warns of unread output. Finished batches
-stay committed. If stdout is blocked, the command waits 30 s after a signal, and then exits with 1 without
-committing the record that it could not write.
+		Description: `With a group, a record in a pipe is committed when the reader has come back for more, or has outlived it by
+half a second. A regular file is synced before each commit. If stdout is blocked, the command waits 30 s after a signal,
+and then exits with 1 without committing the records that the reader has not finished.
+
+With --exec, nothing is replaced in the command's text. A command ends when its background jobs have ended too. A
+process that has called setsid then gets SIGTERM, and SIGKILL after --grace. At a hand-over or a stop, no further batch
+starts, and a running command gets no signal during --grace; a second signal kills it. If the reader of stdout exits,
+the member stops and warns of unread output. Finished batches stay committed. A value with a newline is refused, unless
+--batch is 1, or -f or -o is given.
 
 A past --until ends the command as -e does, also at an open transaction. With a future --until, the command reads until
 that time by its own clock, and misses a record that is still on its way. With --tail N, it prints the last N records
@@ -90,6 +95,9 @@ func consume(ctx context.Context, c *cli.Command) error {
 		return err
 	}
 	if err := checkExecFlags(c, cfg); err != nil {
+		return err
+	}
+	if err := reading.CheckOutput(c); err != nil {
 		return err
 	}
 	place, err := reading.ParsePlace(c, cfg)
@@ -191,7 +199,7 @@ func consumerConfig(c *cli.Command) (consumer.Config, error) {
 	if c.Bool("from-beginning") {
 		cfg.Reset = consumer.Smallest
 	}
-	settings := member.Settings{Config: &cfg, Streams: int32(min(max(c.Int("streams"), -1), 1<<30))}
+	settings := member.Settings{Config: &cfg, Streams: int32(min(max(c.Int("streams"), -1), 1<<30)), Flags: flagSettings(c)}
 	if err := settings.Apply(c.StringSlice("set")); err != nil {
 		return cfg, err
 	}
@@ -213,6 +221,20 @@ func consumerConfig(c *cli.Command) (consumer.Config, error) {
 		return cfg, cmdline.WrongUse("%w", err)
 	}
 	return cfg, nil
+}
+
+// flagSettings returns the flags that are given, and that are also settings.
+func flagSettings(c *cli.Command) (given []member.Given) {
+	for flag, name := range map[string]string{"id": "consumer.id", "isolation-level": "isolation.level", "strategy": "partition.assignment.strategy", "streams": "num.streams"} {
+		if c.IsSet(flag) {
+			value := fmt.Sprint(c.Value(flag))
+			given = append(given, member.Given{Name: name, Value: value, Typed: "--" + flag + " " + value})
+		}
+	}
+	if c.Bool("from-beginning") {
+		given = append(given, member.Given{Name: "auto.offset.reset", Value: string(consumer.Smallest), Typed: "--from-beginning"})
+	}
+	return given
 }
 
 // runConsumer prints records until a signal, -c, -e, --until, --timeout or a closed pipe ends it.
@@ -240,6 +262,9 @@ func runConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p *re
 		if p.Writing.Load() && !c.IsSet("exec") {
 			ended <- fmt.Errorf("stdout is blocked, so a record was neither written nor committed: %w", cmp.Or(err, membership.ErrLeftBehind))
 		}
+	}
+	if c.IsSet("group") {
+		cfg.BeforeCommit = func() error { return outflow.Sync(p.out) }
 	}
 	progress := reading.NewProgress(&cfg, &p.Output)
 	newConsumer := newPrintingConsumer

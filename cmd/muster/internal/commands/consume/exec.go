@@ -1,7 +1,11 @@
 package consume
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +15,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/children"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -81,6 +86,8 @@ func newExecConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p
 		streams:       make(chan struct{}, streams),
 		admitted:      map[registry.Partition]*admission{},
 		returned:      make(chan struct{}),
+		lines:         c.Int("batch") > 1 && !c.IsSet("format") && !c.IsSet("output"),
+		finite:        watchesReading(c) || c.IsSet("max-messages"),
 	}
 	cfg.Retry = true
 	cfg.Listener.Registered = runner.Registered
@@ -94,7 +101,10 @@ func newExecConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p
 				children.WarnOfUnread(c, "the group does not repeat the records of the commands that have succeeded")
 			}
 		}()
-		return runner.Run(ctx, cons)
+		err := runner.Run(ctx, cons)
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		return cmp.Or(err, e.refusal)
 	}, err
 }
 
@@ -119,11 +129,14 @@ type executor struct {
 	stopping <-chan struct{}
 	streams  chan struct{} // has a token for each busy stream
 	inputs   sync.Pool     // of *[]byte
+	lines    bool          // the command can tell the records apart only by the newlines between them
+	finite   bool          // the run is meant to end, so it does not wait for an operator
 
 	// The printer's mu guards these.
 	admitted map[registry.Partition]*admission
 	reserved int64         // the records of the admitted batches
 	returned chan struct{} // closed and replaced when an admitted batch ends
+	refusal  error         // why a finite run has stopped
 }
 
 // An admission is a batch that has a stream.
@@ -135,6 +148,23 @@ type admission struct {
 
 // StopLimit implements batchexec.Gate.
 func (e *executor) StopLimit() time.Duration { return e.grace + batchexec.LeaveMargin }
+
+// Isolates implements batchexec.Gate. The records before a refused one are still finished.
+func (e *executor) Isolates(value []byte) bool { return e.lines && bytes.IndexByte(value, '\n') >= 0 }
+
+var errNewline = errors.New(`the value has a newline, so the command would take it for several records; ` +
+	`use -o json or --batch 1, or pass it as it is with -f '%s\n'`)
+
+// refuse stops the record's partition, or the whole run if that is finite.
+func (e *executor) refuse(r *consumer.Record) error {
+	if !e.finite {
+		return errNewline
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.refusal = cmp.Or(e.refusal, fmt.Errorf("--exec: %s offset %d: %w", safetext.Partition(r.Partition.Topic, r.Partition.Number), r.Offset, errNewline))
+	return consumer.ErrStop
+}
 
 // Admit implements batchexec.Gate.
 func (e *executor) Admit(o *membership.Ownership, records int) (admitted int, done func()) {
@@ -198,6 +228,9 @@ func (e *executor) endAdmission(a *admission) {
 
 // execBatch is the consumer's handler.
 func (e *executor) execBatch(_ context.Context, batch []*consumer.Record) error {
+	if e.Isolates(batch[0].Value) {
+		return e.refuse(batch[0])
+	}
 	e.mu.Lock()
 	a := e.admitted[batch[0].Partition]
 	e.mu.Unlock()

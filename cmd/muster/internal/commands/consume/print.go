@@ -15,6 +15,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/reading"
 	"github.com/muster-io/muster/cmd/muster/internal/records"
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
+	"github.com/muster-io/muster/internal/base/outflow"
+	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/consumer"
 )
 
@@ -22,7 +24,7 @@ import (
 const maxKeptLine = 4 << 20
 
 // recordPrinter writes each record with one write. The record counts as consumed when
-// the write has returned.
+// the write has returned. A pipeFeeder or an executor may print in its place.
 type recordPrinter struct {
 	out    io.Writer
 	format records.Format
@@ -34,8 +36,6 @@ type recordPrinter struct {
 	mu   sync.Mutex
 	left int64 // records to print
 	line []byte
-	// written counts the bytes of consumed records, and torn those of records whose write has failed.
-	written, torn int64
 }
 
 func newRecordPrinter(c *cli.Command) (p *recordPrinter, err error) {
@@ -68,6 +68,9 @@ func newRecordPrinter(c *cli.Command) (p *recordPrinter, err error) {
 func newPrintingConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, p *recordPrinter) (*consumer.Consumer, func() error, error) {
 	// A write to a blocked stdout may never return. The command exits as soon as it has left, which ends that write.
 	cfg.LeaveTimeout = consumer.DefaultLeaveTimeout
+	if pipe := outflow.PipeOf(p.out); pipe != nil && c.IsSet("group") && !cfg.ManualCommit {
+		return newPipeConsumer(ctx, c, cfg, newPipeFeeder(ctx, p, pipe, cfg.Logger))
+	}
 	var cons *consumer.Consumer
 	cons, err := consumer.New(cfg, func(ctx context.Context, r *consumer.Record) error {
 		if !p.period.Admits(cons, r) {
@@ -75,23 +78,28 @@ func newPrintingConsumer(ctx context.Context, c *cli.Command, cfg consumer.Confi
 		}
 		return p.print(ctx, r)
 	})
+	return cons, func() error { return cons.Run(ctx) }, err
+}
+
+// newPipeConsumer is newPrintingConsumer for a member of a group whose stdout is a pipe.
+func newPipeConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, f *pipeFeeder) (*consumer.Consumer, func() error, error) {
+	cons, err := consumer.New(cfg, f.enqueue)
 	return cons, func() error {
+		// A stop does not end the wait for a round that is in the pipe, because the reader may still finish it.
+		feeding, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		var feeder sync.WaitGroup
+		feeder.Go(func() { f.feed(feeding) })
 		err := cons.Run(ctx)
-		if c.IsSet("group") && !cfg.ManualCommit {
-			p.warnOfUnread(c)
+		f.stop()
+		cancel()
+		feeder.Wait()
+		if f.unfinished > 0 {
+			output.Notice(c, "the pipe's reader has left, and may not have finished the last %s, which the group therefore reads again; "+
+				"a reader that goes on to the end of its input finishes all records",
+				safetext.Count(f.unfinished, "record"))
 		}
 		return err
 	}, err
-}
-
-// warnOfUnread says that the reader of a pipe has left without records that count as consumed.
-func (p *recordPrinter) warnOfUnread(c *cli.Command) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if unread := min(output.AbandonedBytes(p.out)-p.torn, p.written); unread > 0 {
-		output.Notice(c, "warning: the pipe's reader has left %d bytes of committed records unread, so the group skips those records; "+
-			"--exec commits a record only when your command has finished it", unread)
-	}
 }
 
 func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
@@ -111,13 +119,11 @@ func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
 	if !r.Owned() {
 		return consumer.ErrNotOwned
 	}
-	if n, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
-		p.torn += int64(n)
+	if _, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
 		return consumer.ErrStop
 	} else if err != nil {
 		return err
 	}
-	p.written += int64(len(line))
 	p.Printed.Add(1)
 	p.left--
 	if p.left == 0 {
