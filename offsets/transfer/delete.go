@@ -32,6 +32,8 @@ type Deleted struct {
 	InTopic  *int   `json:"in_topic"`
 	// Migration tells that the record of the group's migration went with them.
 	Migration bool `json:"migration"`
+	// Unmatched has the topics of Deletion.Only in which nothing was selected.
+	Unmatched []string `json:"unmatched,omitempty"`
 }
 
 // whole tells whether nothing is to be left that a migration record would speak of.
@@ -79,6 +81,11 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		}
 	}
 	out := &Deleted{Group: d.Group}
+	for _, sel := range d.Only {
+		if !slices.ContainsFunc(slices.Concat(inRegistry, inTopic), Deletion{Only: []Selection{sel}}.selects) {
+			out.Unmatched = append(out.Unmatched, sel.Topic)
+		}
+	}
 	if d.From.Registry {
 		n := 0
 		out.Registry = &n

@@ -166,8 +166,8 @@ func TestDelete(t *testing.T) {
 	if _, err := w.Delete(t.Context(), transfer.Deletion{Group: "live", From: from}); !errors.Is(err, transfer.ErrLive) || w.orders("live") != "5 5 5" {
 		t.Errorf("a living group: %v: %s", err, w.orders("live"))
 	}
-	some := []transfer.Selection{{Topic: "orders", Numbers: []int32{1}}}
-	if d, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: from, Only: some}); err != nil || *d.Registry != 1 || w.orders("g") != "5 none 5" {
+	some := []transfer.Selection{{Topic: "orders", Numbers: []int32{1}}, {Topic: "typo"}}
+	if d, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: from, Only: some}); err != nil || *d.Registry != 1 || fmt.Sprint(d.Unmatched) != "[typo]" || w.orders("g") != "5 none 5" {
 		t.Errorf("one: %+v, %v: %s", d, err, w.orders("g"))
 	}
 	if d, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: from}); err != nil || *d.Registry != 2 || w.orders("g") != "none none none" {

@@ -53,6 +53,9 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 	if err != nil {
 		return err
 	}
+	for _, topic := range out.Unmatched {
+		output.Notice(c, "warning: --topic %s selects no offset of group %s", safetext.Name(topic), safetext.Name(out.Group))
+	}
 	s.Client.AwaitCopies(ctx, c, d.Group)
 	defer output.NoticeWayBack(c, d.Group)
 	topic := "the topic"
