@@ -196,8 +196,10 @@ func (a *app) followNext() bool {
 	case "wait: it moves by itself":
 	case "start at Muster", "roll to Muster", "finish the roll to Muster", "finish the roll back to Muster", "check auto.offset.reset":
 		a.deploy(cutover.Muster)
-	case "roll to Kafka", "finish the roll to Kafka", "start at Kafka":
+	case "roll to Kafka", "finish the roll to Kafka", "start at Kafka", "stop the consumers at Muster, or those at Kafka":
 		a.deploy(cutover.Kafka)
+	case "stop the consumers at Kafka":
+		a.stopAt(cutover.Kafka)
 	case kafkagroup.BothAddresses:
 		a.stop()
 		a.brokers = "127.0.0.1:1"

@@ -89,6 +89,9 @@ func (d *Description) SetHold(h groupapi.Hold) {
 		d.storeUnstated = false
 		d.discountForeignCommits()
 	}
+	if d.AtKafka() {
+		d.countCommitsAtKafka()
+	}
 }
 
 // AtKafka reports whether the group has no members at Muster, and clients that read at Kafka itself.

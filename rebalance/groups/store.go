@@ -2,6 +2,7 @@ package groups
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -53,6 +54,21 @@ func (d *Description) discountForeignCommits() {
 		}
 	}
 	if records > 0 {
-		d.Warnings = append(slices.Clip(d.Warnings), kafkagroup.AheadText(records)+"; the lag is computed from the registry")
+		d.Warnings = append(slices.Clip(d.Warnings), kafkagroup.AheadText(records)+lagFromRegistry)
 	}
+}
+
+const lagFromRegistry = "; the lag is computed from the registry"
+
+// countCommitsAtKafka counts the lag from Kafka's offsets, in a group whose only clients read at Kafka. They never see
+// the registry, whatever the phase. Where the daemons show no offset in Kafka, the clients have a copy of the registry's.
+func (d *Description) countCommitsAtKafka() {
+	for i := range d.Partitions {
+		if r := &d.Partitions[i]; r.inKafka && r.InTopic != nil {
+			r.Offset = r.InTopic
+			r.Store = new(registry.StorageTopic)
+			r.Lag = r.TopicLag
+		}
+	}
+	d.Warnings = slices.DeleteFunc(slices.Clone(d.Warnings), func(text string) bool { return strings.HasSuffix(text, lagFromRegistry) })
 }

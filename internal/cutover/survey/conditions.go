@@ -83,6 +83,18 @@ func (s subject) findRefusal() string {
 
 func (s subject) commitsToSecondAddress() bool { return s.here != nil && s.here.secondAddress != "" }
 
+// findReadersOnBothSides reports consumers at Kafka that read beside consumers which never ask Kafka for their offsets.
+func (s subject) findReadersOnBothSides() string {
+	switch {
+	case !s.usedAtKafka() || s.isHeld() || s.copies().Shared:
+	case s.leaving() && s.usedInZooKeeper():
+		return "both its consumers in ZooKeeper and those at Kafka read, so the records of their common topics come twice"
+	case !s.leaving() && s.usedAtMuster() && s.inPhaseRegistry() && !s.lacksRegistryOffsets():
+		return "both its consumers at Muster and those at Kafka read, so records come twice"
+	}
+	return ""
+}
+
 func (s subject) findSecondAddress() string {
 	if s.commitsToSecondAddress() {
 		return s.here.secondAddress

@@ -71,6 +71,9 @@ var obstacleRules = []obstacleRule{
 		{otherwise, openACLs, ""}}},
 	{Refused, subject.findRefusal, []cure{
 		{otherwise, "the group moves by itself when the cause is gone", "remove the cause"}}},
+	{ReadTwice, subject.findReadersOnBothSides, []cure{
+		{subject.leaving, "stop those at Kafka, and roll the group to Muster first; if they are another application's, give it another group", "stop the consumers at Kafka"},
+		{otherwise, "stop those at Muster, which ends a roll to Kafka, or else those at Kafka; to prevent that, begin each such roll with {migrate}", "stop the consumers at Muster, or those at Kafka"}}},
 	{SecondAddress, subject.findSecondAddress, []cure{
 		{subject.commitsToSecondAddress, kafkagroup.BothAddresses, kafkagroup.BothAddresses},
 		{otherwise, "unless it hangs, " + kafkagroup.BothAddresses, kafkagroup.BothAddresses}}},

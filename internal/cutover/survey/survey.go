@@ -247,6 +247,7 @@ const (
 	PlainMarks      = "plain-marks"
 	StaleNode       = "stale-node"
 	Untracked       = "untracked-topics"
+	ReadTwice       = "read-twice"
 )
 
 // facts holds everything that a survey has read. What the survey could not find out is missing from the maps.

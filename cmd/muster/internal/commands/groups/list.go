@@ -117,10 +117,10 @@ func listGroups(ctx context.Context, c *cli.Command) error {
 
 // findAtKafka asks who has the groups without members, because their clients may read at Kafka itself.
 func findAtKafka(ctx context.Context, c *cli.Command, cl *connect.Client, found []groups.Surveyed) {
-	empty := map[string]*groups.Description{}
+	empty := map[string]*groups.Facts{}
 	for _, s := range found {
 		if s.Facts.State == groups.StateEmpty {
-			empty[s.Facts.Group] = s.Facts.Description
+			empty[s.Facts.Group] = s.Facts
 		}
 	}
 	names := slices.Sorted(maps.Keys(empty))
@@ -132,7 +132,10 @@ func findAtKafka(ctx context.Context, c *cli.Command, cl *connect.Client, found 
 	for _, name := range names {
 		h, answered := holds[name]
 		if answered {
-			empty[name].SetHold(h)
+			f := empty[name]
+			f.Description.SetHold(h)
+			counted := f.Description.Facts() // the hold decides which offsets count
+			f.Lag, f.Topics = counted.Lag, counted.Topics
 		}
 		if failed := h.Problem != "" && !h.Known; failed || !answered {
 			doubted = append(doubted, safetext.Name(name))
