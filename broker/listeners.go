@@ -110,7 +110,7 @@ func (d *Daemon) listenerLists() (listen, advertise string) {
 
 // brokerRecord returns what the daemon's record says about its ports.
 func (d *Daemon) brokerRecord() registry.BrokerRecord {
-	rec := registry.BrokerRecord{Keyed: d.cfg.keyed(), Inner: d.innerAddress()}
+	rec := registry.BrokerRecord{Keyed: d.cfg.keyed(), Inner: d.innerAddress(), ZooKeeperFrom: d.cfg.ZooKeeperFrom != ""}
 	if d.cfg.checksACLs() {
 		rec.ACLs = d.cfg.ACLs
 	}

@@ -34,6 +34,8 @@ type BrokerRecord struct {
 	Format int32 `json:"format,omitempty"`
 	// KafkaTopics is the daemon's --kafka-topics.
 	KafkaTopics string `json:"kafka_topics,omitempty"`
+	// ZooKeeperFrom is set if the daemon has --zookeeper-from. It tells a member that may not read /cluster/ to wait.
+	ZooKeeperFrom bool `json:"zookeeper_from,omitempty"`
 	// Listeners are the daemon's listeners besides Host and Port; nil for none.
 	Listeners *Listeners `json:"listeners,omitempty"`
 	// ACLs is the daemon's --acls: "log", "enforce", or empty for off.

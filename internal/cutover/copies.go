@@ -219,9 +219,13 @@ var errUnchecked = errors.New("its last consumers ran at Kafka, and the daemons 
 // have been rewound at Kafka. ReadToStart then asks the daemons to replace such offsets with Kafka's.
 //
 // ReadToStart fails if the daemons have not answered within rescueWait. The consumer must then call
-// ReadToStart again, because a start at the registry's offsets could skip records.
+// ReadToStart again, because a start at the registry's offsets could skip records. It also fails for a user
+// that may not read the state of the cut-over, while a daemon has --zookeeper-from.
 func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	side, begun, err := readGroup(ctx, st, root, group)
+	if errors.Is(err, registry.ErrPermission) {
+		return nil, checkUnannounced(ctx, st, root, group)
+	}
 	if !begun || side.Facts(group).InZooKeeper {
 		return side, err
 	}

@@ -91,10 +91,29 @@ func ReadVisible(ctx context.Context, st registry.Store, root registry.Root) (Es
 // It returns nil if no cut-over concerns the group, or if the user may not read the keys.
 func ReadGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (*Group, error) {
 	g, _, err := readGroup(ctx, st, root, group)
+	if errors.Is(err, registry.ErrPermission) {
+		err = nil
+	}
 	return g, err
 }
 
-// readGroup is ReadGroup with one more result: begun reports whether the cluster has ever had a cut-over.
+// checkUnannounced is for a member that may not read the state of the cut-over. It fails while a daemon has --zookeeper-from,
+// because the old ZooKeeper may then have the group, and the member's first claim would force the group's move.
+func checkUnannounced(ctx context.Context, st registry.Store, root registry.Root, group string) error {
+	kvs, _, err := registry.List(ctx, st, root.Brokers(), 0)
+	if err != nil && !errors.Is(err, registry.ErrPermission) { // a worker without topics at the daemons needs no such right
+		return fmt.Errorf("read whether a daemon has --zookeeper-from: %w", err)
+	}
+	for _, kv := range kvs {
+		if id, rec, err := root.ParseBroker(kv); err == nil && rec.ZooKeeperFrom {
+			return fmt.Errorf("group %s must wait: daemon %d has --zookeeper-from, and this etcd user cannot see whether the old ZooKeeper has the group; "+
+				"grant its role the permission read on the prefix %s", safetext.Name(group), id, root.Key("/cluster/"))
+		}
+	}
+	return nil
+}
+
+// readGroup is like ReadGroup, but a missing permission is an error. begun reports whether the cluster has ever had a cut-over.
 func readGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (_ *Group, begun bool, _ error) {
 	paths := In(root)
 	// Most clusters have no cut-over, and need only this read.
@@ -108,10 +127,7 @@ func readGroup(ctx context.Context, st registry.Store, root registry.Root, group
 		kvs = append(kvs, res.KVs...)
 		concerned = i == 0 || len(kvs) > 0
 	}
-	switch {
-	case errors.Is(err, registry.ErrPermission):
-		return nil, false, nil
-	case err != nil:
+	if err != nil {
 		return nil, false, fmt.Errorf("read the state of the cut-over: %w", err)
 	}
 	return paths.Parse(kvs).Group(group), begun, nil
