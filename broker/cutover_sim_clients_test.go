@@ -3,9 +3,14 @@
 package broker
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -17,5 +22,16 @@ func TestCutoverAnnouncesItsFlag(t *testing.T) {
 			e.must(err)
 			e.want("the flag is announced", strings.Contains(string(kv.Value), `"zookeeper_from":true`), flag)
 		}
+	}})
+}
+
+func TestCutoverRemembersOldClients(t *testing.T) {
+	playCases(t, map[string]func(*estate, *app){"after a restart": func(e *estate, a *app) {
+		a.request(cutover.ActionTake)
+		e.want("finished", e.finish().Finished, true)
+		e.askAsOld(&kmsg.FetchRequest{ReplicaID: -1})
+		time.Sleep(2 * time.Minute)
+		e.restartAll()
+		e.want("finish names the client", strings.Contains(fmt.Sprint(e.finish().Reasons), "--finding old-client --client old@"), true)
 	}})
 }

@@ -115,6 +115,10 @@ func (e *estate) finishByNext() {
 		if round == 10 {
 			e.t.Fatalf("violation: following NEXT does not end: %v", ending.Reasons)
 		}
+		if strings.Contains(fmt.Sprint(ending.Reasons), cutover.OldClientFinding) {
+			_, err := survey.AcceptOldClients(e.ctx, e.store, "", survey.Decision{By: "operator"})
+			e.must(err)
+		}
 		if len(ending.Reasons) == 1 || round > 2 {
 			for _, reason := range ending.Reasons {
 				e.cureRetention(reason)

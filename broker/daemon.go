@@ -44,6 +44,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/lostlogs"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/oldclients"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/internal/telemetry"
@@ -123,6 +124,7 @@ type Daemon struct {
 
 	// These are nil without --kafka.
 	kafka          *upstream.Cluster
+	oldClients     *oldclients.Keeper
 	mirror         *mirror.Mirror
 	lanes          *lanes.Lanes
 	windows        *windows.Windows

@@ -165,6 +165,8 @@ func TestTransitWithPauses(t *testing.T) {
 	r.awaitOutput("groups history billing", `moved .*from zookeeper to muster, intact`, `moved .*from muster to kafka, intact`)
 	guide.doWithStatus(1, "muster cutover finish --exceptions", `^each of the groups .*monthly, unmigrated is known to rest for long`)
 	guide.do(acceptRetention, `^accepted: short-retention: broker \d+ of Kafka has offsets.retention.minutes=1$`)
+	guide.doWithStatus(1, "muster cutover finish --exceptions", `Kafka 4 would refuse.*muster cutover accept .*--finding old-client --client `)
+	r.tool("cutover", "accept", "--finding", "old-client")
 	guide.do("muster cutover finish --exceptions", `^note: each of the groups monthly, unmigrated has never run at Kafka`, `^Muster may be switched off`)
 
 	r.daemons.stopAll()

@@ -83,7 +83,15 @@ func (h *handlers) apiVersions(conn context.Context, r *wire.Request) wire.Answe
 	if !usage.Asked(&req.UnknownTags) || denied {
 		return wire.Ready(resp)
 	}
-	return func(context.Context) (kmsg.Response, error) { return resp, h.opts.Usage.Tell(&resp.UnknownTags) }
+	return func(ctx context.Context) (kmsg.Response, error) {
+		report := h.opts.Usage.Report()
+		if save := h.opts.SaveOldClients; save != nil {
+			if err := save(ctx); err != nil {
+				report.Unsaved = err.Error()
+			}
+		}
+		return resp, report.Tell(&resp.UnknownTags)
+	}
 }
 
 func (h *handlers) refuseApiVersions(req *kmsg.ApiVersionsRequest) *kerr.Error {

@@ -21,8 +21,8 @@ func Ask(tags *kmsg.Tags) { tags.Set(Tag, []byte{}) }
 func Asked(tags *kmsg.Tags) bool { return kafkaclient.HasField(tags, Tag) }
 
 // Tell puts the answer into the tags of a response.
-func (t *Table) Tell(tags *kmsg.Tags) error {
-	b, err := json.Marshal(t.Report())
+func (r Report) Tell(tags *kmsg.Tags) error {
+	b, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("write the table of clients: %w", err)
 	}

@@ -227,6 +227,8 @@ type Report struct {
 	Clients []Client  `json:"clients"`
 	// Others is the number of requests of clients that have no place in the table.
 	Others int64 `json:"others"`
+	// Unsaved says why the registry may lack some of the clients that Kafka 4 would refuse. It is usually empty.
+	Unsaved string `json:"unsaved,omitempty"`
 }
 
 // Client is what is known of a client id.

@@ -122,7 +122,7 @@ func TestTheTableIsToldInATag(t *testing.T) {
 	if _, ok, err := usage.Told(&resp.UnknownTags); ok || err != nil {
 		t.Errorf("%v %v", ok, err)
 	}
-	if err := table.Tell(&resp.UnknownTags); err != nil {
+	if err := table.Report().Tell(&resp.UnknownTags); err != nil {
 		t.Fatal(err)
 	}
 	r, ok, err := usage.Told(&resp.UnknownTags)

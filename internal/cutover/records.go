@@ -26,6 +26,7 @@
 //	copies/<group>     the copier's state (Copies) for a group that Muster has taken, or that began at Muster
 //	accepted/<group>   the findings about the group that an operator has accepted with "muster cutover accept"
 //	accepted-for-all   the accepted findings that concern all groups together
+//	clients/<id@host>  an OldClient, which has sent a request that Kafka 4 would refuse
 //	recommitted        empty: "muster cutover recommit" has run, so a copier is needed to finish it, even without a cut-over
 //	recopy/<lease>     ephemeral: a Request to the copier
 package cutover
@@ -65,6 +66,7 @@ const (
 	DirAccepted = "accepted"
 	DirBypasses = "bypasses"
 	DirStarts   = "starts"
+	DirClients  = "clients"
 )
 
 func (p Paths) Prefix() string              { return p.base }
@@ -100,12 +102,12 @@ func (p Paths) Accepted(group string) string {
 	return p.ofGroup(DirAccepted, group)
 }
 
-// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted or DirStarts.
+// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts or DirClients.
 // These keys are large or many, and they do not decide whether Muster or the old ZooKeeper has a group.
 func (p Paths) IsDetail(key string) bool {
 	rest, ok := strings.CutPrefix(key, p.base)
 	dir, _, _ := strings.Cut(rest, "/")
-	return ok && slices.Contains([]string{DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts}, dir)
+	return ok && slices.Contains([]string{DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts, DirClients}, dir)
 }
 
 func (p Paths) ofGroup(dir, group string) string {
@@ -268,6 +270,8 @@ type Estate struct {
 	Starts   map[string][]Start
 	// Accepted has the findings that an operator has accepted, by group; see Paths.Accepted.
 	Accepted map[string]Acceptances
+	// OldClients has the clients that Kafka 4 would refuse, also those that no longer count.
+	OldClients []OldClient
 
 	paths Paths
 }
@@ -326,6 +330,8 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Moves[group] = ParseMoves(kv)
 		case dir == DirBypasses:
 			e.Bypasses[group] = parseBypasses(kv)
+		case dir == DirClients:
+			e.OldClients = append(e.OldClients, parseOldClient(group, kv))
 		case dir == DirStarts:
 			if group, s, ok := p.parseStart(kv); ok {
 				e.Starts[group] = append(e.Starts[group], s)

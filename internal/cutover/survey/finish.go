@@ -101,6 +101,11 @@ func (r *Result) Moves() []GroupMove {
 // ListAccepted returns all findings that operators have accepted during the cut-over, sorted by group.
 func ListAccepted(e cutover.Estate) []Accepted {
 	list := []Accepted{}
+	for _, c := range e.OldClients {
+		if c.Accepted != nil {
+			list = append(list, Accepted{Acceptance: *c.Accepted})
+		}
+	}
 	for _, group := range slices.Sorted(maps.Keys(e.Accepted)) {
 		for _, a := range e.Accepted[group] {
 			list = append(list, Accepted{group, a})
@@ -109,7 +114,8 @@ func ListAccepted(e cutover.Estate) []Accepted {
 	return list
 }
 
-// Finish answers whether Muster may be switched off. A client counts as still using Muster if a daemon has seen it within o.IdleAfter.
+// Finish answers whether Muster may be switched off. A client counts as still using Muster if a daemon has seen it within o.IdleAfter,
+// or within eight days if Kafka 4 would refuse it. By answering with its clients, a daemon has stored the latter in the registry.
 func Finish(ctx context.Context, o Options, daemons []inspect.BrokerClients) (*Ending, error) {
 	if id, err := registry.KafkaClusterID(ctx, o.Store, o.Root); err != nil || id == "" {
 		return nil, cmp.Or(err, errors.New("the daemons have no --kafka, so they store the records themselves"))
@@ -120,7 +126,9 @@ func Finish(ctx context.Context, o Options, daemons []inspect.BrokerClients) (*E
 	}
 	e := r.ending()
 	e.addClients(daemons, o.IdleAfter)
-	e.Unseen = append(e.Unseen, fmt.Sprintf("a client that has been silent for %s, such as a rare producer, may still have Muster's address", o.IdleAfter))
+	e.addOldClients(r.facts.estate.OldClients, r.facts.now)
+	e.Unseen = append(e.Unseen, fmt.Sprintf("a client that has been silent for %s, such as a rare producer, may still have Muster's address; "+
+		"one that Kafka 4 would refuse is missed only after eight days", o.IdleAfter))
 	sessions, _, err := registry.List(ctx, o.Store, keys.ZooKeeperPrefix(o.Root)+keys.ZooKeeperSessionsDir+"/", 0)
 	if err != nil {
 		return nil, fmt.Errorf("list the sessions at the ZooKeeper port: %w", err)
@@ -273,6 +281,9 @@ func (e *Ending) addClients(daemons []inspect.BrokerClients, within time.Duratio
 		if age := time.Since(d.Report.Since); age < within {
 			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d started only %s ago, so it may not have seen all clients", d.ID, age.Round(time.Second)))
 		}
+		if d.Report.Unsaved != "" {
+			e.Reasons = append(e.Reasons, fmt.Sprintf("the old clients of daemon %d are unknown, because it cannot store them: %s", d.ID, d.Report.Unsaved))
+		}
 		if d.Report.Others > 0 {
 			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d has seen more clients than it can list; restart it", d.ID))
 		}
@@ -283,7 +294,7 @@ func (e *Ending) addClients(daemons []inspect.BrokerClients, within time.Duratio
 				case verb == "" || c.ID == private.ClientOffsets:
 				case time.Since(v.LastSeen) < within:
 					recent = append(recent, text)
-				case verb == "writes":
+				case verb == "writes" && !v.Refused: // addOldClients has the others
 					earlier = append(earlier, text)
 				}
 			}

@@ -234,6 +234,8 @@ muster cutover verify --exceptions`,
 muster cutover accept --finding may-have-skipped --reason replayed shop
 # these groups have offsets of a topic that they read years ago
 muster cutover accept --former-topic clicks --match 'job-*'
+# this old producer has been replaced
+muster cutover accept --finding old-client --client billing@10.0.0.7
 # Kafka's retention stays as it is
 muster cutover accept --finding short-retention`,
 

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/cmd/muster/internal/several"
+	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/cutover/survey"
@@ -26,6 +27,7 @@ func acceptCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "finding", Usage: "accept `FINDING`: " + strings.Join(survey.Acceptable(), ", ")},
 		&cli.StringSliceFlag{Name: "move", Config: cmdline.Trimmed(), Usage: "with --finding " + survey.Skipped + ": only the move at `TIME`, as verify prints it in its advice"},
+		&cli.StringSliceFlag{Name: "client", Config: cmdline.Trimmed(), Usage: "with --finding " + cutover.OldClientFinding + ": only the client `ID@HOST`, as finish prints it; may be given more than once"},
 		&cli.StringSliceFlag{Name: "former-topic", Config: cmdline.Trimmed(), Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
 		&cli.StringFlag{Name: "reason", Usage: "record `TEXT` as the reason"},
 		&cli.BoolFlag{Name: "undo", Usage: "remove the acceptance"},
@@ -35,7 +37,7 @@ func acceptCommand() *cli.Command {
 		Name: "accept", ArgsUsage: "[GROUP…]", Usage: "let a finding no longer fail verify and finish; without flags, list what is accepted",
 		Description: `It records who has accepted the finding, and when. A later finding of the same kind fails again. No offset changes, and the
 copies go on. A former topic is no gap and no lag until a member subscribes to it again. The finding ` + cutover.ShortRetention + `
-is about all groups, and takes none as an argument.`,
+is about all groups, and takes none as an argument. Nor does ` + cutover.OldClientFinding + `, which stays accepted until the client's next request.`,
 		Flags:  connect.Flags(append(flags, settings.ZooKeeperLoginFlags()...)...),
 		Action: acceptFinding,
 	}
@@ -46,12 +48,15 @@ func acceptFinding(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc([]string{"finding", "former-topic", "move", "reason", "undo"}, c.IsSet) {
+	if !slices.ContainsFunc([]string{"finding", "former-topic", "move", "client", "reason", "undo"}, c.IsSet) {
 		return listAccepted(ctx, c, choice)
 	}
 	d, err := decisionOf(c, choice)
 	if err != nil {
 		return err
+	}
+	if d.Finding == cutover.OldClientFinding {
+		return acceptOldClients(ctx, c, d)
 	}
 	if c.Bool("undo") {
 		return undoAcceptances(ctx, c, choice, d)
@@ -76,10 +81,17 @@ func decisionOf(c *cli.Command, choice several.Choice) (survey.Decision, error) 
 		return d, cmdline.WrongUse("--finding %s: want one of %s", safetext.Name(d.Finding), strings.Join(survey.Acceptable(), ", "))
 	case c.IsSet("move") && d.Finding != survey.Skipped:
 		return d, cmdline.WrongUse("--move needs --finding %s", survey.Skipped)
+	case c.IsSet("client") && d.Finding != cutover.OldClientFinding:
+		return d, cmdline.WrongUse("--client needs --finding %s", cutover.OldClientFinding)
 	case slices.ContainsFunc(d.Items, func(id string) bool { _, err := time.Parse(time.RFC3339, id); return err != nil }):
 		return d, cmdline.WrongUse("--move: want a time such as 2026-05-01T12:00:00.000Z, as muster cutover verify prints it in its advice")
 	case len(d.Reason) > cutover.MaxReason:
 		return d, cmdline.WrongUse("--reason has %d bytes, and the limit is %d", len(d.Reason), cutover.MaxReason)
+	case d.Finding == cutover.OldClientFinding && hasGroups:
+		return d, cmdline.WrongUse("%s is about no group; name a client with --client", cutover.OldClientFinding)
+	case d.Finding == cutover.OldClientFinding:
+		d.Items = c.StringSlice("client")
+		return d, nil
 	case d.Finding == cutover.ShortRetention && hasGroups:
 		return d, cmdline.WrongUse("%s is about all groups; name none", cutover.ShortRetention)
 	case d.Finding != cutover.ShortRetention && !hasGroups:
@@ -95,6 +107,27 @@ func decisionOf(c *cli.Command, choice several.Choice) (survey.Decision, error) 
 		}
 	}
 	return d, nil
+}
+
+func acceptOldClients(ctx context.Context, c *cli.Command, d survey.Decision) error {
+	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
+		if c.Bool("undo") {
+			list, err := survey.UnacceptOldClients(ctx, cl.Store, cl.Root, d.Items)
+			if err != nil {
+				return err
+			}
+			return showAcceptances(c, list, "no longer accepted")
+		}
+		// The question makes each daemon store the requests that it has seen. They would otherwise end the acceptance.
+		if _, err := inspect.Clients(ctx, cl.Store, cl.Root, nil); err != nil {
+			return err
+		}
+		list, err := survey.AcceptOldClients(ctx, cl.Store, cl.Root, d)
+		if err != nil {
+			return err
+		}
+		return showAcceptances(c, list, "accepted")
+	})
 }
 
 // readAccepted returns the Acceptances of the chosen groups, or all if none is chosen.

@@ -25,9 +25,10 @@ func finishCommand() *cli.Command {
 	return &cli.Command{
 		Name: "finish", Usage: "say whether Muster may be switched off; the exit status is 1 if not",
 		Description: `It copies the offsets to Kafka once more, and changes no other offset. It fails while a group or a client needs Muster, while
-verify fails, and while Kafka's retention endangers a group. Its notes name the groups that it cannot judge.`,
+verify fails, and while Kafka's retention endangers a group. Its notes name the groups that it cannot judge. A client that
+Kafka 4 would refuse needs Muster for eight days after its last request, unless you accept it.`,
 		Flags: connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag(),
-			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "a client is in use for this long after it has read or written"})...),
+			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "any client is in use for this long after it has read or written"})...),
 		Action: finishCutover,
 	}
 }
