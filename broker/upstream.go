@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/oldzk"
 )
@@ -59,6 +60,9 @@ func (d *Daemon) assembleHolds() {
 		Confirm: func(ctx context.Context, p int32) error { return d.coordinator.ConfirmLead(ctx, p) },
 		Subscribed: func(ctx context.Context, group string) ([]string, error) {
 			return d.coordinator.SubscribedTopics(ctx, group)
+		},
+		CopyLast: func(ctx context.Context, group string) error {
+			return cutover.AwaitCopies(ctx, d.store, d.cfg.Root, group)
 		},
 		Misreaders: func(ctx context.Context) (daemons.Misreaders, error) {
 			return daemons.FindMisreaders(ctx, d.store, d.cfg.Root)

@@ -177,6 +177,20 @@ func TestTransitWithPauses(t *testing.T) {
 	billing.wantExact("the quiet topic has records again")
 }
 
+// The operator forgets "muster offsets migrate". The new consumer waits all the same, and repeats nothing.
+func TestTransitWithoutAMigration(t *testing.T) {
+	soakOnly(t, "needs Kafka 3.9 on ZooKeeper")
+	t.Parallel()
+	e := newEstate(t)
+	e.startDaemon(e.flags()...)
+	billing := e.runAtZooKeeper("billing")
+	billing.rollToMuster("finish the roll to Muster")
+	e.awaitOutput("groups describe billing", `daemon \d+ holds the group`)
+	billing.rollToKafka()
+	e.awaitOutput("cutover verify", ` 0 with a gap, 0 unknown$`)
+	e.awaitOutput("cutover finish", `Kafka 4 would refuse.*muster cutover accept .*--finding old-client --client billing@`)
+}
+
 // firstCutoverCommit is the first release with --zookeeper-from.
 const firstCutoverCommit = "0b359920391efdc6f166ec9862ba68b6b46fbb10"
 

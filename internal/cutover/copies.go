@@ -84,6 +84,9 @@ type Copies struct {
 	// Namesake means that another group in Kafka may have the same name: this group began at Muster, and
 	// Kafka has had offsets under its name that Muster did not write.
 	Namesake bool `json:"namesake,omitempty"`
+	// OnlyHolder means that the group has been held in phase registry, and that no other member has been seen in Kafka.
+	// That the group has had members there then does not show that a consumer has run at Kafka.
+	OnlyHolder bool `json:"only_holder,omitempty"`
 	// Shared means that Kafka's own clients use the same group name, but read only topics that this group does not read.
 	Shared  bool `json:"shared,omitempty"`
 	Lasting bool `json:"lasting,omitempty"` // Kafka has offsets of the group that do not expire

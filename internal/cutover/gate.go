@@ -91,6 +91,19 @@ func (g *Gate) Side(group string) *Group {
 	return g.paths.GroupIn(snapshot, 0, group)
 }
 
+// HasTaken reports whether a cut-over has moved a group to Muster. It works whether or not the daemon has --zookeeper-from.
+func (g *Gate) HasTaken(group string) bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	s := g.snapshot
+	g.mu.Unlock()
+	kv, _ := s.Get(0, g.paths.Record(group))
+	rec, _ := ParseRecord(kv) // the daemon that moves groups reports an unreadable record
+	return rec.State == Here
+}
+
 // MayHaveCopies reports whether the daemons may have copied a group's offsets to Kafka. Unlike Estate.GetsCopies, it is
 // also true for a group that "muster cutover ignore" matches. It works whether or not the daemon has --zookeeper-from.
 func (g *Gate) MayHaveCopies(group string) bool {

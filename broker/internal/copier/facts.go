@@ -17,6 +17,9 @@ type facts struct {
 	failed error // the failure that save has stored in this pass
 
 	holds.Upstream
+	// heldOptionally replaces Held if no client has committed under the hold; see discountOptionalHold.
+	heldOptionally bool
+
 	name     string
 	now      time.Time
 	revision int64          // the etcd revision at which the group's offset keys were read
@@ -51,6 +54,13 @@ type facts struct {
 
 // inRegistry reports whether the group's consumers at Muster keep their offsets in the registry alone.
 func (f facts) inRegistry() bool { return f.phase == registry.StorageRegistry }
+
+// discountOptionalHold clears Held for the hold of a group in phase registry in which Kafka has only copies. The copier takes
+// a hold as a sign that consumers at Muster commit to Kafka, and would credit them with the commits of Kafka's own clients.
+func (f *facts) discountOptionalHold() {
+	f.heldOptionally = f.Held && f.inRegistry() && !f.kafkaGroup && holds.OnlyCopies(f.Offsets)
+	f.Held = f.Held && !f.heldOptionally
+}
 
 // A row holds what the copier knows about one partition of a group: the offsets in the registry and in Kafka, and the log's start and end.
 type row struct {

@@ -33,6 +33,7 @@ func (f facts) observe() cutover.Copies {
 	c.Inspected = true
 	c.Ahead = f.clientsAhead()
 	c.Shared = f.sharesName()
+	c.OnlyHolder = f.heldOptionally || (c.OnlyHolder && !f.Held && !f.Taken)
 	where := f.whereabouts()
 	switch where {
 	case arriving:
@@ -377,7 +378,8 @@ func (f facts) judgeArrival(r row) cutover.Range {
 		return r.span(max(min(last.there, r.here), 0), r.there(), cutover.Unseen)
 	}
 	found := f.judgeStart(r, last.there)
-	if found == intact && !f.Joined && !f.Taken && last.there != none {
+	hadMembers := f.Taken || (f.Joined && !f.before.OnlyHolder)
+	if found == intact && !hadMembers && last.there != none {
 		return r.span(last.there, r.there(), cutover.NoMember)
 	}
 	return found

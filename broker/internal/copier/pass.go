@@ -173,6 +173,7 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 		f.ignored = e.Ignored.Match(f.name)
 		f.born = e.BeganAtMuster(f.name)
 		f.addUsers(keys.Parse(t.opts.Root, f.name, s.WithPrefix(t.opts.Root.Group(f.name).Prefix())))
+		f.discountOptionalHold()
 		if last := t.sightings[f.name]; last != nil && f.now.Sub(last.at) < 2*copyEvery {
 			f.last = last
 		}
@@ -482,7 +483,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 		return f.Err
 	case f.Taken:
 		return errors.New("it has consumers at Kafka; stop them first")
-	case f.Held:
+	case f.Held, f.heldOptionally:
 		return errors.New("the daemons hold it in Kafka; stop its consumers first")
 	case len(f.before.Saved) > 0:
 		return errors.New("an earlier attempt has not finished: " + f.before.Problem)

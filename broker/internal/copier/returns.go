@@ -13,7 +13,7 @@ import (
 // This file prepares a group's return to the old ZooKeeper. The consumers there know only the offsets that the return
 // copies from the registry, and the daemons do not watch them. So the return is the last chance to use what Kafka knows.
 
-// ClientsAtKafka names the consumers that read a group at Kafka now, or returns "". Clients that only share the group's
+// ClientsAtKafka names the consumers that read a group at Kafka now, or wait for it there, or returns "". Clients that only share the group's
 // name do not count. If Kafka does not answer, ClientsAtKafka goes by the copier's last comparison with Kafka.
 func (c *Copier) ClientsAtKafka(ctx context.Context, group string) (string, error) {
 	stored, err := cutover.ReadCopies(ctx, c.opts.Store, c.opts.Root, group)
@@ -22,10 +22,7 @@ func (c *Copier) ClientsAtKafka(ctx context.Context, group string) (string, erro
 	}
 	hold := c.opts.Holds.Describe(ctx, []string{group})[0]
 	ranAtLastCheck := stored.AtKafka && stored.RestingSince.IsZero()
-	switch {
-	case hold.Held:
-		return "", nil
-	case hold.Problem != "" && ranAtLastCheck:
+	if hold.Problem != "" && ranAtLastCheck {
 		return "they ran at the last check, and Kafka does not answer now", nil
 	}
 	var clients groupapi.Hold

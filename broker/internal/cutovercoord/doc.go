@@ -32,7 +32,7 @@
 //
 // # Returning a group
 //
-//  1. Write "returning", if nothing reads the group here or at Kafka. A forced return idles the
+//  1. Write "returning", if nothing reads the group here, and no client reads or waits at Kafka. A forced return idles the
 //     members, and waits until they have released their partitions.
 //  2. Release the hold in Kafka.
 //  3. Write the offsets to the old ZooKeeper.

@@ -4,6 +4,7 @@ package tests
 
 import (
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync"
@@ -133,6 +134,7 @@ func TestOldOffsetInKafkaIsNoSecondAddress(t *testing.T) {
 
 func (s *scene) play(u user, ops []string, want string) {
 	s.must(u.commit(5))
+	s.awaitOptionalHold()
 	if !s.runs {
 		u.stop()
 	} else if u.seen != nil {
@@ -168,6 +170,26 @@ func (s *scene) play(u user, ops []string, want string) {
 	s.want("the offset after a later commit", u.next(), int64(9))
 	if ops[0] == "advance" && !s.refuses {
 		s.want("that offset in Kafka", s.inKafka("t").Offset, int64(9))
+	}
+}
+
+// awaitOptionalHold waits for the hold that a taken group gets while it has members in the registry, and only
+// copies in Kafka. If that hold began later, an operation would seem to have locked the group.
+func (s *scene) awaitOptionalHold() {
+	members, _, err := registry.List(s.Context(), s.store, s.paths.IDs(), 0)
+	s.must(err)
+	if len(members) == 0 || !s.side().Here() {
+		return
+	}
+	committed, err := s.tool.Fetch(s.Context(), s.group)
+	s.must(err)
+	if len(committed[s.group]) == 0 {
+		wait.Within(s, 2*time.Minute, func() string {
+			if s.hold().Held {
+				return ""
+			}
+			return fmt.Sprint("the group is not held; the copy: ", cutover.AwaitCopies(s.Context(), s.store, "", s.group))
+		})
 	}
 }
 

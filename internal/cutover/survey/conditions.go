@@ -467,7 +467,7 @@ func (s subject) findFailedCopy() string {
 	if overdue := takenAt != nil && s.now.Sub(*takenAt) > copyGrace; c.Version == 0 && overdue {
 		c.Problem = "no daemon has copied them; those of earlier releases do not"
 	}
-	arrived := s.isAtKafka() && s.usedAtKafka() && len(c.Saved) == 0
+	arrived := s.isAtKafka() && s.usedAtKafka() && !s.isHeld() && len(c.Saved) == 0
 	if !s.getsCopies() || s.lacksRegistryOffsets() || c.Problem == "" || arrived {
 		return ""
 	}
@@ -535,7 +535,7 @@ func (s subject) findIdleHold() string {
 	if !s.isHeld() || !s.usedAtKafka() || s.usedAtMuster() || s.row.Muster.Members == nil {
 		return ""
 	}
-	return "its consumers at Kafka wait, because the daemons still hold it, as after a daemon's restart, or for up to 10 minutes after a reader that is no member"
+	return "its consumers at Kafka wait, because the daemons still hold it, as after a daemon's restart, until its last commits are copied, or for up to 10 minutes after a reader that is no member"
 }
 
 func (s subject) findOrdinaryCopies() string {

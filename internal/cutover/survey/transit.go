@@ -111,7 +111,7 @@ func (s standing) ranAtKafka(g *Group) bool {
 		return true
 	}
 	// If the group has moves, a client that was no member has made each move to Kafka. Members may have come later.
-	hadMembers := s.kafka.hold != nil && s.kafka.hold.Joined
+	hadMembers := s.kafka.hold != nil && s.kafka.hold.Joined && !c.OnlyHolder
 	ranLater := hadMembers || len(c.Moves) == 0
 	return c.AtKafka && ranLater
 }

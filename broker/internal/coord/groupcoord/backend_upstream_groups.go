@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/roster"
@@ -164,7 +165,11 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 			continue
 		}
 		if p, exists := b.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
-			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: b.mayHold(at.Group) && b.router.MembersUseTopic(ctx, at.Group)}
+			s.Groups[at.Group] = holds.Members{
+				Shard:   p,
+				InKafka: b.mayHold(at.Group) && b.router.MembersUseTopic(ctx, at.Group),
+				Taken:   b.opts.Gate.HasTaken(at.Group),
+			}
 		} else if exists {
 			s.Sightings[at.Group] = holds.Sighting{Shard: p, At: s.Began}
 		}
@@ -242,6 +247,16 @@ func (b upstreamBackend) ReleaseGroup(ctx context.Context, name string) (kmsg.Re
 	members, err := b.memberIDs(ctx, name)
 	if err != nil {
 		return nil, err
+	}
+	if len(members) > 0 && !b.holds.Needed(name) {
+		// The members of a group that returns to the old ZooKeeper stay registered, and read nothing. The Gate may not know of the return yet.
+		side, err := cutover.ReadGroup(ctx, b.opts.Store, b.opts.Root, name)
+		if err != nil {
+			return nil, askAgain(err)
+		}
+		if side != nil && side.Record.State == cutover.Returning {
+			members = nil
+		}
 	}
 	named := min(len(members), namedMembers)
 	answer := client.Release{Members: members[:named], More: len(members) - named}

@@ -16,6 +16,7 @@ type stored struct {
 	offset, time int64
 	topicID      uuid.UUID
 	lasting      bool
+	isCopy       bool
 	marked       bool // its metadata is private.LastingMark
 }
 
@@ -28,6 +29,7 @@ func storedOf(o Offset) stored {
 		time:    o.Time,
 		topicID: o.TopicID,
 		lasting: o.Lasting,
+		isCopy:  o.Copy,
 		marked:  o.Lasting && o.Metadata == "",
 	}
 }

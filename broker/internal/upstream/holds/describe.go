@@ -63,7 +63,7 @@ func (h *Holds) describe(names []string, views []view, errs []error) []client.Ho
 		}
 		if errs[i] != nil {
 			h.noteProblem(&list[i], "describe", errs[i])
-		} else if g != nil && g.trouble(now) != nil {
+		} else if g != nil && !g.isOptional() && g.trouble(now) != nil {
 			list[i].SetProblem(g.trouble(now))
 		}
 	}

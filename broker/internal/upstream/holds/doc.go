@@ -9,6 +9,7 @@
 //	state.go     the state of one group
 //	machine.go   its next action
 //	classic.go   how clients of the classic protocol wait
+//	optional.go  the hold of a group in phase registry
 //	batch.go     how commits are decided and merged
 //	results.go   how the result of an action changes that state
 //	holds.go     the driver
@@ -34,7 +35,8 @@
 //	           any -> classic               any other look
 //	local      any -> noMembers             a survey finds none, or the group is released
 //	           noMembers -> someMembers     a survey finds some
-//	           any -> kafkaMembers          they use Kafka, have committed to it, or the group is held
+//	           any -> takenMembers          a survey finds some, and a cut-over has taken the group
+//	           any -> kafkaMembers          they use Kafka, have committed to it, or have a hold that is not optional
 //	           any -> orphaned              another daemon coordinates; a request or survey ends it
 //
 // # When a hold begins and ends
@@ -72,8 +74,8 @@
 // keeps the group for 30 s, and after commits over 5 s or more, for 10 minutes. The commit of an admin
 // client takes no hold, and neither does any while the old ZooKeeper has the group.
 //
-// A hold cannot protect a group in phase registry, because its consumers never ask Kafka for
-// offsets. The doctor reports such groups. Holds also have these limits:
+// Consumers in phase registry never ask Kafka for offsets, so they never wait for its clients. Those clients wait for
+// them only under the hold of optional.go. The doctor reports a group that both sides read. Holds also have these limits:
 //
 //   - A daemon cannot stop a running consumer that is no member of its group, such as one that
 //     assigns its own partitions. Once Kafka's clients have left, its next commit can move their

@@ -43,6 +43,8 @@ type Options struct {
 	Confirm func(ctx context.Context, shard int32) error
 	// Subscribed returns the topics of a group's members at the daemons.
 	Subscribed func(ctx context.Context, group string) ([]string, error)
+	// CopyLast returns nil when Kafka has copies of all that a group has committed to the registry before the call.
+	CopyLast func(ctx context.Context, group string) error
 	// Misreaders returns the daemons that would misread the newer marks.
 	Misreaders func(context.Context) (daemons.Misreaders, error)
 
@@ -215,7 +217,7 @@ func (h *Holds) advance(g *group, now time.Time) {
 	}
 	for a := g.next(now); a.step != wait; a = g.next(now) {
 		target := g
-		if a.step == rejoin { // the other actions change the driver's fields meanwhile
+		if a.step == rejoin || a.step == copyLast { // the other actions change the driver's fields meanwhile
 			target = &group{name: g.name, shard: g.shard, coordinator: -1}
 		}
 		h.actions.Go(func() {
@@ -323,8 +325,10 @@ func (known *sightings) inherited(s Survey) map[string]Sighting {
 type Members struct {
 	Shard int32
 	// InKafka means that they keep their offsets in Kafka. For other members, the holder only keeps
-	// a hold that exists.
+	// a hold that exists, unless Taken is set.
 	InKafka bool
+	// Taken means that a cut-over has moved the group to Muster; see optional.go.
+	Taken bool
 	// Assignor is the one that they have chosen, in a classic group.
 	Assignor string
 }
@@ -348,6 +352,8 @@ func (h *Holds) Surveyed(s Survey) (lost []string) {
 		case members.InKafka:
 			g.offer(members.Assignor)
 			g.survey(kafkaMembers, s.Began, now)
+		case members.Taken:
+			g.survey(takenMembers, s.Began, now)
 		case found:
 			g.survey(someMembers, s.Began, now)
 		default:
@@ -371,7 +377,7 @@ func (h *Holds) Wanted() (names []string) {
 	defer h.mu.Unlock()
 	now := time.Now()
 	for name, g := range h.groups {
-		if g.held() && g.local != orphaned && len(g.others) > 0 && !now.Before(g.keepUntil) {
+		if g.held() && g.local != orphaned && len(g.others) > 0 && !now.Before(g.keepUntil) && !g.awaitsCopier(now) {
 			names = append(names, name)
 		}
 	}

@@ -54,7 +54,7 @@ func (s topicSizes) includes(other topicSizes) bool {
 
 // A machine holds one group in Kafka. It does no I/O and reads no clock. Its driver calls next
 // after every other method and as time passes, and reports the result of each action to finish.
-// There is one action at a time, which keeps commits in order. Only a rejoin runs beside the others.
+// There is one action at a time, which keeps commits in order. Only a rejoin and a copyLast run beside the others.
 type machine struct {
 	partitions func(topic string) int32 // as Kafka's metadata has them
 	timeout    time.Duration            // of a request
@@ -72,6 +72,7 @@ type machine struct {
 	membership
 	upstreamGroup
 	localClients
+	optionalHold
 
 	problem error     // of the last action
 	failing time.Time // since when there is a problem; zero for a refusal
@@ -89,6 +90,7 @@ func (m *machine) submit(r *Request, now time.Time) {
 	}
 	if r.needsHold() {
 		m.used = now
+		m.asked = true
 		m.committed = m.committed || r.Kind == Commit
 	}
 	if _, known := m.waiting[r.Client]; r.Client != "" && !m.held() && (known || len(m.waiting) < maxWaiting) {
@@ -109,18 +111,27 @@ func (m *machine) survey(found presence, asOf, now time.Time) {
 	if found != noMembers && !m.hasMembers() {
 		m.lookUntil = now.Add(sessionTimeout) // a former coordinator may have held the group
 	}
-	if found == someMembers && (m.local == kafkaMembers || m.held() || m.committed) {
+	needed := m.held() && !m.holdsOptionally()
+	if found != noMembers && (m.local == kafkaMembers || needed || m.committed) {
 		found = kafkaMembers
+	}
+	if found != m.local {
+		m.tryAt, m.tryPause = time.Time{}, 0
 	}
 	m.local = found
 	m.committed = m.committed && !m.used.Before(asOf) // the search may have missed its sender
 	if m.hasMembers() {
 		m.memberAt, m.keepUntil = now, time.Time{}
+		if m.local == someMembers && m.holdsOptionally() && len(m.queue)+len(m.sent) == 0 { // the group has left Muster
+			m.submit(&Request{Kind: Release, AsOf: asOf, done: make(chan struct{})}, now)
+		}
 		return
 	}
+	m.asked = m.asked && (m.held() || !m.used.Before(asOf))
 	// A member registers before its first request, so the search has seen those who came before it.
 	idle := m.used.Before(asOf) && len(m.queue)+len(m.sent) == 0 && !now.Before(m.keepUntil)
-	if m.held() && idle && (len(m.others) > 0 || now.Sub(m.memberAt) >= memberGrace) {
+	graceIsOver := len(m.others) > 0 || m.holdsOptionally() || now.Sub(m.memberAt) >= memberGrace
+	if m.held() && idle && graceIsOver && !m.awaitsLastCopy(asOf, now) {
 		m.submit(&Request{Kind: Release, AsOf: asOf, done: make(chan struct{})}, now)
 	}
 }
@@ -153,7 +164,7 @@ func (m *machine) abandon() {
 // unused reports whether the driver may forget the machine. It asks only after a survey, so that an
 // orphan keeps its hold while the registry is unavailable and nobody can take over.
 func (m *machine) unused(now time.Time) bool {
-	if m.busy || len(m.queue) > 0 {
+	if m.busy || m.copying || len(m.queue) > 0 {
 		return false
 	}
 	if m.local == orphaned {
@@ -165,6 +176,9 @@ func (m *machine) unused(now time.Time) bool {
 // next returns the action to start, if any.
 func (m *machine) next(now time.Time) action {
 	m.expire(now)
+	if !m.copyDue.IsZero() {
+		return m.beginCopy()
+	}
 	if m.busy {
 		return action{}
 	}
@@ -197,6 +211,8 @@ func (m *machine) next(now time.Time) action {
 		a = m.serve(now)
 	case m.offsets != nil && len(m.queue) > 0 && m.queue[0].Kind == Commit && !m.queue[0].needsHold():
 		a = m.commitUnheld(now)
+	case len(m.queue) == 0 && m.mayTryOptional(now):
+		a = m.tryOptional(now)
 	case len(m.queue) > 0 || m.local == kafkaMembers || now.Before(m.lookUntil):
 		a.step = look
 	case now.Sub(m.used) >= memberGrace: // no look will bring these up to date
@@ -209,6 +225,7 @@ func (m *machine) next(now time.Time) action {
 	if a.member == "" {
 		a.member, a.generation = m.member, m.generation
 	}
+	a.optional = m.isOptional() && a.step == join
 	a.confirm = !m.held() && (a.step == look || a.step == read)
 	a.limit = m.limitOf(a.step, now)
 	m.last = a.step
@@ -283,6 +300,12 @@ func (m *machine) enter(v *view, now time.Time) action {
 		}
 	}
 	if m.local == kafkaMembers && !m.taken {
+		return m.join(v, now)
+	}
+	if m.isOptional() && v.copied != nil {
+		for _, topic := range v.copied {
+			m.want(topic, 0)
+		}
 		return m.join(v, now)
 	}
 	if m.taken {

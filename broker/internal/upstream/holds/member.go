@@ -42,6 +42,9 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		if res.view.hidden && res.view.own == unknownMember {
 			res.view.topics, res.err = h.opts.Subscribed(ctx, g.name) // the former holder had at least these
 		}
+		if a.withCopies && res.err == nil {
+			res.view.copied, res.err = h.copiedTopics(ctx, g.name, res.view)
+		}
 	case join, rejoin:
 		attempt, res = "join", h.join(ctx, g, a)
 	case read:
@@ -61,8 +64,11 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		res.errs, res.err = h.deleteOffsets(ctx, g.name, a.offsets)
 	case deleteGroup:
 		attempt, res.err = "delete", h.deleteGroup(ctx, g.name)
+	case copyLast:
+		attempt, res.err = "copy the last commits to", h.opts.CopyLast(ctx, g.name)
 	}
 	h.noteAttempt(g, a, res.err)
+	h.noteOptional(g, a, res)
 	if res.err != nil {
 		if !isAny(res.err, kerr.RebalanceInProgress) {
 			g.coordinator = -1

@@ -27,6 +27,7 @@ const (
 	evict // remove the other members; see classic.go
 	deleteOffsets
 	deleteGroup
+	copyLast // have the copier copy the last commits, beside other actions; see optional.go
 )
 
 // An action is what a machine asks of Kafka. It shares no memory with the machine.
@@ -43,6 +44,10 @@ type action struct {
 	assignors []string   // likewise
 	offsets   []Offset
 	members   []string // to evict
+
+	withCopies bool      // asks a look for view.copied
+	optional   bool      // marks a join for members that do not need it
+	asOf       time.Time // of the survey that has called for a copyLast
 }
 
 // A result is what has become of an action.
@@ -80,12 +85,17 @@ type view struct {
 	wanted []string // the topics of the others, with repetitions
 	named  int      // how many of the others are known to want no further topics
 	denied bool     // see groupapi.Hold
+	copied []string // see Holds.copiedTopics
 }
 
 // finish takes in the result of an action that next has returned.
 func (m *machine) finish(a action, res result, now time.Time) {
 	if a.step == rejoin {
 		m.finishRejoin(a, res)
+		return
+	}
+	if a.step == copyLast {
+		m.finishCopy(a, res.err, now)
 		return
 	}
 	m.busy = false
@@ -178,9 +188,19 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 	for _, o := range list {
 		m.offsets[o.Partition] = storedOf(o)
 	}
-	if m.member == "" || m.held() {
+	if m.member == "" {
 		return
 	}
+	m.noteCopies()
+	if m.held() {
+		return
+	}
+	m.onlyCopies = OnlyCopies(list)
+	if m.newcomer && m.isOptional() && !m.onlyCopies { // a client has committed since the look
+		m.standing = outvoted
+		return
+	}
+	m.tryPause = 0
 	m.standing, m.newcomer, m.lookUntil = holding, false, time.Time{}
 	// A hold that was found after its members had gone serves nobody. Any other may serve an outsider.
 	deserted := now.Sub(m.memberAt) < SightingLasts && m.used.Before(m.memberAt)
@@ -215,6 +235,9 @@ func (m *machine) apply(a action, errs map[Partition]error) {
 		default:
 			delete(m.offsets, o.Partition)
 		}
+	}
+	if m.hasCopies || slices.ContainsFunc(a.offsets, func(o Offset) bool { return o.Copy }) { // most commits concern no copy
+		m.noteCopies()
 	}
 }
 

@@ -17,6 +17,8 @@ type membership struct {
 	rejoin     *rejoining
 	covered    topicSizes // what no other member can get
 	offsets    map[Partition]stored
+	hasCopies  bool // among the offsets, when these were last known
+	onlyCopies bool // the group had no other offsets when the hold began
 	session    time.Duration
 	beat       time.Time // of the last heartbeat or join
 	confirmed  time.Time // when Kafka last accepted the member
@@ -59,7 +61,7 @@ type (
 const (
 	unproven standing = iota // no member, or one that has not read the offsets yet
 	holding
-	outvoted // a join has shown that clients of Kafka have the group
+	outvoted // a join or a read has shown that clients of Kafka use the group
 )
 
 const (
@@ -85,6 +87,7 @@ const (
 	orphaned presence = iota - 1 // this daemon no longer coordinates the group
 	noMembers
 	someMembers  // they may keep their offsets in the registry alone
+	takenMembers // likewise, and a cut-over has taken their group; see optional.go
 	kafkaMembers // they need the hold even if they commit nothing
 )
 
