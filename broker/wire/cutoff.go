@@ -18,7 +18,10 @@ const (
 // isOfOldProducer reports whether a request is one with which a producer of Kafka 0.8 begins. Other clients
 // begin with ApiVersions, and report a closed connection.
 func isOfOldProducer(key, version int16) bool {
-	return key == keyProduce && version <= lastOldVersion || key == keyMetadata && version == 0
+	if key == keyProduce {
+		return version <= lastOldVersion
+	}
+	return key == keyMetadata && version == 0
 }
 
 // refusePlain returns err, with which a login ends. It first looks whether the client is an old producer.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -22,18 +21,18 @@ var errRequestsRemain = errors.New("requests may remain, and the partitions' own
 // withdraw takes back the requests that nobody has obeyed, even if ctx has ended.
 func (e *execution) withdraw(ctx context.Context) error {
 	if err := insist(ctx, func(ctx context.Context, _ bool) error { return e.findDoubtful(ctx) }); err != nil {
-		return e.remaining(err)
+		return remaining(err)
 	}
 	for batch := range slices.Chunk(slices.Collect(maps.Keys(e.asked)), registry.MaxNested) {
 		if err := insist(ctx, func(ctx context.Context, again bool) error { return e.withdrawBatch(ctx, batch, again) }); err != nil {
-			return e.remaining(err)
+			return remaining(err)
 		}
 	}
 	return nil
 }
 
-func (e *execution) remaining(err error) error {
-	return fmt.Errorf("%w: withdraw them: %w; to see them, run: muster registry ls %s", errRequestsRemain, err, safetext.ShellWord(e.plan.paths.Resets()))
+func remaining(err error) error {
+	return fmt.Errorf("%w: withdraw them: %w; to see them, run: muster registry doctor", errRequestsRemain, err)
 }
 
 // insist repeats a call that fails, for up to withdrawLimit. It tells the call whether it is a repeat.

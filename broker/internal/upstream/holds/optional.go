@@ -72,7 +72,8 @@ func (m *machine) tryOptional(now time.Time) action {
 // start of the survey that has found no members.
 func (m *machine) awaitsLastCopy(asOf, now time.Time) bool {
 	tried := m.lastCopy.asOf.After(m.memberAt) && now.Sub(m.lastCopy.ended) < copyLasts
-	if !m.hasCopies || tried && (!m.lastCopy.failed || len(m.others) == 0) {
+	mustRetry := m.lastCopy.failed && len(m.others) > 0
+	if settled := tried && !mustRetry; settled || !m.hasCopies {
 		return false
 	}
 	if !m.awaitsCopier(now) {
@@ -83,7 +84,8 @@ func (m *machine) awaitsLastCopy(asOf, now time.Time) bool {
 
 // awaitsCopier reports whether a copyLast is under way, or has just failed.
 func (m *machine) awaitsCopier(now time.Time) bool {
-	return m.copying || m.lastCopy.failed && now.Sub(m.lastCopy.ended) < copyLasts
+	justFailed := m.lastCopy.failed && now.Sub(m.lastCopy.ended) < copyLasts
+	return m.copying || justFailed
 }
 
 // beginCopy returns a copyLast. It runs beside the other actions, because the copier's commits are among those.

@@ -55,7 +55,8 @@ func namedGroups(c *cli.Command) (names []string) {
 		}
 	}
 	usage := strings.TrimPrefix(c.ArgsUsage, "[")
-	if strings.HasPrefix(usage, "GROUP") || menu == "groups" && strings.HasPrefix(usage, "NAME") {
+	nameIsGroup := menu == "groups" && strings.HasPrefix(usage, "NAME")
+	if nameIsGroup || strings.HasPrefix(usage, "GROUP") {
 		args := c.Args().Slice()
 		if !strings.Contains(usage, "…") {
 			args = args[:min(len(args), 1)]
