@@ -77,7 +77,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if runs && d.From.Topic && s.Topic != nil && (len(g.members) == 0 || len(inTopic) > 0) {
 		// Only the coordinator knows the topics of Kafka clients, so it must agree before any key goes.
 		if err := s.deleteCommits(ctx, d, slices.Concat(inTopic, inRegistry)); err != nil {
-			return nil, fmt.Errorf("%w; stop the members that read the topic first", err)
+			return nil, fmt.Errorf("%w; any other offsets that were selected may be gone from the topic; stop the members that read that topic, and run it again", err)
 		}
 	}
 	out := &Deleted{Group: d.Group}
@@ -142,7 +142,7 @@ func (s Stores) loadUnused(ctx context.Context, d Deletion) (*groupOffsets, erro
 	return g, err
 }
 
-// loadRunning reads a group whose members in the registry read none of the deletion's topics.
+// loadRunning reads a group whose members, as far as they are known, read none of the deletion's topics.
 // inUse is why loadUnused has refused the group.
 func (s Stores) loadRunning(ctx context.Context, d Deletion, inUse error) (*groupOffsets, error) {
 	g, err := s.load(ctx, d.Group, authority.DeleteByRequest, d.ignored()...)
@@ -152,14 +152,33 @@ func (s Stores) loadRunning(ctx context.Context, d Deletion, inUse error) (*grou
 	if g.classic && (!d.From.Topic || s.Topic == nil) { // nobody would ask the coordinator
 		return nil, inUse
 	}
+	clients := s.kafkaMembers(ctx, d.Group)
 	for _, sel := range d.Only {
-		if readers := g.readersOf(sel.Topic); len(readers) > 0 {
+		readers := g.readersOf(sel.Topic)
+		for _, m := range clients {
+			if slices.Contains(m.Topics, sel.Topic) {
+				readers = append(readers, m.ID)
+			}
+		}
+		if len(readers) > 0 {
 			return nil, fmt.Errorf("cannot delete the offsets of group %s: %w, who read topic %s: %s; stop them first",
 				d.Group, ErrLive, safetext.Name(sel.Topic), safetext.List(readers, 3))
 		}
 	}
 	g.permitted = append(g.permitted, registry.UnmodifiedSince(g.paths.IDs(), g.revision))
 	return g, nil
+}
+
+// kafkaMembers returns the Kafka clients that the coordinator describes. The coordinator refuses a deletion only for
+// their topics, so without this look a refused deletion would remove the other topics' offsets.
+func (s Stores) kafkaMembers(ctx context.Context, group string) []groupapi.ClassicMember {
+	c, can := s.Topic.(interface {
+		DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
+	})
+	if !can {
+		return nil
+	}
+	return c.DescribeClassic(ctx, group)[group].Members
 }
 
 // readersOf names the members that may subscribe to a topic, or else the owners of its partitions.

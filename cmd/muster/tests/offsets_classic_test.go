@@ -46,7 +46,7 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	member, _ := k.GroupMetadata()
-	if status, _, stderr := ask(t, "", "offsets", "delete", "switcher", "--topic", "switched"); status != 1 || !strings.Contains(stderr, "stop the members that read") {
+	if status, _, stderr := ask(t, "", "offsets", "delete", "switcher", "--topic", "switched", "--topic", "abandoned"); status != 1 || !strings.Contains(stderr, "who read topic switched") {
 		t.Errorf("the deletion of a topic that is read: status %d, %s", status, stderr)
 	}
 	says(t, must(t, "", "offsets", "delete", "switcher", "--topic", "abandoned"), "1 offset of group switcher from the registry", "1 offset of group switcher from the topic")
