@@ -51,7 +51,8 @@ func (n dropNoter) grantCommand(topic, host string) string {
 	case d.ACL != nil || d.Unreadable || d.Allowed: // a deny, or another right than write
 		return fmt.Sprintf("to see which ACL refuses it, run: muster acls check "+request+" --host %s", user, topic, host)
 	case d.Principal == access.Anonymous:
-		return fmt.Sprintf("its address has no user, so run: muster users create NAME --network %s, and muster acls create "+request, host, "NAME", topic)
+		return fmt.Sprintf("its address had no user, so run: muster users create %s --network %s, and muster acls create "+request,
+			access.SuggestedUser, host, access.SuggestedUser, topic)
 	}
 	return fmt.Sprintf("run: muster acls create "+request, user, topic)
 }

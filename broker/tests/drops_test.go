@@ -41,7 +41,7 @@ func TestDeniedProducerIsReported(t *testing.T) {
 	t.Parallel()
 	d := startEveryListener(t)
 	sendAndLeave(t, d.Address(), withoutAcks("orders", nil))
-	awaitDrop(t, d.HTTPAddress(), `TOPIC_AUTHORIZATION_FAILED.*client_id="shop".*users create NAME --network 127.0.0.1.*topic="orders"`)
+	awaitDrop(t, d.HTTPAddress(), `TOPIC_AUTHORIZATION_FAILED.*client_id="shop".*users create old-clients --network 127.0.0.1.*topic="orders"`)
 	d.dial(d.Address(), nil).ask(&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("hidden")}}})
 	awaitDrop(t, d.HTTPAddress(), `--operation write --topic hidden`)
 }

@@ -129,6 +129,9 @@ func ClientAt(remote string) Client {
 	return Client{Address: at.Addr().Unmap().WithZone("")}
 }
 
+// SuggestedUser is the name that advice gives to the user of a network. Two pieces of advice then lead to one user.
+const SuggestedUser = "old-clients"
+
 // InNetworks reports whether an address is on loopback or in one of the networks.
 func InNetworks(address netip.Addr, networks []netip.Prefix) bool {
 	return address.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(address) })

@@ -218,7 +218,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
 		if a.Dropped != "" {
-			add(TroubleDropped, "has dropped records", a.Dropped)
+			add(TroubleDropped, "has dropped records", a.Dropped+"; then send those records again; this report ends 5 minutes after the last refusal")
 		}
 		if a.Foreign != "" {
 			add(TroubleLogsForeign, "keeps logs that may be another cluster's", a.Foreign+"; bring back their registry, or delete them")

@@ -414,6 +414,8 @@ var eachObstacle = []verdict{
 		says: "muster acls create --user shop --operation read --group g", next: "grant the ACLs", needs: zookeeper, idle: true},
 	{name: "no right on the topic", given: all(resting, enforced("shop", access.Group("g"))), at: AtZooKeeper, kinds: MissingACLs,
 		says: "muster acls create --user shop --operation read --topic t", next: "grant the ACLs", needs: zookeeper, idle: true},
+	{name: "no right on the topic after the roll", given: all(runningHere, enforced("shop", access.Group("g"))), at: AtMuster, kinds: MissingACLs,
+		says: "muster acls create --user shop --operation read --topic t", next: "grant the ACLs", needs: consumers, moves: "intact"},
 	{name: "straight to Kafka", given: all(resting, kafkaClient, kafkaOffset(70)), at: AtKafka, kinds: Bypassed,
 		says: "--topic t:0 --to-offset 50 --execute g, but first run " + take, next: verify, moves: "unknown!"},
 	{name: "to Kafka without a copy", given: all(registryOffset(50), withoutFlag, kafkaClient), at: AtKafka, kinds: Bypassed,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -61,17 +62,36 @@ func (r *rights) lacks(principal string, needed []access.Resource) []access.Reso
 	})
 }
 
+// topicsAtThePort returns those of the group's members at Muster's ZooKeeper port, which cannot log in.
+func (s subject) topicsAtThePort() (topics []string) {
+	if s.here == nil {
+		return nil
+	}
+	for _, m := range s.here.Description.Members {
+		if m.ZooKeeperClient != "" {
+			topics = slices.AppendSeq(topics, maps.Keys(m.Subscription))
+		}
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+func (s subject) readsAtThePort() bool { return len(s.topicsAtThePort()) > 0 }
+
 // missingRights returns the user that lacks the fewest of the group's rights, and what it lacks. ZooKeeper has
 // only the names of the consumers' hosts, so the survey cannot tell which of several users they will be.
 func (s subject) missingRights() (principal string, missing []access.Resource) {
 	if s.rights == nil || s.isAtKafka() {
 		return "", nil
 	}
-	if mayStartAtMuster := s.leaving() || s.usedInZooKeeper() || s.hasNotRunSinceTake(); !mayStartAtMuster {
+	topics := s.topicsAtThePort()
+	if mayStartAtMuster := s.leaving() || s.usedInZooKeeper() || s.hasNotRunSinceTake(); mayStartAtMuster {
+		topics = s.topics()
+	} else if len(topics) == 0 {
 		return "", nil
 	}
 	needed := []access.Resource{access.Group(s.name)}
-	for _, topic := range s.topics() {
+	for _, topic := range topics {
 		needed = append(needed, access.Topic(topic))
 	}
 	for i, user := range s.rights.users {
@@ -102,7 +122,7 @@ func (s subject) grantCommands() string {
 	principal, missing := s.missingRights()
 	user, commands := strings.TrimPrefix(principal, access.UserPrefix), ""
 	if principal == access.Anonymous && len(s.rights.users) == 1 {
-		user = "old-clients"
+		user = access.SuggestedUser
 		commands = "muster users create " + user + " --network NETWORK, with the consumers' network, and then "
 	}
 	commands += "muster acls create --user " + safetext.ShellWord(user) + " --operation read"

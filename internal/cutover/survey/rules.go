@@ -93,6 +93,7 @@ var obstacleRules = []obstacleRule{
 	{MissingACLs, subject.findMissingACLs, []cure{
 		{subject.leaving, "run {grant}", "grant the ACLs"},
 		{subject.usedInZooKeeper, "run {grant}", "grant the ACLs"},
+		{subject.readsAtThePort, "run {grant}", "grant the ACLs"},
 		{otherwise, "before its old consumers start at Muster, run {grant}", ""}}},
 	// If Muster lacks some of the group's nodes outside Kafka's layout, "muster cutover verify" is not
 	// offered as the next step, because the group would still need ZooKeeper afterwards.
