@@ -237,7 +237,7 @@ func TestCommandsWarnOfOutputThatNobodyRead(t *testing.T) {
 	mustCall(t, 0, "topics create shards --no-log"+g.at)
 	for _, read := range []int{1, 4} {
 		for _, args := range [][]string{
-			append(strings.Fields(fmt.Sprint("consume t --from-beginning -g exec-", read, g.at)), "--exec", "cat"),
+			append(strings.Fields(fmt.Sprint("consume t --from-beginning -g exec-", read, g.at)), "--exec", "cat >/dev/null; echo abc"), // in one write
 			append(strings.Fields(fmt.Sprint("run -t shards --checkpoints -g run-", read, g.at)), "--", "sh", "-c", "echo 1 >&3; echo abc; exec sleep 600"),
 		} {
 			r, w, err := os.Pipe()

@@ -338,8 +338,8 @@ func TestRunAsksChildrenBeforeTheLeaseEnds(t *testing.T) {
 	m.stopWith(syscall.SIGTERM)
 }
 
+// It is not parallel, because "run" in this process would reap the children of other tests.
 func TestRunDoesNotSteerItsChildrensMuster(t *testing.T) {
-	parallel(t)
 	d, st := startDaemon(t, daemonConfig(t))
 	endpoint := d.EtcdEndpoints()[0]
 	at := " --etcd-endpoints " + endpoint

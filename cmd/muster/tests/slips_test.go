@@ -30,8 +30,8 @@ func TestAPartOfAFilterThatMatchesNothingWarns(t *testing.T) {
 	s.run("g,app.web,0,0\n", "offsets import - --dry-run --group g --group typo", 0, "--group typo matches no offset")
 }
 
+// It is not parallel, because "run" in this process would reap the children of other tests.
 func TestAGroupNameWithWhiteSpaceAtAnEndMustExist(t *testing.T) {
-	parallel(t)
 	d, st := startDaemon(t, daemonConfig(t))
 	at := " --etcd-endpoints " + d.EtcdEndpoints()[0]
 	mustCall(t, 0, "topics create t"+at)

@@ -37,7 +37,7 @@ var joiners = map[string]func(s classicStage, group string, topics ...string) ac
 }
 
 func musterActor(s classicStage, group string, topics ...string) actor {
-	cfg := consumer.Config{Store: s.st, Group: group, Topics: map[string]int32{}, ManualCommit: true, SessionTimeout: registry.MaxTTL}
+	cfg := consumer.Config{Store: s.st, Group: group, Topics: map[string]int32{}, ManualCommit: true, Reset: consumer.Largest, SessionTimeout: registry.MaxTTL}
 	for _, topic := range topics {
 		cfg.Topics[topic] = 1
 	}
