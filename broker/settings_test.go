@@ -19,6 +19,9 @@ func TestEachFieldHasOneRow(t *testing.T) {
 	}
 	for _, v := range []reflect.Value{reflect.ValueOf(&c).Elem(), reflect.ValueOf(&c.KafkaCredentials).Elem(), reflect.ValueOf(&c.ZooKeeperCredentials).Elem()} {
 		for i := range v.NumField() {
+			if !v.Type().Field(i).IsExported() { // no caller can set it
+				continue
+			}
 			name, n := v.Type().Field(i).Name, rows[v.Field(i).Addr().Interface()]
 			if n != 1 && !slices.Contains(withoutRow, name) {
 				t.Errorf("%s has %d rows", name, n)

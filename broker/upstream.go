@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/oldzk"
@@ -80,7 +81,11 @@ func (d *Daemon) assembleKafka() {
 	d.lanes = lanes.New(d.ctx, lanes.Options{Kafka: d.kafka, Count: d.cfg.KafkaLanes, Metrics: d.metrics, Logger: d.log})
 	d.undo = append(d.undo, func() error { d.lanes.Close(); return nil })
 	d.oldClients = oldclients.New(oldclients.Options{Store: d.store, Root: d.cfg.Root, NoteAttempt: d.kafka.NoteAttempt})
-	d.metrics.Wire.NoteOld = d.oldClients.Note
+	d.metrics.Wire.NoteOld = func(clientID, remote string, failed bool) {
+		if !failed || d.cfg.ACLs != access.ModeEnforce { // a client without rights must not write to the registry
+			d.oldClients.Note(clientID, remote)
+		}
+	}
 }
 
 // checkKafkaCluster refuses a registry that belongs to another Kafka, or to none. It runs with and

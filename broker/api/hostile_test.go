@@ -20,11 +20,13 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/drops"
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/kafka/checkup"
@@ -107,6 +109,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		Locators:         api.Locators{Transaction: tableGroups{}},
 		Quorum:           fakeQuorum{},
 		Checkup:          fullDisk{},
+		Drops:            drops.New(prometheus.NewRegistry()),
 		Usage:            usage.New(time.Now),
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {

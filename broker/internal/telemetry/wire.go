@@ -32,7 +32,7 @@ type Wire struct {
 	keys           [kmsg.MaxKey + 1]atomic.Pointer[keyMetrics]
 
 	// NoteOld, if set before the first request, gets the sender of each request that Kafka 4 would refuse.
-	NoteOld func(clientID, remote string)
+	NoteOld func(clientID, remote string, failed bool)
 }
 
 // maxVersions exceeds the number of versions of any request.
@@ -124,7 +124,7 @@ func (w *Wire) answer(key int16, resp kmsg.Response) (failed bool) {
 func (w *Wire) request(i wire.RequestInfo) {
 	w.Usage.Count(i.ClientID, i.Key, i.Version, i.Remote)
 	if w.NoteOld != nil && usage.Refused(i.Key, i.Version) {
-		w.NoteOld(i.ClientID, i.Remote)
+		w.NoteOld(i.ClientID, i.Remote, i.Failed || i.Err != nil)
 	}
 	k := w.key(i.Key)
 	result := wireOK
