@@ -57,7 +57,7 @@ var ofDoctor = []Row{
 		Severity: Error,
 		Means:    "a consumer of Kafka 0.8 has not claimed its share; after rebalance.max.retries attempts it gives up and reads nothing",
 		Do: "if another owner is named, check that one: its release wakes the consumer; otherwise read the consumer's log and restart it; " +
-			"all members need the same partition.assignment.strategy, which must be range beside Muster's members; with ACLs, the consumer needs read on its topics",
+			"all members need the same partition.assignment.strategy, which must be range beside Muster's members",
 	},
 	{
 		Code:     "stand-ins-without-coordinator",
