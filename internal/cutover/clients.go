@@ -97,7 +97,10 @@ func (p Paths) oldClientWrites(stored []OldClient, seen map[string]time.Time, no
 		known[name] = OldClient{Version: 1, LastSeen: at.UTC().Truncate(time.Second)}
 		key := p.ofGroup(DirClients, name)
 		// etcd refuses a transaction that changes a key twice.
-		ops = slices.DeleteFunc(ops, func(op registry.Op) bool { return op.Key == key || op.Txn != nil && op.Txn.Then[0].Key == key })
+		ops = slices.DeleteFunc(ops, func(op registry.Op) bool {
+			deletesIt := op.Txn != nil && op.Txn.Then[0].Key == key
+			return op.Key == key || deletesIt
+		})
 		ops = append(ops, Put(key, known[name], 0))
 	}
 	return ops

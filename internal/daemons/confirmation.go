@@ -45,7 +45,8 @@ type accessState struct {
 // covers reports whether the daemon has applied all changes up to s. A deletion leaves no revision behind. But
 // a view that has the last put can lack only deletions, and then it has more keys than s.
 func (c Confirmation) covers(s accessState) bool {
-	return c.Revision >= s.revision || c.Revision >= s.lastPut && c.Records == s.records
+	hasSameKeys := c.Revision >= s.lastPut && c.Records == s.records
+	return c.Revision >= s.revision || hasSameKeys
 }
 
 // Laggards has the sorted ids of the daemons that have not confirmed the users and ACLs.

@@ -183,7 +183,12 @@ func (p *parser) checkColumns(t *layout, named map[string]string) error {
 	differs := func(column string) bool {
 		cell := strings.TrimSpace(named[column])
 		n, err := wholeNumber("offset", cell, 64)
-		return err == nil && n != offset || err != nil && cell != "" && '0' <= cell[0] && cell[0] <= '9' && !strings.ContainsAny(cell, ":-/")
+		if err == nil {
+			return n != offset
+		}
+		beginsWithDigit := cell != "" && '0' <= cell[0] && cell[0] <= '9'
+		isDateOrTime := strings.ContainsAny(cell, ":-/")
+		return beginsWithDigit && !isDateOrTime
 	}
 	if i := slices.IndexFunc(t.rivals, differs); i >= 0 {
 		return fmt.Errorf("the columns %s and %.80s have different offsets; delete one of them, or name only the right one NEW-OFFSET", t.offset, t.rivals[i])

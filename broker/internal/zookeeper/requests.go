@@ -230,7 +230,8 @@ func (c *conn) answerRead(req *request, z znode, list func() []string) {
 	case !c.identities.may(permRead, z.ACL):
 		answer = errNoAuth
 	}
-	if hasLearned := !z.exists || answer == 0 && req.op == opGetData; hasLearned && len(c.unread) > 0 {
+	gotData := answer == 0 && req.op == opGetData
+	if hasLearned := !z.exists || gotData; hasLearned && len(c.unread) > 0 {
 		delete(c.unread, t.offsetID(z.path))
 	}
 	var names []string

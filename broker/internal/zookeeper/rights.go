@@ -119,7 +119,10 @@ func (t *tree) admitUser(s *session, o operation, z znode) error {
 		return nil
 	}
 	before, after := t.writeRight(z.path, z.data), t.writeRight(z.path, o.data)
-	if !s.may(before) || after != before && !s.may(after) {
+	if !s.may(before) {
+		return errNoAuth
+	}
+	if after != before && !s.may(after) {
 		return errNoAuth
 	}
 	if o.op == opSetData && len(s.unread) > 0 && s.unread[t.offsetID(z.path)] && t.member(t.inGroup(z.path).group, s.id) == "" {

@@ -72,7 +72,10 @@ func (ch userChange) effectOn(u access.User) accessclient.Effect {
 	dropsNetwork := slices.ContainsFunc(u.Networks, func(n netip.Prefix) bool { return !slices.Contains(ch.to.Networks, n) })
 	addsNetworks := !dropsNetwork && len(ch.to.Networks) > len(u.Networks)
 	addsPassword := len(u.Credentials) == 0 && len(ch.to.Credentials) > 0
-	if ch.password && !addsPassword || ch.networks && !addsNetworks || ch.super && !ch.to.Super {
+	endsPassword := ch.password && !addsPassword
+	endsNetwork := ch.networks && !addsNetworks
+	endsSuper := ch.super && !ch.to.Super
+	if endsPassword || endsNetwork || endsSuper {
 		return accessclient.Revokes
 	}
 	return accessclient.Grants
