@@ -175,7 +175,9 @@ func (s *session) Get(path string) ([]byte, *zk.Stat, error) {
 	return []byte(n.value), &zk.Stat{EphemeralOwner: int64(n.owner), Version: n.version, Mzxid: n.mzxid, Mtime: n.mzxid}, nil
 }
 
-func (s *session) ACL(path string) (acl []zk.ACL, _ error) {
+func (s *session) ACL(path string) ([]zk.ACL, error) {
+	// This is no named result, because a call that has failed may still arrive after the return.
+	var acl []zk.ACL
 	err := s.call("", func(t *tree) error {
 		if acl = t.acls[path]; !t.has(path) {
 			return zk.ErrNoNode
