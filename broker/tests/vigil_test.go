@@ -16,8 +16,8 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/vigil"
 )
 
 // asker, if set, makes this test program a consumer's process that asks to be watched:
