@@ -3,9 +3,9 @@ package broker
 import (
 	"context"
 
-	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/admin"
 	"github.com/muster-io/muster/broker/internal/alarms"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
@@ -24,15 +24,15 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/share/delivery"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/diskspace"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/leasecost"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,7 +50,7 @@ func (s *connectedStore) ChecksLeases(ctx context.Context, keys int) bool {
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
-	d.failures = lasting.NewTracker(d.log)
+	d.failures = retrylog.NewTracker(d.log)
 	d.drops = drops.New(d.metrics)
 	d.assembleGuard()
 	d.confirmer = &guard.Confirmer{Guard: d.guard, BrokerID: cfg.ID, Dir: d.dir, Failures: d.failures}
@@ -62,7 +62,7 @@ func (d *Daemon) assemble() {
 	d.groupMetrics.Observed = d.observer.Latest
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
 	groupmetrics.RegisterStatus(d.metrics, d.observer.Latest)
-	d.roster = roster.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
+	d.roster = follower.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	if d.statDisk == nil {

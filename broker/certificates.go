@@ -13,9 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/login"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 // expiryMaxAge is for how long the certificates that were read for a report serve further ones.

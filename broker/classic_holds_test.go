@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/copier"
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"

@@ -22,8 +22,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // takeOvertaken takes the stopped group after the log has dropped its offset.

@@ -19,11 +19,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/spout"
-	"github.com/muster-io/muster/internal/cutover/survey"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/survey"
+	"github.com/muster-io/muster/internal/oldzk/spout"
 	"github.com/muster-io/muster/internal/testkit/mutate"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -329,7 +329,7 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.start(cutover.Muster)
 		e.restartAll()
 		e.want("it reads at Muster", a.pods[cutover.Muster].reads.Load(), false)
-		e.want("the findings", e.findings(), fmt.Sprint([]inspect.Code{inspect.CodeKafkaGroupTaken}))
+		e.want("the findings", e.findings(), fmt.Sprint([]doctor.Code{doctor.CodeKafkaGroupTaken}))
 		a.stopAt(cutover.Kafka)
 		e.await("it reads", a.reads)
 		e.want("repeated records", a.repeats(), int64(0))
@@ -528,11 +528,11 @@ func (a *app) wantObstacles(kinds ...string) {
 
 // findings returns the codes of the doctor's errors and warnings.
 func (e *estate) findings() string {
-	report, err := (&inspect.Doctor{Store: e.store, Ask: inspect.NetworkWith(e.options().Dialer)}).Examine(e.ctx)
+	report, err := (&doctor.Doctor{Store: e.store, Ask: doctor.NetworkWith(e.options().Dialer)}).Examine(e.ctx)
 	e.must(err)
-	var codes []inspect.Code
+	var codes []doctor.Code
 	for _, f := range report.Findings {
-		if f.Severity != inspect.Notice {
+		if f.Severity != doctor.Notice {
 			codes = append(codes, f.Code)
 		}
 	}
@@ -664,7 +664,7 @@ var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"a new partition gets the log's start", "internal/copier/plan.go", "		switch w := f.chooseWrite(*r, c); w {",
 		"if r.here == none && r.inKafka == nil { r.here, r.key.ModRevision = r.log.start, f.revision }\nswitch w := f.chooseWrite(*r, c); w {", "TestCutoverVerdicts"},
 	{"a rewind at Kafka is undone", "internal/copier/facts.go", "return f.before.AtKafka || resetByKafkasTool", "return false && resetByKafkasTool", "TestCutoverByAnOperator"},
-	{"finish ignores lasting offsets", "../internal/cutover/survey/conditions.go", "s.fearsRetention() && s.hasLastingOffsets()", "false", "TestCutoverVerdicts"},
+	{"finish ignores lasting offsets", "../internal/inspect/survey/conditions.go", "s.fearsRetention() && s.hasLastingOffsets()", "false", "TestCutoverVerdicts"},
 	{"every move is intact", "internal/copier/moves.go", `span.Cause != ""`, `span.Cause == "x"`, "TestCutoverCases"},
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -54,7 +54,7 @@ func TestCutoverReportsLastingFailures(t *testing.T) {
 			a.deploy(cutover.ZooKeeper)
 			for a.followNext() {
 				for range 5 {
-					time.Sleep(lasting.Limit)
+					time.Sleep(retrylog.Limit)
 					e.want("failing work", e.failingWork(), "")
 				}
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 // troubles returns what the daemons' observer says of the group.

@@ -49,24 +49,24 @@ import (
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/fetchcache"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
-	"github.com/muster-io/muster/broker/internal/upstream/windows"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/upstream/produce"
+	"github.com/muster-io/muster/broker/internal/wire"
+	"github.com/muster-io/muster/internal/access/audit"
 	"github.com/muster-io/muster/internal/agent"
-	"github.com/muster-io/muster/internal/audit"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/etcdstart"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/roster"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -90,9 +90,9 @@ type Daemon struct {
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
-	agents  *agent.Desk   // nil with noVigil
-	vigil   *vigil.Server // likewise, and until the daemon serves it
-	noVigil bool          // simulations have no sockets
+	agents  *agent.Desk        // nil with noVigil
+	vigil   *deathwatch.Server // likewise, and until the daemon serves it
+	noVigil bool               // simulations have no sockets
 
 	guard         *guard.Guard
 	confirmer     *guard.Confirmer
@@ -103,7 +103,7 @@ type Daemon struct {
 	backups       *backups.Keeper
 	registration  *registration.Registration
 	logs          *logs.Manager
-	failures      *lasting.Tracker // of the work on the disk and in etcd; the upstream cluster has its own
+	failures      *retrylog.Tracker // of the work on the disk and in etcd; the upstream cluster has its own
 	drops         *drops.Table
 	state         *cluster.State
 	groupSettings *groupsettings.Table
@@ -117,7 +117,7 @@ type Daemon struct {
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
 	rosterStore   connectedStore
-	roster        *roster.Roster
+	roster        *follower.Roster
 	observer      *groups.Observer
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics
@@ -126,8 +126,8 @@ type Daemon struct {
 	kafka          *upstream.Cluster
 	oldClients     *oldclients.Keeper
 	mirror         *mirror.Mirror
-	lanes          *lanes.Lanes
-	windows        *windows.Windows
+	lanes          *produce.Lanes
+	windows        *fetchcache.Windows
 	holds          *holds.Holds
 	gate           *cutover.Gate
 	cutover        *cutovercoord.Coordinator

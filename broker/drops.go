@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/drops"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
 )
 

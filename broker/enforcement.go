@@ -6,7 +6,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/enforcement"
 	"github.com/muster-io/muster/internal/base/forksafe"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/monitor"
 )
 
 // admitsNetwork reports whether everybody who reaches a listener from another host gets in without a login.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/checkup"
-	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
 

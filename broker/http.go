@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/telemetry"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/registry"
 )
 

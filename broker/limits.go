@@ -6,9 +6,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/broker/internal/wire"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/monitor"
 )
 
 // etcd preallocates its write-ahead log in segments of 64 MB. Smaller ones let a small
@@ -24,7 +24,7 @@ func openFileLimit() int { return monitor.OpenFileLimit() }
 // ZooKeeper connections borrow what the logs do not need. monitor.Serve takes a thirty-second.
 // The rest is etcd's, which ends the process when it cannot open a file.
 func shareOpenFiles(limit int) (logs, connections, watched int) {
-	return limit / 2, max(1, min(wire.DefaultMaxConnections, limit/4)), max(1, min(vigil.DefaultMaxConnections, limit/32))
+	return limit / 2, max(1, min(wire.DefaultMaxConnections, limit/4)), max(1, min(deathwatch.DefaultMaxConnections, limit/32))
 }
 
 // memoryLimit returns Go's memory limit of the process. The functions below divide it: requests,

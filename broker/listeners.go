@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
 

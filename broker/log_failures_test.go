@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/storage"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/scratch"
@@ -100,7 +100,7 @@ func TestWorkOnALogThatKeepsFailingIsReported(t *testing.T) {
 					if got := failing(); !strings.Contains(got, c.subject+" keeps failing") || !strings.Contains(got, syscall.EACCES.Error()) {
 						t.Fatalf("the daemon reports %q; its log:\n%s", got, log.String())
 					}
-					time.Sleep(lasting.Gap / 2)
+					time.Sleep(retrylog.Gap / 2)
 				}
 				faulty.Store(false)
 				time.Sleep(11 * time.Minute) // the longest pause is ten

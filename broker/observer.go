@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -30,7 +30,7 @@ func shareMutants() []daemonMutant {
 		{"stale fetch waits", fetch, "case <-x.opening:", "", directed + "reopened_session"},
 		{"known error ends the wait", fetch, " && !src.failed.Load()", "", directed + "failed_fetch"},
 		{"aborted records", read, " || e.isAborted(&h)", "", directed + "hidden_records"},
-		{"open records", "partition/transactions.go", "if committed {", "if false {", directed + "hidden_records"},
+		{"open records", "internal/partition/transactions.go", "if committed {", "if false {", directed + "hidden_records"},
 		{"deleted records", read, "w.store(w.machine.Trim(w.log.Start()))", "", directed + "hidden_records"},
 		{"window outlives its log", window, "w != nil && w.log != log", "false", directed + "failed_syncs"},
 		{"acknowledgement for another log", serve, "w.log != log", "log == nil", directed + "failed_syncs"},

@@ -17,7 +17,7 @@ func transactionMutants() []daemonMutant {
 		driver, markers, peers = "internal/coord/txncoord/coordinator.go", "internal/coord/txncoord/markers.go", "internal/coord/txncoord/peers.go"
 		groups                 = "internal/coord/groupcoord/"
 		pending, shard         = groups + "transactions.go", groups + "shard.go"
-		produce, commit        = "api/00_produce_transaction.go", "api/28_txn_offset_commit.go"
+		produce, commit        = "internal/api/00_produce_transaction.go", "internal/api/28_txn_offset_commit.go"
 		directed, recorded     = "TestTransactionsDirected/", "TestScenarios/^transactions$/^"
 	)
 	return []daemonMutant{
@@ -67,10 +67,10 @@ func transactionMutants() []daemonMutant {
 		{"any first sequence", produce, ", FromZero: !add.VerifyOnly", "", directed + "batch_overtakes"},
 		{"offset outside", commit, "reply.Lacks(p)", "false", directed + "write_outside.*"},
 		{"verification never ages", commit, "Asked: asked", "Asked: asked.Add(time.Since(asked))", directed + "offset_after_a_takeover"},
-		{"write waits for the next transaction", "api/transactions.go", " && !req.VerifyOnly", "", directed + "write_outside.*"},
-		{"partitions name no connection", "api/24_add_partitions_to_txn.go", ", Connected: r.Connected", "", directed + "late_EndTxn"},
-		{"group names no connection", "api/25_add_offsets_to_txn.go", ", Connected: r.Connected", "", directed + "late_EndTxn"},
-		{"tool commits", "api/27_write_txn_markers.go", "in.Committed && !numbered || ", "", directed + "write_outside.*"},
+		{"write waits for the next transaction", "internal/api/transactions.go", " && !req.VerifyOnly", "", directed + "write_outside.*"},
+		{"partitions name no connection", "internal/api/24_add_partitions_to_txn.go", ", Connected: r.Connected", "", directed + "late_EndTxn"},
+		{"group names no connection", "internal/api/25_add_offsets_to_txn.go", ", Connected: r.Connected", "", directed + "late_EndTxn"},
+		{"tool commits", "internal/api/27_write_txn_markers.go", "in.Committed && !numbered || ", "", directed + "write_outside.*"},
 	}
 }
 

@@ -7,17 +7,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/oldclients"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/fetchcache"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/broker/internal/upstream/lanes"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
-	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/broker/internal/upstream/produce"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 )
 
@@ -77,8 +77,8 @@ func (d *Daemon) assembleKafka() {
 		return
 	}
 	d.reconciler.ServeKafka(d.kafka.Serves)
-	d.windows = windows.New(windows.Options{Kafka: d.kafka, Buffer: d.cfg.KafkaBuffer, Metrics: d.metrics, Logger: d.log})
-	d.lanes = lanes.New(d.ctx, lanes.Options{Kafka: d.kafka, Count: d.cfg.KafkaLanes, Metrics: d.metrics, Logger: d.log})
+	d.windows = fetchcache.New(fetchcache.Options{Kafka: d.kafka, Buffer: d.cfg.KafkaBuffer, Metrics: d.metrics, Logger: d.log})
+	d.lanes = produce.New(d.ctx, produce.Options{Kafka: d.kafka, Count: d.cfg.KafkaLanes, Metrics: d.metrics, Logger: d.log})
 	d.undo = append(d.undo, func() error { d.lanes.Close(); return nil })
 	d.oldClients = oldclients.New(oldclients.Options{Store: d.store, Root: d.cfg.Root, NoteAttempt: d.kafka.NoteAttempt})
 	d.metrics.Wire.NoteOld = func(clientID, remote string, failed bool) {

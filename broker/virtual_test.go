@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/registry"

@@ -28,7 +28,7 @@ func TestRightsAreKafkas(t *testing.T) {
 		_, _, err := k.connect(kgo.TransactionalID("first")).ProducerID(t.Context())
 		return err == nil
 	})
-	out, err := exec.CommandContext(t.Context(), "go", "test", "-C", "..", "-tags=integration", "./broker/api", "-v", "-timeout=30m", "-run=^TestRightsAreKafkas$", "-twin="+k.direct+","+k.front).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-C", "..", "-tags=integration", "./broker/internal/api", "-v", "-timeout=30m", "-run=^TestRightsAreKafkas$", "-twin="+k.direct+","+k.front).CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Fatal("the comparison has not passed:", err)

@@ -293,7 +293,7 @@ func TestPagesThatReleasesName(t *testing.T) {
 }
 
 var (
-	sourcePath = regexp.MustCompile("`((?:\\.ci|bench|broker|cmd|conformance|deploy|inspect|internal|offsets|rebalance|registry|vigil)/[\\w./-]*)`")
+	sourcePath = regexp.MustCompile("`((?:\\.ci|bench|broker|cmd|conformance|deploy|internal|offsets|rebalance|registry)/[\\w./-]*)`")
 	testName   = regexp.MustCompile(`\bTest[A-Z]\w*…?`)
 )
 

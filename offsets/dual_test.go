@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/offsetstest"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/offsetstest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/offsetstest"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/offsetstest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

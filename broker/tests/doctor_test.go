@@ -12,8 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/broker/internal/storage"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -41,7 +41,7 @@ func TestDoctorFindsUnusableLogs(t *testing.T) {
 	produce(t, k, "orders", 0, "stored")
 	broken.Store(true)
 	k.Produce(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("refused")}, nil)
-	doctor := inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}
+	doctor := doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond}
 	wait.For(t, func() string {
 		r, err := doctor.Examine(t.Context())
 		must(t, err)

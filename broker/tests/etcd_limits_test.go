@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/grpc"
 
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -98,9 +98,9 @@ func TestLimitsOfEtcdAreLoweredUnderADaemon(t *testing.T) {
 		t.Errorf("%d offsets are stored, want 80", n)
 	}
 
-	report, err := (&inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond, CheckLimits: st.CheckLimits}).Examine(t.Context())
+	report, err := (&doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond, CheckLimits: st.CheckLimits}).Examine(t.Context())
 	must(t, err)
-	if report.Healthy || !slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return strings.Contains(f.What, "--max-txn-ops=128") }) {
+	if report.Healthy || !slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool { return strings.Contains(f.What, "--max-txn-ops=128") }) {
 		t.Errorf("the doctor finds %+v", report.Findings)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -87,11 +87,11 @@ func TestOnlyTheBackupOfAnExternalEtcdLeavesKeysOut(t *testing.T) {
 			t.Errorf("%s, the backup has the key: %t", when, has)
 		}
 		wait.For(t, func() string {
-			report, err := (&inspect.Doctor{Store: d.Registry(), Ask: inspect.NetworkWith(d.Dialer())}).Examine(t.Context())
+			report, err := (&doctor.Doctor{Store: d.Registry(), Ask: doctor.NetworkWith(d.Dialer())}).Examine(t.Context())
 			must(t, err)
 			said := ""
 			for _, f := range report.Findings {
-				if f.Code == inspect.CodeForeignKeys {
+				if f.Code == doctor.CodeForeignKeys {
 					said, _, _ = strings.Cut(f.What, ", such as")
 				}
 			}

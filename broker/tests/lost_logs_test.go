@@ -23,18 +23,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/internal/observe/watch"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/broker/internal/reqtest"
+	"github.com/muster-io/muster/broker/internal/storage"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
-	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/rebalance/consumer"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -140,15 +140,15 @@ func statusNames(t *testing.T, st registry.Store, want ...string) {
 // doctorNames waits until the doctor reports a lost log for exactly these groups.
 func doctorNames(t *testing.T, st registry.Store, want ...string) {
 	t.Helper()
-	doctor := inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}
+	examiner := doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond}
 	wait.For(t, func() string {
-		r, err := doctor.Examine(t.Context())
+		r, err := examiner.Examine(t.Context())
 		if err != nil {
 			return err.Error()
 		}
 		var named []string
 		for _, f := range r.Findings {
-			if f.Code == inspect.CodeLogLost {
+			if f.Code == doctor.CodeLogLost {
 				named = append(named, *f.Group)
 			}
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-io/muster/internal/testkit/mutate"
 )
 
-// The schedules of package standin cannot catch these.
+// The schedules of package proxymember cannot catch these.
 func TestMixedGroupMutantsAreCaught(t *testing.T) {
-	const machine, standIns = "../internal/coord/group/", "../internal/coord/standin/"
+	const machine, standIns = "../internal/coord/group/", "../internal/coord/proxymember/"
 	const yields, refused = "TestKafkaMemberYieldsToTheOwnerKey", "TestClientsThatCannotMixAreRefused"
 	catchMutants(t, []mutate.Case{
 		{"foreign partition is kept", machine + "mixed_shares.go", "share.Foreign && c.owners[p] != nil", "false", yields},

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -48,7 +48,7 @@ func startOutliver(t *testing.T, st registry.Store) *outliver {
 	watching := make(chan struct{})
 	work.Go(func() { _ = c.Run(ctx) }) // an early end shows as a record that is not read
 	work.Go(func() {
-		_ = (&inspect.Follower{Store: st, Started: func(int64) { close(watching) }}).Follow(ctx, func(_ time.Time, l inspect.Line) bool {
+		_ = (&doctor.Follower{Store: st, Started: func(int64) { close(watching) }}).Follow(ctx, func(_ time.Time, l doctor.Line) bool {
 			o.mu.Lock()
 			defer o.mu.Unlock()
 			o.paths[l.Path] = true

@@ -118,7 +118,7 @@ func TestStrangerGetsNothingByAnyWayIn(t *testing.T) {
 	for _, flag := range findAll(t, `(?m)^\s+(--(?:\S*listen(?:er|-client|-peer)?|\S*socket|http)) `, run(t, toolLimit, n.muster("server --help")...)) {
 		hasRow(flag, func(w wayIn) bool { return w.flag == flag })
 	}
-	for _, route := range findAll(t, `(?:\.Handle(?:Func)?\(|URL\.Path == )"([^"]+)"`, sources(t, "broker/*.go", "broker/internal/guard/*.go", "inspect/page/*.go")) {
+	for _, route := range findAll(t, `(?:\.Handle(?:Func)?\(|URL\.Path == )"([^"]+)"`, sources(t, "broker/*.go", "broker/internal/guard/*.go", "internal/inspect/page/*.go")) {
 		hasRow("the route "+route, func(w wayIn) bool { return w.route == route })
 	}
 	daemon.stop(patience)

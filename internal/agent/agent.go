@@ -10,11 +10,11 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -34,7 +34,7 @@ type Options struct {
 
 	// OnReady is called when the agent can watch for the first time.
 	OnReady   func()
-	OnRefused func(vigil.RefusalReason)
+	OnRefused func(deathwatch.RefusalReason)
 	// OnReport hears whether a daemon has settled a death.
 	OnReport func(settled bool)
 }
@@ -44,7 +44,7 @@ type Agent struct {
 	o      Options
 	log    *slog.Logger
 	record Record
-	server *vigil.Server
+	server *deathwatch.Server
 	closed func() error
 	// changed wakes the link, died hurries its call, and reported wakes a stop that waits for it.
 	changed, died, reported chan struct{}
@@ -61,9 +61,9 @@ func Listen(o Options) (*Agent, error) {
 	a := &Agent{o: o, log: o.Logger.With("part", "agent"), record: ownRecord(o.Path), ledger: newLedger(errors.New("the agent has not reached a daemon yet")),
 		changed: make(chan struct{}, 1), died: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
 	// Each process takes up to three files.
-	watched := max(1, min(vigil.DefaultMaxConnections, monitor.OpenFileLimit()/4))
+	watched := max(1, min(deathwatch.DefaultMaxConnections, monitor.OpenFileLimit()/4))
 	var err error
-	a.server, err = vigil.Serve(vigil.ServerOptions{Path: o.Path, Relay: relay{a}, MaxConnections: watched, Hooks: vigil.Hooks{OnRefused: o.OnRefused}, Logger: o.Logger})
+	a.server, err = deathwatch.Serve(deathwatch.ServerOptions{Path: o.Path, Relay: relay{a}, MaxConnections: watched, Hooks: deathwatch.Hooks{OnRefused: o.OnRefused}, Logger: o.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (a *Agent) change(edit func(*ledger)) {
 	pause.Signal(a.changed)
 }
 
-// relay implements vigil.Relay.
+// relay implements deathwatch.Relay.
 type relay struct{ *Agent }
 
 func (r relay) ClusterID() (string, error) {
@@ -216,7 +216,7 @@ func (r relay) ClusterID() (string, error) {
 	return r.clusterID, nil
 }
 
-func (r relay) Take(ctx context.Context, s vigil.Session, withdraw func(error)) (_ vigil.Promise, err error) {
+func (r relay) Take(ctx context.Context, s deathwatch.Session, withdraw func(error)) (_ deathwatch.Promise, err error) {
 	p := promise{r.Agent, &entry{Session: s, answer: make(chan error, 1), withdraw: withdraw}}
 	if r.change(func(l *ledger) { err = l.add(p.e) }); err != nil {
 		return nil, err
@@ -233,7 +233,7 @@ func (r relay) Take(ctx context.Context, s vigil.Session, withdraw func(error)) 
 	return p, nil
 }
 
-// promise implements vigil.Promise.
+// promise implements deathwatch.Promise.
 type promise struct {
 	a *Agent
 	e *entry

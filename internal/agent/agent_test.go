@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -106,8 +106,8 @@ func TestWatchedIsTrueWhenItIsSaid(t *testing.T) {
 	p, withdrawn := c.watch(a, s)
 	c.awaitWatched(s, "yes")
 	wrong := s
-	wrong.Notice = vigil.NewSecret().Notice()
-	if _, err := (relay{a}).Take(t.Context(), wrong, nil); !errors.Is(err, vigil.ErrProof) {
+	wrong.Notice = deathwatch.NewSecret().Notice()
+	if _, err := (relay{a}).Take(t.Context(), wrong, nil); !errors.Is(err, deathwatch.ErrProof) {
 		t.Errorf("with another secret: %v", err)
 	}
 	capable.stop()

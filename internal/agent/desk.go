@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,7 +29,7 @@ type DeskOptions struct {
 type Desk struct {
 	o DeskOptions
 	// Open sets these before the first request.
-	vigil     *vigil.Server
+	vigil     *deathwatch.Server
 	clusterID string
 
 	mu     sync.Mutex
@@ -56,7 +56,7 @@ type visit struct {
 func NewDesk(o DeskOptions) *Desk { return &Desk{o: o, visits: map[context.Context]*visit{}} }
 
 // Open gives the Desk the server that checks and revokes sessions.
-func (d *Desk) Open(s *vigil.Server, clusterID string) { d.vigil, d.clusterID = s, clusterID }
+func (d *Desk) Open(s *deathwatch.Server, clusterID string) { d.vigil, d.clusterID = s, clusterID }
 
 // Serve carries out a request, and returns the response.
 func (d *Desk) Serve(ctx context.Context, c Caller, value []byte) []byte {
@@ -125,19 +125,19 @@ func (d *Desk) checkRight(c Caller, group string) error {
 func (d *Desk) checkKey(c Caller, key string) (group string, _ error) {
 	at := d.o.Root.Locate(key)
 	if at.Kind != registry.KindMember || at.Problem != nil {
-		return "", vigil.ErrProof
+		return "", deathwatch.ErrProof
 	}
 	return at.Group, d.checkRight(c, at.Group)
 }
 
 func (d *Desk) revoke(ctx context.Context, c Caller, req request) (denied map[int]string, _ error) {
 	denied = map[int]string{}
-	var list []vigil.Session
+	var list []deathwatch.Session
 	for i, dead := range req.Dead {
 		if _, err := d.checkKey(c, dead.Key); err != nil {
 			denied[i] = err.Error()
 		} else {
-			list = append(list, vigil.Session{Lease: dead.Lease, Key: dead.Key, Secret: dead.Secret})
+			list = append(list, deathwatch.Session{Lease: dead.Lease, Key: dead.Key, Secret: dead.Secret})
 		}
 	}
 	if len(list) == 0 {
@@ -149,12 +149,12 @@ func (d *Desk) revoke(ctx context.Context, c Caller, req request) (denied map[in
 // check returns the groups of the claims that are true, and refuses the others in res.
 func (d *Desk) check(ctx context.Context, c Caller, claims []claim, res *response) (map[registry.LeaseID]string, error) {
 	watched := map[registry.LeaseID]string{}
-	var list []vigil.Session
+	var list []deathwatch.Session
 	for i, w := range claims {
 		if _, err := d.checkKey(c, w.Key); err != nil {
 			res.refuse(i, err)
 		} else {
-			list = append(list, vigil.Session{Lease: w.Lease, Key: w.Key, Notice: w.Notice})
+			list = append(list, deathwatch.Session{Lease: w.Lease, Key: w.Key, Notice: w.Notice})
 		}
 	}
 	if len(list) == 0 {
@@ -170,7 +170,7 @@ func (d *Desk) check(ctx context.Context, c Caller, claims []claim, res *respons
 	}
 	for i, w := range claims {
 		if !stands[w] && res.refusalOf(i) == nil {
-			res.refuse(i, vigil.ErrProof)
+			res.refuse(i, deathwatch.ErrProof)
 		}
 	}
 	return watched, nil

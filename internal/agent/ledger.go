@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,7 +23,7 @@ type ledger struct {
 
 // An entry is one request of a member. A process that has connected again has two for a while.
 type entry struct {
-	vigil.Session
+	deathwatch.Session
 	number   uint64
 	answered bool // the member has been told that it is watched
 	checked  bool // by the present daemon
@@ -35,7 +35,7 @@ type entry struct {
 
 // A report is a death that no daemon has settled yet.
 type report struct {
-	vigil.Session
+	deathwatch.Session
 	at time.Time
 }
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,7 +36,7 @@ func TestLedgerSchedules(t *testing.T) {
 			}
 		}
 		act := func() {
-			e := &entry{Session: vigil.Session{Lease: registry.LeaseID(1 + random.IntN(100)), Key: string(rune(len(all)))}}
+			e := &entry{Session: deathwatch.Session{Lease: registry.LeaseID(1 + random.IntN(100)), Key: string(rune(len(all)))}}
 			if len(all) == 0 || random.IntN(3) > 0 {
 				if all = append(all, e); l.add(e) == nil {
 					asking[e] = true

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -43,9 +43,9 @@ type claim struct {
 
 // A death says that the process of a session has ended.
 type death struct {
-	Lease  registry.LeaseID `json:"lease"`
-	Key    string           `json:"key"`
-	Secret vigil.Secret     `json:"secret"`
+	Lease  registry.LeaseID  `json:"lease"`
+	Key    string            `json:"key"`
+	Secret deathwatch.Secret `json:"secret"`
 }
 
 // A response says that the request was carried out, except for the items that it names.
@@ -64,7 +64,7 @@ type response struct {
 type refusalCode string
 
 const (
-	codeProof refusalCode = "proof" // vigil.ErrProof
+	codeProof refusalCode = "proof" // deathwatch.ErrProof
 	codeRight refusalCode = "right" // the agent may not report the deaths of that group
 )
 
@@ -76,7 +76,7 @@ func (r *response) refuse(i int, reason error) {
 	if r.Refused == nil {
 		r.Refused, r.Codes = map[int]string{}, map[int]refusalCode{}
 	}
-	if errors.Is(reason, vigil.ErrProof) {
+	if errors.Is(reason, deathwatch.ErrProof) {
 		r.Refused[i], r.Codes[i] = proofText, codeProof
 	} else {
 		r.Refused[i], r.Codes[i] = reason.Error(), codeRight
@@ -90,7 +90,7 @@ func (r *response) refusalOf(i int) error {
 	case !refused:
 		return nil
 	case code == codeProof, code == "" && reason == proofText:
-		return vigil.ErrProof
+		return deathwatch.ErrProof
 	}
 	return errors.New(reason)
 }

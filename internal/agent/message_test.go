@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 )
 
 // released is how release 0.8 refuses a claim without a proof.
@@ -28,7 +28,7 @@ func TestRefusalGoesByItsCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		verdicts := l.apply(l.next(), res)
-		if len(verdicts) != 1 || verdicts[0].err == nil || errors.Is(verdicts[0].err, vigil.ErrProof) != lacksProof {
+		if len(verdicts) != 1 || verdicts[0].err == nil || errors.Is(verdicts[0].err, deathwatch.ErrProof) != lacksProof {
 			t.Errorf("%s: the verdicts are %v", text, verdicts)
 		}
 	}
@@ -36,7 +36,7 @@ func TestRefusalGoesByItsCode(t *testing.T) {
 
 func TestRefusalKeepsTheReleasedTextBesideItsCode(t *testing.T) {
 	var res response
-	res.refuse(0, fmt.Errorf("other words: %w", vigil.ErrProof))
+	res.refuse(0, fmt.Errorf("other words: %w", deathwatch.ErrProof))
 	if text, err := json.Marshal(res); string(text) != "{"+released+`,"codes":{"0":"proof"}}` {
 		t.Errorf("the response is %s: %v", text, err)
 	}

@@ -18,12 +18,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -59,17 +59,17 @@ func (c *cluster) put(key string, value any, lease registry.LeaseID) {
 	must(c.t, err)
 }
 
-func (c *cluster) stands(s vigil.Session) bool {
+func (c *cluster) stands(s deathwatch.Session) bool {
 	kv, _, err := registry.GetKey(c.t.Context(), c.st, s.Key)
 	must(c.t, err)
 	return kv != nil
 }
 
 // register makes the session of a member of the group g, which nobody needs to renew.
-func (c *cluster) register(id string) vigil.Session {
+func (c *cluster) register(id string) deathwatch.Session {
 	lease, err := c.st.Grant(c.t.Context(), time.Hour)
 	must(c.t, err)
-	s := vigil.Session{Lease: lease.ID, Key: registry.Root("").Group("g").ID(id), Secret: vigil.NewSecret()}
+	s := deathwatch.Session{Lease: lease.ID, Key: registry.Root("").Group("g").ID(id), Secret: deathwatch.NewSecret()}
 	s.Notice = s.Secret.Notice()
 	c.put(s.Key, registry.ConsumerRecord{Version: 1, Subscription: map[string]int32{"t": 1}, Pattern: registry.PatternStatic, Timestamp: "1", Notice: s.Notice}, s.Lease)
 	return s
@@ -84,7 +84,7 @@ type daemon struct {
 }
 
 func (c *cluster) startDaemon(id int32) *daemon {
-	s, err := vigil.Serve(vigil.ServerOptions{Store: c.st, ClusterID: c.id, Broker: id})
+	s, err := deathwatch.Serve(deathwatch.ServerOptions{Store: c.st, ClusterID: c.id, Broker: id})
 	must(c.t, err)
 	ln, err := forksafe.Listen("tcp", "127.0.0.1:0")
 	must(c.t, err)
@@ -158,7 +158,7 @@ func (c *cluster) startAgent(path string) (_ *Agent, stop func()) {
 }
 
 // watch asks until the agent watches a session, as a member does. The channel gets a withdrawal.
-func (c *cluster) watch(a *Agent, s vigil.Session) (p vigil.Promise, withdrawn chan error) {
+func (c *cluster) watch(a *Agent, s deathwatch.Session) (p deathwatch.Promise, withdrawn chan error) {
 	withdrawn = make(chan error, 1)
 	wait.For(c.t, func() string {
 		var err error
@@ -170,7 +170,7 @@ func (c *cluster) watch(a *Agent, s vigil.Session) (p vigil.Promise, withdrawn c
 	return p, withdrawn
 }
 
-func (c *cluster) awaitWatched(s vigil.Session, want string) {
+func (c *cluster) awaitWatched(s deathwatch.Session, want string) {
 	c.t.Helper()
 	wait.Until(c.t, "watched: "+want, func() bool {
 		return AskWatched(c.t.Context(), c.st, "", client.Dialer{}, "g").Of(registry.LeaseText(s.Lease)) == want

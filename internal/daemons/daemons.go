@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/layout"

@@ -15,7 +15,7 @@ func TestEachKeyInTheSourceIsOwn(t *testing.T) {
 	literal := regexp.MustCompile(`"(/(?:admin|brokers|cluster|config|coordination|producer_ids|zookeeper)/\w+)|(Coordination)\(\) ?\+ ?"(\w+)`)
 	withoutKey := map[string]bool{"/config/changes": true, "/zookeeper/quota": true} // the ZooKeeper port only shows them
 	module, seen := os.DirFS("../.."), 0
-	for _, dir := range []string{"broker", "cmd", "inspect", "internal", "offsets", "rebalance", "registry", "vigil"} {
+	for _, dir := range []string{"broker", "cmd", "internal", "offsets", "rebalance", "registry"} {
 		err := fs.WalkDir(module, dir, func(file string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
 				return err

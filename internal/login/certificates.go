@@ -3,7 +3,7 @@ package login
 import (
 	"crypto/x509"
 
-	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
 // These methods serve the watch for expiry. They return nothing for a file that cannot be read, because

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/base/libtext"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 // What is checked of a server's certificate, beyond its chain to an authority.

@@ -1,6 +1,6 @@
 package oldzk
 
-import "github.com/muster-io/muster/internal/cutover"
+import "github.com/muster-io/muster/internal/group/cutover"
 
 // HideWriteBacks clears the zxid and the time of the offset nodes that Muster has written, so that they do
 // not pass for commits. Muster sets such a node in one multi with the blocker's owner node. Nodes that

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"

@@ -12,10 +12,10 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover/extra"
-	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/extra"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -8,10 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/rebalance/internal/registration"
-
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/batchexec"
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/rebalance/internal/registration"
 )
 
 // Batching says when [NewBatch] delivers a batch: as soon as it reaches one of these limits.
@@ -51,7 +50,7 @@ func NewBatch(cfg Config, b Batching, h func(ctx context.Context, batch []*Recor
 	setDefault(&b.Bytes, 4<<20)
 	setDefault(&b.Wait, time.Second)
 	if b.Gate != nil {
-		cfg.tree, cfg.stopLimit = vigil.FindTree(), b.Gate.StopLimit()
+		cfg.tree, cfg.stopLimit = deathwatch.FindTree(), b.Gate.StopLimit()
 	}
 	c, err := New(cfg, nil)
 	if err != nil {

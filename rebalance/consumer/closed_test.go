@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/consumer"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -153,8 +153,8 @@ func TestLoopsEndWithTheirStore(t *testing.T) {
 			return err
 		},
 		"follower": func(s scene) error {
-			f := inspect.Follower{Store: s.st, Started: func(int64) { s.settled() }}
-			return f.Follow(s, func(time.Time, inspect.Line) bool { return true })
+			f := doctor.Follower{Store: s.st, Started: func(int64) { s.settled() }}
+			return f.Follow(s, func(time.Time, doctor.Line) bool { return true })
 		},
 		"verification": func(s scene) error {
 			_, _, err := groups.VerifyUntil(s, watchHook{s.st, s.settled}, root, s.group)

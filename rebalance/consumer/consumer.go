@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
@@ -185,8 +185,8 @@ type Config struct {
 	// of a process share one.
 	Metrics *membership.Metrics
 
-	tree      *vigil.Tree   // not nil if the work can outlive the process
-	stopLimit time.Duration // of a Gate
+	tree      *deathwatch.Tree // not nil if the work can outlive the process
+	stopLimit time.Duration    // of a Gate
 }
 
 // A Listener receives a consumer's events. Any of its functions may be nil. They are called

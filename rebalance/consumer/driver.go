@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
@@ -27,7 +27,7 @@ import (
 type driver struct {
 	c        *Consumer
 	log      *slog.Logger
-	failures *lasting.Tracker    // of the starts
+	failures *retrylog.Tracker   // of the starts
 	warnings *reporting.Warnings // those that come for each partition
 	store    registry.Store
 	storage  *storage // where offsets are kept
@@ -87,7 +87,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d.topics.byName = map[string]*topicRecord{}
 	d.shared = make(chan struct{}, 1)
 	d.warnings = reporting.NewWarnings(d.log)
-	d.failures = lasting.NewTracker(d.log)
+	d.failures = retrylog.NewTracker(d.log)
 	d.failing = retry.NewBoard()
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
@@ -129,7 +129,7 @@ var (
 )
 
 // Tree implements reporting.Parent.
-func (d *driver) Tree() *vigil.Tree { return d.c.cfg.tree }
+func (d *driver) Tree() *deathwatch.Tree { return d.c.cfg.tree }
 
 // StopLimit implements reporting.Parent.
 func (d *driver) StopLimit() time.Duration { return d.c.cfg.stopLimit }

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -108,7 +108,7 @@ func (d *driver) notePending(o *delivery, err error) {
 }
 
 // noteStart notes whether a broker has told where a partition starts. It warns of the first failure, and
-// leaves the others to package lasting.
+// leaves the others to package retrylog.
 func (d *driver) noteStart(o *delivery, warning string, err error) {
 	if d.sessionContext().Err() != nil {
 		return
@@ -117,7 +117,7 @@ func (d *driver) noteStart(o *delivery, warning string, err error) {
 		o.startFailed = true
 		d.warnings.Waiting(warning, "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
 	}
-	d.failures.Note(lasting.Partition("starting", o.Partition.Topic, o.Partition.Number), err, time.Now())
+	d.failures.Note(retrylog.Partition("starting", o.Partition.Topic, o.Partition.Number), err, time.Now())
 }
 
 // startOld starts partitions at their committed offsets. It first compares each offset and its epoch with

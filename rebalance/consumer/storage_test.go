@@ -19,9 +19,9 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/fault"
+	"github.com/muster-io/muster/internal/testkit/offsetstest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/offsetstest"
 	"github.com/muster-io/muster/registry"
 )
 

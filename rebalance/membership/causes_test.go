@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -21,8 +21,8 @@ import (
 // A witness compares the causes in a group's history with those of `groups watch`.
 type witness struct {
 	*arena
-	lines   []inspect.Line // since the last step
-	entries int            // up to the last step
+	lines   []doctor.Line // since the last step
+	entries int           // up to the last step
 }
 
 func newWitness(t *testing.T) *witness {
@@ -32,8 +32,8 @@ func newWitness(t *testing.T) *witness {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
-		f := inspect.GroupFollower{Store: w.st, Group: "g"}
-		done <- f.Follow(ctx, func(_ time.Time, l inspect.Line) bool { w.lines = append(w.lines, l); return true })
+		f := doctor.GroupFollower{Store: w.st, Group: "g"}
+		done <- f.Follow(ctx, func(_ time.Time, l doctor.Line) bool { w.lines = append(w.lines, l); return true })
 	}()
 	t.Cleanup(func() { cancel(); w.must(<-done) })
 	synctest.Wait()

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
@@ -15,18 +15,18 @@ import (
 // process. The members of a View share one, except those whose work runs in descendants.
 type notices struct {
 	mu        sync.Mutex
-	clusterID string                        // empty until it has been read
-	clients   map[*vigil.Tree]*vigil.Client // nil is the key of the process alone
+	clusterID string                                  // empty until it has been read
+	clients   map[*deathwatch.Tree]*deathwatch.Client // nil is the key of the process alone
 }
 
 // watcher returns the member's client, and creates it on first use. It returns nil if the member
 // is not to be watched, or if the registry has no cluster id, and so no daemon.
-func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
+func (v *View) watcher(ctx context.Context, m *Membership) *deathwatch.Client {
 	id := v.clusterID(ctx, m)
 	if id == "" || !m.cfg.Watched {
 		return nil
 	}
-	var tree *vigil.Tree
+	var tree *deathwatch.Tree
 	if w, ok := m.work.(reporting.Parent); ok {
 		tree = w.Tree()
 	}
@@ -38,10 +38,10 @@ func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.clients == nil {
-		n.clients = map[*vigil.Tree]*vigil.Client{}
+		n.clients = map[*deathwatch.Tree]*deathwatch.Client{}
 	}
 	if n.clients[tree] == nil {
-		n.clients[tree] = vigil.Ask(vigil.ClientOptions{ClusterID: id, Tree: tree, Logger: m.log})
+		n.clients[tree] = deathwatch.Ask(deathwatch.ClientOptions{ClusterID: id, Tree: tree, Logger: m.log})
 	}
 	return n.clients[tree]
 }
@@ -127,7 +127,7 @@ func (n *notices) setCluster(id string) {
 }
 
 // noticeOf returns what a registration says of its secret, or "" if no daemon watches the process.
-func (m *Membership) noticeOf(secret vigil.Secret) string {
+func (m *Membership) noticeOf(secret deathwatch.Secret) string {
 	if m.vigil == nil {
 		return ""
 	}
@@ -135,7 +135,7 @@ func (m *Membership) noticeOf(secret vigil.Secret) string {
 }
 
 // watchMe asks the daemon to watch a newly registered session.
-func (m *Membership) watchMe(s *registry.Session, reg registry.Registration, secret vigil.Secret) {
+func (m *Membership) watchMe(s *registry.Session, reg registry.Registration, secret deathwatch.Secret) {
 	if m.vigil != nil {
 		m.vigil.Add(s.Lease(), reg.Key, secret)
 	}

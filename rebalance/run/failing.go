@@ -6,10 +6,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -54,7 +54,7 @@ var (
 )
 
 // Tree implements reporting.Parent.
-func (w work) Tree() *vigil.Tree { return w.tree }
+func (w work) Tree() *deathwatch.Tree { return w.tree }
 
 // StopLimit implements reporting.Parent.
 func (w work) StopLimit() time.Duration { return w.cfg.Grace + batchexec.LeaveMargin }

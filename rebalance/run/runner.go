@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -52,7 +52,7 @@ type Runner struct {
 
 	reporter *reporter
 	warnings *reporting.Warnings
-	tree     *vigil.Tree
+	tree     *deathwatch.Tree
 
 	outputLost atomic.Pointer[error] // why no more checkpoints are stored, or nil
 
@@ -123,7 +123,7 @@ func New(cfg Config) (*Runner, error) {
 	}
 	r := newRunner(cfg)
 	cfg.Membership.Logger = r.cfg.Membership.Logger
-	r.tree = vigil.FindTree()
+	r.tree = deathwatch.FindTree()
 	registered := cfg.Membership.Listener.Registered
 	cfg.Membership.Listener.Registered = func(id string, lease registry.LeaseID) {
 		r.post(func() { r.holds(lease) })

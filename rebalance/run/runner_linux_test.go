@@ -18,10 +18,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -526,8 +526,8 @@ func TestRunnerIsNotWatchedWithoutItsChildren(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	t.Setenv(vigil.PathVariable, socket)
-	provable := vigil.FindTree().Provable()
+	t.Setenv(deathwatch.PathVariable, socket)
+	provable := deathwatch.FindTree().Provable()
 	st := memory.New()
 	root := registry.Root("")
 	if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.ClusterID(), []byte("x"), 0)}}); err != nil {

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/access/audit"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 // directly is a Direct whose history can be cut.

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 func put(t *testing.T, st registry.Store, key, value string) int64 {

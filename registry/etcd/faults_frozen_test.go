@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 // holderVariable makes the test binary a process that holds partitions 0 to 3 of topic

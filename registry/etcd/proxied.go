@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/internal/base/envproxy"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 )
 
 // etcd reaches its other members through the proxy of the environment. It has no setting against that,
@@ -100,14 +100,14 @@ func (s *Server) describeProxy(ctx context.Context) string {
 
 // watchProxy reports a proxy that fails after the start, until the server closes.
 func (s *Server) watchProxy() {
-	failures := lasting.NewTracker(s.log.log)
+	failures := retrylog.NewTracker(s.log.log)
 	for pause.UntilTick(s.ctx, proxyLookPause) {
 		s.noteProxy(failures, time.Now())
 	}
 }
 
-func (s *Server) noteProxy(failures *lasting.Tracker, now time.Time) {
+func (s *Server) noteProxy(failures *retrylog.Tracker, now time.Time) {
 	if err := s.askProxy(s.ctx); s.ctx.Err() == nil {
-		failures.Note(lasting.Work("reaching the other members of etcd"), err, now)
+		failures.Note(retrylog.Work("reaching the other members of etcd"), err, now)
 	}
 }

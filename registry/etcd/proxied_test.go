@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/proxytest"
@@ -89,10 +89,10 @@ func TestMembersWorkThroughAProxyAndNameItWhenItFails(t *testing.T) {
 		return
 	}
 	var log locked.Buffer
-	failures, now := lasting.NewTracker(slog.New(slog.NewTextHandler(&log, nil))), time.Now()
+	failures, now := retrylog.NewTracker(slog.New(slog.NewTextHandler(&log, nil))), time.Now()
 	wait.Until(t, "the other member answers", func() bool { return strings.Contains(servers[0].describeProxy(t.Context()), " answers") })
 	proxy.Set(proxytest.Refuses)
 	servers[0].noteProxy(failures, now)
-	servers[0].noteProxy(failures, now.Add(lasting.Limit))
+	servers[0].noteProxy(failures, now.Add(retrylog.Limit))
 	proxy.Check(t, log.String())
 }

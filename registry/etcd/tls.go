@@ -26,7 +26,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
 // setTLS reads the files once, since etcd itself would start without them and fail on

@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 // requestLimit is what etcd takes in one request unless told otherwise.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry/memory"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 var (

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/settingsfile"
 	"github.com/muster-io/muster/internal/base/textfile"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 const (

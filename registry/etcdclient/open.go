@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/outwait"
-	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
 // Options say how to reach an etcd cluster.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 // wrong is a store with one fault.

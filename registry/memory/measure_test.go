@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 // These tests of registry.Measured are here, because the tests of package registry must not import storetest.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry/memory"
-	"github.com/muster-io/muster/registry/storetest"
 )
 
 func TestContract(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/disk"
-	"github.com/muster-io/muster/internal/backupinfo"
 	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/inspect/backupinfo"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -37,7 +37,7 @@ func (r *Reconciler) publishEpochs(ctx context.Context) {
 		}
 		for ahead := r.logs.Ahead(); len(ahead) > 0; ahead = r.logs.Ahead() {
 			err := r.raiseEpochs(ctx, ahead)
-			r.opts.Failures.Note(lasting.Work("writing new leader epochs to the registry"), err, time.Now())
+			r.opts.Failures.Note(retrylog.Work("writing new leader epochs to the registry"), err, time.Now())
 			if !pause.Sleep(ctx, epochRetry) {
 				return
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/logs"
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/registry"
 )
 

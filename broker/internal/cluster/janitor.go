@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,7 +31,7 @@ type adoption struct {
 }
 
 func newJanitor(o Options) *janitor {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	return &janitor{opts: o, adoptions: map[string]adoption{}, deletions: map[string]time.Time{}, kick: make(chan struct{}, 1)}
 }
 
@@ -125,7 +125,7 @@ func (j *janitor) adoptTopic(ctx context.Context, topic string, a adoption) bool
 	limited, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	adopted, err := registry.AdoptTopic(limited, j.opts.Store, j.opts.Root, topic, a.id)
-	j.opts.Failures.Note(lasting.Topic("giving an id to", topic), err, time.Now())
+	j.opts.Failures.Note(retrylog.Topic("giving an id to", topic), err, time.Now())
 	if err != nil {
 		if ctx.Err() == nil {
 			j.opts.Logger.Warn("topic has no id and cannot be given one, trying again", "topic", topic, "error", err)
@@ -146,7 +146,7 @@ func (j *janitor) adoptTopic(ctx context.Context, topic string, a adoption) bool
 func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time) bool {
 	// It visits every group, so only the store's limit for each call applies.
 	done, err := registry.FinishDeletion(ctx, j.opts.Store, j.opts.Root, topic)
-	deleting := lasting.Topic("deleting", topic)
+	deleting := retrylog.Topic("deleting", topic)
 	switch {
 	case errors.Is(err, registry.ErrNoTopic):
 	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord), errors.Is(err, registry.ErrInKafka):

@@ -11,9 +11,9 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

@@ -15,11 +15,11 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -69,7 +69,7 @@ type Options struct {
 	Pulse         *monitor.Pulse // beats while Run makes progress
 	Logger        *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 // Reconciler applies the registry's changes to a State and its logs. Give Enqueue to a
@@ -89,7 +89,7 @@ type Reconciler struct {
 
 // NewReconciler returns the only writer of a State.
 func NewReconciler(s *State, o Options) *Reconciler {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	return &Reconciler{opts: o, state: s, logs: s.logs, janitor: newJanitor(o), reported: map[string]bool{}, queued: make(chan struct{}, 1),
 		planner: planner{brokerID: s.brokerID, topicDefaults: o.TopicDefaults, catalog: catalog.New(o.Root), logs: s.logs}}
 }

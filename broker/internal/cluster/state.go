@@ -10,10 +10,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/registry"
 )
 

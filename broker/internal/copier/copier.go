@@ -18,11 +18,11 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -117,14 +117,14 @@ func (c *Copier) Run(ctx context.Context) {
 
 // These subjects are the copier's work for all groups, in the reports of lasting failures.
 var (
-	starting  = lasting.Work("starting to copy offsets to Kafka")
-	listing   = lasting.Work("listing the groups whose offsets are copied to Kafka")
-	gathering = lasting.Work("reading the offsets that are copied to Kafka")
-	answering = lasting.Work("answering a request to copy offsets to Kafka")
+	starting  = retrylog.Work("starting to copy offsets to Kafka")
+	listing   = retrylog.Work("listing the groups whose offsets are copied to Kafka")
+	gathering = retrylog.Work("reading the offsets that are copied to Kafka")
+	answering = retrylog.Work("answering a request to copy offsets to Kafka")
 )
 
 // noteAttempt notes the outcome of work that the copier repeats, unless ctx has cut that work short.
-func (c *Copier) noteAttempt(ctx context.Context, s lasting.Subject, err error) {
+func (c *Copier) noteAttempt(ctx context.Context, s retrylog.Subject, err error) {
 	if ctx.Err() == nil {
 		c.opts.Kafka.NoteAttempt(s, err)
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 // This file finds the records that the log drops while a group runs. The copier sees only commits, and a consumer's commits lag behind

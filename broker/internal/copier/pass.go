@@ -15,13 +15,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/contain"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -279,7 +279,7 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, refusal != nil, mayExpire) })
 		for i, f := range list {
 			t.sightings[f.name] = f.last
-			switch err, copying := cmp.Or(errs[i], f.failed), lasting.Group("copying the offsets of", f.name); {
+			switch err, copying := cmp.Or(errs[i], f.failed), retrylog.Group("copying the offsets of", f.name); {
 			case refusal != nil, f.ignored: // an upgrade is under way, or nobody needs the copies
 				t.noteAttempt(ctx, copying, nil)
 			case err != nil, f.before.Problem == "": // otherwise the write that has failed was not due again

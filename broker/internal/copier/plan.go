@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )

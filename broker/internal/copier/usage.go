@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 // This file tracks how a group is used: which topics its members read, and for how long it has neither members nor commits.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 // withdraw removes the copies in Kafka of the groups that have returned to the old ZooKeeper. Nothing keeps
@@ -21,7 +21,7 @@ func (t *term) withdraw(ctx context.Context, names []string) (failure error) {
 		}
 		if c := e.Copies[name]; c.Inspected && !c.Withdrawn {
 			err := t.withdrawOf(ctx, &facts{name: name, takenAt: record.ModRevision, before: c})
-			t.noteAttempt(ctx, lasting.Group("withdrawing the copied offsets of", name), err)
+			t.noteAttempt(ctx, retrylog.Group("withdrawing the copied offsets of", name), err)
 			failure = cmp.Or(failure, err)
 		}
 	}

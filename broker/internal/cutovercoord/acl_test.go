@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
@@ -528,7 +528,7 @@ func TestNothingIsLeftOfAnUnusedGroup(t *testing.T) {
 func TestCensusThatKeepsFailingIsLogged(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.do(func() { w.old.unlistable = "/consumers" })
-		time.Sleep(2 * lasting.Limit)
+		time.Sleep(2 * retrylog.Limit)
 		if !w.log.HasLine("keeps failing", "listing the groups of the old ZooKeeper", zk.ErrNoAuth.Error()) {
 			t.Error("the failure is not logged")
 		}

@@ -11,11 +11,11 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/spout"
-	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/spout"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -14,10 +14,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
 )
@@ -59,7 +59,7 @@ type Options struct {
 	// Session returns the daemon's newest session.
 	Session func() *registry.Session
 	// NoteAttempt gets the outcomes of the work that no group's report shows; see upstream.Cluster.NoteAttempt.
-	NoteAttempt func(lasting.Subject, error)
+	NoteAttempt func(retrylog.Subject, error)
 
 	Store registry.Store
 	// ViewStore is Store, but it may omit the keys that Keep rejects.
@@ -145,13 +145,13 @@ func (c *Coordinator) Run(ctx context.Context) {
 
 // These subjects are the coordinator's work for all groups, in the reports of lasting failures.
 var (
-	starting  = lasting.Work("starting to coordinate the cut-over")
-	searching = lasting.Work("searching the old ZooKeeper for blockers")
-	counting  = lasting.Work("listing the groups of the old ZooKeeper")
+	starting  = retrylog.Work("starting to coordinate the cut-over")
+	searching = retrylog.Work("searching the old ZooKeeper for blockers")
+	counting  = retrylog.Work("listing the groups of the old ZooKeeper")
 )
 
 // noteAttempt notes the outcome of work that the coordinator repeats, unless ctx has cut that work short.
-func (c *Coordinator) noteAttempt(ctx context.Context, s lasting.Subject, err error) {
+func (c *Coordinator) noteAttempt(ctx context.Context, s retrylog.Subject, err error) {
 	if ctx.Err() == nil {
 		c.opts.NoteAttempt(s, err)
 	}

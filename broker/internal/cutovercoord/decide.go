@@ -3,8 +3,8 @@ package cutovercoord
 import (
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 const (

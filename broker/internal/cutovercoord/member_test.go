@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
 	groupkeys "github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )

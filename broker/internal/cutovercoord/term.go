@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -263,7 +263,7 @@ func (t *term) takeTurn(u *turn, err error) (follow bool) {
 		g.failing = time.Now()
 	}
 	errReport := u.report(err)
-	t.noteAttempt(u.ctx, lasting.Group("writing the cut-over's report on", g.name), errReport)
+	t.noteAttempt(u.ctx, retrylog.Group("writing the cut-over's report on", g.name), errReport)
 	if err != nil || errReport != nil {
 		g.retry = pause.Backoff{Min: minRetry, Max: maxRetry}.After(g.retry)
 		g.wakeAfter(t, g.retry)

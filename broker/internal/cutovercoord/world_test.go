@@ -16,9 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
@@ -284,10 +284,10 @@ func (w *world) startDaemon() {
 	w.daemons = append(w.daemons, d)
 	w.txn(nil, registry.Put(paths.Source(d.id), []byte(`{"version":1,"address":"old"}`), 0))
 	var sessions []*registry.Session
-	failures := lasting.NewTracker(slog.New(slog.NewTextHandler(&w.log, nil)))
+	failures := retrylog.NewTracker(slog.New(slog.NewTextHandler(&w.log, nil)))
 	c := cutovercoord.New(cutovercoord.Options{BrokerID: d.id, Address: "old", Store: d, ViewStore: d, Root: root, Metrics: prometheus.NewRegistry(),
 		Logger:         slog.New(slog.NewTextHandler(&w.log, nil)),
-		NoteAttempt:    func(s lasting.Subject, err error) { failures.Note(s, err, time.Now()) },
+		NoteAttempt:    func(s retrylog.Subject, err error) { failures.Note(s, err, time.Now()) },
 		ClusterID:      func() string { return "production" },
 		Audit:          func(context.Context, string) cutover.Findings { return cutover.Findings{} },
 		Release:        func(ctx context.Context, _ string) error { return d.send(ctx, "", func() error { return nil }) },

@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/extra"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/extra"
 	"github.com/muster-io/muster/registry"
 )
 

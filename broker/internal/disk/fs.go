@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/storage"
 )
 
 var errReserved = fmt.Errorf("%w (the rest is reserved)", syscall.ENOSPC)

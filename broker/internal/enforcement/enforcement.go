@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/registry"
 )
@@ -37,7 +37,7 @@ type Options struct {
 	Voters   func() int
 	Store    registry.Store
 	Root     registry.Root
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 	Logger   *slog.Logger
 }
 
@@ -150,7 +150,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 // Run records enforce when that is due. It returns nil when ctx ends, or a Refusal: the cluster may
 // have forgotten a daemon that was only cut off.
 func (k *Keeper) Run(ctx context.Context) error {
-	work := lasting.Work("the record of --acls enforce")
+	work := retrylog.Work("the record of --acls enforce")
 	for {
 		if err := k.Refusal(); err != nil {
 			return err

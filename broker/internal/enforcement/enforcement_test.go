@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
@@ -56,7 +56,7 @@ func (c *cluster) restart(id int32, mode string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	log := slog.New(slog.DiscardHandler)
 	k, err := Open(ctx, Options{BrokerID: id, Mode: mode, SessionTimeout: 6 * time.Second, Voters: func() int { return c.voters },
-		Store: c.store, Failures: lasting.NewTracker(log), Logger: log})
+		Store: c.store, Failures: retrylog.NewTracker(log), Logger: log})
 	if err != nil {
 		c.t.Fatal(err)
 	}

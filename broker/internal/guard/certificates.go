@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
 const reloadEvery = 5 * time.Second

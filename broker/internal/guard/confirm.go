@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/registry"
@@ -35,7 +35,7 @@ type Confirmer struct {
 	Guard    *Guard
 	BrokerID int32
 	Dir      *datadir.Dir
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 
 	record  daemons.Confirmation // its Run is empty until Start
 	cluster registry.KV          // the cluster id, as it was at the start
@@ -127,7 +127,7 @@ func (c *Confirmer) Run(ctx context.Context, closeRevoked func() int) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.Failures.Note(lasting.Work("confirming the users and ACLs"), err, time.Now())
+		c.Failures.Note(retrylog.Work("confirming the users and ACLs"), err, time.Now())
 		if saved && err == nil {
 			retry = nil
 			backoff.Reset()
@@ -148,7 +148,7 @@ func (c *Confirmer) confirm(ctx context.Context, applied registry.Snapshot) (rev
 		return 0, false, err
 	}
 	errSave := c.save(access.NewCopy(c.Guard.opts.Root, c.cluster, applied.Revision, applied.All(0)))
-	c.Failures.Note(lasting.Work("saving the node's copy of the users and ACLs"), errSave, time.Now())
+	c.Failures.Note(retrylog.Work("saving the node's copy of the users and ACLs"), errSave, time.Now())
 	if c.record.Revision != 0 && c.record.Revision == applied.Revision { // only the copy was tried again
 		return applied.Revision, errSave == nil, nil
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -32,7 +32,7 @@ func startConfirmer(t *testing.T) confirmerRig {
 	log, st := slog.New(slog.DiscardHandler), memory.New()
 	g := New(Options{Store: st, Metrics: prometheus.NewRegistry(), Logger: log})
 	t.Cleanup(func() { g.Close(); dir.Close() })
-	r := confirmerRig{&Confirmer{Guard: g, BrokerID: 1, Dir: dir, Failures: lasting.NewTracker(log)}, t, st}
+	r := confirmerRig{&Confirmer{Guard: g, BrokerID: 1, Dir: dir, Failures: retrylog.NewTracker(log)}, t, st}
 	r.write(registry.Put(registry.Root("").ClusterID(), []byte("ours"), 0), putUser("ex"))
 	if err := errors.Join(g.Open(t.Context()), r.Start(t.Context())); err != nil {
 		t.Fatal(err)

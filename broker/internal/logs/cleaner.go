@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 )
 
 // cleanSettings are the compaction settings of a topic.
@@ -74,7 +74,7 @@ func sinceMilli(now time.Time, ms int64) time.Duration {
 	return time.Duration(min(max(now.UnixMilli()-max(ms, 0), 0), most)) * time.Millisecond
 }
 
-// compacting is the work of the cleaner, for package lasting.
+// compacting is the work of the cleaner, for package retrylog.
 const compacting = "compacting"
 
 // cleaner compacts the logs of topics with cleanup.policy=compact, one at a time, the
@@ -128,7 +128,7 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 		}
 		known[l.Log] = true
 		if state := c.state[l.Log]; now.Before(state.until) {
-			// An attempt may read the whole log, so the pauses outlast lasting.Gap. The failure stands meanwhile.
+			// An attempt may read the whole log, so the pauses outlast retrylog.Gap. The failure stands meanwhile.
 			c.logs.noteUpkeep(compacting, l.ID, state.lastError)
 			continue
 		}
@@ -147,7 +147,7 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 			j.ratio = dirtyRatio(dirt)
 			list = append(list, j)
 		} else {
-			c.logs.opts.Failures.Forget(lasting.Partition(compacting, l.Topic, l.Partition))
+			c.logs.opts.Failures.Forget(retrylog.Partition(compacting, l.Topic, l.Partition))
 		}
 	}
 	maps.DeleteFunc(c.state, func(p *partition.Local, _ cleanerState) bool { return !known[p] })

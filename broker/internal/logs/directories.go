@@ -18,9 +18,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/disk"
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,7 +45,7 @@ type directories struct {
 	mu       sync.Mutex
 	strays   map[string][]string // asideBase -> directories in stray/
 	foreign  map[string]bool     // those directories that may be another cluster's
-	failures *lasting.Tracker
+	failures *retrylog.Tracker
 }
 
 const (
@@ -66,7 +66,7 @@ func newDirectories(path string, log *slog.Logger, clusterID func() string, veri
 		verifyCluster: verifyCluster,
 		strays:        map[string][]string{},
 		foreign:       map[string]bool{},
-		failures:      lasting.NewTracker(log),
+		failures:      retrylog.NewTracker(log),
 	}
 }
 
@@ -294,7 +294,7 @@ func (d *directories) sweepLoop(ctx context.Context) {
 // sweep removes the logs of deleted topics and expired strays. It reports whether all those are gone.
 func (d *directories) sweep(ctx context.Context, now time.Time) bool {
 	errStrays := d.removeStrays(ctx, now)
-	d.failures.Note(lasting.Work("removing stray logs"), errStrays, now)
+	d.failures.Note(retrylog.Work("removing stray logs"), errStrays, now)
 	names, failure := readNames(d.deleting())
 	for _, name := range names {
 		if ctx.Err() != nil {
@@ -302,7 +302,7 @@ func (d *directories) sweep(ctx context.Context, now time.Time) bool {
 		}
 		failure = cmp.Or(failure, os.RemoveAll(filepath.Join(d.deleting(), name)))
 	}
-	d.failures.Note(lasting.Work("removing the logs of deleted topics"), failure, now)
+	d.failures.Note(retrylog.Work("removing the logs of deleted topics"), failure, now)
 	return failure == nil && errStrays == nil
 }
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/storage"
+	"github.com/muster-io/muster/internal/base/retrylog"
 )
 
 func ownCluster() string { return "own" }
@@ -113,7 +113,7 @@ func TestStraysThatCannotBeRemovedAreReported(t *testing.T) {
 	}
 	now := time.Now().Add(strayRetention + time.Minute)
 	d.sweep(t.Context(), now)
-	now = now.Add(lasting.Limit)
+	now = now.Add(retrylog.Limit)
 	d.sweep(t.Context(), now)
 	if got := fmt.Sprint(d.failures.Lasting(now)); !strings.Contains(got, "removing stray logs keeps failing") {
 		t.Errorf("the report is %s", got)

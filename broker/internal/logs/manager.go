@@ -16,14 +16,14 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/disk"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/diskspace"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/monitor"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/monitor"
 )
 
 const (
@@ -56,7 +56,7 @@ type Options struct {
 	Metrics       prometheus.Registerer
 	Logger        *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 // ID names a partition.
@@ -141,7 +141,7 @@ type Manager struct {
 
 // New returns a Manager without logs. It does not touch the disk.
 func New(o Options) *Manager {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.ClusterID, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
@@ -270,7 +270,7 @@ func (m *Manager) logger(id ID) *slog.Logger {
 
 // noteUpkeep notes an attempt to compact or trim a log. A full disk is a problem of its own.
 func (m *Manager) noteUpkeep(work string, id ID, err error) {
-	if subject := lasting.Partition(work, id.Topic, id.Partition); m.diskFull(err) {
+	if subject := retrylog.Partition(work, id.Topic, id.Partition); m.diskFull(err) {
 		m.opts.Failures.Forget(subject)
 	} else {
 		m.opts.Failures.Note(subject, err, time.Now())

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 

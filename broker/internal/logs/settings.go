@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/registry"
 )

@@ -23,9 +23,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/logs"
-	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -61,12 +61,12 @@ type Marker struct {
 
 	Start    Start
 	HasTopic func(uuid.UUID) bool
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 // Run marks groups until ctx ends. It asks this daemon's coordinator like any other, so the daemon must serve.
 func (m *Marker) Run(ctx context.Context) {
-	marking := lasting.Work("marking the groups of missing logs")
+	marking := retrylog.Work("marking the groups of missing logs")
 	for {
 		select {
 		case <-ctx.Done():

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -35,7 +35,7 @@ type Start struct {
 // The pause between attempts doubles within these bounds. Each attempt lists all groups.
 const minCheckPause, maxCheckPause = 50 * time.Millisecond, time.Minute
 
-var checking = lasting.Work("comparing the offsets of groups with the logs")
+var checking = retrylog.Work("comparing the offsets of groups with the logs")
 
 // CheckEnds marks the groups that have read beyond the end of a log, for each log of the start as
 // soon as that is open. It returns when ctx ends.

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,7 +27,7 @@ type Options struct {
 	Store registry.Store
 	Root  registry.Root
 	// NoteAttempt gets the outcome of each attempt to store the clients.
-	NoteAttempt func(lasting.Subject, error)
+	NoteAttempt func(retrylog.Subject, error)
 }
 
 // A Keeper collects the old clients of one daemon, and stores them. It is safe for concurrent use.
@@ -95,7 +95,7 @@ func (k *Keeper) Save(ctx context.Context) error {
 		return nil
 	}
 	err := cutover.StoreOldClients(ctx, k.opts.Store, k.opts.Root, seen)
-	k.opts.NoteAttempt(lasting.Work("storing the clients that Kafka 4 would refuse"), err)
+	k.opts.NoteAttempt(retrylog.Work("storing the clients that Kafka 4 would refuse"), err)
 	if err != nil {
 		for name, at := range seen {
 			k.add(name, at)

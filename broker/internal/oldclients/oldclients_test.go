@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -32,7 +32,7 @@ func TestKeeperLosesNoClientToAFailureOrAStop(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		st := &fullStore{Store: memory.New()}
 		var failing atomic.Bool
-		k := New(Options{Store: st, NoteAttempt: func(_ lasting.Subject, err error) { failing.Store(err != nil) }})
+		k := New(Options{Store: st, NoteAttempt: func(_ retrylog.Subject, err error) { failing.Store(err != nil) }})
 		wantStored := func(want int, when string) {
 			t.Helper()
 			synctest.Wait()

@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/leasecost"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -65,9 +65,9 @@ func (r *Registration) Run(ctx context.Context) {
 		case <-retry.C:
 		}
 		errClosed := r.writeClosed(ctx, r.announced().Session())
-		r.opts.Failures.Note(lasting.Work("telling the other daemons which logs are closed"), errClosed, time.Now())
+		r.opts.Failures.Note(retrylog.Work("telling the other daemons which logs are closed"), errClosed, time.Now())
 		errCounts := r.writeCounts(ctx, r.announced().Session())
-		r.opts.Failures.Note(lasting.Work("writing the counts of partitions"), errCounts, time.Now())
+		r.opts.Failures.Note(retrylog.Work("writing the counts of partitions"), errCounts, time.Now())
 		if errClosed != nil || errCounts != nil {
 			retry.Reset(countsRetry)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/foreign"
+	"github.com/muster-io/muster/internal/inspect/foreign"
 	"github.com/muster-io/muster/registry"
 )
 

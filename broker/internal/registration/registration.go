@@ -20,12 +20,12 @@ import (
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/base/buildinfo"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -55,7 +55,7 @@ type Options struct {
 	Metrics        prometheus.Registerer
 	Logger         *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 	// ExternalEtcd says that the daemon embeds no etcd. Identify then founds no cluster among the keys of
 	// other programs, unless ExplicitRoot is set.
 	ExternalEtcd, ExplicitRoot bool
@@ -86,7 +86,7 @@ type Registration struct {
 
 // New returns a Registration. It does not contact the registry.
 func New(o Options) *Registration {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	r := &Registration{opts: o, counts: map[string]count{}, dirty: map[string]bool{}, closed: map[closedLog]bool{}, kick: make(chan struct{}, 1),
 		attempts: metric.CountersBy(o.Metrics, "registrations_total", "Attempts of the daemon to register itself, by outcome.",
 			"outcome", "registered", "held", "failed"),

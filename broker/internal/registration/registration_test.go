@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/internal/testkit/leasecheck"
@@ -227,7 +227,7 @@ func TestWritesThatKeepFailingAreReported(t *testing.T) {
 		go r.Run(t.Context())
 		r.SetCount("t", 1, 1)
 		r.SetClosed(uuid.UUID{1}, 0, true)
-		time.Sleep(2 * lasting.Limit)
+		time.Sleep(2 * retrylog.Limit)
 		got := fmt.Sprint(r.opts.Failures.Lasting(time.Now()))
 		if !strings.Contains(got, "which logs are closed keeps failing") || !strings.Contains(got, "counts of partitions keeps failing") {
 			t.Errorf("the report is %s", got)

@@ -17,11 +17,11 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/buildinfo"
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -63,9 +63,9 @@ func New(log *slog.Logger) *Metrics {
 			"Times that brokers and topics were listed again because a watch could not continue, by reason.", "reason", relistWatch, relistCompacted),
 		startSeconds: metric.Gauges(r, "start_seconds", "Time that each step of the daemon's start took.", "step"),
 		vigilDeaths: metric.CountersBy(r, "vigil_revocations_total",
-			"Sessions whose process exited without closing them, on this node or beside one of its agents, by the result of revoking their lease.", "result", vigil.DeathResults[:]...),
+			"Sessions whose process exited without closing them, on this node or beside one of its agents, by the result of revoking their lease.", "result", deathwatch.DeathResults[:]...),
 		vigilRefused: metric.CountersBy(r, "vigil_refusals_total",
-			"Refused requests to watch a process or session, by reason.", "reason", vigil.RefusalReasons[:]...),
+			"Refused requests to watch a process or session, by reason.", "reason", deathwatch.RefusalReasons[:]...),
 		vigilTimes: metric.Histogram(r, "vigil_revocation_duration_seconds",
 			"Time from the exit of a member's process until its lease is revoked.", storeBuckets).WithLabelValues(),
 	}
@@ -190,15 +190,15 @@ func (m *Metrics) ViewEvent(e registry.ViewEvent) {
 }
 
 // VigilHooks returns the hooks for the vigil server.
-func (m *Metrics) VigilHooks() vigil.Hooks {
-	return vigil.Hooks{
-		OnDeath: func(i vigil.DeathInfo) {
+func (m *Metrics) VigilHooks() deathwatch.Hooks {
+	return deathwatch.Hooks{
+		OnDeath: func(i deathwatch.DeathInfo) {
 			m.vigilDeaths.WithLabelValues(string(i.Result)).Inc()
-			if i.Result == vigil.DeathRevoked {
+			if i.Result == deathwatch.DeathRevoked {
 				m.vigilTimes.Observe(i.Took.Seconds())
 			}
 		},
-		OnRefused: func(r vigil.RefusalReason) { m.vigilRefused.WithLabelValues(string(r)).Inc() },
+		OnRefused: func(r deathwatch.RefusalReason) { m.vigilRefused.WithLabelValues(string(r)).Inc() },
 	}
 }
 

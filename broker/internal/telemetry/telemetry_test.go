@@ -11,7 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/usage"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/wire"
+	"github.com/muster-io/muster/internal/kafka/usage"
 )
 
 // Wire counts Kafka requests. Counters are created at the first use of a key and

@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
@@ -60,7 +60,7 @@ type Cluster struct {
 	routes   atomic.Pointer[Routes]
 	delays   delays
 	denials  Denials
-	failures *lasting.Tracker
+	failures *retrylog.Tracker
 	wake     chan struct{}
 	refused  bool // Kafka is down although it answers; only Run uses it
 
@@ -92,7 +92,7 @@ func New(o Options) *Cluster {
 	c := &Cluster{opts: o, wake: make(chan struct{}, 1), changed: make(chan struct{}), next: newQuestion(), down: true,
 		failure: fmt.Errorf("%s has not answered yet", kafkaAt(o.Seeds...))}
 	c.routes.Store(&Routes{})
-	c.failures = lasting.NewTracker(o.Logger)
+	c.failures = retrylog.NewTracker(o.Logger)
 	c.lacking = map[string]string{}
 	c.delays.episodes = map[delayKey]episode{}
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 const (
@@ -120,7 +120,7 @@ func (c *Cluster) NoteDelay(cause Cause, topic string) {
 // noteOutcome notes whether the broker at an address has answered a request, and has throttled it.
 func (c *Cluster) noteOutcome(ctx context.Context, address string, began time.Time, quota Cause, throttled time.Duration, err error) {
 	silent := delayKey{SilentBroker, address}
-	_, tooOld := errors.AsType[*behind.VersionError](err)
+	_, tooOld := errors.AsType[*upstreaminfo.VersionError](err)
 	switch {
 	case address == "":
 		return

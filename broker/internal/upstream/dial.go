@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
@@ -73,7 +73,7 @@ type checkedConn struct {
 }
 
 func (c *checkedConn) Write(b []byte) (int, error) {
-	if c.used && hangup.Happened(c.Conn) {
+	if c.used && peerclosed.Happened(c.Conn) {
 		c.onHangUp()
 		return 0, io.EOF
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 // versionsInterval is the time between two questions for the request versions of the brokers.
@@ -22,7 +22,7 @@ const versionsInterval = 10 * time.Second
 
 // NoteAttempt notes the outcome of work that is tried again if it fails. While Kafka is down, Up has
 // the one cause of all failures, so none counts.
-func (c *Cluster) NoteAttempt(s lasting.Subject, err error) {
+func (c *Cluster) NoteAttempt(s retrylog.Subject, err error) {
 	switch {
 	case err == nil:
 		c.failures.Succeed(s)
@@ -80,7 +80,7 @@ func (c *Cluster) checkVersions(ctx context.Context, limit time.Duration) {
 }
 
 func (c *Cluster) noteVersions(address string, served []kmsg.ApiVersionsResponseApiKey) {
-	err := behind.CheckVersions(func(key kmsg.Key, version int16) bool {
+	err := upstreaminfo.CheckVersions(func(key kmsg.Key, version int16) bool {
 		return slices.ContainsFunc(served, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key.Int16() && k.MaxVersion >= version })
 	})
 	c.mu.Lock()
@@ -100,12 +100,12 @@ func (c *Cluster) noteLookup(ctx context.Context, shard kgo.ResponseShard) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
-	note := func(s lasting.Subject, err error) { c.NoteAttempt(s.Relayed(), failureOfKafka(err)) }
-	ofLog := func(topic string, number int32) lasting.Subject {
-		return lasting.Partition("looking up offsets in", topic, number)
+	note := func(s retrylog.Subject, err error) { c.NoteAttempt(s.Relayed(), failureOfKafka(err)) }
+	ofLog := func(topic string, number int32) retrylog.Subject {
+		return retrylog.Partition("looking up offsets in", topic, number)
 	}
 	noteGroup := func(name string, err error) {
-		note(lasting.Group("fetching the offsets of", name), c.ExplainCoordinator(name, err))
+		note(retrylog.Group("fetching the offsets of", name), c.ExplainCoordinator(name, err))
 	}
 	answer := any(shard.Resp)
 	if shard.Err != nil {

@@ -19,26 +19,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/broker/internal/upstream/lanes"
-	"github.com/muster-io/muster/broker/internal/upstream/windows"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/upstream/fetchcache"
+	"github.com/muster-io/muster/broker/internal/upstream/produce"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // A trafficRig adds the parts that write and read the topic orders.
 type trafficRig struct {
 	*brokersRig
-	lanes   *lanes.Lanes
-	windows *windows.Windows
+	lanes   *produce.Lanes
+	windows *fetchcache.Windows
 	clients sync.WaitGroup
 }
 
 func withTraffic(t *testing.T, test func(*trafficRig), opts ...kfake.Opt) {
 	withBrokers(t, func(b *brokersRig) {
 		r, metrics := &trafficRig{brokersRig: b}, prometheus.NewRegistry()
-		r.lanes = lanes.New(r.Context(), lanes.Options{Kafka: r.Cluster, Count: 1, Metrics: metrics, Logger: r.logger})
-		r.windows = windows.New(windows.Options{Kafka: r.Cluster, Buffer: 128 << 20, Metrics: metrics, Logger: r.logger})
+		r.lanes = produce.New(r.Context(), produce.Options{Kafka: r.Cluster, Count: 1, Metrics: metrics, Logger: r.logger})
+		r.windows = fetchcache.New(fetchcache.Options{Kafka: r.Cluster, Buffer: 128 << 20, Metrics: metrics, Logger: r.logger})
 		r.clients.Go(func() { r.windows.Run(r.Context()) })
 		r.Cleanup(r.lanes.Close)
 		r.Cleanup(r.clients.Wait)
@@ -60,9 +60,9 @@ func (r *trafficRig) keepWriting(acks int16) {
 			now := time.Now()
 			b := recordbatch.Builder{MaxBytes: 1 << 10}
 			b.Add(now.UnixMilli(), nil, []byte("v"))
-			req := &lanes.Request{Acks: acks, Received: now, Deadline: now.Add(10 * time.Second), ClientDeadline: now.Add(10 * time.Second)}
-			if err := r.lanes.AddBatch(req, lanes.Partition{Topic: "orders", ID: r.Routes().Topics["orders"].ID}, b.Finish()); err == nil {
-				r.lanes.Send(r.Context(), lanes.Connection{}, "", req)
+			req := &produce.Request{Acks: acks, Received: now, Deadline: now.Add(10 * time.Second), ClientDeadline: now.Add(10 * time.Second)}
+			if err := r.lanes.AddBatch(req, produce.Partition{Topic: "orders", ID: r.Routes().Topics["orders"].ID}, b.Finish()); err == nil {
+				r.lanes.Send(r.Context(), produce.Connection{}, "", req)
 			}
 		}
 	})
@@ -77,10 +77,10 @@ func (patientHolder) Drop()  {}
 func (r *trafficRig) keepReading(offset int64, committed bool) *atomic.Int64 {
 	position, woken := new(atomic.Int64), make(chan struct{}, 1)
 	position.Store(offset)
-	waiter := &windows.Waiter{Wake: func() { pause.Signal(woken) }}
+	waiter := &fetchcache.Waiter{Wake: func() { pause.Signal(woken) }}
 	r.clients.Go(func() {
 		for r.Context().Err() == nil {
-			got := r.windows.Read(&windows.Query{Topic: "orders", Epoch: -1, Offset: position.Load(), Committed: committed,
+			got := r.windows.Read(&fetchcache.Query{Topic: "orders", Epoch: -1, Offset: position.Load(), Committed: committed,
 				Magic: 2, MaxBytes: 1 << 20, Whole: true, Waiter: waiter, Holder: patientHolder{}})
 			if got.Region != nil {
 				got.Region.Release()
@@ -120,9 +120,9 @@ func asksFor(req *kmsg.FetchRequest, offset int64) bool {
 // wantLasting checks that a failure which has just begun is reported in time and once, and that it ends with its cause.
 func (r *trafficRig) wantLasting(subject, cause string, mend func()) {
 	r.Helper()
-	time.Sleep(lasting.Limit - time.Second)
+	time.Sleep(retrylog.Limit - time.Second)
 	r.wantHealthy()
-	time.Sleep(lasting.Limit)
+	time.Sleep(retrylog.Limit)
 	got := r.Failures()
 	if len(got) != 1 || !strings.HasPrefix(got[0], subject+" keeps failing") || !strings.Contains(got[0], cause) {
 		r.Fatalf("the failures are %q, want %q with %q", got, subject, cause)
@@ -152,7 +152,7 @@ func TestWritesThatKeepFailingAreReported(t *testing.T) {
 	for _, c := range []struct {
 		err  *kerr.Error
 		acks int16
-	}{{kerr.KafkaStorageError, lanes.AcksAll}, {kerr.NotEnoughReplicas, lanes.AcksAll}, {kerr.InvalidRecord, lanes.AcksNone}} {
+	}{{kerr.KafkaStorageError, produce.AcksAll}, {kerr.NotEnoughReplicas, produce.AcksAll}, {kerr.InvalidRecord, produce.AcksNone}} {
 		t.Run(c.err.Message, func(t *testing.T) {
 			withTraffic(t, func(r *trafficRig) {
 				r.keepWriting(c.acks)
@@ -169,7 +169,7 @@ func TestWritesThatGetNoAnswerAreReported(t *testing.T) {
 			r.kafka.KeepControl()
 			return nil, errors.New("hang up"), !mended.Load()
 		})
-		r.keepWriting(lanes.AcksNone)
+		r.keepWriting(produce.AcksNone)
 		r.wantLasting("writing partition 0 of topic orders", "the connection was closed", func() { mended.Store(true) })
 	})
 }
@@ -197,10 +197,10 @@ func TestQuestionsBesideTheRecordsThatKeepFailingAreReported(t *testing.T) {
 				set, _ := hex.DecodeString("0000000000000000" + "0000000e" + "a7ec6803" + "0000" + "ffffffff" + "ffffffff")
 				for range 4 {
 					now := time.Now()
-					req := &lanes.Request{Acks: lanes.AcksLeader, Received: now, Deadline: now.Add(time.Minute), ClientDeadline: now.Add(time.Minute)}
-					r.must(r.lanes.AddSet(req, lanes.Partition{Topic: "orders", ID: r.Routes().Topics["orders"].ID}, set))
-					r.lanes.Send(r.Context(), lanes.Connection{}, "", req)
-					time.Sleep(lasting.Limit / 2)
+					req := &produce.Request{Acks: produce.AcksLeader, Received: now, Deadline: now.Add(time.Minute), ClientDeadline: now.Add(time.Minute)}
+					r.must(r.lanes.AddSet(req, produce.Partition{Topic: "orders", ID: r.Routes().Topics["orders"].ID}, set))
+					r.lanes.Send(r.Context(), produce.Connection{}, "", req)
+					time.Sleep(retrylog.Limit / 2)
 				}
 				if got := r.Failures(); len(got) != 1 || !strings.HasPrefix(got[0], want+" keeps failing: UNKNOWN_SERVER_ERROR") {
 					r.Errorf("the failures are %q", got)
@@ -222,8 +222,8 @@ func TestEmptyAnswersBelowTheEndAreReportedBesideAReaderAtTheEnd(t *testing.T) {
 		})
 		r.keepReading(0, false)
 		r.keepReading(3, false)
-		r.keepWriting(lanes.AcksAll)
-		r.wantLasting("reading partition 0 of topic orders at offset 0", lasting.ErrEmpty.Error(), func() { mended.Store(true) })
+		r.keepWriting(produce.AcksAll)
+		r.wantLasting("reading partition 0 of topic orders at offset 0", retrylog.ErrEmpty.Error(), func() { mended.Store(true) })
 	})
 }
 
@@ -268,8 +268,8 @@ func TestAReaderLearnsAtOnceThatItIsAtTheEnd(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		r.fill(3)
 		woken, began := make(chan struct{}, 1), time.Now()
-		q := &windows.Query{Topic: "orders", Epoch: -1, Offset: 3, Magic: 2, MaxBytes: 1000, Waiter: &windows.Waiter{Wake: func() { pause.Signal(woken) }}}
-		for r.windows.Read(q).State != windows.AtEnd {
+		q := &fetchcache.Query{Topic: "orders", Epoch: -1, Offset: 3, Magic: 2, MaxBytes: 1000, Waiter: &fetchcache.Waiter{Wake: func() { pause.Signal(woken) }}}
+		for r.windows.Read(q).State != fetchcache.AtEnd {
 			<-woken
 		}
 		if waited := time.Since(began); waited > 0 {
@@ -288,9 +288,9 @@ func TestLackingVersionsAreNamed(t *testing.T) {
 					r.Errorf("at the start, the failures are %q", got)
 				}
 				r.fill(1)
-				r.keepWriting(lanes.AcksNone)
+				r.keepWriting(produce.AcksNone)
 				position := r.keepReading(0, false)
-				time.Sleep(2 * lasting.Limit)
+				time.Sleep(2 * retrylog.Limit)
 				if got := r.Delays(); len(got) > 0 {
 					r.Errorf("the daemon blames another cause: %v", got)
 				}
@@ -309,7 +309,7 @@ func TestLackingVersionsAreNamed(t *testing.T) {
 }
 
 func TestHealthyKafkaHasNoFailures(t *testing.T) {
-	const long = 2 * lasting.Gap
+	const long = 2 * retrylog.Gap
 	for name, scene := range map[string]func(*trafficRig){
 		"an idle topic": func(r *trafficRig) {
 			r.fill(3)
@@ -317,13 +317,13 @@ func TestHealthyKafkaHasNoFailures(t *testing.T) {
 			time.Sleep(long)
 		},
 		"a rolling restart": func(r *trafficRig) {
-			r.keepWriting(lanes.AcksNone)
+			r.keepWriting(produce.AcksNone)
 			position := r.keepReading(0, false)
 			for broker := range 4 {
 				r.frozen[broker%2].Store(true)
 				time.Sleep(upstream.SilenceLimit) // until Kafka notices
 				r.must(r.kafka.MoveTopicPartition("orders", 0, int32(1-broker%2)))
-				time.Sleep(lasting.Limit)
+				time.Sleep(retrylog.Limit)
 				r.frozen[broker%2].Store(false)
 				time.Sleep(5 * time.Second)
 			}
@@ -347,7 +347,7 @@ func TestHealthyKafkaHasNoFailures(t *testing.T) {
 			defer open.Close()
 			r.must(open.BeginTransaction())
 			r.must(open.ProduceSync(context.Background(), &kgo.Record{Topic: "orders"}).FirstErr())
-			r.keepWriting(lanes.AcksAll)
+			r.keepWriting(produce.AcksAll)
 			position := r.keepReading(0, true)
 			time.Sleep(long)
 			if position.Load() != 3 {
@@ -368,12 +368,12 @@ func TestHealthyKafkaHasNoFailures(t *testing.T) {
 				stored.TopicID = req.(*kmsg.ProduceRequest).Topics[0].TopicID
 				return &kmsg.ProduceResponse{Version: req.GetVersion(), ThrottleMillis: 45_000, Topics: []kmsg.ProduceResponseTopic{stored}}, nil, true
 			})
-			r.keepWriting(lanes.AcksNone)
+			r.keepWriting(produce.AcksNone)
 			time.Sleep(long)
 		},
 		"a producer that is told of its own bad records": func(r *trafficRig) {
 			r.fail(kmsg.Produce, kerr.InvalidRecord)
-			r.keepWriting(lanes.AcksLeader)
+			r.keepWriting(produce.AcksLeader)
 			time.Sleep(long)
 		},
 	} {
@@ -409,7 +409,7 @@ func TestRelayedLookupsThatKeepFailingAreReported(t *testing.T) {
 					}
 					c := r.NewClient()
 					defer c.Close()
-					for end := time.Now().Add(2 * lasting.Limit); time.Now().Before(end); time.Sleep(time.Second) {
+					for end := time.Now().Add(2 * retrylog.Limit); time.Now().Before(end); time.Sleep(time.Second) {
 						c.AskSharded(r.Context(), req)
 					}
 					if got := r.Failures(); (len(got) == 1 && strings.HasPrefix(got[0], want+" keeps failing")) != reported {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/muster-io/muster/internal/base/hedge"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 const (
@@ -123,8 +123,8 @@ func (c *Cluster) metadataOf(ctx context.Context, address string, topics []strin
 	}
 	resp := got.(*kmsg.MetadataResponse)
 	switch {
-	case resp.Version < behind.MinMetadata:
-		return nil, fmt.Errorf("%w, with Metadata %d; it serves Metadata only up to version %d", errBefore28, behind.MinMetadata, resp.Version)
+	case resp.Version < upstreaminfo.MinMetadata:
+		return nil, fmt.Errorf("%w, with Metadata %d; it serves Metadata only up to version %d", errBefore28, upstreaminfo.MinMetadata, resp.Version)
 	case resp.ErrorCode != 0:
 		return nil, kerr.ErrorForCode(resp.ErrorCode)
 	case resp.ClusterID == nil || *resp.ClusterID == "" || len(resp.Brokers) == 0:

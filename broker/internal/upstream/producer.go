@@ -9,9 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/internal/hangup"
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 // maxIdle is how long a Producer's connection may be unused. A firewall may drop it without a word,
@@ -44,8 +44,8 @@ func (c *producerConn) usable() bool {
 	if c.Expired() || idle >= maxIdle {
 		return false
 	}
-	if hangup.Detectable {
-		return !hangup.Happened(c.socket)
+	if peerclosed.Detectable {
+		return !peerclosed.Happened(c.socket)
 	}
 	return idle < busyIdle || c.Alive()
 }
@@ -98,7 +98,7 @@ func (p *Producer) take(ctx context.Context, broker int32) (*producerConn, error
 	if err != nil {
 		return nil, err
 	}
-	if err := behind.CheckVersions(raw.Supports, kmsg.Produce); err != nil {
+	if err := upstreaminfo.CheckVersions(raw.Supports, kmsg.Produce); err != nil {
 		raw.Close()
 		return nil, fmt.Errorf("broker %d: %w", broker, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -58,7 +58,7 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	case t.takesPosition(z) && len(o.data) > maxPositionBytes:
 		return errBadArguments.because("an offset has at most %d bytes", maxPositionBytes)
 	// The client may have committed since, in a new session. An owner is fenced by its key.
-	case z.exists && t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id && hangup.Happened(s.socket):
+	case z.exists && t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id && peerclosed.Happened(s.socket):
 		return errNoAuth.because("the client has closed the connection, so its commit may be outdated")
 	case t.takesPosition(z):
 		return p.admitOffsetInCutover(t.inGroup(z.path).group)

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/muster-io/muster/internal/cutover/extra"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/zkpath"
+	"github.com/muster-io/muster/internal/oldzk/extra"
+	"github.com/muster-io/muster/internal/zkport/zkpath"
 )
 
 // Flink's first read looks like a lag monitor's. The monitor must move nothing, and Flink would take a

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/inspect/groups"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 func TestHistoryOfMembers(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/zkpath"
+	"github.com/muster-io/muster/internal/zkport/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-io/muster/internal/zkpath"
+	"github.com/muster-io/muster/internal/zkport/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/base/pause"
 )
 
@@ -183,13 +183,13 @@ func (c *conn) awaitTurn(h *handshake) (leave func(), _ error) {
 	for waited := time.Duration(0); h.session == 0 && waited < maxYield && r.crowded(); waited += yieldPoll {
 		pause.Sleep(ctx, yieldPoll)
 	}
-	for h.session == 0 && !hangup.Happened(c.socket) && !r.door.admits() {
+	for h.session == 0 && !peerclosed.Happened(c.socket) && !r.door.admits() {
 		if !pause.Sleep(ctx, latePoll) {
 			<-tokens
 			return nil, fmt.Errorf("wait for the late renewals of other sessions: %w", context.Cause(ctx))
 		}
 	}
-	if hangup.Happened(c.socket) { // its session would only wait to expire
+	if peerclosed.Happened(c.socket) { // its session would only wait to expire
 		<-tokens
 		return nil, errHungUp
 	}

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/access/audit"
 	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/oldzk"

@@ -10,7 +10,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/hangup"
+	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/renewals"
@@ -158,7 +158,7 @@ func (c *conn) resume(ctx context.Context, h *handshake) error {
 	}
 	// The handshake may have waited here while the client went on at another daemon. It would take the
 	// session from there, and its old requests would follow. The fence covers a later move.
-	if hangup.Happened(c.socket) {
+	if peerclosed.Happened(c.socket) {
 		return errHungUp
 	}
 	c.id, c.fence, c.timeout = h.session, kv.ModRevision, time.Duration(record.TimeoutMs)*time.Millisecond

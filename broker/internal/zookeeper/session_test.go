@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -195,7 +195,7 @@ func TestWatchersTellAClosedSessionFromALostOne(t *testing.T) {
 			c.end(member)
 			time.Sleep(time.Minute)
 			var kinds []string
-			for _, l := range inspect.Narrate("", s.store.History(before), func(string) bool { return false }) {
+			for _, l := range doctor.Narrate("", s.store.History(before), func(string) bool { return false }) {
 				if l.Path == shopIDs+"/a" || l.Path == shopOwners+"/1-0" {
 					kinds = append(kinds, l.Kind)
 				}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/zkpath"
+	"github.com/muster-io/muster/internal/zkport/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/wait"
 )
 
@@ -55,7 +55,7 @@ func TestBrokersClients(t *testing.T) {
 		t.Errorf("output\n%s", out)
 	}
 	_, out, _ = ask(t, "", "brokers", "clients", "-o", "json")
-	var list []inspect.BrokerClients
+	var list []doctor.BrokerClients
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list) != 1 || list[0].Report == nil || len(list[0].Report.Clients) < 2 {
 		t.Errorf("%v: %s", err, out)
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -84,7 +84,7 @@ func TestTopicGoneFromKafka(t *testing.T) {
 	f.await("groups describe shop", "waiting: topic orders does not exist")
 	f.await("registry get /consumers/shop/offsets/orders/0-1", "1")
 	stop()
-	f.awaitFindings(inspect.CodeKafkaTopicGone, inspect.CodeKafkaGroupUnknown)
+	f.awaitFindings(doctor.CodeKafkaTopicGone, doctor.CodeKafkaGroupUnknown)
 	f.want(0, "topics delete orders", "deleted topic orders: 2 partitions", "2 offsets")
 }
 
@@ -92,17 +92,17 @@ func TestGroupInKafka(t *testing.T) {
 	f := newFront(t)
 	f.write("a")
 	f.want(0, "offsets reset shop --topic orders --to-offset 0 --store registry --execute")
-	f.awaitFindings(inspect.CodeKafkaGroupUnknown)
+	f.awaitFindings(doctor.CodeKafkaGroupUnknown)
 
 	// Nothing makes a consumer wait that has its offsets in the registry.
 	modern := f.joinAtKafka("shop")
 	_, _, stop := f.start("consume", "orders", "--group", "shop")
-	says(t, f.awaitFindings(inspect.CodeKafkaGroupShared), "modern on ", "read by the offsets in the registry")
+	says(t, f.awaitFindings(doctor.CodeKafkaGroupShared), "modern on ", "read by the offsets in the registry")
 	stop()
 	f.want(0, "groups describe shop", "in Kafka: upstream clients are using the group: modern on ")
 
 	f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
-	says(t, f.awaitFindings(inspect.CodeKafkaGroupTaken), "these members wait")
+	says(t, f.awaitFindings(doctor.CodeKafkaGroupTaken), "these members wait")
 	modern.Close()
 	f.await("groups describe shop", "in Kafka: daemon 1 holds the group")
 }
@@ -124,7 +124,7 @@ func TestKafkaDeniesRights(t *testing.T) {
 	}
 
 	_, log, stop := f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
-	says(t, f.awaitFindings(inspect.CodeKafkaRefuses, inspect.CodeKafkaRefuses), "lacks the right Read on topic orders", "group shop: ", "GROUP_AUTHORIZATION_FAILED")
+	says(t, f.awaitFindings(doctor.CodeKafkaRefuses, doctor.CodeKafkaRefuses), "lacks the right Read on topic orders", "group shop: ", "GROUP_AUTHORIZATION_FAILED")
 	f.awaitText(log, "lacks the right Read on topic orders")
 	stop()
 
@@ -133,7 +133,7 @@ func TestKafkaDeniesRights(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.await("topics describe orders", "Kafka does not describe it: TOPIC_AUTHORIZATION_FAILED")
-	says(t, f.awaitFindings(inspect.CodeKafkaRefuses), "topic orders: TOPIC_AUTHORIZATION_FAILED")
+	says(t, f.awaitFindings(doctor.CodeKafkaRefuses), "topic orders: TOPIC_AUTHORIZATION_FAILED")
 }
 
 // The groups that exist only in Kafka are missing from the list while Kafka does not list them.
@@ -172,7 +172,7 @@ func TestToolsBlameKafka(t *testing.T) {
 	f.want(0, "groups describe shop", cause)
 	f.want(0, "groups list", cause)
 	f.want(0, "brokers list", "yes no", "daemon 1 cannot reach Kafka: ")
-	f.awaitFindings(inspect.CodeKafkaUnreachable, inspect.CodeKafkaGroupUnknown)
+	f.awaitFindings(doctor.CodeKafkaUnreachable, doctor.CodeKafkaGroupUnknown)
 }
 
 func TestProduceToAFormatWithoutSequences(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	servercmd "github.com/muster-io/muster/cmd/muster/internal/commands/server"
 	"github.com/muster-io/muster/cmd/muster/internal/configfile"
-	"github.com/muster-io/muster/internal/pemfile"
+	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
 // mustCall runs a command line, and requires a status and some texts of its output.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"

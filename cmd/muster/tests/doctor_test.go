@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/access/audit"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -95,9 +95,9 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 	left = append(left, "partition-unowned "+g.Owner(p(1))) // nobody is there to claim what was repaired
 	slices.Sort(want)
 	slices.Sort(left)
-	examine := func(stdin string, args ...string) (int, []string, inspect.Report, string) {
+	examine := func(stdin string, args ...string) (int, []string, doctor.Report, string) {
 		status, out, stderr := muster(stdin, append([]string{"registry", "doctor", "-o", "json", "--settle", settle}, args...)...)
-		r := parse[inspect.Report](t, out)
+		r := parse[doctor.Report](t, out)
 		var found []string
 		for _, f := range r.Findings {
 			found = append(found, string(f.Code)+" "+f.Key)
@@ -108,7 +108,7 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 	pastEnd := "offset-past-log-end " + g.Offset(p(0))
 	// look examines again where the only thing that is missed is what a daemon was asked for
 	// that has not answered in time.
-	look := func(stdin string, args ...string) (status int, found []string, r inspect.Report, stderr string) {
+	look := func(stdin string, args ...string) (status int, found []string, r doctor.Report, stderr string) {
 		for range 3 {
 			status, found, r, stderr = examine(stdin, args...)
 			if slices.Contains(found, pastEnd) || len(r.Findings) == 0 {
@@ -249,5 +249,5 @@ func TestDoctorJudgesAnOffsetInTheTopic(t *testing.T) {
 	job := jobActor(s, "job")
 	s.until("the job has committed", func() bool { return job.commit("orders", 500) })
 	f := &front{t: t, etcd: s.daemon.EtcdEndpoints()[0]}
-	says(t, f.awaitFindings(inspect.CodeOffsetPastEnd), "offset 500 in the topic; the log ends at 0")
+	says(t, f.awaitFindings(doctor.CodeOffsetPastEnd), "offset 500 in the topic; the log ends at 0")
 }

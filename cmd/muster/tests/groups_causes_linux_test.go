@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
 

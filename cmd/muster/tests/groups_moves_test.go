@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 // reader starts a franz-go member of group g that reads items. Its member id starts with name.

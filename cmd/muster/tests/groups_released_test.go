@@ -19,9 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/findings"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
@@ -342,10 +342,10 @@ func (r *recording) showDoctorWithoutWait() {
 		_, table, _ = r.execute(line)
 		_, data, _ = r.execute(line + " -o json")
 	} else {
-		report, err := (&inspect.Doctor{Store: expiredLeases{r.st}, Ask: inspect.Network, Settle: time.Millisecond}).Examine(r.Context())
+		report, err := (&doctor.Doctor{Store: expiredLeases{r.st}, Ask: doctor.Network, Settle: time.Millisecond}).Examine(r.Context())
 		r.must(err)
 		var out, encoded strings.Builder
-		r.must(output.PrintTable(&out, func(w io.Writer) { doctor.PrintReport(w, report, false) }))
+		r.must(output.PrintTable(&out, func(w io.Writer) { findings.PrintReport(w, report, false) }))
 		enc := json.NewEncoder(&encoded)
 		enc.SetEscapeHTML(false)
 		r.must(enc.Encode(report))

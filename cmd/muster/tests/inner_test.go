@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
@@ -25,8 +25,8 @@ func TestAdvertisedAddressesLeadNowhere(t *testing.T) {
 	c.awaitText(out, lines...)
 	c.awaitText(c.consumeAlone(), lines...)
 	c.awaitLag("old", 7)
-	found := inspect.CodeAdvertisedUnreachable
-	says(t, c.awaitFindings(found, found, found, inspect.CodeGroupInBothStores), "daemon 2 answers at its internal address "+c.daemons[1].Config.Listen, "not at "+c.daemons[1].Address())
+	found := doctor.CodeAdvertisedUnreachable
+	says(t, c.awaitFindings(found, found, found, doctor.CodeGroupInBothStores), "daemon 2 answers at its internal address "+c.daemons[1].Config.Listen, "not at "+c.daemons[1].Address())
 	c.want(0, "doctor --settle 1ms")
 }
 
@@ -44,7 +44,7 @@ func TestInnerAddressesLeadElsewhere(t *testing.T) {
 	c.want(0, "registry rotate-key") // which makes each daemon examine the others
 	c.produce()
 	c.forwardCommits(1)
-	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeGroupInBothStores)
+	c.awaitFindings(doctor.CodeRegistryOpen, doctor.CodeGroupInBothStores)
 	wantNoDeath(t, log)
 }
 
@@ -58,7 +58,7 @@ func TestProxyRestartIsNoDeath(t *testing.T) {
 	})
 	c.migrateOld()
 	c.produce()
-	c.awaitFindings(inspect.CodeGroupInBothStores)
+	c.awaitFindings(doctor.CodeGroupInBothStores)
 	const takeovers = `muster_coordinator_leads_total{event="taken"`
 	before, _ := c.metric(takeovers)
 	for _, stop := range stops {
@@ -70,7 +70,7 @@ func TestProxyRestartIsNoDeath(t *testing.T) {
 	for _, d := range c.daemons {
 		relay.Start(t, relay.Options{Listen: d.Address(), To: d.Config.Listen})
 	}
-	c.awaitFindings(inspect.CodeGroupInBothStores)
+	c.awaitFindings(doctor.CodeGroupInBothStores)
 	if after, _ := c.metric(takeovers); before == 0 || after != before {
 		t.Errorf("%d leads were taken before the restart, and %d by now", before, after)
 	}

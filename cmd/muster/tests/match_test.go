@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/app"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -24,7 +24,7 @@ import (
 func wantOutcomes(t *testing.T, text string, want ...string) {
 	t.Helper()
 	var got []string
-	for _, o := range parse[[]several.Outcome[any]](t, text) {
+	for _, o := range parse[[]eachgroup.Outcome[any]](t, text) {
 		if o.Error != nil {
 			o.Group += "!"
 		}

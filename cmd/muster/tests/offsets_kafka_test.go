@@ -20,7 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
@@ -559,7 +559,7 @@ func migrateSeveralGroups(g frontedGroup) {
 	g.offsets(2, "migrate G G-2 --to copy", "one group")
 	g.offsets(1, "migrate G G-typo G-2 G", "group several: phase registry -> topic", "group several-2: phase registry -> topic", "1 of 3 groups failed: several-typo")
 	other.inKafka("[5 6], 0 members")
-	list := parse[[]several.Outcome[migrate.Status]](g.T, g.offsets(0, "migrate status G G-2 -o json"))
+	list := parse[[]eachgroup.Outcome[migrate.Status]](g.T, g.offsets(0, "migrate status G G-2 -o json"))
 	if len(list) != 2 || list[1].Group != other.name || list[1].Result.Phase != "topic" || list[1].Error != nil {
 		g.Errorf("the status is %+v", list)
 	}

@@ -20,10 +20,10 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/audit"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/access/audit"
+	"github.com/muster-io/muster/internal/base/pemfile"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets"

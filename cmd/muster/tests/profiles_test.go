@@ -25,8 +25,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/audit"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/access/audit"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/locked"

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/app"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/internal/base/buildinfo"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,7 +49,7 @@ func TestGroupsAreSelected(t *testing.T) {
 	status, out, stderr := muster("groups describe g nosuch stopped")
 	says(t, fmt.Sprintln("status", status, out, stderr), "status 1", "group g, 1 member", "group stopped, 0 members", "1 of 3 groups failed: nosuch")
 	status, out, _ = muster("groups describe g other -o json")
-	if list := parse[[]several.Outcome[groups.Description]](t, out); status != 0 || len(list) != 2 || list[1].Result.Partitions[0].Topic != "audit" {
+	if list := parse[[]eachgroup.Outcome[groups.Description]](t, out); status != 0 || len(list) != 2 || list[1].Result.Partitions[0].Topic != "audit" {
 		t.Errorf("status %d: %s", status, out)
 	}
 	for _, line := range []string{"groups list --state dead", "groups list --topic a/b", "groups describe g other -o csv", "status --wait 0s", "status --wait 1s --fix"} {
@@ -70,7 +70,7 @@ func TestStatusWaitsForADaemon(t *testing.T) {
 	}()
 	wait.For(t, func() string { return unless(stderr.HasLine("waiting up to 2m0s", "no etcd"), &stderr) })
 	daemontest.Start(t, cfg)
-	if status := <-ended; status != 0 || !parse[inspect.Report](t, out.String()).Healthy {
+	if status := <-ended; status != 0 || !parse[doctor.Report](t, out.String()).Healthy {
 		t.Errorf("status %d: %s%s", status, &out, &stderr)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
@@ -39,9 +39,9 @@ func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 	go func() {
 		defer close(examined)
 		for over.Err() == nil {
-			d := &inspect.Doctor{Store: st, Root: root, Ask: inspect.Network, Settle: 5 * time.Second}
+			d := &doctor.Doctor{Store: st, Root: root, Ask: doctor.Network, Settle: 5 * time.Second}
 			r, err := d.Examine(ctx)
-			if errors.Is(err, inspect.ErrSilent) {
+			if errors.Is(err, doctor.ErrSilent) {
 				t.Log("an examination was given up: ", err)
 				continue
 			}

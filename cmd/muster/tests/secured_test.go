@@ -17,9 +17,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/page"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -106,7 +106,7 @@ func (c *trio) useSecured() {
 	} {
 		c.await(args, text)
 	}
-	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeGroupInBothStores, inspect.CodeGroupInBothStores)
+	c.awaitFindings(doctor.CodeRegistryOpen, doctor.CodeGroupInBothStores, doctor.CodeGroupInBothStores)
 	c.awaitPage("/events?view=cluster", `"findings":3,`)
 	c.awaitPage("/events?group=shop", "modern")
 	c.want(0, "offsets migrate advance old")

@@ -20,8 +20,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/reading"
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/inspect/page"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/page"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry/memory"
@@ -127,7 +127,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 		"HOLDER LAG-TIME orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
 	c.paste(c.want(1, "status"), "poison wrong")
-	c.awaitFindings(inspect.CodeRecordFailing, inspect.CodeDeadLetters, inspect.CodeRegistryOpen)
+	c.awaitFindings(doctor.CodeRecordFailing, doctor.CodeDeadLetters, doctor.CodeRegistryOpen)
 	c.paste(c.want(1, "registry doctor --settle 1ms"), "poison wrong")
 	if out := c.want(0, "groups list", "jobs needs-you 1 1 ", " share 3 "); strings.Contains(out, reading.PrivateGroup) {
 		t.Errorf("printing a record has left a group: %s", out)
@@ -145,7 +145,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	c.awaitFrame("offset 1 of orders:0 has failed in 5 deliveries")
 	c.await("groups describe jobs", "4 members, share group, stable lag 0, caught up")
 	c.want(0, "groups verify jobs --wait 1m")
-	c.awaitFindings(inspect.CodeDeadLetters, inspect.CodeRegistryOpen)
+	c.awaitFindings(doctor.CodeDeadLetters, doctor.CodeRegistryOpen)
 	for series, want := range map[string]int{`records_given_up_total{group="jobs"`: 3 * 2, `records_redelivered_total{group="jobs"`: 3 * 4,
 		`members_by_kind{group="jobs",kind="share"`: 4} {
 		c.until(func() (bool, string) {
@@ -159,7 +159,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	c.await("groups history jobs", " 0 members)")
 	c.want(0, "groups history jobs", "joined", "left", "(share group, epoch ")
 	c.want(0, "groups delete jobs", "deleted group jobs")
-	c.awaitFindings(inspect.CodeRegistryOpen)
+	c.awaitFindings(doctor.CodeRegistryOpen)
 }
 
 func TestOffsetsOfAShareGroup(t *testing.T) {
@@ -257,7 +257,7 @@ func TestShareGroupIsBlocked(t *testing.T) {
 	})
 	c.paste(c.want(1, "registry doctor --settle 1ms", "window-full", "offset 0 of orders:0 is held by "), "poison")
 	poison.Ack(kgo.AckReject)
-	c.awaitFindings(inspect.CodeDeadLettersStuck, inspect.CodeRegistryOpen)
+	c.awaitFindings(doctor.CodeDeadLettersStuck, doctor.CodeRegistryOpen)
 	c.paste(c.want(1, "status", "cannot copy its dead letters", "dlq.jobs"), "poison")
 	c.want(0, "topics create dlq.jobs --config errors.deadletterqueue.group.enable=true")
 	c.await("groups describe jobs", "has dead-lettered records")

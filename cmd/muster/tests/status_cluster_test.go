@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/app"
-	"github.com/muster-io/muster/inspect/page"
+	"github.com/muster-io/muster/internal/inspect/page"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"

@@ -18,10 +18,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/inspect/page"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/page"
 	"github.com/muster-io/muster/internal/testkit/soak"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -265,8 +265,8 @@ func TestSituations(t *testing.T) {
 
 // wantFindings checks that the doctor reports each trouble for which it has a code.
 func wantFindings(t *testing.T, st registry.Store, troubles []groups.Report) {
-	doctor := inspect.Doctor{Store: expiredLeases{st}, Ask: inspect.Network, Settle: time.Millisecond}
-	report, err := doctor.Examine(t.Context())
+	examiner := doctor.Doctor{Store: expiredLeases{st}, Ask: doctor.Network, Settle: time.Millisecond}
+	report, err := examiner.Examine(t.Context())
 	if err != nil {
 		t.Error(err)
 		return
@@ -275,10 +275,10 @@ func wantFindings(t *testing.T, st registry.Store, troubles []groups.Report) {
 		if trouble.Kind == groups.TroubleRebalancing {
 			continue // it causes findings now and then, but no finding says the same
 		}
-		hasCode := slices.ContainsFunc(inspect.Codes(), func(code inspect.Code) bool {
-			return inspect.Finding{Code: code, Group: trouble.Group}.IsToldBy(trouble)
+		hasCode := slices.ContainsFunc(doctor.Codes(), func(code doctor.Code) bool {
+			return doctor.Finding{Code: code, Group: trouble.Group}.IsToldBy(trouble)
 		})
-		if hasCode && !slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.IsToldBy(trouble) }) {
+		if hasCode && !slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool { return f.IsToldBy(trouble) }) {
 			t.Errorf("the doctor does not report that %s %s", trouble.Subject, trouble.What)
 		}
 	}

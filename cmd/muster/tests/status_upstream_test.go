@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
@@ -39,7 +39,7 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 	}
 	f.await("groups describe taken", "these members wait: late on ")
 	f.await("groups describe new", "GROUP_AUTHORIZATION_FAILED")
-	f.awaitFindings(inspect.CodeKafkaRefuses, inspect.CodeKafkaGroupTaken)
+	f.awaitFindings(doctor.CodeKafkaRefuses, doctor.CodeKafkaGroupTaken)
 	t.Run("status", func(t *testing.T) {
 		soak.Only(t, "the trouble must last for 10 s")
 		f := *f
@@ -58,7 +58,7 @@ func TestOnlyADenialIsAMissingRight(t *testing.T) {
 	f := newFront(t)
 	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "full", Err: kerr.GroupMaxSizeReached, Count: -1})
 	upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ConsumerGroup("full"), kgo.ConsumeTopics("orders"))
-	if out := f.awaitFindings(inspect.CodeKafkaFailing); !strings.Contains(out, "GROUP_MAX_SIZE_REACHED") || strings.Contains(out, "grant") {
+	if out := f.awaitFindings(doctor.CodeKafkaFailing); !strings.Contains(out, "GROUP_MAX_SIZE_REACHED") || strings.Contains(out, "grant") {
 		t.Errorf("the doctor says:\n%s", out)
 	}
 }
@@ -68,7 +68,7 @@ func TestHiddenTopicIsAMissingRight(t *testing.T) {
 	f := newFront(t)
 	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "hr.pay", Err: kerr.TopicAuthorizationFailed, Count: -1})
 	f.putOffset("listed", "hr.pay", 25)
-	says(t, f.awaitFindings(inspect.CodeKafkaRefuses), cause)
+	says(t, f.awaitFindings(doctor.CodeKafkaRefuses), cause)
 
 	f.start("consume", "--include", "hr.*|orders", "--group", "listed")
 	f.start("consume", "hr.pay", "--group", "named")
@@ -94,7 +94,7 @@ func TestForeignCommitIsNotTheGroupsProgress(t *testing.T) {
 	}
 	f.await("groups describe early", "IN-TOPIC")
 	f.want(0, "groups describe early", "lag 3", "3 records ahead")
-	says(t, f.awaitFindings(inspect.CodeKafkaOffsetsAhead), "3 records ahead")
+	says(t, f.awaitFindings(doctor.CodeKafkaOffsetsAhead), "3 records ahead")
 }
 
 func TestGroupAtKafkaHasNotStopped(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -288,7 +288,7 @@ func TestDoctorExaminesTransactions(t *testing.T) {
 	for _, d := range c.daemons {
 		upstreamtest.Start(t, d.Config)
 	}
-	says(t, c.awaitFindings(inspect.CodeTransactionHanging), " abort --topic orders --partition 1 --start-offset 1")
+	says(t, c.awaitFindings(doctor.CodeTransactionHanging), " abort --topic orders --partition 1 --start-offset 1")
 
 	_, port, _ := strings.Cut(c.daemon.Config.Listen, ":")
 	plant(t, store, registry.Root("").Broker(9), `{"version":1,"host":"127.0.0.1","port":`+port+`,"format":2}`, keptAlive(t, store).Lease())

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -94,13 +94,13 @@ func (f *front) await(args, text string) {
 }
 
 // awaitFindings repeats the doctor until it finds exactly these, and returns what they say.
-func (f *front) awaitFindings(want ...inspect.Code) (texts string) {
+func (f *front) awaitFindings(want ...doctor.Code) (texts string) {
 	f.t.Helper()
 	f.until(func() (bool, string) {
 		_, out, _ := feed(f.t, "", "doctor", "--settle", "1ms", "-o", "json", "--etcd-endpoints", f.etcd)
-		var report inspect.Report
+		var report doctor.Report
 		err := json.Unmarshal([]byte(out), &report)
-		var codes []inspect.Code
+		var codes []doctor.Code
 		texts = ""
 		for _, finding := range report.Findings {
 			codes, texts = append(codes, finding.Code), texts+finding.What+"\n"

@@ -3,7 +3,7 @@ package keys
 import (
 	"slices"
 
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"

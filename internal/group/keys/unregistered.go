@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/zkpath"
+	"github.com/muster-io/muster/internal/zkport/zkpath"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -27,8 +27,8 @@ const (
 	TagWatched  = 10017 // ApiVersions; see package agent
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
-	TagKafka    = 10031 // Metadata; see package behind
-	TagProducer = 10032 // Metadata; see behind.Producer
+	TagKafka    = 10031 // Metadata; see package upstreaminfo
+	TagProducer = 10032 // Metadata; see upstreaminfo.Producer
 	TagNumber   = 10041 // AddPartitionsToTxn and WriteTxnMarkers; see client.SetTransactionNumber
 )
 

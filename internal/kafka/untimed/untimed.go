@@ -18,7 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
@@ -229,7 +229,7 @@ func (s *search) probe(from, limit int64) (sample, error) {
 		entries, reached = entries[size:], max(reached, next)
 	}
 	if reached == from {
-		return p, fmt.Errorf("read offset %d: %w", from, lasting.ErrEmpty)
+		return p, fmt.Errorf("read offset %d: %w", from, retrylog.ErrEmpty)
 	}
 	p.doubtful = min(p.doubtful, reached)
 	p.reached = reached

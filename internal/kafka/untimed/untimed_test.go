@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
@@ -262,7 +262,7 @@ func TestNoRecordIsFromTheFuture(t *testing.T) {
 
 func TestEmptyAnswerProvesNothing(t *testing.T) {
 	l, found := logOf("uuu", 0, new(int))
-	if _, err := l.Rewind(found, asked, now); !errors.Is(err, lasting.ErrEmpty) {
+	if _, err := l.Rewind(found, asked, now); !errors.Is(err, retrylog.ErrEmpty) {
 		t.Errorf("got %v", err)
 	}
 }

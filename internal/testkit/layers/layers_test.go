@@ -34,12 +34,12 @@ var layers = []layer{
 	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
 	{from: leaves, to: ours, example: "internal/base/pause registry"},
 	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
-	{from: `(rebalance|offsets|inspect|vigil|internal/(agent|group|kafka|observe|roster|vigil|zkpath)|cmd/muster/internal/(admin|browse))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
+	{from: `(rebalance|offsets|inspect|vigil|internal/(agent|group|kafka|observe|roster|vigil|zkpath)|cmd/muster/internal/(admin|browse))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/internal/api"},
 	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
 	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
 	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
 	// What only observes may fail, so it decides no commit and no join.
-	{from: coord + `(groupcoord|offsetroute)`, to: `internal/observe/.*`, direct: true, example: coord + "offsetroute internal/observe/watch"},
+	{from: coord + `(groupcoord|offsetroute)`, to: `internal/observe/.*`, direct: true, example: coord + "offsetroute internal/inspect/watch"},
 	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
 	{from: `broker/.*`, to: `broker/internal/cutovercoord`, direct: true, example: coord + "offsetroute broker/internal/cutovercoord"},
 	// A program that uses the library chooses whether it links etcd.
@@ -47,8 +47,8 @@ var layers = []layer{
 	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
 	{from: `(registry|offsets|rebalance|inspect|vigil)(/.*)?`, example: "internal/kafka/client internal/login",
 		to: `internal/login|github\.com/jcmturner/.*|.*/sasl/(kerberos|oauth)|golang\.org/x/oauth2.*|.*/go-pkcs12|.*/keystore-go/.*`},
-	{from: `cmd/muster|registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `testing`, example: "internal/monitor/contain testing"},
-	{from: `internal/group/.*`, to: `rebalance/groups|internal/(observe/.*|roster)`, example: "internal/group/keys rebalance/groups"},
+	{from: `cmd/muster|registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `testing`, example: "internal/base/contain testing"},
+	{from: `internal/group/.*`, to: `internal/inspect/groups|internal/(observe/.*|roster)`, example: "internal/group/keys internal/inspect/groups"},
 	// Only package app knows the commands. What two of them share has a package beside them.
 	{from: cli + `.*`, except: cli + `app`, to: cli + `(app|commands/.*)`, example: cli + "commands/groups " + cli + "commands/offsets"},
 	{from: `cmd/muster`, to: cli + `commands/.*|github\.com/urfave/.*`, direct: true, example: "cmd/muster " + cli + "commands/groups"},
@@ -126,8 +126,8 @@ func TestImports(t *testing.T) {
 func TestTestsOfLowPackagesImportNoDependents(t *testing.T) {
 	inputs.Files(t, root)
 	for name, allowed := range map[string][]string{
-		"registry":         {"registry/memory"}, // nearly every test needs a Store
-		"rebalance/groups": nil,
+		"registry":                {"registry/memory"}, // nearly every test needs a Store
+		"internal/inspect/groups": nil,
 	} {
 		list := exec.Command("go", "list", "-C", root, "-tags=integration", "-test", "-deps", "-f", "{{if .ForTest}}{{.ImportPath}}{{end}}", "./"+name)
 		out, err := list.Output()

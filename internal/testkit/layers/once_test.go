@@ -14,7 +14,7 @@ func TestWrittenOnce(t *testing.T) {
 		{regexp.MustCompile(`kgo\.NewClient\(`), regexp.MustCompile(`^(internal/kafka/client|cmd/muster/internal/demo)/`)},
 		// A Dialer without the registry has no rights. These files have no Store, dial Kafka, or only knock at a port.
 		{regexp.MustCompile(`(client|groupapi)\.Dialer\{\}|var \w+ \w*(client|groupapi)\.Dialer|groupapi\.Open\(|migrate\.NewCoordinator\(|groups\.AskLogs\(`),
-			regexp.MustCompile(`^(rebalance/groups/ends|offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*)|broker/internal/registration/registration)\.go$`)},
+			regexp.MustCompile(`^(internal/inspect/groups/ends|offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*)|broker/internal/registration/registration)\.go$`)},
 		// The text of another project's error belongs in internal/base/libtext. This file only trims one for display.
 		{regexp.MustCompile(`strings\.\w+\(\w+\.Error\(\), "[^"\\]{4,}"|\.Error\(\) [=!]= "[^"]|Op [=!]= "remote`), regexp.MustCompile(`^offsets/transfer/scan\.go$`)},
 		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^internal/kafka/private/`)},

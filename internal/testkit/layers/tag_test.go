@@ -11,7 +11,7 @@ import (
 // The tag hides a file from the README's go test ./..., so neither the core's tests nor the product may have it.
 func TestOnlySlowTestsHaveTheTagIntegration(t *testing.T) {
 	tag := regexp.MustCompile(`(?m)^//go:build .*\bintegration\b`)
-	slow := regexp.MustCompile(`^(broker(/api|/tests|/tests/upstream)?|cmd/muster/tests|internal/testkit/(inputs|shards))/[^/]*_test\.go$`)
+	slow := regexp.MustCompile(`^(broker(/internal/api|/tests|/tests/upstream)?|cmd/muster/tests|internal/testkit/(inputs|shards))/[^/]*_test\.go$`)
 	repo, tagged := os.DirFS(root), 0
 	err := fs.WalkDir(repo, ".", func(file string, entry fs.DirEntry, err error) error {
 		switch {

@@ -12,16 +12,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // franz-go repeats most failed fetches without a word, and pauses only if all partitions of a fetch have
-// failed. So the connections apply the rule of package lasting to what they see.
+// failed. So the connections apply the rule of package retrylog to what they see.
 
 // An outcomes judges the responses of all brokers. It is safe for concurrent use.
 type outcomes struct {
-	tracker *lasting.Tracker
+	tracker *retrylog.Tracker
 
 	mu       sync.Mutex
 	names    map[[16]byte]string       // of topics, by id
@@ -50,17 +50,17 @@ type fetchPoint struct {
 }
 
 func newOutcomes(log *slog.Logger) *outcomes {
-	return &outcomes{tracker: lasting.NewTracker(log), names: map[[16]byte]string{}, read: map[string]map[int32]bool{}, sessions: map[string]fetchSession{}}
+	return &outcomes{tracker: retrylog.NewTracker(log), names: map[[16]byte]string{}, read: map[string]map[int32]bool{}, sessions: map[string]fetchSession{}}
 }
 
-func fetching(topic string, number int32) lasting.Subject {
-	return lasting.Partition("fetching", topic, number)
+func fetching(topic string, number int32) retrylog.Subject {
+	return retrylog.Partition("fetching", topic, number)
 }
-func findingLeaders(topic string) lasting.Subject {
-	return lasting.Topic("finding the leaders of", topic)
+func findingLeaders(topic string) retrylog.Subject {
+	return retrylog.Topic("finding the leaders of", topic)
 }
-func fetchingFrom(broker string) lasting.Subject { return lasting.Work("fetching from " + broker) }
-func connectingTo(broker string) lasting.Subject { return lasting.Work("connecting to " + broker) }
+func fetchingFrom(broker string) retrylog.Subject { return retrylog.Work("fetching from " + broker) }
+func connectingTo(broker string) retrylog.Subject { return retrylog.Work("connecting to " + broker) }
 
 // Add must be called before the client is given a partition.
 func (l *Links) Add(topic string, number int32) {
@@ -179,7 +179,7 @@ func (o *outcomes) noteResponse(broker string, res *kmsg.FetchResponse, committe
 		case at.filled || at.offset >= at.end:
 			o.tracker.Succeed(subject)
 		case hadRoom:
-			pause = max(pause, o.tracker.Fail(subject, lasting.ErrEmpty, now))
+			pause = max(pause, o.tracker.Fail(subject, retrylog.ErrEmpty, now))
 		}
 		at.code = 0
 		at.filled = false

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/locked"
@@ -112,15 +112,15 @@ func idleResponse(req *kmsg.FetchRequest, topic [16]byte) *kmsg.FetchResponse {
 func (s *site) wantOneReport(t *testing.T, fault *atomic.Bool, words ...string) {
 	t.Helper()
 	fault.Store(true)
-	if time.Sleep(lasting.Limit - time.Second); s.log.String() != "" {
+	if time.Sleep(retrylog.Limit - time.Second); s.log.String() != "" {
 		t.Errorf("too early:\n%s", s.log.String())
 	}
-	time.Sleep(lasting.Limit + time.Second)
+	time.Sleep(retrylog.Limit + time.Second)
 	if n := s.fetches.Load(); n > 11*60 {
 		t.Errorf("%d fetches in a minute", n)
 	}
 	fault.Store(false)
-	time.Sleep(lasting.Limit)
+	time.Sleep(retrylog.Limit)
 	log := s.log.String()
 	if !s.log.HasLine(append(words, "WARN")...) || strings.Count(log, "WARN") != 1 || strings.Count(log, "succeeds again") != 1 {
 		t.Errorf("want one warning with %q, and its end:\n%s", words, log)
@@ -149,10 +149,10 @@ func TestEmptyAnswersBelowTheEndAreReported(t *testing.T) {
 		}
 	}, func(t *testing.T, s *site) {
 		s.faulty.Store(true)
-		time.Sleep(2 * lasting.Limit)
+		time.Sleep(2 * retrylog.Limit)
 		over.Store(true)
-		time.Sleep(lasting.Limit)
-		if !s.log.HasLine("WARN", "topic=t partition=1", lasting.ErrEmpty.Error()) || !s.log.Contains("succeeds again") {
+		time.Sleep(retrylog.Limit)
+		if !s.log.HasLine("WARN", "topic=t partition=1", retrylog.ErrEmpty.Error()) || !s.log.Contains("succeeds again") {
 			t.Errorf("the log is:\n%s", s.log.String())
 		}
 	})
@@ -177,7 +177,7 @@ func TestPartitionWithoutALeaderIsReported(t *testing.T) {
 		res.Topics = append(res.Topics, kmsg.MetadataResponseTopic{Topic: &name, Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: 1}, {Partition: 1, Leader: -1}}})
 	}
 	links.outcomes.noteMetadata(res, now)
-	links.outcomes.noteMetadata(res, now.Add(lasting.Limit))
+	links.outcomes.noteMetadata(res, now.Add(retrylog.Limit))
 	if !log.HasLine("topic=read", "partition 1: LEADER_NOT_AVAILABLE") || strings.Count(log.String(), "WARN") != 1 {
 		t.Errorf("the log is:\n%s", log.String())
 	}
@@ -194,7 +194,7 @@ func TestHealthyBrokerIsNotReported(t *testing.T) {
 	} {
 		inSite(t, true, answer, func(t *testing.T, s *site) {
 			s.faulty.Store(true)
-			if time.Sleep(4 * lasting.Limit); s.log.String() != "" || !s.faulty.Load() {
+			if time.Sleep(4 * retrylog.Limit); s.log.String() != "" || !s.faulty.Load() {
 				t.Errorf("%s: the log is:\n%s", name, s.log.String())
 			}
 		})
@@ -205,7 +205,7 @@ func TestShortFailuresAreNotReported(t *testing.T) {
 	inSite(t, false, func(res *kmsg.FetchResponse) { res.Topics[0].Partitions[1].ErrorCode = kerr.NotLeaderForPartition.Code }, func(t *testing.T, s *site) {
 		for range 6 {
 			s.faulty.Store(!s.faulty.Load())
-			time.Sleep(lasting.Limit / 2)
+			time.Sleep(retrylog.Limit / 2)
 		}
 		if s.log.String() != "" {
 			t.Errorf("the log is:\n%s", s.log.String())
@@ -225,8 +225,8 @@ func TestSmallResponsesAreNotReported(t *testing.T) {
 		res := &kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Topic: "t", Partitions: []kmsg.FetchResponseTopicPartition{
 			{Partition: 0, HighWatermark: 100, RecordBatches: batchOf(90, 0, 0)}, {Partition: 1, HighWatermark: 100}}}}}
 		links.outcomes.noteResponse("b", res, false, now)
-		links.outcomes.noteResponse("b", res, false, now.Add(lasting.Limit))
-		if log.Contains(lasting.ErrEmpty.Error()) != reported {
+		links.outcomes.noteResponse("b", res, false, now.Add(retrylog.Limit))
+		if log.Contains(retrylog.ErrEmpty.Error()) != reported {
 			t.Errorf("with responses of %d bytes, the log is:\n%s", limit, log.String())
 		}
 	}
@@ -243,7 +243,7 @@ func TestGapsAndFullResponsesAreNotReported(t *testing.T) {
 		{Partition: 0, PartitionMaxBytes: int32(len(batch))}, {Partition: 1, PartitionMaxBytes: int32(len(batch))}}}}})
 	res := &kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Topic: "t", Partitions: []kmsg.FetchResponseTopicPartition{
 		{Partition: 0, HighWatermark: 100, RecordBatches: batch}, {Partition: 1, HighWatermark: 100}}}}}
-	for _, at := range []time.Time{now, now.Add(lasting.Limit)} {
+	for _, at := range []time.Time{now, now.Add(retrylog.Limit)} {
 		if pause := links.outcomes.noteResponse("b", res, false, at); pause != 0 || log.String() != "" {
 			t.Errorf("the pause is %v, and the log is:\n%s", pause, log.String())
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 )
@@ -35,7 +35,7 @@ type Retrier interface {
 // Parent is a Work that may run in descendants of the process, which can outlive it.
 type Parent interface {
 	// Tree returns nil if all work runs in the process itself.
-	Tree() *vigil.Tree
+	Tree() *deathwatch.Tree
 	// StopLimit returns how long a stop may take before its ownerships end, or 0 for the default.
 	StopLimit() time.Duration
 }

@@ -1,7 +1,7 @@
 package etcdlog
 
 import (
-	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 )
 

@@ -9,8 +9,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/refusal"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/registry"

@@ -13,7 +13,7 @@ import (
 )
 
 // A mixed group shares its partitions with members in the registry. It is a consumer group that
-// runs no assignor and neither claims nor releases its name: package standin keeps its keys, and
+// runs no assignor and neither claims nor releases its name: package proxymember keeps its keys, and
 // gives it its target. This file has the ways in and out.
 
 // ErrMixed ends a claim that has found members in the registry with which the group may mix.

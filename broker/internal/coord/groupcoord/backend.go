@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 )
 
 // A backend keeps the groups' offsets: logBackend in the offsets topic, and upstreamBackend in the

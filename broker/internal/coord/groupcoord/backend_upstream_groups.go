@@ -11,16 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -39,7 +39,7 @@ func (b upstreamBackend) run(ctx context.Context) {
 	stopped, covered := map[string]bool{}, map[string]time.Time{}
 	for b.awaitSurvey(ctx) {
 		s, err := b.survey(ctx)
-		b.opts.Failures.Note(lasting.Work("searching for the members of groups"), err, time.Now())
+		b.opts.Failures.Note(retrylog.Work("searching for the members of groups"), err, time.Now())
 		if err != nil {
 			continue
 		}
@@ -51,7 +51,7 @@ func (b upstreamBackend) run(ctx context.Context) {
 // stopLostGroups stops the owners in groups that lack their hold. It does so once for each loss, because
 // a member may claim, and then wait. It takes and returns whether that has succeeded for each group.
 func (b upstreamBackend) stopLostGroups(ctx context.Context, lost []string, before map[string]bool) map[string]bool {
-	stopping := func(name string) lasting.Subject { return lasting.Group("stopping the members of", name) }
+	stopping := func(name string) retrylog.Subject { return retrylog.Group("stopping the members of", name) }
 	stopped := map[string]bool{}
 	for _, name := range lost {
 		var err error
@@ -156,7 +156,7 @@ func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 		}
 	}
 	snap := b.opts.Cluster.Snapshot()
-	for kv := range keys.All(roster.RosterGroups) {
+	for kv := range keys.All(follower.RosterGroups) {
 		if !strings.Contains(kv.Key, "/ids/") { // most keys are owners, and parsing them is costly
 			continue
 		}

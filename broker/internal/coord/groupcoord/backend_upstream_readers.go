@@ -7,15 +7,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/cutover"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -59,7 +59,7 @@ func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.Offse
 			return nil, err
 		}
 	}
-	p, g := roster.Paint(root, req.Group, all)
+	p, g := follower.Paint(root, req.Group, all)
 	started := ofTopics(list, func(topic string) bool { return maySubscribe(g, p, topic) })
 	if !req.Foreign || hasStandIns(p) {
 		return started, nil

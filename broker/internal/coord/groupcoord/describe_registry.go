@@ -14,9 +14,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
-	"github.com/muster-io/muster/internal/roster"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -34,7 +34,7 @@ func describeRegistered(root registry.Root, name string, all registry.Snapshot) 
 	if len(ids) == 0 {
 		return kmsg.DescribeGroupsResponseGroup{}, false
 	}
-	p, _ := roster.Paint(root, name, all)
+	p, _ := follower.Paint(root, name, all)
 	topics, owned := map[string][]string{}, map[string][]registry.Partition{}
 	for _, member := range p.Snapshot.Members {
 		topics[member.ID] = slices.Sorted(maps.Keys(member.Subscription))

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry/memory"
 )

@@ -7,10 +7,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/broker/internal/coordinator"
+	"github.com/muster-io/muster/broker/internal/wire"
 )
 
 // Over implements api.ConnectedMembers.

@@ -16,22 +16,22 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/coord/groupregistry"
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/broker/internal/coord/standin"
+	"github.com/muster-io/muster/broker/internal/coord/proxymember"
+	"github.com/muster-io/muster/broker/internal/coordinator"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/base/contain"
+	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -115,11 +115,11 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Session Session
-	Roster  *roster.Roster
+	Roster  *follower.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 
 	GroupMetrics *groupmetrics.Collector
 	Guard        *contain.Guard // of the metrics and the history; may be nil
@@ -147,7 +147,7 @@ type Manager struct {
 	latest   map[int32]predecessor
 
 	names         *groupregistry.Writer
-	standIns      *standin.Keeper
+	standIns      *proxymember.Keeper
 	audits        chan struct{}
 	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
 	offsetMemory  atomic.Int64
@@ -169,7 +169,7 @@ const (
 // in the end.
 func New(o Options) *Manager {
 	o.GroupMemory = cmp.Or(o.GroupMemory, new(atomic.Int64))
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	m := &Manager{opts: o, host: o.Host, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics, o.Commits),
 		audits: make(chan struct{}, 1), shortage: make(chan struct{}, 1), minRest: minRest, groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -204,7 +204,9 @@ func New(o Options) *Manager {
 // listener feeds the metrics, and reports a partition whose log cannot be read.
 func (m *Manager) listener() coordinator.Listener {
 	failures := m.opts.Failures
-	loading := func(number int32) lasting.Subject { return lasting.Partition("loading", private.OffsetsTopic, number) }
+	loading := func(number int32) retrylog.Subject {
+		return retrylog.Partition("loading", private.OffsetsTopic, number)
+	}
 	l := m.metrics.listener()
 	count := l.Loaded
 	l.Loaded = func(e coordinator.Loaded) {

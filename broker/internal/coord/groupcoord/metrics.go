@@ -3,8 +3,8 @@ package groupcoord
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/metric"
 )
 

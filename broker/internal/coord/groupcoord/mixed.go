@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/broker/internal/coord/standin"
+	"github.com/muster-io/muster/broker/internal/coord/proxymember"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets"
 )
@@ -18,28 +18,28 @@ func (m *Manager) keepStandIns() {
 		return m.router.Align(ctx, name, list)
 	}
 	o := &m.opts
-	m.standIns = standin.New(m.ctx, standin.Options{Store: o.Store, Root: o.Root, Roster: o.Roster, Term: m.termOf, Align: align, Logger: o.Logger})
+	m.standIns = proxymember.New(m.ctx, proxymember.Options{Store: o.Store, Root: o.Root, Roster: o.Roster, Term: m.termOf, Align: align, Logger: o.Logger})
 	if o.Roster != nil {
 		o.Roster.OnKey = m.standIns.Saw
 	}
 }
 
-// termOf implements standin.Options.Term. After ErrElsewhere, the audit that follows each load
+// termOf implements proxymember.Options.Term. After ErrElsewhere, the audit that follows each load
 // wakes the group again.
-func (m *Manager) termOf(ctx context.Context, name string) (standin.Term, error) {
+func (m *Manager) termOf(ctx context.Context, name string) (proxymember.Term, error) {
 	snap := m.opts.Cluster.Snapshot()
 	p, exists := m.host.PartitionOf(&snap, name)
 	if !exists || !m.runtime.Leads(p) {
-		return standin.Term{}, standin.ErrElsewhere
+		return proxymember.Term{}, proxymember.ErrElsewhere
 	}
 	var t *shard
-	var term standin.Term
+	var term proxymember.Term
 	err := m.runtime.Submit(p, func(current *shard, _ time.Time) coordinator.Result {
 		t, term.Machine, term.Lead = current, current.groups, m.host.Fence(name)
 		return coordinator.Result{}
 	}).Wait(ctx)
 	if err != nil {
-		return standin.Term{}, err
+		return proxymember.Term{}, err
 	}
 	term.Do = func(ctx context.Context, event func(time.Time) group.Output) error {
 		var over error

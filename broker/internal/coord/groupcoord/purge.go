@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/muster-io/muster/broker/coordinator"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 )
@@ -82,7 +82,7 @@ func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 		pending, morePending := t.pending.DropTopic(topic, id)
 		return append(pending, records...), more || morePending
 	}
-	subject := lasting.Partition("removing the offsets of the deleted topic "+topic+" from", private.OffsetsTopic, p)
+	subject := retrylog.Partition("removing the offsets of the deleted topic "+topic+" from", private.OffsetsTopic, p)
 	defer m.opts.Failures.Forget(subject)
 	for ; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
 		switch err := m.remove(m.ctx, p, drop); {

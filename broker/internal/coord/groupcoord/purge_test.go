@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/partition"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 )
@@ -36,7 +36,7 @@ func TestFailedPurgeIsALastingFailure(t *testing.T) {
 		r.runtime.Lead(0, unwritable{r.host.Term(0).Log, &mended})
 		r.loaded()
 		r.topic("t", 3)
-		time.Sleep(2 * lasting.Limit)
+		time.Sleep(2 * retrylog.Limit)
 		failures := r.opts.Failures.Lasting(time.Now())
 		if len(failures) != 1 || !strings.Contains(failures[0].String(), "deleted topic t ") || !strings.Contains(failures[0].String(), "broken disk") {
 			t.Errorf("the failures are %v", failures)

@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/group/groupkind"
-	"github.com/muster-io/muster/internal/monitor/contain"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // maxNamed limits the values of the label "group". Further groups are added up under the
@@ -158,7 +158,7 @@ func New(r prometheus.Registerer) *Collector {
 }
 
 // Observe records an Update of a registry group or a mixed group.
-func (c *Collector) Observe(u roster.Update) {
+func (c *Collector) Observe(u follower.Update) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	name := u.Picture.Group
@@ -242,7 +242,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 		if _, told := kafka[name]; g.state == "" && !told && unknown > 0 && g.named { // it may have members
 			continue
 		}
-		if g.state == "" && time.Since(g.kafkaAt) > roster.ForgetAfter {
+		if g.state == "" && time.Since(g.kafkaAt) > follower.ForgetAfter {
 			c.forget(name)
 			continue
 		}

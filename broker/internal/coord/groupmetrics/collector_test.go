@@ -10,9 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -24,7 +24,7 @@ type scene struct {
 	c        *Collector
 	store    *memory.Store
 	lease    registry.LeaseID
-	follower *roster.Follower
+	follower *follower.Follower
 }
 
 func play(t *testing.T, script func(*scene)) {
@@ -40,7 +40,7 @@ func play(t *testing.T, script func(*scene)) {
 
 func (s *scene) follow() {
 	var err error
-	if s.follower, err = roster.Open(s.t.Context(), s.store, roster.Options{}, s.c.Observe); err != nil {
+	if s.follower, err = follower.Open(s.t.Context(), s.store, follower.Options{}, s.c.Observe); err != nil {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(s.follower.Close)

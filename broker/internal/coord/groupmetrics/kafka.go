@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/group/groupkind"
-	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // Reasons that only Kafka groups have.

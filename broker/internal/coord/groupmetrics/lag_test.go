@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 func TestLagSeriesAreLimited(t *testing.T) {

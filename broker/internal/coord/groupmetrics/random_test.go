@@ -8,11 +8,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/internal/testkit/soak"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -22,7 +22,7 @@ func TestScrapesUnderRandomEvents(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w, r, latest := churn.New(seed), prometheus.NewRegistry(), &groups.Observation{At: time.Now()}
 				RegisterLag(r, func() *groups.Observation { return latest })
-				allGroups := roster.NewRoster(w.Store, churn.Root, registry.ViewOptions{}, New(r).Observe)
+				allGroups := follower.NewRoster(w.Store, churn.Root, registry.ViewOptions{}, New(r).Observe)
 				allGroups.Start()
 				var running sync.WaitGroup
 				running.Go(func() { allGroups.Run(t.Context()) })

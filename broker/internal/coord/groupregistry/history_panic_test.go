@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/base/contain"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
-	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/registry"
 )
 

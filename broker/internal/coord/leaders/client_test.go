@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/offsets"

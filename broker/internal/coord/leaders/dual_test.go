@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"

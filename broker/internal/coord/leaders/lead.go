@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/refusal"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/registry"
 )
@@ -214,9 +214,9 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 	})
 }
 
-// noteAttempt passes the outcome of work on a partition to package lasting.
+// noteAttempt passes the outcome of work on a partition to package retrylog.
 func (l *Leaders) noteAttempt(ctx context.Context, work string, number int32, err error) {
-	if subject := lasting.Partition(work, l.opts.Topic, number); ctx.Err() != nil {
+	if subject := retrylog.Partition(work, l.opts.Topic, number); ctx.Err() != nil {
 		l.opts.Failures.Forget(subject)
 	} else {
 		l.opts.Failures.Note(subject, err, time.Now())

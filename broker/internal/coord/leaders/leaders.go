@@ -15,9 +15,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -68,7 +68,7 @@ type Options struct {
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 // Leaders stands between the catalog and the coordinator. It passes on the logs on disk, and
@@ -118,7 +118,7 @@ type handover struct {
 
 // New returns Leaders that lead nothing in etcd until Run.
 func New(o Options) *Leaders {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	l := &Leaders{opts: o, started: time.Now(), planner: newPlanner(o.BrokerID),
 		leads: map[int32]*lead{}, withheld: map[int32]bool{}, handovers: map[int32]handover{},
 		probes: map[catalog.Daemon]context.CancelFunc{}, wakeLeads: make(chan struct{}, 1), wakeMoves: make(chan struct{}, 1),

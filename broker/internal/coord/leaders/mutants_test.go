@@ -10,7 +10,7 @@ import (
 
 type mutant mutate.Mutant
 
-const etcdlog, coordinator = "../etcdlog/", "../../../coordinator/"
+const etcdlog, coordinator = "../etcdlog/", "../../coordinator/"
 
 var mutants = []mutant{
 	{"write without the state", etcdlog + "txn.go", "t.If = append(t.If, registry.ModifiedAt(p.lead.StateKey, p.lead.Revision))", ""},

@@ -11,9 +11,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -134,7 +134,7 @@ type routed struct {
 func route(t *testing.T) *routed {
 	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}, epochs: map[offsets.TopicPartition]int32{}}}
 	metrics := prometheus.NewRegistry()
-	allGroups := roster.NewRoster(r.st, "", registry.ViewOptions{}, func(roster.Update) {})
+	allGroups := follower.NewRoster(r.st, "", registry.ViewOptions{}, func(follower.Update) {})
 	r.Router = New(Options{BrokerID: 9, Topic: r.topic, Order: offsetstore.NewOrder(), Commits: offsetstore.NewCounters(metrics),
 		Store: r.st, Roster: allGroups, Cluster: loneDaemon{}, Session: loneDaemon{}, Metrics: metrics, Logger: slog.New(slog.DiscardHandler)})
 	allGroups.OnOffsetKey = r.SawOffsetKey

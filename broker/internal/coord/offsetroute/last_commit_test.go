@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -89,7 +89,7 @@ func (s lateWatches) Watch(ctx context.Context, prefix string, from int64) <-cha
 func TestResetRightAfterTheLastMemberReplacesTheKey(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r, paths := route(t), registry.Root("").Group("g")
-		r.opts.Roster = roster.NewRoster(lateWatches{r.st}, "", registry.ViewOptions{}, func(roster.Update) {})
+		r.opts.Roster = follower.NewRoster(lateWatches{r.st}, "", registry.ViewOptions{}, func(follower.Update) {})
 		r.work.Go(func() { r.opts.Roster.Run(t.Context()) })
 		commit := func(sender *api.Sender, offset int64, wantKey string) {
 			t.Helper()

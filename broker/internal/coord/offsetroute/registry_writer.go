@@ -12,10 +12,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/base/linger"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/internal/roster"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -26,7 +26,7 @@ func (r *Router) RefuseReset(ctx context.Context, group string, commits []api.Of
 	if err == nil && len(resets(keys, paths, commits)) > 0 {
 		keys, err = r.opts.Roster.Keys(ctx, true)
 	}
-	if errors.Is(err, roster.ErrBehind) {
+	if errors.Is(err, follower.ErrBehind) {
 		for i := range commits {
 			commits[i].Err = cmp.Or(commits[i].Err, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err))
 		}
@@ -53,11 +53,11 @@ func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.Off
 // foreignOwner reports whether a partition's owner is a member without a storage key, such as
 // another library's consumer or a child of muster run. Those may commit without a member id.
 func foreignOwner(keys registry.Snapshot, paths registry.GroupPaths, p registry.Partition) bool {
-	owner, owned := keys.Get(roster.RosterGroups, paths.Owner(p))
+	owner, owned := keys.Get(follower.RosterGroups, paths.Owner(p))
 	if !owned {
 		return false
 	}
-	has := func(key string) bool { _, ok := keys.Get(roster.RosterGroups, key); return ok }
+	has := func(key string) bool { _, ok := keys.Get(follower.RosterGroups, key); return ok }
 	id, _, registered := rebalance.ParseThread(string(owner.Value), func(id string) bool { return has(paths.ID(id)) })
 	return registered && !has(paths.Storage(id))
 }

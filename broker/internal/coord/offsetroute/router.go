@@ -7,13 +7,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
-	"github.com/muster-io/muster/internal/cutover"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/roster"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -74,7 +74,7 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Session Session
-	Roster  *roster.Roster
+	Roster  *follower.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/broker/coordinator"
-	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/internal/coordinator"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 )
 

@@ -16,14 +16,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/peers"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -58,7 +58,7 @@ type Options struct {
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 	// Failures gets the markers that keep failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 // Coordinator implements api.Transactions.

@@ -9,13 +9,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/broker/internal/coordinator"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 )
 
@@ -113,7 +113,7 @@ func (d *delivery) sendUntilDone(ctx context.Context, list []txn.Partition) {
 // report tells the machine the result of an attempt, and returns the partitions that have failed.
 func (d *delivery) report(sent []txn.Partition, errs []error) (failed []txn.Partition) {
 	for i, p := range sent {
-		if subject := lasting.Partition("writing transaction markers to", p.Topic, p.Number); errs[i] == errDaemonDown {
+		if subject := retrylog.Partition("writing transaction markers to", p.Topic, p.Number); errs[i] == errDaemonDown {
 			d.c.opts.Failures.Forget(subject) // that is a problem of its own
 		} else {
 			d.c.opts.Failures.Note(subject, errs[i], time.Now())

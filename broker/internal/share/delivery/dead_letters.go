@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
@@ -69,7 +69,7 @@ func (w *window) setProblem(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	work := fmt.Sprintf("copying the dead letters of partition %d of topic %v for", w.key.Number, w.key.Topic)
-	subject := lasting.Group(work, fmt.Sprintf("%.256s", w.key.Group))
+	subject := retrylog.Group(work, fmt.Sprintf("%.256s", w.key.Group))
 	w.problem = ""
 	if w.machine == nil {
 		w.service.copies.Forget(subject)

@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 )
 
 var shareKey = regexp.MustCompile(`(?s)^.+:([\w-]{22}):(\d{1,9})$`)

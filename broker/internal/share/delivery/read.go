@@ -9,8 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 

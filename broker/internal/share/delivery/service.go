@@ -20,14 +20,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/peers"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
@@ -59,7 +59,7 @@ type Options struct {
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 	// Failures, if set, gets the work that keeps failing.
-	Failures *lasting.Tracker
+	Failures *retrylog.Tracker
 }
 
 const (
@@ -85,7 +85,7 @@ type Service struct {
 	delivered, accepted, released, rejected, exhausted prometheus.Counter
 
 	// copies only logs. Its failures are not among the daemon's, because they are a problem of their group.
-	copies *lasting.Tracker
+	copies *retrylog.Tracker
 
 	mu      sync.Mutex
 	number  int32               // of this daemon's partition of the state topic, or -1
@@ -98,14 +98,14 @@ type Service struct {
 
 // New returns a Service. The caller must call Run, and Close it before the logs.
 func New(o Options) *Service {
-	o.Failures = cmp.Or(o.Failures, lasting.NewTracker(o.Logger))
+	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	s := &Service{opts: o, peers: peers.Client{Dialer: o.Dialer, Timeout: attemptTimeout}, warnings: rate.NewLimiter(0.1, 20),
 		sessions: sessions{memory: o.Memory, limit: o.MaxSessions, open: map[sessionKey]*session{}},
 		creating: make(chan struct{}, 1), copiers: make(chan struct{}, maxCopiers), sweepDue: make(chan struct{}, 1),
 		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
-	s.copies = lasting.NewTracker(o.Logger)
-	loading := func(number int32) lasting.Subject {
-		return lasting.Partition("loading", private.ShareStateTopic, number)
+	s.copies = retrylog.NewTracker(o.Logger)
+	loading := func(number int32) retrylog.Subject {
+		return retrylog.Partition("loading", private.ShareStateTopic, number)
 	}
 	s.runtime = coordinator.New(coordinator.Options[*share.Table]{
 		New: func(int32) *share.Table { return s.replaceTable(share.NewTable(o.Memory)) },

@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"

@@ -10,10 +10,10 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
 )
 
@@ -81,7 +81,7 @@ func (s *Service) sweep(ctx context.Context, before map[uuid.UUID]time.Time) map
 	}
 	orphans = slices.DeleteFunc(orphans, func(key share.Key) bool { return now.Before(due[key.Topic]) })
 	errs := s.each(ctx, len(orphans), false, func(i int) pending { return s.deleteState(orphans[i]) }) // failures stay due
-	s.opts.Failures.Note(lasting.Work("removing the share groups' state of deleted topics"), cmp.Or(errs...), time.Now())
+	s.opts.Failures.Note(retrylog.Work("removing the share groups' state of deleted topics"), cmp.Or(errs...), time.Now())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.deleted, func(id uuid.UUID, _ bool) bool { return deleted[id] })
@@ -103,5 +103,5 @@ func (s *Service) resumeCopies(ctx context.Context, keys []share.Key) {
 			failure = fmt.Errorf("group %s, %s: %w", key.Group, safetext.Partition(topic.Name, key.Number), err)
 		}
 	}
-	s.opts.Failures.Note(lasting.Work("resuming the copy of dead letters"), failure, time.Now())
+	s.opts.Failures.Note(retrylog.Work("resuming the copy of dead letters"), failure, time.Now())
 }

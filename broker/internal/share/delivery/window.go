@@ -9,9 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coordinator"
+	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
@@ -32,7 +32,7 @@ func (h *Holds) ChooseMarks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
 	defer cancel()
 	earlier, err := h.opts.Misreaders(ctx)
-	h.opts.Kafka.NoteAttempt(lasting.Work("checking whether all daemons read encoded marks"), err)
+	h.opts.Kafka.NoteAttempt(retrylog.Work("checking whether all daemons read encoded marks"), err)
 	if err != nil {
 		return
 	}

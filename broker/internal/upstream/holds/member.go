@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/base/lasting"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
@@ -94,7 +94,7 @@ func (h *Holds) noteAttempt(g *group, a action, err error) {
 	if isAny(err, kerr.UnknownMemberID, kerr.FencedInstanceID) {
 		err = nil // the membership is over, and the step is not repeated
 	}
-	h.opts.Kafka.NoteAttempt(lasting.Group(work, g.name), h.opts.Kafka.ExplainCoordinator(g.name, err))
+	h.opts.Kafka.NoteAttempt(retrylog.Group(work, g.name), h.opts.Kafka.ExplainCoordinator(g.name, err))
 }
 
 // send sends a request once, to the group's coordinator in Kafka. franz-go would repeat a commit

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 )
 
 // A group that a cut-over has taken is also held in phase registry, so that a client at Kafka waits although the
@@ -132,11 +132,11 @@ func (h *Holds) copiedTopics(ctx context.Context, name string, v view) (topics [
 // noteOptional reports the failures of an optional hold, which no client sees. A look that leads to a join
 // proves nothing yet. The copier reports the failures of a look, because it asks the same.
 func (h *Holds) noteOptional(g *group, a action, res result) {
-	subject := lasting.Group("holding, in Kafka,", g.name)
+	subject := retrylog.Group("holding, in Kafka,", g.name)
 	switch {
 	case h.ctx.Err() != nil:
 	case a.step == copyLast:
-		h.opts.Kafka.NoteAttempt(lasting.Group("copying the last commits for the clients that wait at Kafka for", g.name), res.err)
+		h.opts.Kafka.NoteAttempt(retrylog.Group("copying the last commits for the clients that wait at Kafka for", g.name), res.err)
 	case a.withCopies && res.err == nil && res.view.copied == nil:
 		h.opts.Kafka.NoteAttempt(subject, nil)
 	case a.optional && res.err != nil:

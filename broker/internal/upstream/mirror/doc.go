@@ -14,7 +14,7 @@
 //   - A topic has a new id. Its offsets stay if it has its old log. Otherwise they are set aside; see successor.go.
 //   - The daemons' user may not see a topic. Clients get Kafka's error. Nothing is deleted.
 //
-// A change that cannot be made, or that the brokers do not confirm, is reported as package lasting says.
+// A change that cannot be made, or that the brokers do not confirm, is reported as package retrylog says.
 //
 // A topic that --kafka-topics no longer matches is gone too, but keeps its offsets. Topics without
 // a log work as usual, and hide a topic of the same name in Kafka. Automatic creation needs both

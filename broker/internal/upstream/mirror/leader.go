@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 const (
@@ -114,7 +114,7 @@ func (m *Mirror) findSubstitute(ctx context.Context) int32 {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, reportLimit+time.Second)
-		r, err := behind.Ask(limited, m.opts.Dialer, client.NewNode(b.ID, b.Host, b.Port).Address)
+		r, err := upstreaminfo.Ask(limited, m.opts.Dialer, client.NewNode(b.ID, b.Host, b.Port).Address)
 		cancel()
 		if err == nil && r.Trouble == "" {
 			return b.ID
@@ -124,9 +124,9 @@ func (m *Mirror) findSubstitute(ctx context.Context) int32 {
 }
 
 // Report implements api.KafkaTopics.
-func (m *Mirror) Report(ctx context.Context, names []string) behind.Report {
+func (m *Mirror) Report(ctx context.Context, names []string) upstreaminfo.Report {
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !m.Serves(name) })
-	r := behind.Report{ClusterID: m.opts.Kafka.ID(), Seeds: m.opts.Kafka.Seeds(), Pattern: m.opts.Pattern, Topics: map[string]behind.Topic{}}
+	r := upstreaminfo.Report{ClusterID: m.opts.Kafka.ID(), Seeds: m.opts.Kafka.Seeds(), Pattern: m.opts.Pattern, Topics: map[string]upstreaminfo.Topic{}}
 	r.LackingVersions = m.opts.Kafka.LackingVersions()
 	rights, err := m.ping(ctx, names)
 	if err != nil {
@@ -134,7 +134,7 @@ func (m *Mirror) Report(ctx context.Context, names []string) behind.Report {
 	}
 	routes := m.opts.Kafka.Routes()
 	for _, id := range slices.Sorted(maps.Keys(routes.Brokers)) {
-		r.Brokers = append(r.Brokers, behind.Broker{ID: id, Address: routes.Brokers[id]})
+		r.Brokers = append(r.Brokers, upstreaminfo.Broker{ID: id, Address: routes.Brokers[id]})
 	}
 	for _, name := range names {
 		k := routes.Topics[name]
@@ -145,11 +145,11 @@ func (m *Mirror) Report(ctx context.Context, names []string) behind.Report {
 		case k == nil, m.mayReturn(routes, name):
 		case k.Err != nil:
 			m.noteDenial(name, k.Err)
-			r.Topics[name] = behind.Topic{Error: k.Err.Error()}
+			r.Topics[name] = upstreaminfo.Topic{Error: k.Err.Error()}
 		default:
-			t := behind.Topic{ID: k.ID, Lacks: lacking(rights[name]), Partitions: make([]behind.Partition, len(k.Partitions))}
+			t := upstreaminfo.Topic{ID: k.ID, Lacks: lacking(rights[name]), Partitions: make([]upstreaminfo.Partition, len(k.Partitions))}
 			for i, p := range k.Partitions {
-				t.Partitions[i] = behind.Partition{Leader: p.Leader, Epoch: p.Epoch, Replicas: p.Replicas, ISR: p.ISR}
+				t.Partitions[i] = upstreaminfo.Partition{Leader: p.Leader, Epoch: p.Epoch, Replicas: p.Replicas, ISR: p.ISR}
 			}
 			r.Topics[name] = t
 		}

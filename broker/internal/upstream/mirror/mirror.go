@@ -13,12 +13,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/base/lasting"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -211,9 +211,9 @@ func (m *Mirror) pass(ctx context.Context, expire time.Time) bool {
 }
 
 // syncingAll and syncing are the mirror's work in the reports of lasting failures.
-var syncingAll = lasting.Work("syncing topic metadata from Kafka")
+var syncingAll = retrylog.Work("syncing topic metadata from Kafka")
 
-func syncing(topic string) lasting.Subject { return lasting.Topic("syncing the metadata of", topic) }
+func syncing(topic string) retrylog.Subject { return retrylog.Topic("syncing the metadata of", topic) }
 
 // differing returns the names whose keys seem to need a change, in order.
 func (m *Mirror) differing(expire time.Time) (names []string) {

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 )
 
 const (
@@ -23,7 +23,7 @@ func (m *Mirror) Leads() bool { return m.substitute.Load() < 0 || m.opts.Kafka.U
 
 // FindProducer implements api.KafkaTopics. Each question takes a new connection, which a daemon
 // that stops or has died refuses at once.
-func (m *Mirror) FindProducer(ctx context.Context, p behind.Producer, daemons []api.Broker) (id, distance int32, found bool) {
+func (m *Mirror) FindProducer(ctx context.Context, p upstreaminfo.Producer, daemons []api.Broker) (id, distance int32, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, searchLimit)
 	defer cancel()
 	select {

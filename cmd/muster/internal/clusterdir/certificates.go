@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/settingsfile"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 const nodeCert, nodeKey = "node.pem", "node-key.pem"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/settingsfile"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 const profileSuffix = ".profile"

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/settingsfile"
-	"github.com/muster-io/muster/internal/pemfile"
 )
 
 // A Stage says which files a rotation of the CAs has written. A rotation needs none of the old keys, which may be

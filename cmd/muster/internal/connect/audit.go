@@ -14,9 +14,9 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/audit"
+	"github.com/muster-io/muster/internal/access/audit"
+	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/registry"
 )
 

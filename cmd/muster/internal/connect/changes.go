@@ -10,18 +10,18 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 )
 
 // timedLine is a line of registry watch in JSON.
 type timedLine struct {
 	Time string `json:"time"`
-	inspect.Line
+	doctor.Line
 }
 
 // A LineFunc takes a line of a watch, and reports whether the watch continues.
-type LineFunc = func(time.Time, inspect.Line) bool
+type LineFunc = func(time.Time, doctor.Line) bool
 
 // PrintChanges prints the lines that follow emits, up to --count.
 func PrintChanges(ctx context.Context, c *cli.Command, follow func(ctx context.Context, cl *Client, started func(int64), emit LineFunc) error) error {
@@ -35,7 +35,7 @@ func PrintChanges(ctx context.Context, c *cli.Command, follow func(ctx context.C
 	started := func(revision int64) { fmt.Fprintf(c.ErrWriter, "watching from revision %d on\n", revision) }
 	return WithClient(ctx, c, func(ctx context.Context, cl *Client) error {
 		var failed error
-		err := follow(ctx, cl, started, func(when time.Time, l inspect.Line) bool {
+		err := follow(ctx, cl, started, func(when time.Time, l doctor.Line) bool {
 			failed = printLine(c, when, l)
 			left--
 			return failed == nil && left != 0
@@ -44,7 +44,7 @@ func PrintChanges(ctx context.Context, c *cli.Command, follow func(ctx context.C
 	})
 }
 
-func printLine(c *cli.Command, when time.Time, l inspect.Line) error {
+func printLine(c *cli.Command, when time.Time, l doctor.Line) error {
 	if output.WantsData(c) {
 		return output.PrintData(c, timedLine{when.Format("2006-01-02T15:04:05.000Z07:00"), l}, true)
 	}

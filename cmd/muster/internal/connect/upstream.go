@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/behind"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,16 +29,16 @@ func (cl *Client) InKafka(ctx context.Context) bool {
 
 // AskAboutKafka returns what a daemon knows about Kafka and the topics, and that daemon's address.
 // It prefers a daemon that reaches Kafka.
-func (cl *Client) AskAboutKafka(ctx context.Context, topics ...string) (behind.Report, string, error) {
+func (cl *Client) AskAboutKafka(ctx context.Context, topics ...string) (upstreaminfo.Report, string, error) {
 	seeds, err := cl.Seeds(ctx)
 	if err != nil {
-		return behind.Report{}, "", err
+		return upstreaminfo.Report{}, "", err
 	}
-	return behind.AskAny(ctx, cl.Dialer, seeds, topics...)
+	return upstreaminfo.AskAny(ctx, cl.Dialer, seeds, topics...)
 }
 
 // UnreachableKafka returns the error for a report with Trouble.
-func UnreachableKafka(r behind.Report) error {
+func UnreachableKafka(r upstreaminfo.Report) error {
 	return errors.New("no daemon reaches Kafka: " + r.Trouble)
 }
 
@@ -110,7 +110,7 @@ func (cl *Client) AskHolds(ctx context.Context, groups ...string) (holds map[str
 // AskDenials returns the argument of groups.Description.SetDenials.
 func (cl *Client) AskDenials(ctx context.Context, topics []string) map[string]string {
 	seeds, _ := cl.Seeds(ctx) // the description reports what fails here
-	return behind.AskDenials(ctx, cl.Dialer, seeds, topics)
+	return upstreaminfo.AskDenials(ctx, cl.Dialer, seeds, topics)
 }
 
 // A command that runs long checks Kafka after firstKafkaCheck, and then at this interval.

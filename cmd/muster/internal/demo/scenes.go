@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 const nodeA, nodeB, nodeC = "node-a", "node-b", "node-c"

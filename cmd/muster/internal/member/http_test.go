@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 

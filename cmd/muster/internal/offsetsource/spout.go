@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover/spout"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/spout"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 

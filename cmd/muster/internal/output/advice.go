@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/inspect/advice"
 )
 
 // completedError is an error whose suggested commands have their flags.

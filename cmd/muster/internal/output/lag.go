@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 // LagText shows a group's lag, with "+" if a part of it is unknown.

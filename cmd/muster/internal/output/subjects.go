@@ -12,16 +12,16 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
 
 // ListenerTexts returns the listeners in the form of --listener, with their advertised addresses.
-func ListenerTexts(s inspect.Security) (texts []string) {
+func ListenerTexts(s doctor.Security) (texts []string) {
 	for _, name := range slices.Sorted(maps.Keys(s.Listeners.All())) {
 		l := s.Listeners.All()[name]
 		texts = append(texts, fmt.Sprintf("%s=%s://%s", name, l.Protocol, net.JoinHostPort(l.Host, fmt.Sprint(l.Port))))
@@ -30,7 +30,7 @@ func ListenerTexts(s inspect.Security) (texts []string) {
 }
 
 // SecurityText names a daemon's --acls and listeners.
-func SecurityText(s inspect.Security) string {
+func SecurityText(s doctor.Security) string {
 	return strings.Join(append([]string{"--acls " + cmp.Or(s.ACLs, access.ModeOff)}, ListenerTexts(s)...), ", listener ")
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/terminal"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/inspect/advice"
 )
 
 func fitted(t *testing.T, width int, rows ...[]any) string {

@@ -9,7 +9,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/monitor"
 )
 
 // statusEvery is how soon a change of the daemon's state is told.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/base/monitor"
 )
 
 // patient is a daemon whose state the test sets.

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/member"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/outwait"
-	"github.com/muster-io/muster/internal/monitor"
 )
 
 // MemberHTTPFlag has no environment variable: that of the daemon may be set for both.

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -233,7 +233,7 @@ func addKafkaConfig(ctx context.Context, cl *connect.Client, d *Description, add
 	return err
 }
 
-func (d *Description) addKafkaPartitions(states []behind.Partition, brokers []behind.Broker) {
+func (d *Description) addKafkaPartitions(states []upstreaminfo.Partition, brokers []upstreaminfo.Broker) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
 		if int(r.Partition) >= len(states) {
@@ -242,7 +242,7 @@ func (d *Description) addKafkaPartitions(states []behind.Partition, brokers []be
 		s := &states[r.Partition]
 		r.Leader, r.LeaderEpoch, r.Replicas, r.ISR = &s.Leader, &s.Epoch, append(r.Replicas, s.Replicas...), append(r.ISR, s.ISR...)
 		for _, id := range s.Replicas {
-			if !slices.ContainsFunc(brokers, func(b behind.Broker) bool { return b.ID == id }) {
+			if !slices.ContainsFunc(brokers, func(b upstreaminfo.Broker) bool { return b.ID == id }) {
 				r.Offline, d.BrokersDown = append(r.Offline, id), append(d.BrokersDown, id)
 			}
 		}

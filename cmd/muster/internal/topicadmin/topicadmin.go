@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/admin"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -57,13 +57,13 @@ func WithKafka(cl *connect.Client, f func(context.Context, admin.Client) error) 
 	return f(ctx, kafka)
 }
 
-func chooseDaemon(ctx context.Context, cl *connect.Client) (behind.Report, string, error) {
+func chooseDaemon(ctx context.Context, cl *connect.Client) (upstreaminfo.Report, string, error) {
 	if !cl.IsWorker(ctx) { // the report needs a right on the cluster
 		return cl.AskAboutKafka(ctx)
 	}
 	seeds, err := cl.Seeds(ctx)
 	if len(seeds) == 0 {
-		return behind.Report{}, "", cmp.Or(err, registry.ErrNoBroker)
+		return upstreaminfo.Report{}, "", cmp.Or(err, registry.ErrNoBroker)
 	}
-	return behind.Report{}, seeds[0], nil
+	return upstreaminfo.Report{}, seeds[0], nil
 }

@@ -22,9 +22,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/internal/agent"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/vigil"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,8 +36,8 @@ func Command() *cli.Command {
 		Description: `The agent stores nothing, and has no right over sessions: it reports a member's death to a daemon.
 It prints "ready" once it can watch, and waits for a cluster that is away. Stopping it ends no session.`,
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "local-socket", Sources: cli.EnvVars(cmdline.Env("local-socket")), Value: vigil.AgentSocket,
-				Usage: "socket `FILE` to listen on, for every local user; members find another than the default by " + vigil.PathVariable},
+			&cli.StringFlag{Name: "local-socket", Sources: cli.EnvVars(cmdline.Env("local-socket")), Value: deathwatch.AgentSocket,
+				Usage: "socket `FILE` to listen on, for every local user; members find another than the default by " + deathwatch.PathVariable},
 			settings.MemberHTTPFlag(),
 		}, profile.RegistryFlags(profile.DefaultEndpoint)...),
 		Action: cmdline.UntilStopped(runAgent),
@@ -52,7 +52,7 @@ func runAgent(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	path := cmp.Or(c.String("local-socket"), vigil.AgentSocket)
+	path := cmp.Or(c.String("local-socket"), deathwatch.AgentSocket)
 	if err := prepareSocket(path); err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func prepareSocket(path string) error {
 	if strings.HasPrefix(path, "@") {
 		return cmdline.WrongUse("--local-socket %s: want a file, because any user could take an abstract name", path)
 	}
-	if path != vigil.AgentSocket {
+	if path != deathwatch.AgentSocket {
 		return nil
 	}
 	// Others may not open the directory, or they could keep its lock from the next agent.

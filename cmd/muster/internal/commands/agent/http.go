@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/member"
 	"github.com/muster-io/muster/internal/agent"
-	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/vigil"
+	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/monitor"
 )
 
 // health answers the probes and systemd.
@@ -58,13 +58,15 @@ func newMetrics() metrics {
 	}
 	m.reports.WithLabelValues(settled)
 	m.reports.WithLabelValues(failed)
-	for _, reason := range vigil.RefusalReasons {
+	for _, reason := range deathwatch.RefusalReasons {
 		m.refusals.WithLabelValues(string(reason))
 	}
 	return m
 }
 
-func (m metrics) countRefusal(r vigil.RefusalReason) { m.refusals.WithLabelValues(string(r)).Inc() }
+func (m metrics) countRefusal(r deathwatch.RefusalReason) {
+	m.refusals.WithLabelValues(string(r)).Inc()
+}
 
 func (m metrics) countReport(ok bool) {
 	if ok {

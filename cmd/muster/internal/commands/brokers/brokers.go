@@ -16,11 +16,11 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 // Command returns muster brokers.
@@ -50,13 +50,13 @@ func listBrokers(ctx context.Context, c *cli.Command) error {
 		if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
 			defer output.Notice(c, "%s", text)
 		}
-		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
+		list, bad, err := doctor.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
 		if err != nil {
 			return err
 		}
 		cl.Warn(bad)
 		if output.WantsData(c) && !c.Bool("all") { // programs count the brokers to learn how many are up
-			list = slices.DeleteFunc(list, func(b inspect.Broker) bool { return b.Down })
+			list = slices.DeleteFunc(list, func(b doctor.Broker) bool { return b.Down })
 		}
 		if len(list) == 0 && !output.WantsData(c) {
 			defer output.Notice(c, "none yet: muster server")
@@ -73,29 +73,29 @@ func listBrokers(ctx context.Context, c *cli.Command) error {
 	})
 }
 
-func printBrokers(w io.Writer, list []inspect.Broker, brief bool) {
-	withKafka := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil })
-	secured := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.ACLs != "" || b.Listeners != nil })
+func printBrokers(w io.Writer, list []doctor.Broker, brief bool) {
+	withKafka := slices.ContainsFunc(list, func(b doctor.Broker) bool { return b.Kafka != nil })
+	secured := slices.ContainsFunc(list, func(b doctor.Broker) bool { return b.ACLs != "" || b.Listeners != nil })
 	columns := []struct {
 		head  string
 		shown bool
-		of    func(inspect.Broker) any
+		of    func(doctor.Broker) any
 	}{
-		{"BROKER", true, func(b inspect.Broker) any { return b.ID }},
-		{"STATE", true, func(b inspect.Broker) any { return brokerState(b) }},
-		{"HOST", true, func(b inspect.Broker) any { return b.Host }},
-		{"PORT", true, func(b inspect.Broker) any { return output.OrUnknown(&b.Port, b.Host == "", "") }},
-		{"REGISTERED", true, func(b inspect.Broker) any { return output.When(b.Registered) }},
-		{"LEASE", !brief, func(b inspect.Broker) any { return output.Or(b.Lease, "none") }},
-		{"LEFT", !brief, func(b inspect.Broker) any { return output.Seconds(b.LeaseSeconds) }},
-		{"LEADS", true, func(b inspect.Broker) any { return b.Leads }},
-		{"REPLICAS", !brief, func(b inspect.Broker) any { return b.Replicas }},
-		{"TOPICS", true, func(b inspect.Broker) any { return b.Topics }},
-		{"ANSWERS", !brief, func(b inspect.Broker) any { return output.YesNo(b.Answers) }},
-		{"REACHES-KAFKA", withKafka, func(b inspect.Broker) any { return reachesKafka(b) }},
-		{"ACLS", secured, func(b inspect.Broker) any { return aclsText(b) }},
-		{"LISTENERS", secured, func(b inspect.Broker) any { return strings.Join(output.ListenerTexts(b.Security), ",") }},
-		{"VERSION", true, func(b inspect.Broker) any { return output.Cell(output.Or(b.Version, "unknown")) }},
+		{"BROKER", true, func(b doctor.Broker) any { return b.ID }},
+		{"STATE", true, func(b doctor.Broker) any { return brokerState(b) }},
+		{"HOST", true, func(b doctor.Broker) any { return b.Host }},
+		{"PORT", true, func(b doctor.Broker) any { return output.OrUnknown(&b.Port, b.Host == "", "") }},
+		{"REGISTERED", true, func(b doctor.Broker) any { return output.When(b.Registered) }},
+		{"LEASE", !brief, func(b doctor.Broker) any { return output.Or(b.Lease, "none") }},
+		{"LEFT", !brief, func(b doctor.Broker) any { return output.Seconds(b.LeaseSeconds) }},
+		{"LEADS", true, func(b doctor.Broker) any { return b.Leads }},
+		{"REPLICAS", !brief, func(b doctor.Broker) any { return b.Replicas }},
+		{"TOPICS", true, func(b doctor.Broker) any { return b.Topics }},
+		{"ANSWERS", !brief, func(b doctor.Broker) any { return output.YesNo(b.Answers) }},
+		{"REACHES-KAFKA", withKafka, func(b doctor.Broker) any { return reachesKafka(b) }},
+		{"ACLS", secured, func(b doctor.Broker) any { return aclsText(b) }},
+		{"LISTENERS", secured, func(b doctor.Broker) any { return strings.Join(output.ListenerTexts(b.Security), ",") }},
+		{"VERSION", true, func(b doctor.Broker) any { return output.Cell(output.Or(b.Version, "unknown")) }},
 	}
 	rows := make([][]any, 1+len(list))
 	for _, column := range columns {
@@ -112,7 +112,7 @@ func printBrokers(w io.Writer, list []inspect.Broker, brief bool) {
 	}
 }
 
-func brokerState(b inspect.Broker) string {
+func brokerState(b doctor.Broker) string {
 	switch {
 	case b.Down:
 		return groups.DaemonDown
@@ -122,14 +122,14 @@ func brokerState(b inspect.Broker) string {
 	return groups.DaemonUp
 }
 
-func reachesKafka(b inspect.Broker) string {
+func reachesKafka(b doctor.Broker) string {
 	if b.Kafka == nil {
 		return "-"
 	}
 	return output.YesNo(b.Kafka.Trouble == nil)
 }
 
-func aclsText(b inspect.Broker) string {
+func aclsText(b doctor.Broker) string {
 	if b.Down {
 		return "-"
 	}
@@ -169,8 +169,8 @@ func brokerID(text string) (int32, error) {
 
 // brokerDescription is a broker in full.
 type brokerDescription struct {
-	inspect.Broker
-	Partitions []inspect.BrokerTopic `json:"partitions"`
+	doctor.Broker
+	Partitions []doctor.BrokerTopic `json:"partitions"`
 }
 
 func describeBroker(ctx context.Context, c *cli.Command) error {
@@ -179,7 +179,7 @@ func describeBroker(ctx context.Context, c *cli.Command) error {
 		return err
 	}
 	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		list, bad, err := inspect.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
+		list, bad, err := doctor.AllBrokers(ctx, cl.Dialer, cl.Store, cl.Root)
 		if err != nil {
 			return err
 		}
@@ -188,7 +188,7 @@ func describeBroker(ctx context.Context, c *cli.Command) error {
 			if b.ID != id {
 				continue
 			}
-			topics, err := inspect.BrokerTopics(ctx, cl.Store, cl.Root, b.ID)
+			topics, err := doctor.BrokerTopics(ctx, cl.Store, cl.Root, b.ID)
 			if err != nil {
 				return err
 			}
@@ -202,16 +202,16 @@ func describeBroker(ctx context.Context, c *cli.Command) error {
 			}
 			err = output.Show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics, stored) })
 			if err == nil && b.Down { // health checks rely on the status
-				err = fmt.Errorf("%w: %d", inspect.ErrNoSuchBroker, id)
+				err = fmt.Errorf("%w: %d", doctor.ErrNoSuchBroker, id)
 			}
 			return err
 		}
-		return fmt.Errorf("%w: %d; see: muster brokers list", inspect.ErrNoSuchBroker, id)
+		return fmt.Errorf("%w: %d; see: muster brokers list", doctor.ErrNoSuchBroker, id)
 	})
 }
 
 // printBroker gets the number of partitions on the disk of a daemon that is down.
-func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic, stored int) {
+func printBroker(w io.Writer, b doctor.Broker, topics []doctor.BrokerTopic, stored int) {
 	if b.Down {
 		printDownBroker(w, b, stored)
 	} else {
@@ -224,7 +224,7 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic, st
 	}
 }
 
-func printDownBroker(w io.Writer, b inspect.Broker, stored int) {
+func printDownBroker(w io.Writer, b doctor.Broker, stored int) {
 	where := ""
 	if b.Host != "" {
 		where = fmt.Sprintf("; it last ran at %s port %d", b.Host, b.Port)
@@ -237,7 +237,7 @@ func printDownBroker(w io.Writer, b inspect.Broker, stored int) {
 	output.Say(w, "start it again; if it is gone for good, run: muster brokers forget %d", b.ID)
 }
 
-func printLiveBroker(w io.Writer, b inspect.Broker) {
+func printLiveBroker(w io.Writer, b doctor.Broker) {
 	output.Say(w, "daemon %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, output.When(b.Registered), b.Revision)
 	fmt.Fprintf(w, "lease %s, %s left\n", output.Or(b.Lease, "none"), output.Seconds(b.LeaseSeconds))
 	if b.Answers {
@@ -245,7 +245,7 @@ func printLiveBroker(w io.Writer, b inspect.Broker) {
 	} else {
 		output.Say(w, "does not answer: %s", *b.Trouble)
 	}
-	if b.Security != (inspect.Security{}) {
+	if b.Security != (doctor.Security{}) {
 		output.Say(w, "has %s", output.SecurityText(b.Security))
 	}
 	if b.Version != nil {

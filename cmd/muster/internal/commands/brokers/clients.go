@@ -11,12 +11,12 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/kafka/usage"
 )
 
 // brokerClients shows who connects, and who is still old.
@@ -34,8 +34,8 @@ func brokerClients(ctx context.Context, c *cli.Command) error {
 		only = &id
 	}
 	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		list, err := inspect.Clients(ctx, cl.Store, cl.Root, only)
-		if errors.Is(err, inspect.ErrNoSuchBroker) {
+		list, err := doctor.Clients(ctx, cl.Store, cl.Root, only)
+		if errors.Is(err, doctor.ErrNoSuchBroker) {
 			return fmt.Errorf("%w; see: muster brokers list", err)
 		}
 		if err != nil {
@@ -54,12 +54,12 @@ func brokerClients(ctx context.Context, c *cli.Command) error {
 	})
 }
 
-func mayHaveClients(b inspect.BrokerClients) bool {
+func mayHaveClients(b doctor.BrokerClients) bool {
 	return b.Report == nil || len(b.Report.Clients) > 0 || b.Report.Others > 0
 }
 
 // keepOld leaves only the clients that Kafka 4 would refuse.
-func keepOld(list []inspect.BrokerClients) {
+func keepOld(list []doctor.BrokerClients) {
 	for _, b := range list {
 		if b.Report != nil {
 			b.Report.Clients = slices.DeleteFunc(b.Report.Clients, func(c usage.Client) bool { return refused(c) == "" })
@@ -67,7 +67,7 @@ func keepOld(list []inspect.BrokerClients) {
 	}
 }
 
-func printClients(w io.Writer, list []inspect.BrokerClients) {
+func printClients(w io.Writer, list []doctor.BrokerClients) {
 	output.Row(w, "BROKER", "CLIENT", "SOFTWARE", "HOST", "REQUESTS", "LAST-SEEN", "REFUSED-BY-KAFKA-4")
 	for _, b := range list {
 		if b.Report == nil {
@@ -106,7 +106,7 @@ func refused(c usage.Client) string {
 }
 
 // silentBrokers is an error if a broker did not tell: the list is not all there is.
-func silentBrokers(list []inspect.BrokerClients) error {
+func silentBrokers(list []doctor.BrokerClients) error {
 	var errs []error
 	for _, b := range list {
 		if b.Trouble != nil {

@@ -13,13 +13,13 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,7 +31,7 @@ func acceptCommand() *cli.Command {
 		&cli.StringSliceFlag{Name: "former-topic", Config: cmdline.Trimmed(), Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
 		&cli.StringFlag{Name: "reason", Usage: "record `TEXT` as the reason"},
 		&cli.BoolFlag{Name: "undo", Usage: "remove the acceptance"},
-		several.MatchFlag(),
+		eachgroup.MatchFlag(),
 	}
 	return &cli.Command{
 		Name: "accept", ArgsUsage: "[GROUP…]", Usage: "let a finding no longer fail verify and finish; without flags, list what is accepted",
@@ -44,7 +44,7 @@ is about all groups, and takes none as an argument. Nor does ` + cutover.OldClie
 }
 
 func acceptFinding(ctx context.Context, c *cli.Command) error {
-	choice, err := several.Choose(c, cmdline.GroupArguments)
+	choice, err := eachgroup.Choose(c, cmdline.GroupArguments)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func acceptFinding(ctx context.Context, c *cli.Command) error {
 	})
 }
 
-func decisionOf(c *cli.Command, choice several.Choice) (survey.Decision, error) {
+func decisionOf(c *cli.Command, choice eachgroup.Choice) (survey.Decision, error) {
 	d := survey.Decision{Finding: c.String("finding"), Items: c.StringSlice("move"), By: connect.Operator(), Reason: c.String("reason")}
 	hasGroups := len(choice.Names) > 0 || choice.ByPattern()
 	switch {
@@ -119,7 +119,7 @@ func acceptOldClients(ctx context.Context, c *cli.Command, d survey.Decision) er
 			return showAcceptances(c, list, "no longer accepted")
 		}
 		// The question makes each daemon store the requests that it has seen. They would otherwise end the acceptance.
-		if _, err := inspect.Clients(ctx, cl.Store, cl.Root, nil); err != nil {
+		if _, err := doctor.Clients(ctx, cl.Store, cl.Root, nil); err != nil {
 			return err
 		}
 		list, err := survey.AcceptOldClients(ctx, cl.Store, cl.Root, d)
@@ -131,7 +131,7 @@ func acceptOldClients(ctx context.Context, c *cli.Command, d survey.Decision) er
 }
 
 // readAccepted returns the Acceptances of the chosen groups, or all if none is chosen.
-func readAccepted(ctx context.Context, cl *connect.Client, choice several.Choice) ([]survey.Accepted, error) {
+func readAccepted(ctx context.Context, cl *connect.Client, choice eachgroup.Choice) ([]survey.Accepted, error) {
 	estate, err := cutover.Read(ctx, cl.Store, cl.Root)
 	all := len(choice.Names) == 0 && !choice.ByPattern()
 	return slices.DeleteFunc(survey.ListAccepted(estate), func(a survey.Accepted) bool {
@@ -140,7 +140,7 @@ func readAccepted(ctx context.Context, cl *connect.Client, choice several.Choice
 	}), err
 }
 
-func listAccepted(ctx context.Context, c *cli.Command, choice several.Choice) error {
+func listAccepted(ctx context.Context, c *cli.Command, choice eachgroup.Choice) error {
 	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		list, err := readAccepted(ctx, cl, choice)
 		if err != nil {
@@ -155,7 +155,7 @@ func listAccepted(ctx context.Context, c *cli.Command, choice several.Choice) er
 	})
 }
 
-func undoAcceptances(ctx context.Context, c *cli.Command, choice several.Choice, d survey.Decision) error {
+func undoAcceptances(ctx context.Context, c *cli.Command, choice eachgroup.Choice, d survey.Decision) error {
 	chosen := func(a cutover.Acceptance) bool {
 		hasItem := func(item string) bool { return slices.Contains(a.Items, item) }
 		return a.Finding == d.Finding && (len(d.Items) == 0 || slices.ContainsFunc(d.Items, hasItem))

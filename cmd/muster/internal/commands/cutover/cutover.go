@@ -16,14 +16,14 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover/spout"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/spout"
 )
 
 const (
@@ -59,7 +59,7 @@ func cutoverStatusCommand() *cli.Command {
 		settings.KafkaFlag("with --zookeeper: ask the Kafka at `HOST:PORT,…`, of any version, and no registry"),
 		&cli.BoolFlag{Name: "all", Usage: "also list the idle groups that have no obstacle"},
 		idleAfterFlag(),
-		several.MatchFlag(),
+		eachgroup.MatchFlag(),
 	}
 	return &cli.Command{
 		Name: "status", ArgsUsage: "[GROUP…]",
@@ -104,7 +104,7 @@ func showCutover(ctx context.Context, c *cli.Command) error {
 	if err := output.Check(c, output.CSV); err != nil {
 		return err
 	}
-	choice, err := several.Choose(c, cmdline.GroupArguments)
+	choice, err := eachgroup.Choose(c, cmdline.GroupArguments)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func showCutover(ctx context.Context, c *cli.Command) error {
 }
 
 // checkMatches fails if a pattern matches no group of the survey.
-func checkMatches(choice several.Choice, r *survey.Result) error {
+func checkMatches(choice eachgroup.Choice, r *survey.Result) error {
 	names := make([]string, len(r.Groups))
 	for i, g := range r.Groups {
 		names[i] = g.Name

@@ -11,13 +11,13 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -38,7 +38,7 @@ func finishCutover(ctx context.Context, c *cli.Command) error {
 		return cmdline.WrongUse("want no arguments, because the answer is about all groups")
 	}
 	return withSurvey(ctx, c, func(ctx context.Context, o survey.Options) error {
-		clients, err := inspect.Clients(ctx, o.Store, o.Root, nil)
+		clients, err := doctor.Clients(ctx, o.Store, o.Root, nil)
 		if err != nil {
 			return err
 		}
@@ -79,13 +79,13 @@ func recommitCommand() *cli.Command {
 		Name: "recommit", ArgsUsage: "[GROUP…]", Usage: "create stopped groups anew in Kafka, with offsets that do not expire",
 		Description: `Offsets that Kafka lacks come from the registry, so the group repeats what it has read at Kafka in those partitions.
 Start no consumer meanwhile. The daemons' user needs Delete on the group, and must see all its topics.`,
-		Flags:  connect.Flags(&cli.BoolFlag{Name: "expire", Usage: "let the offsets expire as usual, so that they no longer keep the group alive beyond a short retention"}, several.MatchFlag()),
+		Flags:  connect.Flags(&cli.BoolFlag{Name: "expire", Usage: "let the offsets expire as usual, so that they no longer keep the group alive beyond a short retention"}, eachgroup.MatchFlag()),
 		Action: recommitGroups,
 	}
 }
 
 func recommitGroups(ctx context.Context, c *cli.Command) error {
-	choice, err := several.Choose(c, cmdline.SomeGroups)
+	choice, err := eachgroup.Choose(c, cmdline.SomeGroups)
 	if err != nil {
 		return err
 	}

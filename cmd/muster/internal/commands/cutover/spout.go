@@ -14,9 +14,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/cutover/spout"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/oldzk"
+	"github.com/muster-io/muster/internal/oldzk/spout"
 )
 
 // spoutQuiet is how long after its last commit a spout may well be running. It commits every 2 s

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/cutover"
-	"github.com/muster-io/muster/internal/cutover/survey"
+	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/survey"
 )
 
 func TestVerifyShowsWhichMovesFailAndPrintsWholeCommands(t *testing.T) {

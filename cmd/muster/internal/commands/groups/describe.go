@@ -14,13 +14,13 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // describedGroup is the result of describe for one group.
@@ -50,11 +50,11 @@ func describeGroups(ctx context.Context, c *cli.Command) error {
 		return cmdline.WrongUse("--output csv takes one group, because the columns depend on the group; use json for several")
 	}
 	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		rounds := 1 + (len(names)-1)/several.AtOnce
+		rounds := 1 + (len(names)-1)/eachgroup.AtOnce
 		ctx, cancel := context.WithTimeout(ctx, time.Duration(rounds)*connect.CallLimit)
 		defer cancel()
 		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
-			return several.Work[describedGroup]{
+			return eachgroup.Work[describedGroup]{
 				Do: func(ctx context.Context, name string) (*describedGroup, error) {
 					return describeGroup(ctx, c, cl, name, topic, ends)
 				},

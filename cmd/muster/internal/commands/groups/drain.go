@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/steer"
+	"github.com/muster-io/muster/cmd/muster/internal/pausedrain"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/registry"
@@ -60,7 +60,7 @@ func drainMembers(ctx context.Context, c *cli.Command) error {
 		return err
 	}
 	undo := c.Bool("undo")
-	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Steerer) error {
 		if undo && len(names) == 1 {
 			noticeDropped(ctx, c, cl, names[0])
 		}
@@ -73,7 +73,7 @@ func drainMembers(ctx context.Context, c *cli.Command) error {
 				output.Notice(c, "%s", notice)
 			}
 		}
-		concerns := func(r steer.Result) bool { return len(r.Members)+len(r.Reservations) > 0 }
+		concerns := func(r pausedrain.Result) bool { return len(r.Members)+len(r.Reservations) > 0 }
 		if d.Host != "" && !undo && err == nil && !slices.ContainsFunc(results, concerns) {
 			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", safetext.Cite(d.Host))
 			output.Notice(c, "in Kubernetes, a member's host is the pod's name, and not the node's; the drain waits for members that start later, until you repeat it with --undo")
@@ -83,7 +83,7 @@ func drainMembers(ctx context.Context, c *cli.Command) error {
 }
 
 // printDrains prints a line for each group. With all, it only counts the groups without a member on the host.
-func printDrains(w io.Writer, results []steer.Result, d placement.Drain, undo, all bool) {
+func printDrains(w io.Writer, results []pausedrain.Result, d placement.Drain, undo, all bool) {
 	others := 0
 	for _, r := range results {
 		for _, id := range r.Reservations {

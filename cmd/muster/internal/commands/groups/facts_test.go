@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 func TestAdviceBlamesNoRecordIfTheCulpritIsUnknown(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/observe/advice"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/groups"
 )
 
 func wantPrinted(t *testing.T, table func(io.Writer), patterns ...string) {

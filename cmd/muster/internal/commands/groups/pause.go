@@ -16,10 +16,10 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/steer"
+	"github.com/muster-io/muster/cmd/muster/internal/pausedrain"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/placement"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,7 +49,7 @@ func orderWaitFlag() cli.Flag {
 }
 
 // withSteerer checks the flags that all orders share, and connects.
-func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, steer.Steerer) error) error {
+func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, pausedrain.Steerer) error) error {
 	reason, wait := c.String("reason"), c.Duration("wait")
 	if len(reason) > maxReason || !utf8.ValidString(reason) {
 		return cmdline.WrongUse("--reason has %d bytes: want up to %d bytes of UTF-8", len(reason), maxReason)
@@ -67,7 +67,7 @@ func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *c
 			return err
 		}
 		order := placement.Order{By: connect.Operator(), Reason: reason, Time: time.Now().UnixMilli()}
-		return f(ctx, cl, steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
+		return f(ctx, cl, pausedrain.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
 	})
 }
 
@@ -87,7 +87,7 @@ func pauseGroup(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(ctx, c, func(ctx context.Context, _ *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, _ *connect.Client, s pausedrain.Steerer) error {
 		r, err := s.Pause(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -107,7 +107,7 @@ func resumeGroup(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s steer.Steerer) error {
+	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Steerer) error {
 		noticeDropped(ctx, c, cl, name)
 		r, err := s.Resume(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
@@ -170,7 +170,7 @@ func noticeDropped(ctx context.Context, c *cli.Command, cl *connect.Client, name
 }
 
 // showOrder prints the notices and the result of an order. A refused order has no table.
-func showOrder(c *cli.Command, r steer.Result, table func(io.Writer)) error {
+func showOrder(c *cli.Command, r pausedrain.Result, table func(io.Writer)) error {
 	for _, notice := range r.Notices {
 		output.Notice(c, "%s", notice)
 	}

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/inspect/advice"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // printShareGroup ends with the partitions, because CSV has only the last table.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 )
 
 func watchCommand() *cli.Command {
@@ -27,7 +27,7 @@ func watchGroup(ctx context.Context, c *cli.Command) error {
 		return err
 	}
 	return connect.PrintChanges(ctx, c, func(ctx context.Context, cl *connect.Client, started func(int64), emit connect.LineFunc) error {
-		f := inspect.GroupFollower{Store: cl.Store, Root: cl.Root, Group: name, Offsets: c.Bool("offsets"), Started: started}
+		f := doctor.GroupFollower{Store: cl.Store, Root: cl.Root, Group: name, Offsets: c.Bool("offsets"), Started: started}
 		return f.Follow(ctx, emit)
 	})
 }

@@ -13,11 +13,11 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/offsetsource"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/mixing"
+	"github.com/muster-io/muster/internal/inspect/mixing"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -33,7 +33,7 @@ func offsetsMigrateCommand() *cli.Command {
 		Flags: connect.Flags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy a stopped group's effective offsets to __consumer_offsets, under the name of another `GROUP`"})...),
 		Commands: []*cli.Command{
 			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "[GROUP…]",
-				Flags: connect.Flags(several.MatchFlag()), Action: migrateStatus},
+				Flags: connect.Flags(eachgroup.MatchFlag()), Action: migrateStatus},
 			{Name: "advance", Usage: "advance one phase toward __consumer_offsets; for a group without a migration, that begins one", ArgsUsage: "[GROUP…]",
 				Flags: connect.Flags(migrateFlags()...), Action: migrateStep(migrate.Advance)},
 			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "[GROUP…]",
@@ -44,7 +44,7 @@ func offsetsMigrateCommand() *cli.Command {
 }
 
 func migrateFlags() []cli.Flag {
-	return append(stepFlags(migrate.Forceable(), "how long to wait for members and for both stores to agree"), several.MatchFlag())
+	return append(stepFlags(migrate.Forceable(), "how long to wait for members and for both stores to agree"), eachgroup.MatchFlag())
 }
 
 // stepFlags are those that stepOptions reads.
@@ -74,7 +74,7 @@ func stepOptions(c *cli.Command, forceable []string) (migrate.Options, error) {
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
 	return func(ctx context.Context, c *cli.Command) error {
-		choice, err := several.Choose(c, someGroups)
+		choice, err := eachgroup.Choose(c, someGroups)
 		if err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 }
 
 // migrateEach calls do for each of the chosen groups, and shows the results.
-func migrateEach[T any](ctx context.Context, c *cli.Command, choice several.Choice, do func(context.Context, *migrate.Migrator, string) (*T, error), show func(io.Writer, *T)) error {
+func migrateEach[T any](ctx context.Context, c *cli.Command, choice eachgroup.Choice, do func(context.Context, *migrate.Migrator, string) (*T, error), show func(io.Writer, *T)) error {
 	return withMigrator(ctx, c, func(ctx context.Context, cl *connect.Client, m *migrate.Migrator) error {
 		doOne := func(ctx context.Context, group string) (*T, error) {
 			// A share group among the arguments refuses the whole command. One that only matches fails alone.
@@ -119,7 +119,7 @@ func migrateEach[T any](ctx context.Context, c *cli.Command, choice several.Choi
 		}
 		return choice.WithGroups(ctx, c, cl, func(names []string) error {
 			cl.ExplainCopies(ctx, c, names[0])
-			return several.Work[T]{Do: doOne, Print: show}.Run(ctx, c, names)
+			return eachgroup.Work[T]{Do: doOne, Print: show}.Run(ctx, c, names)
 		})
 	})
 }
@@ -235,7 +235,7 @@ func phaseName(phase string, to *string) string {
 }
 
 func migrateStatus(ctx context.Context, c *cli.Command) error {
-	choice, err := several.Choose(c, someGroups)
+	choice, err := eachgroup.Choose(c, someGroups)
 	if err != nil {
 		return err
 	}

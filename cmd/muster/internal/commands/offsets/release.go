@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -38,7 +38,7 @@ func releaseGroup(ctx context.Context, c *cli.Command) error {
 	}
 	return withMigrator(ctx, c, func(ctx context.Context, _ *connect.Client, m *migrate.Migrator) error {
 		release := func(ctx context.Context, group string) (*migrate.Released, error) { return m.Release(ctx, group, o) }
-		err := several.Work[migrate.Released]{Do: release, Print: printRelease}.Run(ctx, c, names)
+		err := eachgroup.Work[migrate.Released]{Do: release, Print: printRelease}.Run(ctx, c, names)
 		if errors.Is(err, groupapi.ErrNoKafka) {
 			return fmt.Errorf("%w, so there is no Kafka to hand it to; Kafka clients join the group at the daemons once its consumers have stopped", err)
 		}

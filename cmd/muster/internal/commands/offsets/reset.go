@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
+	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/several"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
 )
@@ -48,7 +48,7 @@ func offsetsResetCommand() *cli.Command {
 		cmdline.PartitionsFlag(),
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
 		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
-		several.MatchFlag(),
+		eachgroup.MatchFlag(),
 	}
 	return &cli.Command{
 		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "[GROUP]",
@@ -64,7 +64,7 @@ func offsetsUndoCommand() *cli.Command {
 }
 
 func resetOffsets(ctx context.Context, c *cli.Command) error {
-	choice, err := several.Choose(c, func(c *cli.Command) ([]string, error) {
+	choice, err := eachgroup.Choose(c, func(c *cli.Command) ([]string, error) {
 		group, err := cmdline.GroupArgument(c)
 		return []string{group}, err
 	})
@@ -119,7 +119,7 @@ func prepareReset(ctx context.Context, c *cli.Command, s connect.Stores, r trans
 }
 
 // resetMatching resets each group that --match chooses, as if it had been named alone.
-func resetMatching(ctx context.Context, c *cli.Command, choice several.Choice) error {
+func resetMatching(ctx context.Context, c *cli.Command, choice eachgroup.Choice) error {
 	if c.Bool("share") {
 		return cmdline.WrongUse("--share creates one group, so it does not go with --match")
 	}
@@ -163,7 +163,7 @@ func resetEach(ctx context.Context, c *cli.Command, s connect.Stores, r transfer
 		return plan, err
 	}
 	show := func(w io.Writer, plan *transfer.Plan) { printReset(w, plan, c.Bool("execute")) }
-	err := several.Work[transfer.Plan]{Do: reset, Print: show}.Run(ctx, c, names)
+	err := eachgroup.Work[transfer.Plan]{Do: reset, Print: show}.Run(ctx, c, names)
 	s.Client.AwaitCopies(ctx, c, changed...) // once, because each call makes the daemons copy
 	return rangeHint(err)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/transfer"
-	"github.com/muster-io/muster/rebalance/groups"
 )
 
 func refuseStoreFlag(c *cli.Command) error {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/findings"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/registry"
@@ -37,7 +37,7 @@ func registryRepair(ctx context.Context, c *cli.Command) error {
 		return cmdline.WrongUse("want one of --value and --delete")
 	}
 	return connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		ctx, cancel := context.WithTimeout(ctx, doctor.Limit)
+		ctx, cancel := context.WithTimeout(ctx, findings.Limit)
 		defer cancel()
 		kv, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Key(at))
 		if err != nil {
@@ -46,7 +46,7 @@ func registryRepair(ctx context.Context, c *cli.Command) error {
 		if kv == nil {
 			return noKey(at)
 		}
-		report, _, err := doctor.Examine(ctx, c, cl, nil, nil, func(n int, wait time.Duration) { doctor.NoticeSecondLook(c, n, wait) })
+		report, _, err := findings.Examine(ctx, c, cl, nil, nil, func(n int, wait time.Duration) { findings.NoticeSecondLook(c, n, wait) })
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func registryRepair(ctx context.Context, c *cli.Command) error {
 		if c.IsSet("value") {
 			value = new(c.String("value"))
 		}
-		if err := doctor.RepairKey(ctx, cl, report, *kv, value); err != nil {
+		if err := findings.RepairKey(ctx, cl, report, *kv, value); err != nil {
 			return err
 		}
 		output.Say(c.Writer, "repaired %q, whose value was %.2000q", at, kv.Value)

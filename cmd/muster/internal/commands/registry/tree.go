@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/advice"
+	"github.com/muster-io/muster/internal/inspect/advice"
 )
 
 // treeLimit is how many keys side by side a person looks at.

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/browse"
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/inspect/doctor"
 )
 
 func watchCommand() *cli.Command {
@@ -41,8 +41,8 @@ func watchEvents(ctx context.Context, c *cli.Command) error {
 		if err != nil {
 			return fmt.Errorf("read the registry: %w", err)
 		}
-		f := inspect.Follower{Store: cl.Store, Root: cl.Root, Path: scope.Path, Started: started}
-		return f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
+		f := doctor.Follower{Store: cl.Store, Root: cl.Root, Path: scope.Path, Started: started}
+		return f.Follow(ctx, func(when time.Time, l doctor.Line) bool {
 			l.Detail = l.Detail && !strings.HasPrefix(scope.Path+"/", "/zookeeper/") && !strings.Contains(scope.Path+"/", "/epochs/")
 			return !wanted(c, scope, offsets, l) || emit(when, l)
 		})
@@ -50,12 +50,12 @@ func watchEvents(ctx context.Context, c *cli.Command) error {
 }
 
 // wanted applies the filters. What is about the watch itself passes them all.
-func wanted(c *cli.Command, scope browse.Scope, offsets bool, l inspect.Line) bool {
+func wanted(c *cli.Command, scope browse.Scope, offsets bool, l doctor.Line) bool {
 	is := func(flag string, v *string) bool { return !c.IsSet(flag) || v != nil && *v == c.String(flag) }
 	switch {
 	case l.Path == "":
 		return true
-	case l.Detail && !c.Bool("all") && !(l.Kind == inspect.KindCommitted && offsets):
+	case l.Detail && !c.Bool("all") && !(l.Kind == doctor.KindCommitted && offsets):
 		return false
 	}
 	return scope.Includes(l.Path) && is("group", l.Group) && is("topic", l.Topic)

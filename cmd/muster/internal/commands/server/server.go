@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/process"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/base/logqueue"
+	"github.com/muster-io/muster/internal/inspect/page"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -13,14 +13,14 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/cmd/muster/internal/doctor"
+	"github.com/muster-io/muster/cmd/muster/internal/findings"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/observe/watch"
-	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/internal/inspect/doctor"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/registry/etcd"
 )
 
@@ -35,21 +35,21 @@ func Command() *cli.Command {
 		Usage: "check the health of daemons, etcd and groups; the exit status is 1 if there is a problem",
 		Description: `The first line names the most severe problem. The findings of muster registry doctor follow,
 except those already reported. With a name, this is muster groups describe.`,
-		Flags:  append([]cli.Flag{wait}, doctor.Flags()...),
+		Flags:  append([]cli.Flag{wait}, findings.Flags()...),
 		Action: showStatus,
 	}
 }
 
 // clusterReport is the doctor's report with the status. Healthy covers both.
 type clusterReport struct {
-	*inspect.Report
+	*doctor.Report
 	groups.Status
 	Cluster *string `json:"cluster"` // its name; null without a profile
 	Agents  *int    `json:"agents"`  // that have a key; null if unknown
 }
 
 func showStatus(ctx context.Context, c *cli.Command) error {
-	only, err := doctor.ReadFlags(c)
+	only, err := findings.ReadFlags(c)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func showStatus(ctx context.Context, c *cli.Command) error {
 // A showFunc is output.Show, or keeps its arguments for later.
 type showFunc func(c *cli.Command, facts any, table func(io.Writer)) error
 
-func check(ctx context.Context, c *cli.Command, only []inspect.Code, show showFunc) error {
+func check(ctx context.Context, c *cli.Command, only []doctor.Code, show showFunc) error {
 	opened := false
 	err := connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		opened = true
@@ -71,14 +71,14 @@ func check(ctx context.Context, c *cli.Command, only []inspect.Code, show showFu
 	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
 		return err
 	}
-	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil}
+	r := clusterReport{&doctor.Report{Findings: []doctor.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil}
 	return errors.Join(show(c, r, func(w io.Writer) {
 		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 		printCode(w, r.Troubles[0])
 	}), err)
 }
 
-func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only []inspect.Code, show showFunc) error {
+func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only []doctor.Code, show showFunc) error {
 	empty, _ := cl.RootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
 	status, late, err := askStatus(ctx, cl)
 	if err != nil {
@@ -100,9 +100,9 @@ func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only 
 		}
 	}
 	waited := false
-	report, failed, err := doctor.Examine(ctx, c, cl, only, status.Troubles, func(n int, wait time.Duration) {
+	report, failed, err := findings.Examine(ctx, c, cl, only, status.Troubles, func(n int, wait time.Duration) {
 		waited = true
-		doctor.NoticeSecondLook(c, n, wait)
+		findings.NoticeSecondLook(c, n, wait)
 	})
 	var shown []groups.Report
 	if early {
@@ -120,7 +120,7 @@ func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only 
 	if late && report.Healthy && len(status.Troubles) == 0 { // nothing else explains the silence
 		status.Troubles = append(status.Troubles, lateObserver())
 	}
-	verdict := doctor.Remaining(report)
+	verdict := findings.Remaining(report)
 	if n := len(status.Troubles); n > 0 {
 		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
@@ -212,10 +212,10 @@ func printTroubles(w io.Writer, c *cli.Command, s groups.Status) {
 func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", t.Kind) }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *inspect.Report, agents *int) {
+func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *doctor.Report, agents *int) {
 	rest := *r
-	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
-		listed := f.Code == inspect.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
+	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f doctor.Finding) bool {
+		listed := f.Code == doctor.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
 		repairable := f.Repair != nil && f.Repair.Loses == "" // a trouble does not offer the repair
 		told := !f.Repaired && !repairable && slices.ContainsFunc(s.Troubles, f.IsToldBy)
 		return listed || told
@@ -228,7 +228,7 @@ func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *inspect.Report
 	if cluster := profile.ClusterName(c); cluster != nil {
 		daemons = "cluster " + *cluster + "; " + daemons
 	}
-	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), doctor.ExaminedText(&rest))
+	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), findings.ExaminedText(&rest))
 	switch {
 	case r.Healthy:
 		output.Say(w, "%s", summary)
@@ -238,11 +238,11 @@ func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *inspect.Report
 	if len(rest.Findings) > 0 || !r.Healthy {
 		fmt.Fprintln(w)
 	}
-	doctor.PrintFindings(w, &rest, c.String("output") == output.Wide)
+	findings.PrintFindings(w, &rest, c.String("output") == output.Wide)
 	if !r.Healthy {
 		output.Say(w, "%s", summary)
 	}
-	doctor.PrintRepairs(w, &rest, c.Bool("fix"))
+	findings.PrintRepairs(w, &rest, c.Bool("fix"))
 	printQuorum(w, c, s.Quorum)
 	printLosses(w, c, s.Losses)
 	printPlacements(w, c, s.Placements)
@@ -276,9 +276,9 @@ func printPlacements(w io.Writer, c *cli.Command, list []groups.Placement) {
 	}
 }
 
-func firstFinding(r *inspect.Report) string {
+func firstFinding(r *doctor.Report) string {
 	for _, f := range r.Findings {
-		if f.Severity != inspect.Notice && !f.Repaired {
+		if f.Severity != doctor.Notice && !f.Repaired {
 			return fmt.Sprintf("%s: %s", f.Code, f.What)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/cmd/muster/internal/steer"
+	"github.com/muster-io/muster/cmd/muster/internal/pausedrain"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/placement"
@@ -140,7 +140,7 @@ func addPartitionsInPause(ctx context.Context, c *cli.Command, cl *connect.Clien
 		return err
 	}
 	order := placement.Order{By: connect.Operator(), Time: time.Now().UnixMilli()}
-	growth, err := steer.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: releaseWait}.Grow(ctx, out.Topic, total)
+	growth, err := pausedrain.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: releaseWait}.Grow(ctx, out.Topic, total)
 	if n := len(growth.Resumed); n > 0 {
 		output.Notice(c, "paused and resumed topic %s in %s: %s", out.Topic, safetext.Count(n, "group"), safetext.List(growth.Resumed, 5))
 	}

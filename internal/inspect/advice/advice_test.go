@@ -1,0 +1,96 @@
+package advice
+
+import (
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/groups"
+)
+
+func TestCommandsInRealShells(t *testing.T) {
+	names := []string{"shop", "", "two words", "it's", `"quoted"`, `back\slash`, `\\`, "$HOME", "$(echo no)", "`echo no`", "a;b|c&d", "*", "~", "#", "!!", "=a", "{a,b}",
+		"-o", "--help", "-", "help", "<img src=x onerror=alert(1)>", "grüße", "a\nb", "ends\n\n", "\n", "tab\t1", "-\x1b[2J", "%s\r!'\\", "a\u202eb", "\xff\xfe7", "\x7f\n"}
+	for _, shell := range []string{"sh", "bash"} {
+		if _, err := exec.LookPath(shell); err != nil && os.Getenv("CI") == "true" {
+			t.Fatal(err)
+		} else if err != nil {
+			t.Skip(err)
+		}
+		for _, name := range names {
+			command := New([]string{"http://[::1]:2379"}, "/a b").On("groups describe", name)
+			if visible := strings.TrimRight(name, "\n"); visible == name && safetext.Escape(command) != command {
+				t.Errorf("%q is not safe to show", command)
+			}
+			out, err := exec.Command(shell, "-c", `muster() { printf '%s\0' "$@"; }; `+command).Output()
+			if err != nil {
+				t.Fatal(err)
+			}
+			flags := []string{"--etcd-endpoints", "http://[::1]:2379", "--registry-root", "/a b"}
+			want := slices.Concat([]string{"groups", "describe", name}, flags, []string{""})
+			if strings.HasPrefix(name, "-") || name == "help" {
+				want = slices.Concat([]string{"groups", "describe"}, flags, []string{"--", name, ""})
+			}
+			if got := strings.Split(string(out), "\x00"); !slices.Equal(got, want) {
+				t.Errorf("%s: %s gives %q, want %q", shell, command, got, want)
+			}
+		}
+	}
+}
+
+func TestCommandFlags(t *testing.T) {
+	for _, c := range []struct{ endpoints, want string }{
+		{DefaultEndpoint, ""},
+		{"http://a:2379 http://b:2379", " --etcd-endpoints http://a:2379,http://b:2379"},
+		{"https://root:secret@a:2379 root:secret@b:2379", " --etcd-endpoints https://a:2379,b:2379"},
+	} {
+		if got := New(strings.Fields(c.endpoints), "").On("groups describe", "shop"); got != "muster groups describe shop"+c.want {
+			t.Errorf("%s: %s", c.endpoints, got)
+		}
+	}
+	if got := (Commands{}).On("groups describe", "a\x00b"); got != "" {
+		t.Errorf("no shell can pass a NUL, but the command is %q", got)
+	}
+}
+
+func TestComplete(t *testing.T) {
+	c := New(nil, "/prod")
+	for _, marked := range []string{ // @ is where the flags belong
+		"to restore: muster offsets undo shop@",
+		"run muster offsets migrate rollback g@ and muster offsets migrate advance g@; then wait",
+		"run muster registry compact@, then look (see: muster registry doctor --fix@)\nmuster status@",
+		"muster offsets reset 'muster status; it'\\''s' --topic t:1 --execute@",
+		"muster offsets delete g@ --topic and",
+		"muster offsets undo@ shop.",
+		"muster offsets migrate status-page@",
+		"muster groups describe@ -- -g",
+		"muster topics describe@ shows the replicas",
+		`the record is "muster status now"`,
+		"muster users alter --help; muster server; muster recover; the muster command",
+	} {
+		want := strings.ReplaceAll(marked, "@", " --registry-root /prod")
+		for _, text := range []string{strings.ReplaceAll(marked, "@", ""), want} {
+			if got := c.Complete(text); got != want {
+				t.Errorf("Complete(%q) = %q, want %q", text, got, want)
+			}
+		}
+	}
+}
+
+func TestABatchIsPrintedWholeAndAsItsMemberReadsIt(t *testing.T) {
+	const command = "muster consume --topic t --partition 2 --offset 3 -c 5 -e -o json"
+	batch := &groups.Batch{LastOffset: new(int64(20)), Records: 5}
+	failing := groups.Report{Trouble: groups.Trouble{Record: &groups.RecordName{Topic: "t", Partition: 2, Offset: 3, Batch: batch}}}
+	stalled := groups.Report{Stall: &groups.Stall{Topic: "t", Partition: 2, Offset: 3, Batch: batch}}
+	for _, want := range []string{command, command + " --isolation-level read_uncommitted"} {
+		for _, r := range []groups.Report{failing, stalled} {
+			if got := New(nil, "").For(r); got != want {
+				t.Errorf("%s, want %s", got, want)
+			}
+		}
+		batch.ReadUncommitted = true
+	}
+}

@@ -1,7 +1,0 @@
-package roster
-
-// The indexes of the prefixes in the snapshot that Roster.Keys returns.
-const (
-	RosterTopics = iota
-	RosterGroups
-)
