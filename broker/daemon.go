@@ -61,7 +61,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/inspect/groups"
@@ -86,7 +85,6 @@ type Daemon struct {
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 	dialer    groupapi.Dialer
-	askProxy  func(context.Context) error                     // nil unless the embedded etcd may use a proxy
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
@@ -312,7 +310,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	var isLeader func() bool
 	if len(o.Endpoints) == 0 {
 		d.phase.enter(stepEtcd)
-		server, err := d.startEtcdWithHooks(ctx)
+		server, err := d.startEtcd(ctx)
 		if err != nil {
 			return err
 		}
@@ -327,7 +325,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		d.work.Go(func() {
 			select {
 			case <-server.Stopped():
-				d.fail(d.explainEtcdStop())
+				d.fail(fmt.Errorf("embedded etcd has stopped; if the cluster has removed this member, it can join again once %s is moved away", d.dir.Etcd()))
 			case err, failed := <-server.Err():
 				if failed {
 					d.fail(fmt.Errorf("embedded etcd failed: %w", err))
@@ -365,31 +363,25 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	return nil
 }
 
-// explainEtcdStop looks at the proxy first, because etcd takes its refusal for a removal from the cluster.
-func (d *Daemon) explainEtcdStop() error {
-	if d.askProxy != nil {
-		if err := d.askProxy(d.ctx); err != nil {
-			return fmt.Errorf("embedded etcd has stopped: %w", err)
-		}
-	}
-	return fmt.Errorf("embedded etcd has stopped; if the cluster has removed this member, it can join again once %s is moved away", d.dir.Etcd())
-}
-
-// startEtcdWithHooks keeps the directory of one cluster from joining the etcd of another. It also
+// startEtcd keeps the directory of one cluster from joining the etcd of another. It also
 // reports the wait for the other members, so that a supervisor does not end a start that only they delay.
-func (d *Daemon) startEtcdWithHooks(ctx context.Context) (*etcd.Server, error) {
-	hooks := etcdstart.Hooks{ClusterKey: d.cfg.Root.ClusterID()}
-	if d.dir.ClusterID() != "" {
-		hooks.CheckCluster = d.dir.CheckCluster
+func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
+	o := d.cfg.etcdServer(d.dir)
+	o.Reserve = d.disk
+	o.Logger = d.log
+	o.Rights = d.guard
+	o.WaitsToJoin = d.phase.explain
+	o.ClusterKey = d.cfg.Root.ClusterID()
+	known := d.dir.ClusterID() != ""
+	if known {
+		o.CheckCluster = d.dir.CheckCluster
 	}
 	hasOthers := strings.Contains(d.cfg.EtcdInitialCluster, ",")
-	hooks.WaitsToJoin = d.phase.explain
-	hooks.MayUseProxy = func(ask func(context.Context) error) { d.askProxy = ask }
 	if hasOthers && d.cfg.Waiting != nil {
 		stop := d.reportQuorumWait(ctx)
 		defer stop()
 	}
-	return d.startEtcd(etcdstart.With(ctx, hooks))
+	return etcd.Start(ctx, o, known, d.cfg.Etcd)
 }
 
 // reportQuorumWait calls Config.Waiting until stop, with the reason that /readyz gives.

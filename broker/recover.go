@@ -88,14 +88,6 @@ func (c *Config) etcdServer(dir *datadir.Dir) etcd.ServerOptions {
 		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, ViewerCACert: c.EtcdViewerCACert, ProfileCACert: c.EtcdProfileCACert, Insecure: c.Insecure}
 }
 
-// startEtcd starts the embedded etcd as a voting member of its cluster.
-func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
-	o := d.cfg.etcdServer(d.dir)
-	o.Reserve, o.Logger = d.disk, d.log
-	o.Rights = d.guard
-	return etcd.Start(ctx, o, d.dir.ClusterID() != "", d.cfg.Etcd)
-}
-
 // awaitsRestore reports whether a start is to wait for a restore that mends err.
 func (d *Daemon) awaitsRestore(err error) bool {
 	_, mends := errors.AsType[registration.AwaitsRestore](err)

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
 
-	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
@@ -127,7 +126,7 @@ func (e tokenEndpoint) open(insecure bool) (host string, web *http.Client, err e
 	if len(all) > 0 {
 		return "", nil, all.err()
 	}
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config(u.Hostname()), DisableKeepAlives: true}
+	transport := &http.Transport{Proxy: proxyFor, TLSClientConfig: config(u.Hostname()), DisableKeepAlives: true}
 	return u.Host, &http.Client{
 		Transport:     basicAuth{e, transport},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the secret goes nowhere else
@@ -160,12 +159,12 @@ func (e tokenEndpoint) fetch(insecure bool) (token string, expires time.Time, er
 	defer cancel()
 	config := clientcredentials.Config{ClientID: e.clientID, ClientSecret: e.secret, TokenURL: e.url.value, Scopes: strings.Fields(e.scope), AuthStyle: oauth2.AuthStyleInHeader}
 	issued, err := config.Token(ctx)
-	proxy := envproxy.ForURL(e.url.value)
+	proxy := describeProxy(e.url.value)
 	if response, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		status := response.Response.StatusCode
 		answer := strings.TrimSpace(fmt.Sprintf("HTTP status %d %s", status, errorCode.FindString(response.ErrorCode)))
 		if !strings.HasPrefix(strings.ToLower(e.url.value), "https:") { // without TLS, the answer may be the proxy's own
-			answer = proxy.Note(answer)
+			answer += proxy
 		}
 		if status >= 500 || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout {
 			return "", expires, fmt.Errorf("get a token from %s: %s", host, answer)
@@ -176,7 +175,7 @@ func (e tokenEndpoint) fetch(insecure bool) (token string, expires time.Time, er
 		err = request.Err // without the URL, whose query may be secret
 	}
 	if err != nil { // not wrapped, or it would be explained as an error of the broker's connection
-		return "", expires, fmt.Errorf("get a token from %s: %v", host, proxy.Wrap(err))
+		return "", expires, fmt.Errorf("get a token from %s: %v%s", host, err, proxy)
 	}
 	if !bearerToken.MatchString(issued.AccessToken) {
 		return "", expires, fmt.Errorf("get a token from %s: it is not a bearer token", host)

@@ -166,10 +166,7 @@ func TestTokenEndpoint(t *testing.T) {
 }
 
 func TestTokenEndpointBehindAProxy(t *testing.T) {
-	if !proxytest.InChild(t) {
-		return
-	}
-	proxy := proxytest.Start(t, "HTTPS_PROXY", proxytest.Refuses)
+	proxy := proxytest.Start(t)
 	_, err := firstMessage(t, Kafka{Config: file(t, saslOAuth+"\nsasl.oauthbearer.token.endpoint.url="+proxytest.Hide("https://127.0.0.1:1/token")+
 		"\nsasl.jaas.config=x.OAuthBearerLoginModule required clientId=muster clientSecret=hush;")})()
 	proxy.Check(t, fmt.Sprint(err))

@@ -24,11 +24,9 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
-	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/etcdstart"
 )
 
 // Server is an etcd server inside this process.
@@ -106,11 +104,6 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		return errors.Is(err, syscall.EADDRINUSE)
 	})
 	if err != nil {
-		if _, others, _ := founders(cfg); cfg.ClusterState == embed.ClusterStateFlagExisting { // a member that joins has asked them
-			if _, failure := askThroughProxy(ctx, cfg, others); failure != nil {
-				err = fmt.Errorf("%w; %v", err, failure)
-			}
-		}
 		return nil, explainStart(o, err)
 	}
 	s.etcd = e
@@ -158,12 +151,6 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		core.log.Warn("a recovery from a backup on this node may lower fencing tokens, until a start has succeeded in this write", "error", err)
 	}
 	s.work.Go(func() { s.compact(o.compaction) })
-	if envproxy.IsSet() {
-		s.work.Go(s.watchProxy)
-		if uses := etcdstart.From(ctx).MayUseProxy; uses != nil {
-			uses(s.askProxy)
-		}
-	}
 	if cfg.ElectionMs == aloneElectionMS {
 		s.work.Go(s.watchGrowth)
 	}
@@ -246,25 +233,16 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 	said := time.NewTicker(waitSaid)
 	defer said.Stop()
 	began := time.Now()
-	advice := func() string {
-		if err := s.askProxy(ctx); err != nil {
-			return err.Error()
-		}
-		return "if the cluster has removed this member, move " + o.Dir + " away and start again"
-	}
-	proxy := "" // the latest result of describeProxy
+	advice := "if the cluster has removed this member, move " + o.Dir + " away and start again"
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
 			return nil
 		case err := <-s.etcd.Err():
-			return fmt.Errorf("start embedded etcd: %w; %s", err, advice())
+			return fmt.Errorf("start embedded etcd: %w; %s", err, advice)
 		case <-s.etcd.Server.StopNotify():
-			return errors.New("start embedded etcd: it stopped while starting; " + advice())
+			return errors.New("start embedded etcd: it stopped while starting; " + advice)
 		case <-ctx.Done():
-			if proxy != "" {
-				return fmt.Errorf("embedded etcd %s has not reached its cluster: %s: %w", o.Name, proxy, ctx.Err())
-			}
 			if o.InitialCluster != "" {
 				return fmt.Errorf("embedded etcd %s has timed out waiting for most of %s: %w", o.Name, o.InitialCluster, ctx.Err())
 			}
@@ -278,15 +256,7 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 				s.log.log.Warn("etcd cannot reach its cluster", "reason", refusal)
 				continue
 			}
-			latest := s.describeProxy(ctx)
 			if ctx.Err() != nil {
-				continue
-			}
-			if proxy = latest; proxy != "" {
-				s.log.log.Warn("etcd cannot reach its cluster", "reason", proxy)
-				if waits := etcdstart.From(ctx).WaitsToJoin; waits != nil {
-					waits("etcd cannot reach its cluster: " + proxy)
-				}
 				continue
 			}
 			s.log.log.Warn("waiting for most members of the etcd cluster: start them, and see that they reach each other; if their data is lost, stop this node and run muster recover",

@@ -161,7 +161,7 @@ func examineFounder(ctx context.Context, p peer) (isItself bool, revision int64,
 		req.Header.Set(headerCluster, p.cluster.String())
 		req.Header.Set("X-Server-Version", version.Version)
 		req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
-		return p.way.RoundTrip(req)
+		return p.transport.RoundTrip(req)
 	}
 	stream, err := get(rafthttp.RaftStreamPrefix+"/message/"+p.member(p.url).ID.String(), "")
 	if err != nil {
@@ -213,7 +213,7 @@ func (a *admission) describeWait(step founding.Step, peers []peer, answers []fou
 
 func describeReason(why founding.Reason, p peer) string {
 	if why == founding.NoAnswer && p.err != nil {
-		return "no answer: " + safetext.Escape(cmp.Or(p.proxyErr, p.err).Error())
+		return "no answer: " + safetext.Escape(p.err.Error())
 	}
 	return map[founding.Reason]string{
 		founding.NoAnswer:     "it names no members yet",
@@ -241,9 +241,6 @@ func (a *admission) describeAbsence(peers []peer) string {
 	absence := "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one; " + anew
 	if i := slices.IndexFunc(peers, func(p peer) bool { return p.waiter != nil && p.waiter.Origin.Restored() }); i >= 0 {
 		return fmt.Sprintf("no other member runs, and this node waits for %s (%s)", peers[i].url, describeReason(founding.IsRestored, peers[i]))
-	}
-	if i := slices.IndexFunc(peers, func(p peer) bool { return p.proxyErr != nil }); i >= 0 {
-		return peers[i].proxyErr.Error() + "; " + absence
 	}
 	return absence
 }

@@ -34,7 +34,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -197,7 +196,8 @@ type applicant struct {
 func apply(t *testing.T, o ServerOptions, known bool) *applicant {
 	a := &applicant{t: t, done: make(chan struct{})}
 	a.reason.Store("")
-	ctx, cancel := context.WithCancel(etcdstart.With(t.Context(), etcdstart.Hooks{WaitsToJoin: func(reason string) { a.reason.Store(reason) }}))
+	o.WaitsToJoin = func(reason string) { a.reason.Store(reason) }
+	ctx, cancel := context.WithCancel(t.Context())
 	a.stop = func() { cancel(); <-a.done }
 	t.Cleanup(a.stop)
 	go func() {

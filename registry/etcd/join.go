@@ -22,7 +22,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/registry/etcd/internal/founding"
 )
 
@@ -46,7 +45,7 @@ func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].Stri
 // Start returns a voting member of its cluster, by [Admit], [StartServer] and [Server.Promote]. It begins
 // again if the other members have stopped or changed between the first two.
 func Start(ctx context.Context, o ServerOptions, known bool, client Options) (*Server, error) {
-	waits := waitReporter{o: o, hooks: etcdstart.From(ctx)}
+	waits := waitReporter{o: o}
 	for {
 		admitted, err := Admit(ctx, o, known, client)
 		if err != nil {
@@ -73,17 +72,16 @@ func Start(ctx context.Context, o ServerOptions, known bool, client Options) (*S
 // rejoinPause is longer than joinRetry, because each attempt creates a database.
 const rejoinPause = time.Second
 
-// A waitReporter tells the hooks and the log why a node has not joined its cluster.
+// A waitReporter tells WaitsToJoin and the log why a node has not joined its cluster.
 type waitReporter struct {
-	o     ServerOptions
-	hooks etcdstart.Hooks
-	due   time.Time // of the next line in the log
+	o   ServerOptions
+	due time.Time // of the next line in the log
 }
 
 // pause reports the reason, and returns it as an error if ctx ends.
 func (w *waitReporter) pause(ctx context.Context, reason string, length time.Duration) error {
-	if w.hooks.WaitsToJoin != nil {
-		w.hooks.WaitsToJoin(reason)
+	if w.o.WaitsToJoin != nil {
+		w.o.WaitsToJoin(reason)
 	}
 	if !time.Now().Before(w.due) && w.o.Logger != nil {
 		w.due = time.Now().Add(waitSaid)
@@ -112,7 +110,7 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err != nil {
 		return o, err
 	}
-	a := admission{o: o, cfg: cfg, client: client, hooks: etcdstart.From(ctx), founders: founded, others: others}
+	a := admission{o: o, cfg: cfg, client: client, founders: founded, others: others}
 	a.origin = founding.Origin{Cluster: founded.ID().String(), Revision: founding.EmptyRevision}
 	if err := checkMemberDir(o); err != nil {
 		return o, err
@@ -166,7 +164,7 @@ func (a *admission) awaitCluster(ctx context.Context, machine *founding.Machine)
 		return 0, err
 	}
 	defer stop()
-	waits := waitReporter{o: a.o, hooks: a.hooks}
+	waits := waitReporter{o: a.o}
 	for {
 		peers, answers, err := a.askRound(ctx, machine.Asks())
 		if err != nil {
@@ -186,8 +184,8 @@ func (a *admission) awaitCluster(ctx context.Context, machine *founding.Machine)
 			if step.Action == founding.Join {
 				a.join(peers[step.Via])
 			}
-			if a.hooks.WaitsToJoin != nil {
-				a.hooks.WaitsToJoin("")
+			if a.o.WaitsToJoin != nil {
+				a.o.WaitsToJoin("")
 			}
 			return step.Action, nil
 		case founding.AskToAdd:
@@ -209,7 +207,6 @@ type admission struct {
 	o        ServerOptions
 	cfg      *embed.Config
 	client   Options
-	hooks    etcdstart.Hooks
 	founders *membership.RaftCluster // the cluster that these settings found
 	others   []string
 	origin   founding.Origin                 // of the cluster that this node would found
@@ -358,12 +355,12 @@ func (a *admission) findMoved(p peer) *membership.Member {
 	return nil
 }
 
-// checkCluster shows the hooks the cluster id of the members that run, once. A refusal after the join
+// checkCluster shows CheckCluster the cluster id of the members that run, once. A refusal after the join
 // would leave a member that the cluster counts on. If no member tells the id within joinLimit, the
 // start goes on, because the cluster may need this member's vote before it can answer.
 func (a *admission) checkCluster(ctx context.Context, peers []peer) error {
 	running := slices.DeleteFunc(slices.Clone(peers), func(p peer) bool { return !p.runs() })
-	if a.hooks.CheckCluster == nil || a.checked || len(running) == 0 {
+	if a.o.CheckCluster == nil || a.checked || len(running) == 0 {
 		return nil
 	}
 	a.checked = true
@@ -372,7 +369,7 @@ func (a *admission) checkCluster(ctx context.Context, peers []peer) error {
 	for i := 0; ; i++ {
 		id, err := a.readClusterID(ctx, running[i%len(running)])
 		if err == nil {
-			return a.hooks.CheckCluster(id)
+			return a.o.CheckCluster(id)
 		}
 		if pause.Sleep(ctx, joinRetry) {
 			continue
@@ -390,14 +387,14 @@ func (a *admission) readClusterID(ctx context.Context, p peer) (string, error) {
 		return "", err
 	}
 	defer st.Close()
-	res, err := st.Client().Get(ctx, a.hooks.ClusterKey, clientv3.WithSerializable())
+	res, err := st.Client().Get(ctx, a.o.ClusterKey, clientv3.WithSerializable())
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("read %s: %w", a.hooks.ClusterKey, err)
+		return "", fmt.Errorf("read %s: %w", a.o.ClusterKey, err)
 	case types.ID(res.Header.ClusterId) != p.cluster:
 		return "", fmt.Errorf("another etcd answers at the client address of %s", p.url)
 	case len(res.Kvs) == 0: // the first daemon may be about to write it
-		return "", fmt.Errorf("the registry has no %s", a.hooks.ClusterKey)
+		return "", fmt.Errorf("the registry has no %s", a.o.ClusterKey)
 	}
 	return string(res.Kvs[0].Value), nil
 }

@@ -37,13 +37,11 @@ type peer struct {
 	listens bool  // it has taken the connection
 	silent  bool  // and has kept it without an answer
 	err     error // why the question failed
-	status  int   // of the answer
 	cluster types.ID
 	members []*membership.Member // nil without an answer
 	waiter  *founding.Waiter     // nil unless it waits in Admit
 
-	way      http.RoundTripper // by which it was asked
-	proxyErr error             // why it does not answer through the proxy either
+	transport http.RoundTripper // by which it was asked
 }
 
 // member returns the entry for a peer URL in this peer's list, or nil.
@@ -82,24 +80,18 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.
 	if err != nil {
 		return nil, err
 	}
-	peers := askPeersBy(ctx, transport, urls, max(limit, peerAnswerLimit))
-	askAgainThroughProxy(ctx, transport, peers)
-	return peers, ctx.Err()
-}
-
-func askPeersBy(ctx context.Context, transport http.RoundTripper, urls []string, limit time.Duration) []peer {
-	limited, cancel := context.WithTimeout(ctx, limit)
+	limited, cancel := context.WithTimeout(ctx, max(limit, peerAnswerLimit))
 	defer cancel()
 	peers := make([]peer, len(urls))
 	var asking sync.WaitGroup
 	for i, url := range urls {
 		asking.Go(func() {
 			peers[i] = askPeer(limited, transport, url)
-			peers[i].way = transport
+			peers[i].transport = transport
 		})
 	}
 	asking.Wait()
-	return peers
+	return peers, ctx.Err()
 }
 
 // otherPeerURLs returns the peer URLs of all members but this one.
@@ -126,7 +118,7 @@ func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer 
 		return peer{url: url, listens: connected.Load(), silent: connected.Load() && ctx.Err() != nil, err: err}
 	}
 	defer res.Body.Close()
-	p := peer{url: url, listens: true, status: res.StatusCode, waiter: waiterOf(res.Header)}
+	p := peer{url: url, listens: true, waiter: waiterOf(res.Header)}
 	if p.cluster, err = types.IDFromString(res.Header.Get(headerCluster)); err != nil {
 		return p
 	}

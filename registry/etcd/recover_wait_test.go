@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/forksafe"
-	"github.com/muster-io/muster/internal/etcdstart"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -61,7 +60,8 @@ func TestInterruptedRestoreFoundsNoCluster(t *testing.T) {
 	c := planLuckless(t)
 	for _, o := range []etcd.ServerOptions{c.killedInItsWait(backupOf("id", 5)), c.options[0]} {
 		ctx, cancel := context.WithCancel(c.ctx)
-		_, err := etcd.Admit(etcdstart.With(ctx, etcdstart.Hooks{WaitsToJoin: func(string) { cancel() }}), o, false, etcd.Options{})
+		o.WaitsToJoin = func(string) { cancel() }
+		_, err := etcd.Admit(ctx, o, false, etcd.Options{})
 		c.refused(err, "has not joined", "a recovery of this node was interrupted")
 		o.InitialCluster = ""
 		_, err = etcd.Admit(c.ctx, o, false, etcd.Options{})

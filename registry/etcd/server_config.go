@@ -51,6 +51,13 @@ type ServerOptions struct {
 	ProfileCACert string
 	Rights        access.Source
 
+	// CheckCluster, if set, gets the value of ClusterKey at the other members, before this one joins them.
+	// An error refuses the start.
+	CheckCluster func(id string) error
+	ClusterKey   string // the key of the registry that has the cluster's id
+	// WaitsToJoin, if set, gets the reason after each attempt of an empty member to join, or "" once the wait is over.
+	WaitsToJoin func(reason string)
+
 	admitted bool // Admit has returned these options
 
 	compaction  compaction // zero means the usual one

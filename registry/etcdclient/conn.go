@@ -9,8 +9,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/connectivity"
-
-	"github.com/muster-io/muster/internal/base/envproxy"
 )
 
 // conn is the connection to one member. What runs on it ends when the Store turns to
@@ -18,7 +16,6 @@ import (
 type conn struct {
 	endpoint    string
 	address     string // from Options.Addresses; usually empty
-	proxy       envproxy.Proxy
 	client      *clientv3.Client
 	leases      pb.LeaseClient
 	login       *login

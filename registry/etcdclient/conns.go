@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
 )
@@ -46,13 +45,12 @@ const (
 // conns holds the connection in use, and drives failover. Its goroutine alone opens
 // and leaves connections.
 type conns struct {
-	dial    func(ctx context.Context, endpoint string, shared *login) (*conn, error)
-	proxyOf func(endpoint string) envproxy.Proxy
-	log     *slog.Logger
-	ctx     context.Context
-	cancel  context.CancelFunc
-	work    sync.WaitGroup
-	events  chan connEvent
+	dial   func(ctx context.Context, endpoint string, shared *login) (*conn, error)
+	log    *slog.Logger
+	ctx    context.Context
+	cancel context.CancelFunc
+	work   sync.WaitGroup
+	events chan connEvent
 
 	began time.Time
 
@@ -94,7 +92,7 @@ type connEvent struct {
 
 // newConns takes over c, the member that gave the first answer.
 func newConns(o Options, dial func(context.Context, string, *login) (*conn, error), c *conn, first *answer) *conns {
-	m := &conns{dial: dial, proxyOf: o.proxyOf, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now(), inFleet: o.inFleet()}
+	m := &conns{dial: dial, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now(), inFleet: o.inFleet()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	f := newFailover(0, o.Endpoints, first)
 	f.rotation = rand.N(1 << 16)
@@ -290,7 +288,7 @@ func (m *conns) run(f *failover) {
 		}
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
-			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "etcd_member", strconv.FormatUint(f.member, 16), "reason", m.current.proxy.Note(m.doubt()))
+			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "etcd_member", strconv.FormatUint(f.member, 16), "reason", m.doubt())
 			m.turnTo(c, act.slack)
 			m.identity.revision.Store(f.lineage.revision)
 		}
@@ -448,10 +446,6 @@ func reason(err error) string {
 	text = strings.TrimPrefix(text, libtext.ConnectionPrefix)
 	if inner, err := strconv.Unquote(text); err == nil {
 		text = inner
-	}
-	// gRPC quotes the whole response of a proxy that refuses. Its page is long, and may repeat the login.
-	if status, _, cut := strings.Cut(text, `\r\n`); cut {
-		text = status + `"`
 	}
 	return strings.TrimPrefix(text, libtext.TransportPrefix)
 }

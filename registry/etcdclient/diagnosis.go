@@ -146,7 +146,7 @@ func (m *conns) explainLate(err error) error {
 		if found[endpoint] == errNoQuorum {
 			members, leaderless = append(members, endpoint+": no leader"), true
 		} else if found[endpoint] != nil {
-			members = append(members, endpoint+": "+m.proxyOf(endpoint).Note(reason(found[endpoint])))
+			members = append(members, endpoint+": "+reason(found[endpoint]))
 		}
 	}
 	switch {
@@ -154,8 +154,6 @@ func (m *conns) explainLate(err error) error {
 		return matching{fmt.Errorf("%w (%s): %w", ErrNoQuorum, strings.Join(members, "; "), err), registry.ErrNoLeader}
 	case own != nil && own != errNoQuorum:
 		err = matching{c.unreachable(own), err}
-	case c.proxy.Used() && !hasLeader && !timedOutInEtcd(err): // nothing shows that the call has passed the proxy
-		err = matching{c.proxy.Wrap(fmt.Errorf("no answer from etcd in time: %w", err)), registry.ErrSlow}
 	default:
 		err = slowError(err)
 	}
@@ -171,8 +169,8 @@ func slowError(err error) error {
 
 // unreachable words the failure of a connection that has worked before.
 func (c *conn) unreachable(err error) error {
-	why := c.proxy.Note(reason(err))
-	if !c.proxy.Used() && mentions(why, syscall.ECONNREFUSED) {
+	why := reason(err)
+	if mentions(why, syscall.ECONNREFUSED) {
 		why = "connection refused: start the daemon or etcd member at that address"
 	}
 	return fmt.Errorf("%w at %s: %s", registry.ErrUnreachable, c.endpoint, why)

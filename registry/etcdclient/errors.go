@@ -71,7 +71,7 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 			s.conns.tellAndWait(connEvent{conn: c, lost: true})
 		}
 		if r == once && sentInVain(err) {
-			return c.proxy.Wrap(fmt.Errorf("%w (asked of %s): %w", ErrUnknown, c.endpoint, err))
+			return fmt.Errorf("%w (asked of %s): %w", ErrUnknown, c.endpoint, err)
 		}
 		cut := term.Err() != nil || r == again && c.ctx.Err() != nil
 		if err == nil || ctx.Err() != nil || !cut {
@@ -201,10 +201,6 @@ func (s *Store) explain(err error) error {
 		return s.conns.explainLate(err)
 	case timedOutInEtcd(err):
 		return matching{s.conns.explainLate(err), ErrNoQuorum}
-	case transportFailed(err):
-		if c, _, _ := s.conns.now(); c.proxy.Used() {
-			return matching{c.unreachable(err), err}
-		}
 	}
 	return convert(err)
 }

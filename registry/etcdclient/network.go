@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
-	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
@@ -42,29 +40,19 @@ const (
 // networkOptions returns how gRPC reaches the member, and how long a ping may take. Daemons and tools
 // keep the default of dialTimeout, and so soon replace a connection that a load balancer has left hanging.
 func (c *conn) networkOptions(dialTimeout time.Duration) (_ []grpc.DialOption, pingTimeout time.Duration) {
-	options := []grpc.DialOption{grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow)}
+	options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow)}
 	params := grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: minReconnect, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxReconnect},
 		MinConnectTimeout: connectTimeout,
 	}
 	pingTimeout = ackTimeout
-	// Only gRPC's own dialer provides Unix sockets and HTTP proxies.
-	direct := strings.HasPrefix(c.endpoint, "http") && !c.proxy.Used()
-	if c.address != "" || direct {
+	// Only gRPC's own dialer provides Unix sockets.
+	if c.address != "" || strings.HasPrefix(c.endpoint, "http") {
 		params.MinConnectTimeout = greetTimeout
 		pingTimeout = min(max(dialTimeout/3, ackTimeout), maxPingTimeout)
 		options = append(options, grpc.WithContextDialer(c.dialTCP))
 	}
 	return append(options, grpc.WithConnectParams(params)), pingTimeout
-}
-
-// proxyOf returns the HTTP proxy through which gRPC reaches an endpoint.
-func (o *Options) proxyOf(endpoint string) envproxy.Proxy {
-	u, err := url.Parse(endpoint)
-	if err != nil || !strings.HasPrefix(u.Scheme, "http") || o.Addresses[endpoint] != "" {
-		return envproxy.Proxy{}
-	}
-	return envproxy.For("https", u.Host) // gRPC takes that proxy without TLS too
 }
 
 func (c *conn) dialTCP(ctx context.Context, address string) (net.Conn, error) {

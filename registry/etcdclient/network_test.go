@@ -4,23 +4,16 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
-	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/isolate"
 	"github.com/muster-io/muster/internal/testkit/proxytest"
-	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/registry"
 )
 
 // resolverOf returns a resolver for which every name has the given IPv4 addresses, and counts the questions for those.
@@ -99,53 +92,13 @@ func TestRefusalByTheDNSServerIsNotBlamedOnEtcd(t *testing.T) {
 	}
 }
 
-func TestOpenNamesTheProxyOfTheEnvironment(t *testing.T) {
-	for _, mode := range proxytest.Failures {
-		for _, user := range []string{"", "bob"} {
-			t.Run(string(mode)+" "+user, func(t *testing.T) {
-				if !proxytest.InChild(t) {
-					return
-				}
-				proxy := proxytest.Start(t, "HTTPS_PROXY", mode)
-				_, err := Open(t.Context(), Options{Endpoints: []string{proxytest.Hide(deadEndpoint())}, User: user, Password: user, DialTimeout: time.Second})
-				proxy.Check(t, fmt.Sprint(err))
-			})
-		}
-	}
-}
-
-func TestCommandThatWaitsNamesTheProxy(t *testing.T) {
-	if !proxytest.InChild(t) {
+func TestStoreIgnoresTheProxyOfTheEnvironment(t *testing.T) {
+	if !isolate.Run(t, nil) {
 		return
 	}
-	proxy := proxytest.Start(t, "HTTPS_PROXY", proxytest.Hangs)
-	var log locked.Buffer
-	ctx, cancel := context.WithCancel(outwait.Allow(t.Context()))
-	var opening sync.WaitGroup
-	defer opening.Wait()
-	defer cancel()
-	opening.Go(func() {
-		_, _ = Open(ctx, Options{Endpoints: []string{proxytest.Hide(deadEndpoint())}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	})
-	wait.Until(t, "the notice", func() bool { return log.Contains("does not answer yet") })
-	proxy.Check(t, log.String())
-}
-
-func TestStoreWorksThroughAProxyAndNamesItWhenItFails(t *testing.T) {
-	for _, mode := range proxytest.Failures {
-		t.Run(string(mode), func(t *testing.T) {
-			if !proxytest.InChild(t) {
-				return
-			}
-			proxy := proxytest.Start(t, "https_proxy", proxytest.Forwards)
-			st := openAt(t, proxytest.Hide(etcdtest.Start(t, nil)))
-			put(t, st, "/a", "1")
-			proxy.Set(mode)
-			wait.Until(t, "the connection has ended", func() bool { c, _, _ := st.conns.now(); return c.down() })
-			_, _, err := registry.GetKey(within(t, time.Second), st, "/a")
-			proxy.Check(t, fmt.Sprint(err))
-			_, err = st.Txn(within(t, time.Second), registry.Txn{Then: []registry.Op{registry.Delete("/a")}})
-			proxy.Check(t, fmt.Sprint(err))
-		})
+	proxy := proxytest.Start(t)
+	put(t, openAt(t, proxytest.Hide(etcdtest.Start(t, nil))), "/a", "1")
+	if n := proxy.Requests.Load(); n > 0 {
+		t.Errorf("the proxy has got %d requests", n)
 	}
 }

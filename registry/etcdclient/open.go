@@ -199,7 +199,7 @@ func (o *Options) prepare(endpoint string, secrets *tls.Config, l *login) (*conn
 	if l == nil && o.password != nil {
 		l = &login{password: o.password}
 	}
-	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], proxy: o.proxyOf(endpoint), login: l, secrets: secrets}
+	c := &conn{endpoint: endpoint, address: o.Addresses[endpoint], login: l, secrets: secrets}
 	c.reached, c.reach = context.WithCancel(context.Background())
 	dialOptions, pingTimeout := c.networkOptions(o.DialTimeout)
 	c.ctx, c.leave = context.WithCancel(context.Background())

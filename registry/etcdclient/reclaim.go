@@ -1,7 +1,6 @@
 package etcdclient
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/muster-io/muster/internal/base/envproxy"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -217,7 +215,6 @@ func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*con
 	if m.id == cluster.member {
 		endpoints = slices.Insert(endpoints, 0, cluster.endpoint)
 	}
-	var proxy envproxy.Proxy
 	for i, e := range endpoints {
 		if slices.Contains(endpoints[:i], e) || !trusted(s.options.Endpoints, e) {
 			continue
@@ -230,12 +227,7 @@ func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*con
 			c.close()
 		} else if denied(err) || ctx.Err() != nil {
 			return nil, nil, err
-		} else {
-			proxy = cmp.Or(proxy, s.options.proxyOf(e))
 		}
-	}
-	if proxy.Used() {
-		return nil, nil, proxy.Wrap(fmt.Errorf("it does not answer at %v", m.endpoints))
 	}
 	return nil, nil, fmt.Errorf("it does not answer at %v: start it or add its address to --etcd-endpoints, then compact again", m.endpoints)
 }

@@ -34,11 +34,7 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 	limit := cmp.Or(o.DialTimeout, briefDialTimeout)
 	o.DialTimeout = outwaitTimeout
 	notice := time.AfterFunc(slowNotice, func() {
-		var endpoints []string
-		for _, e := range o.Endpoints {
-			endpoints = append(endpoints, o.proxyOf(e).Note(e))
-		}
-		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(endpoints, ","))
+		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(o.Endpoints, ","))
 	})
 	defer notice.Stop()
 	for {
@@ -138,8 +134,7 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 	var found result
 	var final error
 	var failed []string
-	var direct []string // the failures that no proxy can have caused
-	var answers bool    // some member does, but cannot serve
+	var answers bool // some member does, but cannot serve
 	cause := registry.ErrUnreachable
 	for range o.Endpoints {
 		switch r := <-results; {
@@ -154,11 +149,7 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 			final = fmt.Errorf("etcd at %s: %w", r.endpoint, o.advise(r.err))
 			cancel()
 		default:
-			failure, proxied := o.describeFailure(r)
-			failed = append(failed, failure)
-			if !proxied {
-				direct = append(direct, failure)
-			}
+			failed = append(failed, r.endpoint+": "+reason(r.err))
 			if r.err == errNoQuorum {
 				cause = registry.ErrNoLeader
 			} else if errors.Is(r.err, registry.ErrSlow) && cause != registry.ErrNoLeader {
@@ -176,10 +167,10 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 		if cause == registry.ErrSlow {
 			final = fmt.Errorf("no answer in time from etcd at %s", strings.Join(failed, "; "))
 		}
-		if slices.ContainsFunc(direct, nothingListens) {
+		if slices.ContainsFunc(failed, nothingListens) {
 			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
-		if slices.ContainsFunc(direct, hungUp) {
+		if slices.ContainsFunc(failed, hungUp) {
 			final = fmt.Errorf("%w (the connection was taken and closed, as by a load balancer that has no healthy member: check etcd's members)", final)
 		}
 		final = matching{final, cause}
@@ -193,18 +184,6 @@ func (o *search) run(given context.Context) (*conn, *answer, error) {
 // cannotServe reports whether a member has answered, and has not passed the question whether it can serve.
 func cannotServe(err error) bool {
 	return err == errNoQuorum || err == errSlow || errors.Is(err, errCannotServe)
-}
-
-// describeFailure words what a search has found at an endpoint, and reports whether a proxy may be the cause.
-func (o *search) describeFailure(r result) (_ string, proxied bool) {
-	proxy, why := o.proxyOf(r.endpoint), reason(r.err)
-	if !proxy.Used() || cannotServe(r.err) || r.err == errLoginLate {
-		return r.endpoint + ": " + why, false
-	}
-	if r.err == errSilent {
-		why = noAnswer // without the advice for a slow etcd
-	}
-	return r.endpoint + ": " + proxy.Note(why), true
 }
 
 // hungUp reports whether a failure is that of a connection that was closed before the server's first bytes.

@@ -17,10 +17,12 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/process"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/textfile"
+	"github.com/muster-io/muster/registry/etcd"
 )
 
 // Main runs the command line of this process, and exits.
 func Main() {
+	etcd.IgnoreProxy()
 	ctx := catchSignals()
 	textfile.InterruptWith(ctx)
 	stderr := logqueue.New(os.Stderr)

@@ -1,4 +1,4 @@
-package envproxy
+package login
 
 import (
 	"strings"
@@ -22,15 +22,14 @@ func TestProxyIsNamedAsTheEnvironmentHasIt(t *testing.T) {
 		"unescaped password": {"HTTPS_PROXY=http://ann:hush/hush@a:1", "https://node1:2379", "http://http:, which HTTPS_PROXY" + advice},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if !proxytest.InChild(t) {
-				return
-			}
+			proxytest.Clear(t)
 			for _, setting := range strings.Fields(c.env) {
 				variable, value, _ := strings.Cut(setting, "=")
 				t.Setenv(variable, value)
 			}
-			if got := strings.TrimPrefix(ForURL(c.url).String(), "through the proxy "); got != c.want || IsSet() != (c.env != "") {
-				t.Errorf("got %q, want %q; IsSet: %t", got, c.want, IsSet())
+			got := strings.TrimSuffix(strings.TrimPrefix(describeProxy(c.url), " (through the proxy "), ")")
+			if got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
 	}
